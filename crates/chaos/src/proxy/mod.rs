@@ -42,6 +42,12 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 ///     proxy.calm();
 ///     Ok(())
 /// }
+///
+/// /// The broker gets the record `order-7`, but never its commit.
+/// fn lose_one_commit(proxy: &Proxy) {
+///     proxy.trap_from("order-7");
+///     proxy.keep_back_and_refuse(Request::EndTransaction);
+/// }
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
@@ -51,6 +57,8 @@ pub enum Request {
     AddPartitions,
     /// Adds input offsets to a transaction.
     Offsets,
+    /// Commits the offsets of a consumer group, outside of a transaction.
+    CommitOffsets,
     /// Commits or aborts a transaction.
     EndTransaction,
     /// Asks for brokers and topics.
@@ -63,6 +71,7 @@ impl Request {
             Request::Produce => 0,
             Request::AddPartitions => 24,
             Request::Offsets => 28,
+            Request::CommitOffsets => 8,
             Request::EndTransaction => 26,
             Request::Metadata => 3,
         }
@@ -112,9 +121,11 @@ struct Shared {
 struct State {
     target: Option<SocketAddr>,
     trap: Option<(i16, Trap)>,
+    /// The trap is inactive until a request contains this text.
+    trap_from: Option<String>,
     /// A caught request, or one whose answer was caught.
     caught: Option<Vec<u8>>,
-    /// Refuse all connections after an answer has been dropped.
+    /// Refuse all connections after a request or an answer has been dropped.
     goes_away: bool,
     connections: Vec<TcpStream>,
     /// Number of requests sent to the broker, by request type.
@@ -212,29 +223,40 @@ impl Proxy {
     /// Holds back the next request of a type and closes its connection. [`deliver`](Proxy::deliver) sends it later,
     /// when the client no longer waits for it.
     pub fn keep_back(&self, next: Request) {
-        self.set(next, Trap::KeepBack);
+        self.set(next, Trap::KeepBack, false);
+    }
+
+    /// Like [`keep_back`](Proxy::keep_back), and starts to [`refuse`](Proxy::refuse) connections at the same moment, so
+    /// that the request cannot be retried.
+    pub fn keep_back_and_refuse(&self, next: Request) {
+        self.set(next, Trap::KeepBack, true);
     }
 
     /// Forwards the next request of a type, but closes the client's connection instead of returning the answer.
     pub fn lose_answer(&self, next: Request) {
-        self.set(next, Trap::LoseAnswer);
+        self.set(next, Trap::LoseAnswer, false);
     }
 
     /// Like [`lose_answer`](Proxy::lose_answer), and starts to [`refuse`](Proxy::refuse) connections at the same
     /// moment, so that the request cannot be retried.
     pub fn lose_answer_and_refuse(&self, next: Request) {
-        self.set(next, Trap::LoseAnswer);
-        self.shared.lock().goes_away = true;
+        self.set(next, Trap::LoseAnswer, true);
     }
 
     /// Forwards the next request of a type, and keeps a copy of it for [`deliver`](Proxy::deliver).
     pub fn repeat(&self, next: Request) {
-        self.set(next, Trap::Repeat);
+        self.set(next, Trap::Repeat, false);
     }
 
-    fn set(&self, next: Request, trap: Trap) {
+    /// Catches nothing before a request contains `text`, for example the key of a record. That request can be caught
+    /// itself. Call it before you set the trap. The proxy does not decompress records.
+    pub fn trap_from(&self, text: &str) {
+        self.shared.lock().trap_from = Some(text.to_owned());
+    }
+
+    fn set(&self, next: Request, trap: Trap, goes_away: bool) {
         let mut state = self.shared.lock();
-        (state.trap, state.caught, state.goes_away) = (Some((next.number(), trap)), None, false);
+        (state.trap, state.caught, state.goes_away) = (Some((next.number(), trap)), None, goes_away);
     }
 
     /// Returns whether the expected request was caught. For a dropped answer, returns whether the broker has answered.
@@ -280,6 +302,7 @@ impl Proxy {
         self.hide_brokers(false);
         let mut state = self.shared.lock();
         (state.trap, state.caught, state.goes_away) = (None, None, false);
+        state.trap_from = None;
     }
 }
 
@@ -295,6 +318,18 @@ impl Drop for Proxy {
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores a request that was dropped, or whose answer was. Refuses connections from now on if the trap says so.
+    fn catch(&self, request: Option<Vec<u8>>) {
+        let mut state = self.lock();
+        state.caught = request;
+        if state.goes_away {
+            self.refuses.store(true, Ordering::Relaxed);
+            for connection in state.connections.drain(..) {
+                let _ = connection.shutdown(Shutdown::Both);
+            }
+        }
     }
 
     /// Sleeps for a random delay. The delay is the fault, so this does not wait for an event.
@@ -335,14 +370,7 @@ fn forward_answers(mut broker: TcpStream, mut client: TcpStream, shared: &Shared
         let mut awaited = awaited.lock().unwrap_or_else(PoisonError::into_inner);
         let is_answer_to = |correlation: &Correlation| frame.get(4..8) == Some(&correlation[..]);
         if awaited.lost.as_ref().is_some_and(|(correlation, _)| is_answer_to(correlation)) {
-            let mut state = shared.lock();
-            state.caught = awaited.lost.take().map(|(_, request)| request);
-            if state.goes_away {
-                shared.refuses.store(true, Ordering::Relaxed);
-                for connection in state.connections.drain(..) {
-                    let _ = connection.shutdown(Shutdown::Both);
-                }
-            }
+            shared.catch(awaited.lost.take().map(|(_, request)| request));
             break;
         }
         if let Some(at) = awaited.metadata.iter().position(is_answer_to) {
@@ -365,7 +393,9 @@ fn forward_requests(mut client: TcpStream, mut broker: TcpStream, shared: &Share
         let kind = frame.get(4..6).map_or(-1, |kind| i16::from_be_bytes([kind[0], kind[1]]));
         let trap = {
             let mut state = shared.lock();
-            state.trap.take_if(|(wanted, _)| *wanted == kind).map(|(_, trap)| trap)
+            state.trap_from.take_if(|text| String::from_utf8_lossy(&frame).contains(text.as_str()));
+            let is_active = state.trap_from.is_none();
+            state.trap.take_if(|(wanted, _)| is_active && *wanted == kind).map(|(_, trap)| trap)
         };
         let correlation = frame.get(8..12).and_then(|id| id.try_into().ok()).unwrap_or_default();
         let lock = || awaited.lock().unwrap_or_else(PoisonError::into_inner);
@@ -374,7 +404,7 @@ fn forward_requests(mut client: TcpStream, mut broker: TcpStream, shared: &Share
         }
         match trap {
             Some(Trap::KeepBack) => {
-                shared.lock().caught = Some(frame);
+                shared.catch(Some(frame));
                 break;
             }
             Some(Trap::LoseAnswer) => lock().lost = Some((correlation, frame.clone())),
@@ -392,85 +422,4 @@ fn forward_requests(mut client: TcpStream, mut broker: TcpStream, shared: &Share
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A broker that answers each request with its correlation id, and counts commits.
-    fn broker() -> (SocketAddr, Arc<AtomicU64>) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, commits) = (listener.local_addr().unwrap(), Arc::new(AtomicU64::new(0)));
-        let counted = Arc::clone(&commits);
-        thread::spawn(move || {
-            for client in listener.incoming() {
-                let (mut client, counted) = (client.unwrap(), Arc::clone(&counted));
-                thread::spawn(move || {
-                    while let Ok(frame) = read_frame(&mut client) {
-                        counted.fetch_add(u64::from(frame[4..6] == [0, 26]), Ordering::SeqCst);
-                        client.write_all(&[&[0, 0, 0, 4], &frame[8..12]].concat()).unwrap();
-                    }
-                });
-            }
-        });
-        (address, commits)
-    }
-
-    fn ask(client: &mut TcpStream, kind: u8, correlation: u8) -> io::Result<Vec<u8>> {
-        client.write_all(&[0, 0, 0, 8, 0, kind, 0, 0, 0, 0, 0, correlation])?;
-        read_frame(client)
-    }
-
-    fn proxied() -> (Proxy, TcpStream, Arc<AtomicU64>) {
-        let (address, commits) = broker();
-        let proxy = Proxy::listen().unwrap();
-        proxy.forward_to(address);
-        let client = TcpStream::connect(proxy.address()).unwrap();
-        (proxy, client, commits)
-    }
-
-    #[test]
-    fn a_request_that_is_kept_back_arrives_when_it_is_delivered_and_its_client_is_cut_off() {
-        let (proxy, mut client, commits) = proxied();
-        assert_eq!(ask(&mut client, 26, 1).unwrap(), [0, 0, 0, 4, 0, 0, 0, 1]);
-        proxy.keep_back(Request::EndTransaction);
-        assert_eq!(ask(&mut client, 0, 2).unwrap()[7], 2, "another kind goes through");
-        assert!(ask(&mut client, 26, 3).is_err());
-        assert!(proxy.has_caught());
-        assert_eq!((commits.load(Ordering::SeqCst), proxy.passed(Request::EndTransaction)), (1, 1));
-        proxy.deliver().unwrap();
-        assert_eq!(commits.load(Ordering::SeqCst), 2);
-        assert!(!proxy.has_caught());
-    }
-
-    #[test]
-    fn a_request_whose_answer_is_lost_has_arrived() {
-        let (proxy, mut client, commits) = proxied();
-        proxy.lose_answer(Request::EndTransaction);
-        assert!(ask(&mut client, 26, 9).is_err());
-        assert!(proxy.has_caught());
-        assert_eq!(commits.load(Ordering::SeqCst), 1);
-        let mut again = TcpStream::connect(proxy.address()).unwrap();
-        assert_eq!(ask(&mut again, 26, 10).unwrap()[7], 10);
-    }
-
-    #[test]
-    fn a_repeated_request_arrives_twice_and_is_answered_once() {
-        let (proxy, mut client, commits) = proxied();
-        proxy.repeat(Request::EndTransaction);
-        assert_eq!(ask(&mut client, 26, 4).unwrap()[7], 4);
-        proxy.deliver().unwrap();
-        assert_eq!(commits.load(Ordering::SeqCst), 2);
-        assert_eq!(ask(&mut client, 0, 5).unwrap()[7], 5);
-    }
-
-    #[test]
-    fn what_is_refused_is_cut_off_until_it_is_calm_again() {
-        let (proxy, mut client, _) = proxied();
-        assert!(ask(&mut client, 0, 1).is_ok());
-        proxy.refuse(true);
-        assert!(ask(&mut client, 0, 2).is_err());
-        let refused = TcpStream::connect(proxy.address()).and_then(|mut client| ask(&mut client, 0, 3));
-        assert!(refused.is_err());
-        proxy.calm();
-        assert!(ask(&mut TcpStream::connect(proxy.address()).unwrap(), 0, 4).is_ok());
-    }
-}
+mod tests;
