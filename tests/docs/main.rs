@@ -25,6 +25,7 @@ fn documents() -> Vec<Document> {
     let mut paths: Vec<PathBuf> =
         ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ops/README.md"].map(|name| root.join(name)).into();
     paths.extend(files(&root.join("docs"), "md"));
+    paths.extend(files(&root.join("examples/gallery"), "md"));
     let document = |path: PathBuf| Document { text: fs::read_to_string(&path).expect("a document"), path };
     paths.into_iter().map(document).collect()
 }
@@ -44,7 +45,7 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 fn source_files() -> Vec<PathBuf> {
-    let folders = ["crates", "tests", "fault-injection", "benches"];
+    let folders = ["crates", "tests", "fault-injection", "benches", "examples/gallery", "examples/own-loop"];
     folders.iter().flat_map(|folder| files(&root().join(folder), "rs")).collect()
 }
 

@@ -71,7 +71,7 @@ impl Program {
         Program { name: name.to_owned(), child, said, listener: Some(listener) }
     }
 
-    fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         self.said.lock().unwrap().clone()
     }
 
