@@ -1,4 +1,4 @@
-# Prometheus alerts for Millpond. Load them with `rule_files` in prometheus.yml. docs/operations.md explains the metrics; a test
+# Prometheus alerts for Millpond. Load them with `rule_files` in prometheus.yml. docs/metrics.md explains the metrics; a test
 # starts a Prometheus with these rules and lets each of them fire.
 groups:
   - name: millpond

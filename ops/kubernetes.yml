@@ -45,7 +45,7 @@ spec:
             httpGet: { path: /readyz, port: console }
           resources:
             requests: { cpu: "1", memory: 1Gi }
-            # State and waiting records take up to 512 MiB each by default.
+            # By default, the pipeline uses half of this limit.
             limits: { memory: 2Gi }
   volumeClaimTemplates:
     - metadata:

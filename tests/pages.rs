@@ -51,5 +51,23 @@ struct SharedValues;
 #[doc = include_str!("../docs/from-flink.md")]
 struct FromFlink;
 
+#[doc = include_str!("../docs/state.md")]
+struct State;
+
+#[doc = include_str!("../docs/how-to/watch.md")]
+struct Watch;
+
+#[doc = include_str!("../docs/how-to/tune.md")]
+struct Tune;
+
+#[doc = include_str!("../docs/how-to/test.md")]
+struct Test;
+
+#[doc = include_str!("../docs/how-to/malformed-records.md")]
+struct MalformedRecords;
+
+#[doc = include_str!("../docs/how-to/personal-data.md")]
+struct PersonalData;
+
 #[doc = include_str!("first_guesses.md")]
 struct FirstGuesses;

@@ -1,4 +1,4 @@
-//! Checks metrics and spans against docs/operations.md. Uses a separate process, because the subscriber is global.
+//! Checks metrics and spans against docs/metrics.md. Uses a separate process, because the subscriber is global.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -138,7 +138,7 @@ fn wait(what: &str, condition: impl Fn() -> bool) {
 
 /// Returns the kind and the label of each metric in the table of the operators' manual.
 fn documented() -> BTreeMap<String, (String, String)> {
-    let text = include_str!("../../docs/operations.md");
+    let text = include_str!("../../docs/metrics.md");
     let table = text.split("| metric | kind | label | meaning |").nth(1).expect("the table").lines().skip(2);
     let rows = table.take_while(|line| line.starts_with('|')).map(|line| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(|cell| cell.trim().trim_matches('`')).collect();

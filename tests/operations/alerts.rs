@@ -175,7 +175,7 @@ impl PartitionedLog for Damaged {
 }
 
 #[test]
-#[ignore = "takes a minute, for a disk to fill up; ops/README.md says when it was run"]
+#[ignore = "takes a minute, for a disk to fill up; docs/how-to/deploy.md says when it was run"]
 fn seven_alerts_fire_for_real_pipelines_in_trouble() {
     let place = tempfile::tempdir().unwrap();
     let disk = place.path().join("disk");

@@ -94,7 +94,7 @@ impl Running {
         &self.graph
     }
 
-    /// Returns all metrics of this context in the Prometheus text format, for a page of your own. docs/operations.md
+    /// Returns all metrics of this context in the Prometheus text format, for a page of your own. docs/metrics.md
     /// explains them. The console has the same page at `/metrics`.
     ///
     /// ```

@@ -1,4 +1,4 @@
-//! The table of all metrics. docs/operations.md explains them; a test compares both.
+//! The table of all metrics. docs/metrics.md explains them; a test compares both.
 
 /// What a metric is, in the terms of Prometheus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

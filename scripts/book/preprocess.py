@@ -1,0 +1,93 @@
+"""An mdBook preprocessor. Fills in generated lists, and redirects links that leave docs/."""
+
+import base64
+import json
+import mimetypes
+import os
+import re
+import sys
+from pathlib import Path
+
+DOCS = Path("docs")
+
+
+def chapters(items):
+    return [item["Chapter"] for item in items if isinstance(item, dict) and "Chapter" in item]
+
+
+def all_settings():
+    """Returns the rows of all tables of settings in settings.md as one sorted table."""
+    rows = []
+    for section in (DOCS / "settings.md").read_text().split("\n## ")[1:]:
+        anchor = section.split("\n")[0].lower().replace(" ", "-")
+        for table in re.findall(r"(?m)(?:^\|.*\n)+", section):
+            head, _, *body = [[cell.strip() for cell in line[1:-1].split("|")] for line in table.splitlines()]
+            # The type either heads the column of names, or has a column of its own before it.
+            has_type_column = head[2:3] == ["what it does"]
+            if not has_type_column and not head[0].startswith("`"):
+                continue
+            owner = head[0]
+            for cells in body:
+                if has_type_column:
+                    owner = cells.pop(0) or owner
+                name, meaning, *values = cells
+                row = [f"[{name}](#{anchor})", owner, meaning, *(values or ["off", ""])]
+                rows.append(f"| {' | '.join(row)} |".replace("](#", "](settings.md#"))
+    return "\n".join(["| setting | of | what it does | default | unit and limits |", "|---" * 5 + "|", *sorted(rows)])
+
+
+def subpages(chapter):
+    """Returns the groups of pages below a chapter, as SUMMARY.md lists them."""
+    lines = []
+    for group in chapters(chapter["sub_items"]):
+        lines.append(f"\n## {group['name']}\n")
+        lines += [f"- [{page['name']}]({Path(page['path']).name})" for page in chapters(group["sub_items"])]
+    return "\n".join(lines)
+
+
+def redirect(link, page, repository):
+    """Returns where a link leads in the built book, which contains only docs/."""
+    files = f"{repository}/blob/main/"
+    if link.startswith(("#", "http")) and not link.startswith(files):
+        return link
+    # The release notes include CHANGELOG.md, whose links start at the root.
+    base = Path() if link.startswith(files) or page.name == "release-notes.md" else page.parent
+    path, mark, anchor = link.removeprefix(files).partition("#")
+    target = Path(os.path.normpath(base / path))
+    if not target.exists():
+        sys.exit(f"{page}: the target of {link} does not exist")
+    if target.is_relative_to(DOCS):
+        return os.path.relpath(target, page.parent) + mark + anchor
+    if target.suffix in (".png", ".svg"):
+        return f"data:{mimetypes.guess_type(target)[0]};base64,{base64.b64encode(target.read_bytes()).decode()}"
+    return f"{files}{target}{mark}{anchor}"
+
+
+def process(items, repository):
+    """Changes the chapters in place, and returns their paths."""
+    pages = set()
+    for chapter in chapters(items):
+        pages |= process(chapter["sub_items"], repository)
+        if chapter["path"]:
+            page = DOCS / chapter["path"]
+            pages.add(page)
+            text = re.sub("<!-- all settings -->", lambda _: all_settings(), chapter["content"])
+            text = re.sub("<!-- subpages -->", lambda _: subpages(chapter), text)
+            chapter["content"] = re.sub(
+                r"(?ms)^```.*?^```|\]\(([^)\s]+)\)",
+                lambda found: f"]({redirect(found[1], page, repository)})" if found[1] else found[0],
+                text,
+            )
+    return pages
+
+
+def main():
+    context, book = json.load(sys.stdin)
+    pages = process(book["items"], context["config"]["preprocessor"]["millpond"]["repository"])
+    if unlisted := set(DOCS.rglob("*.md")) - pages - {DOCS / "SUMMARY.md"}:
+        sys.exit(f"docs/SUMMARY.md does not list {', '.join(sorted(map(str, unlisted)))}")
+    json.dump(book, sys.stdout)
+
+
+if __name__ == "__main__" and sys.argv[1:2] != ["supports"]:
+    main()
