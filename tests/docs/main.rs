@@ -6,7 +6,7 @@ mod cases;
 mod examples;
 mod settings;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -99,6 +99,30 @@ fn the_program_of_the_readme_is_an_example() {
     let (readme, example) = (read("README.md"), read("crates/millpond/examples/word_count.rs"));
     let shown = readme.split("```rust,no_run\n").nth(1).and_then(|rest| rest.split("```").next());
     assert_eq!(shown, example.split_once("\n\n").map(|(_, program)| program));
+}
+
+#[test]
+fn the_table_of_features_is_complete() {
+    let read = |name: &str| fs::read_to_string(root().join("crates/millpond").join(name)).expect("a file");
+    let (manifest, cells) = (read("Cargo.toml"), column(&read("features.md"), "feature"));
+    let lines = manifest.lines().skip_while(|line| *line != "[features]").take_while(|line| !line.is_empty());
+    let features: BTreeSet<&str> = lines.filter_map(|line| Some(line.split_once(" = [")?.0)).collect();
+    assert_eq!(features, cells.iter().flat_map(|cell| code(cell)).chain(["default"]).collect());
+}
+
+#[test]
+fn no_paragraph_is_on_two_pages() {
+    let mut pages = BTreeMap::new();
+    let mut repeated = Vec::new();
+    for Document { path, text } in documents() {
+        for paragraph in text.split("```").step_by(2).flat_map(|prose| prose.split("\n\n")) {
+            let words: Vec<&str> = paragraph.split_whitespace().collect();
+            if let Some(other) = pages.insert(words.join(" "), path.clone()).filter(|_| words.len() >= 20) {
+                repeated.push(format!("{} and {}: {paragraph}", other.display(), path.display()));
+            }
+        }
+    }
+    assert!(repeated.is_empty(), "{repeated:#?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Acceptance tests of the example programs with a real broker: started with arguments, killed with SIGKILL, restarted,
 //! and stopped with SIGTERM.
 
+mod book;
 mod connectors;
 mod gallery;
 mod program;

@@ -36,7 +36,11 @@ pub(crate) fn path(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the test's own path");
     let profile = test.ancestors().nth(2).expect("the folder of the profile");
     let path = profile.join("examples").join(name);
-    assert!(path.is_file(), "{} is not built: cargo build -p millpond --examples --all-features", path.display());
+    assert!(
+        path.is_file(),
+        "{} is not built: scripts/cargo build --workspace --examples --all-features",
+        path.display()
+    );
     path
 }
 
@@ -80,11 +84,16 @@ impl Program {
     pub(crate) fn await_ready(&mut self) {
         let since = Instant::now();
         while !self.said().lines().any(|line| line == "ready") {
-            let ended = self.child.try_wait().expect("our child");
-            assert!(ended.is_none(), "{} has ended ({ended:?}) before it was ready: {}", self.name, self.said());
+            self.assert_running();
             assert!(since.elapsed() < LIMIT, "{} is not ready after {LIMIT:?}: {}", self.name, self.said());
             thread::sleep(Duration::from_millis(10));
         }
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_running(&mut self) {
+        let ended = self.child.try_wait().expect("our child");
+        assert!(ended.is_none(), "{} has ended ({ended:?}): {}", self.name, self.said());
     }
 
     /// Sends SIGKILL.
