@@ -14,7 +14,7 @@ TEST_OUTSIDE := CARGO_TARGET_DIR="$${CARGO_TARGET_DIR:-$(CURDIR)/target}" $(CARG
 
 .DEFAULT_GOAL := help
 .PHONY: help setup setup-rust setup-build setup-test demo quick test example-service example-operators example-nats example-axum examples \
-	bench chaos chaos-cluster disk-sweep simulate fuzz check fmt clippy doc deny package
+	bench chaos chaos-cluster disk-sweep simulate fuzz check fmt clippy doc deny package book semver
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r goal what; do printf '  make %-10s %s\n' "$$goal" "$$what"; done
@@ -91,7 +91,7 @@ simulate: setup-test ## simulated lives with faults from seeds; SECONDS=600, FRO
 fuzz: setup-build ## coverage-guided fuzzing of a decoder; TARGET=cursors (or all), SECONDS=60
 	scripts/fuzz $(or $(TARGET),all) $(or $(SECONDS),60)
 
-check: fmt clippy doc deny package ## format, lints, docs, dependencies, packages
+check: fmt clippy doc book deny package ## format, lints, docs, book, dependencies, packages
 
 fmt:
 	cargo fmt --all --check
@@ -106,5 +106,13 @@ doc: setup-test
 deny: setup-build
 	scripts/deny
 
-package: setup-build ## package the published crates, and build the program of the README from the packages
-	scripts/package
+book: ## the book, into target/book, and its links; ONLINE=1 also checks those to other sites
+	@scripts/setup docs
+	ONLINE=$(ONLINE) scripts/book/build
+
+package: setup-build ## release to a local registry, and run the program of the README from it; VERIFY=1 builds each package
+	@scripts/setup docs
+	VERIFY=$(VERIFY) scripts/package
+
+semver: setup-test ## compare the API with the commit named in RELEASED
+	scripts/semver

@@ -1,4 +1,4 @@
-//! Counts the words of the files in `in`, and writes the counts to `out`. The README shows this program.
+//! Counts the words of the files in `in`, and writes the counts to `out`. They survive restarts.
 
 use millpond::prelude::*;
 

@@ -1,8 +1,16 @@
 //! Stateful stream processing as a library: discretized streams with exactly-once output, even after `kill -9`.
 //!
+//! ```no_run
+#![doc = include_str!("../examples/word_count.rs")]
+//! ```
+//!
 //! The input is divided into small batches. Keyed state is kept in RocksDB or in memory. Sinks commit each batch's
-//! output together with its position in one transaction. Start with [`StreamingContext::builder`], and with the guide
-//! in the repository's `docs/`.
+//! output together with its position in one transaction. [`Builder`] has the settings, and [`DStream`] the operators.
+//! [The book](https://github.com/millpond/millpond/blob/main/docs/README.md) has a tutorial and recipes.
+//!
+//! # Features
+//!
+#![doc = include_str!("../features.md")]
 
 pub use millpond_connector::{
     BatchTime, BoxError, Error, ErrorKind, Result, batch, failpoints, gibibytes, mebibytes, milliseconds, minutes,
@@ -91,8 +99,3 @@ pub mod prelude {
     pub use millpond_postgres::PostgresSink;
     pub use std::time::Duration;
 }
-
-/// Runs the examples of the README as tests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct Readme;
