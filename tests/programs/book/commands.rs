@@ -63,10 +63,13 @@ fn check_cargo(subcommand: &str, words: &[&str]) -> Checked {
         let mut targets = packages.iter().flat_map(|package| package["targets"].as_array().expect("targets"));
         require(targets.any(|target| target["name"] == name), name)?;
     }
-    match value("--example") {
-        Some(name) if !passed_on.is_empty() => check_options(&output(crate::path(name), &["--help"])?, passed_on),
-        _ => Ok(()),
-    }
+    let program = match (subcommand, value("--example"), name) {
+        ("run", Some(example), _) if !passed_on.is_empty() => crate::path(example),
+        ("run", _, Some("millpond-gallery")) => millpond().with_file_name("gallery"),
+        _ => return Ok(()),
+    };
+    // The program parses the arguments before `--help`, and fails for one that it does not know.
+    output(program, &[passed_on, &["--help"]].concat()).map(drop)
 }
 
 /// Checks the commands in a line, and returns how many of them are of a known program.
@@ -127,6 +130,7 @@ fn a_misspelled_word_in_a_command_is_reported() {
         "cargo add millpond --features s3,tls~",
         "cargo test -p millpond-tests --test docs~",
         "cargo run --example nexmark -- --query~ 5",
+        "cargo run -p millpond-gallery -- leaderboard~",
     ] {
         assert_eq!(check(&command.replace('~', "")), Ok(1), "{command}");
         assert!(check(&command.replace('~', "x")).is_err(), "{command}");
