@@ -42,6 +42,7 @@ mod speculation;
 mod state;
 mod state_model;
 mod support;
+mod task_times;
 mod tasks;
 mod telemetry;
 mod test_pond;

@@ -111,8 +111,9 @@ fn every_stateful_operator_is_resumed() {
     }
     // These change how the state of `map_with_state` is stored.
     found.extend(["initial_state", "state_snapshots", "timeout"].map(str::to_owned));
-    // It has no state, and does nothing without a cluster.
+    // They have no state, and do nothing without a cluster.
     found.remove("shuffle");
+    found.remove("gather");
     let resumed: BTreeSet<String> = OPERATORS.map(str::to_owned).into();
     assert_eq!(resumed, found, "left: in OPERATORS; right: in the sources");
 }

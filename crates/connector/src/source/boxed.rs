@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    FedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus,
+    Division, FedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart,
+    SourceStatus,
 };
 use crate::error::Result;
 use crate::task::Task;
@@ -21,6 +22,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     }
     fn replay(&self) -> Replay {
         (**self).replay()
+    }
+    fn division(&self) -> Division {
+        (**self).division()
     }
     fn divide(&mut self, task: &Task) -> Result<()> {
         (**self).divide(task)

@@ -42,6 +42,17 @@ pub enum Replay {
     None,
 }
 
+/// How the input of a source is divided among the tasks of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Division {
+    /// Any task can get records at any time, as with files.
+    Records,
+    /// Each task has some partitions, and [`Source::read`] returns all of them for every batch. Event time does not wait for records
+    /// of a task that has none.
+    Partitions,
+}
+
 /// What to do if records that should be read are gone, because of retention or because their topic or file was deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataLoss {
@@ -79,6 +90,11 @@ pub trait Source: Send + 'static {
     fn divide(&mut self, task: &Task) -> Result<()> {
         let what = format!("a `{}` source cannot be divided among the {} tasks of a cluster", self.kind(), task.count);
         Err(Error::new(ErrorKind::Configuration, what))
+    }
+
+    /// Returns how [`divide`](Source::divide) divides the input. Default: [`Division::Records`].
+    fn division(&self) -> Division {
+        Division::Records
     }
 
     /// Begins to fetch the batch that will be read first, if the source can read it again. Called before

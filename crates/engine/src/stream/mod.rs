@@ -32,6 +32,7 @@ use std::time::Duration;
 use self::scope::Scope;
 use crate::rdd::Rdd;
 use millpond_connector::error::Result;
+use millpond_connector::source::Division;
 
 pub use graph::Graph;
 pub use map_with_state::State;
@@ -79,8 +80,8 @@ pub struct DStream<'g, T> {
     remembered: bool,
     /// Which records a task of a cluster has.
     scope: Scope,
-    /// The source's number, if this is the direct output of a source.
-    source: Option<usize>,
+    /// The source's number and division, if this is the direct output of a source.
+    source: Option<(usize, Division)>,
     /// The operator, if this is the direct output of a stateful operator.
     pub(crate) operator: Option<Arc<dyn AnyOperator>>,
 }
@@ -104,9 +105,11 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         node: impl Fn(&Arc<BatchRun>) -> Result<Rdd<'static, T>> + Send + Sync + 'static,
     ) -> Self {
         let slide_ms = graph.slide_ms_of(&label, &upstream.names);
+        // Operators such as `count` have results even without input.
+        let is_here = !graph.is_elsewhere(&upstream.scope);
         // Between slides the stream is empty and does not compute its upstream.
         let node = move |run: &Arc<BatchRun>| {
-            if run.env.is_slide(slide_ms) { node(run) } else { Ok(Rdd::nothing(run.env.clone())) }
+            if is_here && run.env.is_slide(slide_ms) { node(run) } else { Ok(Rdd::nothing(run.env.clone())) }
         };
         DStream {
             graph,

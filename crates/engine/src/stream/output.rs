@@ -191,6 +191,15 @@ where
     }
 }
 
+/// Returns the output that encodes the records of `node` for the sink with this name and number.
+pub(super) fn sink_output<T: Send + 'static>(
+    (name, number): (Arc<str>, usize),
+    node: Arc<dyn super::Node<T>>,
+    encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
+) -> Box<dyn Output> {
+    Box::new(SinkOutput { name, number, keep_values: None, node, encode: Arc::new(encode) })
+}
+
 fn encoding_failed(error: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::Program, "a record cannot be encoded for the sink").with_source(error)
 }
@@ -402,11 +411,14 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
         f: impl for<'b> Fn(Rdd<'b, T>, BatchTime) -> Result<(), BoxError> + Send + Sync + 'static,
     ) {
         self.needs_complete_results();
-        if self.graph.tasks().is_some() && self.scope != Scope::Own {
+        if self.graph.tasks().is_some() && !matches!(self.scope, Scope::Own | Scope::Gathered) {
             self.graph.fail(format!(
                 "for_each_rdd on `{}` gets only the records of one task at a time. Add .per_task() before it if that is what you want",
                 self.label
             ));
+        }
+        if self.graph.is_elsewhere(&self.scope) {
+            return;
         }
         self.graph.needs_every_batch();
         let f = move |rdd: Rdd<'_, T>, time| {

@@ -19,6 +19,8 @@ pub(crate) enum Scope {
     Any,
     /// All records of its keys.
     WholeKeys,
+    /// All records in the first task, and none in the others.
+    Gathered,
     /// What an operator has combined by key from the records of one task. Its label.
     Partial(Arc<str>),
     /// What an operator has computed from all records of one task. Its label.
@@ -61,7 +63,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn per_task(self) -> DStream<'g, T> {
-        self.in_scope(Scope::Own)
+        if self.scope == Scope::Gathered { self } else { self.in_scope(Scope::Own) }
     }
 
     /// Sets which records a task has.
@@ -74,7 +76,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn needs_whole_keys(&self, operator: &str) {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
-            Scope::WholeKeys | Scope::Own => {}
+Scope::WholeKeys | Scope::Gathered | Scope::Own => {}
             Scope::Partial(_) | Scope::Total(_) => self.needs_complete_results(),
             Scope::Any => self.graph.fail(format!(
                 "`{operator}` needs all records of a key in one place, but each of the {tasks} tasks of this cluster has some of those in \
@@ -94,10 +96,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             )),
             Scope::Total(operator) => self.graph.fail(format!(
                 "`{operator}` sees only the records that one of the {tasks} tasks of this cluster has. Add .per_task() before it if each \
-                 task should have a result of its own. For one result, give all records the same key, and use an operator by key after \
-                 .shuffle(\"all\")"
+                 task should have a result of its own. For one result, add .gather(\"all\") before it"
             )),
-            Scope::Any | Scope::WholeKeys | Scope::Own => {}
+            Scope::Any | Scope::WholeKeys | Scope::Gathered | Scope::Own => {}
         }
     }
 
@@ -109,9 +110,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             && self.scope.clone().and(other.scope.clone()) == Scope::Any
             && self.scope != other.scope
         {
-            self.graph.fail(format!(
-                "`{label}` joins a stream after .per_task() with one after .shuffle(..), whose records are in other tasks. Shuffle both"
-            ));
+            self.graph
+                .fail(format!("`{label}` joins two streams that have the same key in different tasks. Shuffle both"));
         }
     }
 
@@ -126,10 +126,15 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Returns the scope after an operator that combines all records.
     pub(super) fn scope_of_total(&self, operator: &str) -> Scope {
         match &self.scope {
-            Scope::Own => Scope::Own,
+            Scope::Own | Scope::Gathered => self.scope.clone(),
             _ => Scope::Total(format!("{}.{operator}", self.label).into()),
         }
     }
+}
+
+/// Returns the task that has a key after a shuffle. A key that cannot be encoded is reported elsewhere.
+pub(super) fn task_of_key<K: Serialize>(key: &K, tasks: u32) -> Option<u32> {
+    hash::hash_of(key).ok().map(|hash| task_of_shard(hash::shard_of(hash, SHARDS) as u8, tasks))
 }
 
 impl Graph<'_> {
@@ -138,11 +143,17 @@ impl Graph<'_> {
         self.cluster().map(|storage| storage.task.count)
     }
 
-    /// Returns whether a key belongs to this task after a shuffle. A key that cannot be encoded is reported elsewhere.
-    pub(super) fn has_key<K: Serialize>(&self, key: &K) -> bool {
-        let Some(storage) = self.cluster() else { return true };
-        let shard = hash::hash_of(key).map(|hash| hash::shard_of(hash, SHARDS) as u8);
-        shard.is_ok_and(|shard| task_of_shard(shard, storage.task.count) == storage.task.number)
+    /// Returns whether another task computes all of a stream.
+    pub(super) fn is_elsewhere(&self, scope: &Scope) -> bool {
+        *scope == Scope::Gathered && self.task_number() != 0
+    }
+
+    /// Returns whether a key of a stream belongs to this task.
+    pub(super) fn has_key<K: Serialize>(&self, scope: &Scope, key: &K) -> bool {
+        match self.tasks() {
+            Some(tasks) if *scope != Scope::Gathered => task_of_key(key, tasks) == Some(self.task_number()),
+            _ => !self.is_elsewhere(scope),
+        }
     }
 
     /// Returns the number of the task that this graph is for, from 0. It is 0 without a cluster.

@@ -10,8 +10,8 @@ use crate::rdd::{Rdd, SourceRdd};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
-    FedRecord, MalformedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourceEvents, SourcePartition,
-    SourceStart, SourceStatus,
+    Division, FedRecord, MalformedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourceEvents,
+    SourcePartition, SourceStart, SourceStatus,
 };
 use millpond_connector::time::BatchTime;
 
@@ -20,6 +20,13 @@ pub(crate) type Input = Arc<dyn Any + Send + Sync>;
 
 /// The concrete type behind an [`Input`].
 type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
+
+/// The [`Input`] of a batch whose plan has nothing to read from the source, not even which partitions it has.
+pub(super) struct NoInput;
+
+fn partitions_of<T: 'static>(input: &Input) -> Option<&[Arc<dyn SourcePartition<T>>]> {
+    if input.is::<NoInput>() { Some(&[]) } else { input.downcast_ref::<Partitions<T>>().map(Vec::as_slice) }
+}
 
 /// A type-erased source.
 pub(crate) trait AnySource: Send {
@@ -112,7 +119,7 @@ impl<S: Source> AnySource for Typed<S> {
         let partitions: Partitions<S::Item> = match plan {
             // A failed read can be retried: the log has the plan.
             Some(plan) => self.source.call(Place::SourceRead, |source| source.read(plan))??,
-            None => Vec::new(),
+            None => return Ok(Arc::new(NoInput)),
         };
         Ok(Arc::new(partitions))
     }
@@ -153,7 +160,7 @@ impl<S: Source> AnySource for Typed<S> {
 
 /// Returns what a batch has of each partition of a source.
 pub(super) fn input_parts<T: 'static>(run: &super::BatchRun, source: usize) -> Result<Vec<InputPart>> {
-    let partitions = run.inputs[source].downcast_ref::<Partitions<T>>();
+    let partitions = partitions_of::<T>(&run.inputs[source]);
     let partitions =
         partitions.ok_or_else(|| Error::new(ErrorKind::Restart, "a source was given input of another type"))?;
     let part = |partition: &Arc<dyn SourcePartition<T>>| InputPart {
@@ -186,16 +193,17 @@ impl<'g> Graph<'g> {
     /// Like [`source`](Self::source), for one that has the share of this task already.
     pub(super) fn add_stream<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
         let name = self.name_source(name, source.kind(), &source.identity());
+        let division: Division = source.division();
         let (number, refused) = self.add_source(Box::new(Typed::new(name.clone(), source)));
         let label = name.clone();
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
-            let input = run.inputs[number].downcast_ref::<Partitions<S::Item>>().ok_or_else(|| {
+            let input = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {
                 Error::new(ErrorKind::Restart, format!("source `{label}` was given input of another type"))
             })?;
             let refused = refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
-            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions: input.clone(), refused }))
+            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions: input.to_vec(), refused }))
         });
-        stream.source = Some(number);
+        stream.source = Some((number, division));
         stream
     }
 }
@@ -216,7 +224,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn split_malformed(self) -> (DStream<'g, T>, DStream<'g, MalformedRecord>) {
-        let Some(refused) = self.source.and_then(|number| self.graph.split_malformed(number)) else {
+        let Some(refused) = self.source.and_then(|(number, _)| self.graph.split_malformed(number)) else {
             self.graph.fail(format!(
                 "split_malformed() on `{}`: it has to be called once, on what graph.source() returned",
                 self.label

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use millpond_connector::cluster::Task;
 use millpond_connector::source::{
-    DataLoss, Decode, DecodeWith, FedRecord, Json, NextTime, OnMalformed, Plan, PlanRequest, Prefetch, Raw, RecordRef,
-    Replay, Source, SourcePartition, SourceStart, SourceStatus, Utf8,
+    DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, Plan, PlanRequest, Prefetch, Raw,
+    RecordRef, Replay, Source, SourcePartition, SourceStart, SourceStatus, Utf8,
 };
 use millpond_connector::{BatchTime, BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
@@ -286,6 +286,10 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn replay(&self) -> Replay {
         if self.options.keep_records_in_log { Replay::FromLog } else { Replay::ByPosition }
+    }
+
+    fn division(&self) -> Division {
+        Division::Partitions
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {

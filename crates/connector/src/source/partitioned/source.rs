@@ -22,8 +22,8 @@ use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::guard;
 use crate::log::Budget;
 use crate::source::{
-    DataLoss, Decode, DecodeWith, FedRecord, Json, NextTime, OnMalformed, OwnedRecord, PartitionPosition, Plan,
-    PlanRequest, PlannedBatches, Raw, RecordRef, Replay, Source, SourceEvents, SourcePartition, SourceStart,
+    DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, OwnedRecord, PartitionPosition,
+    Plan, PlanRequest, PlannedBatches, Raw, RecordRef, Replay, Source, SourceEvents, SourcePartition, SourceStart,
     SourceStatus, Utf8,
 };
 use crate::time::BatchTime;
@@ -249,6 +249,10 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
 
     fn replay(&self) -> Replay {
         Replay::ByPosition
+    }
+
+    fn division(&self) -> Division {
+        Division::Partitions
     }
 
     fn divide(&mut self, task: &crate::task::Task) -> Result<()> {

@@ -42,7 +42,11 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         after: Duration,
     ) -> EventStream<'g, (K, (V, W))> {
         let pairs = self.pairs(name, right, before, after, false);
-        pairs.convert(|pairs| pairs.flat_map(|(key, (left, right))| right.map(|right| (key, (left, right)))))
+        let scope = pairs.records.scope.clone();
+        pairs.convert(|pairs| {
+            let pairs = pairs.flat_map(|(key, (left, right))| right.map(|right| (key, (left, right))));
+            pairs.apply(|records| records.in_scope(scope))
+        })
     }
 
     /// Like [`join_between`](EventStream::join_between), and returns each record without a partner once, when none can come any more.
@@ -74,8 +78,8 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         after: Duration,
         is_left: bool,
     ) -> EventStream<'g, (K, (V, Option<W>))> {
-        let left = self.map(|(key, value)| (key, Side::Left(value)));
-        let right = right.map(|(key, value)| (key, Side::Right(value)));
+        let left = self.map_values(Side::Left);
+        let right = right.map_values(Side::Right);
         let rules = Join { before_ms: ms(before), after_ms: ms(after), is_left };
         let held_ms = if is_left { rules.after_ms } else { 0 };
         left.union(right).keyed(name, rules, held_ms)

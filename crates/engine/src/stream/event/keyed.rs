@@ -14,8 +14,9 @@ use millpond_state::{Operator, PartitionGuard, Slot};
 use serde::{Deserialize, Serialize};
 
 use super::late::{Late, LateRecords, Lates};
+use super::progress::{InputKind, Progress, Readings, Report};
 use super::watermarks::{Mark, Reading};
-use super::{EventStream, MarkSource, Origin};
+use super::{EventStream, Origin};
 use crate::exec::{Effect, EventTime, Stage, Task};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
 use crate::stream::state::{
@@ -95,12 +96,25 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         graph.add_operator(noted.clone());
         let (lates, rules, salts) = (Lates::of::<(K, V)>(name), Arc::new(rules), Arc::<Salts>::default());
         let (of_records, of_operator, settings) = (lates.clone(), origins.clone(), rules.settings());
-        let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value)));
+        let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
+        let in_cluster =
+            has_tasks.then(|| (Progress::register(&graph, name), Origin::reported(&graph, name, InputKind::Operator)));
+        // Tasks advance at different moments, so later operators follow this one, and not its inputs.
+        let origins = match &in_cluster {
+            Some((_, own)) if !graph.is_elsewhere(&scope) => vec![own.clone()],
+            _ => origins,
+        };
+        let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
         let results = keyed.keyed_operator(name, R::KIND, false, move |batch, run| {
-            let reading = |origin: &Origin| Ok((origin.source.clone(), origin.held_ms, (origin.source.reading)(run)?));
+            let in_cluster = match in_cluster.as_ref().filter(|_| !run.is_missed) {
+                Some((progress, own)) => Some((progress.operator()?, (own.source.reading)(run)?)),
+                None => None,
+            };
             Ok(EventRdd {
                 batch,
-                origins: of_operator.iter().map(reading).collect::<Result<_>>()?,
+                origins: Origin::readings(&of_operator, run)?,
+                has_tasks,
+                in_cluster,
                 ends: ends.operator()?,
                 noted: noted.operator()?,
                 salts: salts.clone(),
@@ -111,14 +125,17 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         });
         graph.add_parameter(&results.label, R::KIND, &settings);
         let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
-        EventStream { records: results, origins, lates: Some(lates) }
+        EventStream { records: results.in_scope(scope), origins, lates: Some(lates) }
     }
 }
 
 struct EventRdd<K, V, R: Rules<V>> {
     batch: KeyedBatch<K, (u64, V), OfKey<R::State>>,
-    /// Each source with the time by which its records are held back on the way, and its reading.
-    origins: Vec<(Arc<MarkSource>, u64, Arc<Reading>)>,
+    origins: Readings,
+    /// The application has several tasks.
+    has_tasks: bool,
+    /// With several tasks, unless the batch was missed: the progress of the inputs, and where this operator reports its own.
+    in_cluster: Option<(Operator<Progress>, Arc<Reading>)>,
     ends: Operator<Row>,
     noted: Operator<Noted>,
     salts: Arc<Salts>,
@@ -355,7 +372,23 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
 
         // Nothing is due at 0, so it can stand for a watermark that does not exist yet.
         let mut before_ms = noted.watermark_ms.unwrap_or(0);
-        let held_back_by = self.advance(&mut noted);
+        let (held_back_by, report) = match &self.in_cluster {
+            Some((progress, _)) => {
+                let advanced = Progress::advance_stored(
+                    progress,
+                    &self.salts,
+                    partition,
+                    &self.origins,
+                    env.interval_ms,
+                    env,
+                    task,
+                )?;
+                noted.watermark_ms = noted.watermark_ms.max(advanced.watermark_ms);
+                (advanced.held_back_by, advanced.report)
+            }
+            None if self.has_tasks => (None, Report::default()),
+            None => (self.advance(&mut noted), Report::default()),
+        };
         if controls::broken("break-late-by-new-watermark") {
             before_ms = noted.watermark_ms.unwrap_or(0);
         }
@@ -378,6 +411,11 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         self.complete(&mut state, &mut agenda, &mut output)?;
         ends.enter(0, agenda.later)?;
         output.pass_on()?;
+        if let Some((_, own)) = &self.in_cluster {
+            // Open windows have results even if no further record arrives.
+            let is_idle = report.is_idle && noted.waiting.is_empty();
+            own.report(partition, Report { watermark_ms, is_idle, ..report });
+        }
         if controls::broken("break-watermark-not-kept") {
             (noted.watermark_ms, noted.marks) = (None, Vec::new());
         }

@@ -9,6 +9,7 @@
 //! - `join`: records of two streams whose times are close to each other
 //! - `order`: records in the order of their times, and without duplicates
 //! - `with_state`: functions with state and timers
+//! - `shuffle`: records and watermarks between the tasks of a cluster, with `progress`, which combines those of several tasks
 //! - `late`: records that came too late
 
 mod join;
@@ -16,7 +17,9 @@ mod keyed;
 mod late;
 mod order;
 mod panes;
+mod progress;
 mod session;
+mod shuffle;
 mod watermarks;
 mod window;
 mod with_state;
@@ -30,13 +33,15 @@ pub use watermarks::Watermarks;
 pub(crate) use watermarks::{InputPart, Reading};
 pub use window::{Window, Windowed};
 
-use super::source::input_parts;
-use super::{BatchRun, DStream};
+use super::source::{NoInput, input_parts};
+use super::{BatchRun, DStream, Graph};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
 use late::Lates;
 use millpond_connector::error::Result;
 use millpond_connector::sink::EncodedSink;
+use millpond_connector::source::Division;
+use progress::{InputKind, Readings};
 use watermarks::{END_MS, Times};
 
 /// A stream whose records have the times at which they happened.
@@ -74,6 +79,8 @@ const MOST_AHEAD_MS: u64 = 50 * 60_000;
 /// Where a watermark comes from.
 struct MarkSource {
     name: Arc<str>,
+    kind: InputKind,
+    /// Only a source uses them.
     settings: Watermarks,
     reading: Read,
 }
@@ -87,6 +94,21 @@ struct Origin {
 }
 
 impl Origin {
+    /// Returns the origin of records whose watermarks are reported, by other tasks or by an operator.
+    fn reported(graph: &Graph<'_>, name: &str, kind: InputKind) -> Self {
+        let memo = graph.next_memo();
+        let reading: Read = Box::new(move |run| run.once(memo, || Ok(Arc::new(Reading::new(Vec::new(), None)))));
+        let source = MarkSource { name: name.into(), kind, settings: Watermarks::ascending(), reading };
+        Origin { source: Arc::new(source), held_ms: 0 }
+    }
+
+    fn readings(origins: &[Origin], run: &BatchRun) -> Result<Readings> {
+        origins
+            .iter()
+            .map(|origin| Ok((origin.source.clone(), origin.held_ms, (origin.source.reading)(run)?)))
+            .collect()
+    }
+
     fn held_back(self, more_ms: u64) -> Self {
         Origin { held_ms: self.held_ms.saturating_add(more_ms), ..self }
     }
@@ -117,12 +139,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         time_ms: impl Fn(&T) -> u64 + Send + Sync + 'static,
         watermarks: Watermarks,
     ) -> EventStream<'g, T> {
-        if self.graph.tasks().is_some() {
-            self.graph
-                .fail(format!("event_time `{name}`: a cluster with several tasks has no event time yet. Use one task"));
-        }
         let name = self.graph.name(name, "event_time", &watermarks.describe(), &self.upstream);
-        let Some(source) = self.source else {
+        let Some((source, division)) = self.source else {
             self.graph.fail(format!(
                 "event_time of `{}`: it has to be called directly on what graph.source() returned",
                 self.label
@@ -133,8 +151,11 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             return EventStream { records, origins: Vec::new(), lates: None };
         };
         let memo = self.graph.next_memo();
+        let has_partitions = self.graph.tasks().is_some() && division != Division::Records;
         let reading = move |run: &BatchRun| {
-            let interval_ms = (!run.is_missed).then_some(run.env.interval_ms);
+            // After downtime, a batch can leave a source out. That must not look like a task without partitions.
+            let is_unknown = run.is_missed || (has_partitions && run.inputs[source].is::<NoInput>());
+            let interval_ms = (!is_unknown).then_some(run.env.interval_ms);
             run.once(memo, || Ok(Arc::new(Reading::new(input_parts::<T>(run, source)?, interval_ms))))
         };
         let (node, label, time_ms) = (self.node(), name.clone(), Arc::new(time_ms));
@@ -152,7 +173,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             };
             Ok(Rdd::new(run.env.clone(), rdd))
         });
-        let mark = MarkSource { name, settings: watermarks, reading: Box::new(reading) };
+        let records = records.in_scope(self.scope);
+        let kind = InputKind::Source { has_partitions };
+        let mark = MarkSource { name, kind, settings: watermarks, reading: Box::new(reading) };
         EventStream { records, origins: vec![Origin { source: Arc::new(mark), held_ms: 0 }], lates: None }
     }
 }
@@ -365,7 +388,8 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// # }
     /// ```
     pub fn into_stream(self) -> DStream<'g, T> {
-        self.records.map(|(_, record)| record)
+        let scope = self.records.scope.clone();
+        self.records.map(|(_, record)| record).in_scope(scope)
     }
 
     /// Commits each batch's records to a sink, exactly once, like [`DStream::sink`]. Kafka stores their times as timestamps.

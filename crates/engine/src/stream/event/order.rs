@@ -51,8 +51,8 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         id: impl Fn(&T) -> I + Send + Sync + 'static,
         length: Duration,
     ) -> EventStream<'g, T> {
-        let first = self.key_by(id).keyed(name, Once { length_ms: ms(length) }, 0);
-        first.convert(|first| first.map(|(_, record)| record))
+        let first = self.key_for(name, id).keyed(name, Once { length_ms: ms(length) }, 0);
+        first.convert(|first| first.map_in_scope(|(_, record)| record))
     }
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use millpond_connector::controls;
 use serde::{Deserialize, Serialize};
 
+use super::progress::Report;
+
 /// How the watermark of a stream follows the times of its records.
 ///
 /// A watermark of 12:00 says that all records from before 12:00 have probably arrived. Windows up to then are complete. A record
@@ -123,6 +125,8 @@ pub(crate) struct Reading {
     /// `None`: nobody knows what the input had at the time of this batch.
     interval_ms: Option<u64>,
     by_name: OnceLock<BTreeMap<String, Part>>,
+    /// Instead of parts: the newest report of each writer in this batch.
+    reports: Mutex<BTreeMap<usize, Report>>,
 }
 
 /// The first and the last time in a partition of a batch, if there are any.
@@ -143,7 +147,30 @@ struct Part {
 impl Reading {
     pub(crate) fn new(parts: Vec<InputPart>, interval_ms: Option<u64>) -> Self {
         let times = Mutex::new(vec![Times::default(); parts.len()]);
-        Reading { parts, times, interval_ms, by_name: OnceLock::new() }
+        Reading { parts, times, interval_ms, by_name: OnceLock::new(), reports: Mutex::default() }
+    }
+
+    /// Returns whether the batch says nothing about the source.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.interval_ms.is_none()
+    }
+
+    /// Returns whether the source has no partition in this batch.
+    pub(super) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Notes the newest report of a writer.
+    pub(super) fn report(&self, writer: usize, report: Report) {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).insert(writer, report);
+    }
+
+    /// Replaces the reports of those of the `writers` that have a new one.
+    pub(super) fn update(&self, reports: &mut Vec<Report>, writers: usize) {
+        reports.resize(writers, Report::default());
+        for (writer, report) in self.reports.lock().unwrap_or_else(PoisonError::into_inner).range(..writers) {
+            reports[*writer] = *report;
+        }
     }
 
     /// Notes the times in a partition. Another attempt of the task finds the same.
@@ -228,17 +255,20 @@ impl Mark {
         };
         self.partitions = reading.by_name().iter().map(after).collect();
 
-        let mut active = self.partitions.iter().filter(|partition| !partition.is_idle(settings)).peekable();
-        let (reached_ms, paced_ms) = if active.peek().is_some() {
-            // `None` is less than any time: a partition without a record holds the watermark.
-            (active.map(|partition| partition.newest_ms).min().flatten(), None)
-        } else {
-            // No partition waits for another one. Event time goes on as if records came.
-            let newest_ms = self.partitions.iter().filter_map(|partition| partition.newest_ms).max();
-            (newest_ms, self.watermark_ms.map(|watermark_ms| watermark_ms.saturating_add(interval_ms)))
-        };
-        let reached_ms = reached_ms.map(|newest_ms| newest_ms.saturating_sub(settings.bound_ms));
-        self.watermark_ms = self.watermark_ms.max(reached_ms).max(paced_ms);
+        // If no partition waits for another one, event time goes on as if records came.
+        let paced_ms = self.watermark_ms.filter(|_| self.slowest(settings).is_none());
+        let paced_ms = paced_ms.map(|watermark_ms| watermark_ms.saturating_add(interval_ms));
+        self.watermark_ms = self.watermark_ms.max(self.reached_ms(settings)).max(paced_ms);
+    }
+
+    /// Returns the watermark that follows from the records alone. It goes back if an idle partition returns.
+    pub(super) fn reached_ms(&self, settings: Watermarks) -> Option<u64> {
+        let active = self.partitions.iter().filter(|partition| !partition.is_idle(settings));
+        // `None` is less than any time: a partition without a record holds the watermark.
+        let slowest_ms = active.map(|partition| partition.newest_ms).min();
+        let newest_ms =
+            slowest_ms.unwrap_or_else(|| self.partitions.iter().filter_map(|partition| partition.newest_ms).max());
+        newest_ms.map(|newest_ms| newest_ms.saturating_sub(settings.bound_ms))
     }
 }
 

@@ -148,7 +148,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 .fail(format!("initial_state(..) of `{}`: after per_task(), no task has a key for itself", self.label));
         }
         // In a cluster, each task has the states of its own keys.
-        let states = states.into_iter().filter(|(key, _)| self.graph.has_key(key));
+        let states = states.into_iter().filter(|(key, _)| self.graph.has_key(&self.scope, key));
         let outcome = match &self.operator {
             Some(operator) => operator.give_initial(GivenStates::new(states)),
             None => Err(not_directly()),

@@ -1,0 +1,256 @@
+//! Event time across the tasks of a cluster.
+//!
+//! After the records of each batch, a task sends its [`Report`] to every reader, in the same partition and transaction. A reader that
+//! has a report therefore has the records that it covers, and a replay finds both at the same offsets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled};
+use millpond_connector::codec;
+use millpond_connector::error::{Error, Result};
+use millpond_connector::sink::Records;
+use millpond_state::Operator;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::progress::{InputKind, Progress, Readings, Report};
+use super::{EventStream, Origin, Reading};
+use crate::exec::{Stage, Task};
+use crate::rdd::{Compute, Key, Out, Rdd, RddEnv};
+use crate::stream::scope::{Scope, task_of_key};
+use crate::stream::shuffle::{Boxed, decode_key, encode_by_key, encode_to_shard};
+use crate::stream::state::Salts;
+use crate::stream::{BatchRun, DStream};
+
+/// The value of a record in the topic.
+#[derive(Serialize, Deserialize)]
+enum Sent<V> {
+    Record { time_ms: u64, value: V },
+    Report { writer: u32, report: Report },
+}
+
+impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, (K, V)> {
+    /// Brings all records of a key to the same task of a cluster, like [`DStream::shuffle`]. The records keep their times.
+    ///
+    /// Afterwards the watermark is the smallest of all tasks. A dead or slow task delays windows, and its records do not become late.
+    ///
+    /// ```
+    /// # use millpond::{event::EventStream, prelude::*};
+    /// # fn f(bids: EventStream<'_, (u64, u64)>) {
+    /// bids.shuffle("by-auction").tumbling(minutes(1)).reduce("highest", u64::max).into_stream().print();
+    /// # }
+    /// ```
+    pub fn shuffle(self, name: &str) -> EventStream<'g, (K, V)> {
+        self.send(
+            name,
+            Scope::WholeKeys,
+            |time_ms, (key, value), out| encode_by_key(key, &Sent::Record { time_ms, value }, out),
+            |record, value: V| Ok((decode_key(record)?, value)),
+        )
+    }
+}
+
+impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
+    /// Brings all records to the first task of a cluster, like [`DStream::gather`]. The records keep their times.
+    ///
+    /// ```
+    /// # use millpond::{event::EventStream, prelude::*};
+    /// # fn f(cents: EventStream<'_, u64>) {
+    /// cents.gather("all").key_by(|_| ()).tumbling(minutes(1)).reduce("highest", u64::max).into_stream().print();
+    /// # }
+    /// ```
+    pub fn gather(self, name: &str) -> EventStream<'g, T> {
+        self.send(
+            name,
+            Scope::Gathered,
+            |time_ms, value, out| encode_to_shard(0, &Sent::Record { time_ms, value }, out),
+            |_, value: T| Ok(value),
+        )
+    }
+
+    fn send<V: DeserializeOwned>(
+        self,
+        name: &str,
+        scope: Scope,
+        encode: impl Fn(u64, &T, &mut Records) -> Result<()> + Send + Sync + 'static,
+        decode: impl Fn(&Shuffled, V) -> Result<T> + Copy + Send + Sync + 'static,
+    ) -> EventStream<'g, T> {
+        let graph = self.records.graph.clone();
+        let Some(storage) = graph.cluster() else { return self.apply(|records| records) };
+        let (writer, tasks) = (storage.task.number, storage.task.count);
+        let readers = if scope == Scope::Gathered { 1 } else { tasks };
+        let Shuffle { sink, source } = storage.log.shuffle(name);
+
+        let (origins, state, salts) = (self.origins, Progress::register(&graph, name), Arc::<Salts>::default());
+        let report = move |run: &Arc<BatchRun>| {
+            if run.is_missed {
+                return Ok(Rdd::nothing(run.env.clone()));
+            }
+            let (readings, state) = (Origin::readings(&origins, run)?, state.operator()?);
+            Ok(Rdd::new(run.env.clone(), ReportRdd { readings, state, salts: salts.clone(), env: run.env.clone() }))
+        };
+        self.records.sink_with_trailer(
+            &format!("{name}.out"),
+            Boxed(sink),
+            move |(time_ms, record), _, out| encode(*time_ms, record, out),
+            Arc::new(report),
+            move |report: &Report, _, out| {
+                let sent = Sent::<()>::Report { writer, report: *report };
+                let first_shard = |reader: u32| (reader * u32::from(SHARDS)).div_ceil(tasks) as u8;
+                (0..readers).try_for_each(|reader| encode_to_shard(first_shard(reader), &sent, out))
+            },
+        );
+
+        graph.add_shuffle(name);
+        let origin = Origin::reported(&graph, name, InputKind::Shuffle { tasks });
+        let of_reports = origin.source.clone();
+        let decode = move |record: &Shuffled| {
+            Ok(match codec::decode(&record.value)? {
+                Sent::Record { time_ms, value } => Sent::Record { time_ms, value: decode(record, value)? },
+                Sent::Report { writer, report } => Sent::Report { writer, report },
+            })
+        };
+        let received: DStream<'g, (u64, T)> = graph.add_stream(name, source).apply("times", move |parent, _, run| {
+            Ok(Rdd::new(run.env.clone(), ReceivedRdd { parent, decode, reading: (of_reports.reading)(run)? }))
+        });
+        let origins = if graph.is_elsewhere(&scope) { Vec::new() } else { vec![origin] };
+        EventStream { records: received.in_scope(scope), origins, lates: None }
+    }
+}
+
+impl<'g, T: Send + 'static> EventStream<'g, T> {
+    /// Accepts that each task of a cluster computes its own result from here on, like [`DStream::per_task`].
+    ///
+    /// ```
+    /// # use millpond::{event::EventStream, prelude::*};
+    /// # fn f(bids: EventStream<'_, (u64, u64)>) {
+    /// bids.per_task().tumbling(minutes(1)).reduce("highest-of-task", u64::max).into_stream().print();
+    /// # }
+    /// ```
+    pub fn per_task(self) -> EventStream<'g, T> {
+        self.apply(DStream::per_task)
+    }
+
+    /// Like [`map`](EventStream::map), for a function that changes no key.
+    pub(super) fn map_in_scope<U: Send + 'static>(
+        self,
+        f: impl Fn(T) -> U + Send + Sync + 'static,
+    ) -> EventStream<'g, U> {
+        let scope = self.records.scope.clone();
+        self.map(f).apply(|records| records.in_scope(scope))
+    }
+
+    /// Like [`key_by`](EventStream::key_by), for an operator that finds its keys itself. After a shuffle, they must be those of the
+    /// shuffle, which only the records can show.
+    pub(super) fn key_for<K: Key>(
+        self,
+        operator: &str,
+        key: impl Fn(&T) -> K + Send + Sync + 'static,
+    ) -> EventStream<'g, (K, T)> {
+        let graph = self.records.graph.clone();
+        let Some(tasks) = graph.tasks().filter(|_| self.records.scope == Scope::WholeKeys) else {
+            return self.key_by(key);
+        };
+        let (own, operator) = (graph.task_number(), operator.to_owned());
+        let checked = move |(time_ms, record): (u64, T)| {
+            let key = key(&record);
+            if task_of_key(&key, tasks).is_some_and(|task| task != own) {
+                return Err(Error::configuration(format!(
+                    "`{operator}` needs all records with the same id in one task, but they were shuffled by another key. Make the id \
+                     the key of the shuffle before it"
+                )));
+            }
+            Ok((time_ms, (key, record)))
+        };
+        self.apply(|records| records.try_map(checked).in_scope(Scope::WholeKeys))
+    }
+}
+
+impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
+    /// Applies a function to each value. The keys stay, so a cluster needs no further [`shuffle`](EventStream::shuffle).
+    ///
+    /// ```
+    /// # use millpond::event::EventStream;
+    /// # fn f<'g>(cents: EventStream<'g, (String, u64)>) -> EventStream<'g, (String, u64)> {
+    /// cents.map_values(|cents| cents / 100)
+    /// # }
+    /// ```
+    pub fn map_values<U: Send + 'static>(self, f: impl Fn(V) -> U + Send + Sync + 'static) -> EventStream<'g, (K, U)> {
+        self.map_in_scope(move |(key, value)| (key, f(value)))
+    }
+}
+
+/// The report of this task. It is computed after the records of the batch.
+struct ReportRdd {
+    readings: Readings,
+    state: Operator<Progress>,
+    salts: Arc<Salts>,
+    env: Arc<RddEnv>,
+}
+
+impl Compute<Report> for ReportRdd {
+    fn partitions(&self) -> usize {
+        1
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        Vec::new()
+    }
+
+    fn compute(&self, _: usize, task: &Task, out: &mut Out<'_, Report>) -> Result<()> {
+        // Silence does not advance it: only a reader knows whether all tasks are idle.
+        let advanced = Progress::advance_stored(&self.state, &self.salts, 0, &self.readings, 0, &self.env, task)?;
+        out(vec![advanced.report])
+    }
+
+    fn retryable(&self) -> bool {
+        true
+    }
+
+    fn repeatable(&self) -> bool {
+        false
+    }
+}
+
+/// Separates the records of a shuffle from the reports.
+struct ReceivedRdd<F> {
+    parent: Rdd<'static, Shuffled>,
+    decode: F,
+    reading: Arc<Reading>,
+}
+
+impl<T, F: Fn(&Shuffled) -> Result<Sent<T>> + Send + Sync> Compute<(u64, T)> for ReceivedRdd<F> {
+    fn partitions(&self) -> usize {
+        self.parent.op.partitions()
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        self.parent.op.dependencies()
+    }
+
+    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, T)>) -> Result<()> {
+        let mut newest = BTreeMap::new();
+        self.parent.op.compute(partition, task, &mut |chunk| {
+            let mut records = Vec::with_capacity(chunk.len());
+            for record in &chunk {
+                match (self.decode)(record)? {
+                    Sent::Record { time_ms, value } => records.push((time_ms, value)),
+                    Sent::Report { writer, report } => drop(newest.insert(writer as usize, report)),
+                }
+            }
+            if records.is_empty() { Ok(()) } else { out(records) }
+        })?;
+        // Only at the end, so that a slower attempt of the task cannot put an older report back.
+        newest.into_iter().for_each(|(writer, report)| self.reading.report(writer, report));
+        Ok(())
+    }
+
+    fn retryable(&self) -> bool {
+        self.parent.op.retryable()
+    }
+
+    fn repeatable(&self) -> bool {
+        self.parent.op.repeatable()
+    }
+}
