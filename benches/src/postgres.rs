@@ -39,6 +39,7 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
             application: "bench".into(),
             deployment: [1; 16],
             run: [1; 16],
+            epoch: 0,
             remembered: Vec::new(),
             directory: directory.to_owned(),
             shared: Arc::new(Shared::default()),

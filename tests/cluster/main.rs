@@ -2,6 +2,7 @@
 //!
 //! `tests/conformance/cluster.rs` has the cases that need no servers. The chaos suite kills processes (`kafka-cluster`).
 
+mod sinks;
 mod tasks;
 
 use std::collections::BTreeMap;

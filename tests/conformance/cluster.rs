@@ -342,6 +342,7 @@ fn what_another_machine_could_not_continue_is_refused() {
         Ok(())
     }));
     assert!(files.contains("sink `files`") && files.contains("on the disk of this machine"), "{files}");
+    assert!(files.contains("ObjectSink::text("), "{files}");
 }
 
 #[test]

@@ -54,6 +54,7 @@ fn sink_start(application: &str) -> SinkStart {
         application: application.into(),
         deployment: [0; 16],
         run: [0; 16],
+        epoch: 0,
         remembered: Vec::new(),
         directory: "unused".into(),
         shared: Arc::new(Shared::default()),

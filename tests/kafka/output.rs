@@ -25,6 +25,7 @@ impl Output {
             application: application.into(),
             deployment: [7; 16],
             run: [1; 16],
+            epoch: 0,
             remembered: Vec::new(),
             directory: "unused".into(),
             shared: Arc::new(Shared::default()),

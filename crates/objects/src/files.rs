@@ -43,6 +43,8 @@ const PUT_TRIES: u32 = 5;
 pub struct ObjectFiles {
     url: String,
     root: PathBuf,
+    /// The part of the root after the URL; usually empty.
+    folder: PathBuf,
     settings: Vec<(String, String)>,
     opened: Arc<Mutex<Option<Arc<Opened>>>>,
 }
@@ -56,7 +58,13 @@ impl ObjectFiles {
     /// Names the objects below a prefix. Does not connect.
     pub fn at(url: impl Into<String>) -> Self {
         let url = url.into();
-        ObjectFiles { root: url.trim_end_matches('/').into(), url, settings: Vec::new(), opened: Arc::default() }
+        ObjectFiles {
+            root: url.trim_end_matches('/').into(),
+            folder: PathBuf::new(),
+            url,
+            settings: Vec::new(),
+            opened: Arc::default(),
+        }
     }
 
     /// Sets an option of the client, such as `aws_region`, `aws_endpoint` or `aws_allow_http`; on HDFS, a property of Hadoop.
@@ -91,6 +99,11 @@ impl ObjectFiles {
     /// Returns the same objects over a client of its own, whose requests can be cancelled.
     pub(crate) fn separate(&self) -> Self {
         ObjectFiles { opened: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns the objects below a longer prefix. They share the client with these.
+    pub(crate) fn below(&self, folder: &str) -> Self {
+        ObjectFiles { root: self.root.join(folder), folder: self.folder.join(folder), ..self.clone() }
     }
 
     /// Ends the requests under way, and all later ones, with an error.
@@ -149,7 +162,7 @@ impl FileStore for ObjectFiles {
 
     fn list(&self, known: &mut dyn FnMut(&Path) -> bool) -> Result<Vec<StoredFile>> {
         let opened = self.opened()?;
-        let prefix = &opened.location.prefix;
+        let prefix = &opened.key(&self.url, &self.folder)?;
         let (what, mut files) = (format!("cannot list {}", self.root.display()), Vec::new());
         let mut listing = opened.location.store.list(Some(prefix));
         // Each step has its own limit: there can be many pages.
@@ -167,7 +180,7 @@ impl FileStore for ObjectFiles {
 
     fn open(&self, path: &Path, range: Range<u64>) -> Result<Option<Box<dyn FileReader>>> {
         let (opened, name) = (self.opened()?, self.name(path));
-        let key = opened.key(&name, path)?;
+        let key = opened.key(&name, &self.folder.join(path))?;
         let what = format!("cannot read {name}");
         let read = |range: Range<u64>| {
             let options = GetOptions { range: Some(GetRange::Bounded(range)), ..GetOptions::default() };
@@ -191,13 +204,13 @@ impl FileStore for ObjectFiles {
 
     fn create(&self, path: &Path) -> Result<Box<dyn FileWriter>> {
         let (opened, name) = (self.opened()?, self.name(path));
-        let key = opened.key(&name, path)?;
+        let key = opened.key(&name, &self.folder.join(path))?;
         Ok(Box::new(ObjectWriter { opened, name, key, content: Vec::new(), size: 0 }))
     }
 
     fn delete(&self, path: &Path) -> Result<()> {
         let (opened, name) = (self.opened()?, self.name(path));
-        let key = opened.key(&name, path)?;
+        let key = opened.key(&name, &self.folder.join(path))?;
         let request = found(opened.location.store.delete(&key));
         opened.requests.run(&format!("cannot delete {name}"), request).map(drop)
     }

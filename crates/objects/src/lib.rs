@@ -7,6 +7,7 @@
 #[cfg(feature = "s3")]
 #[doc(hidden)]
 pub mod aws;
+mod commits;
 mod failpoint;
 mod files;
 mod format;

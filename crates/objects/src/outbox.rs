@@ -16,6 +16,9 @@ const OWN: &str = "_millpond";
 /// Name of the note.
 const NOTE: &str = "shipment.json";
 
+/// Name of the file that says that commits are in the store.
+const MOVED: &str = "in-store";
+
 /// The output directory of a file sink.
 pub(crate) struct Outbox(pub(crate) PathBuf);
 
@@ -33,6 +36,28 @@ pub(crate) struct Shipment {
 }
 
 impl Outbox {
+    /// Returns whether a sink has ever committed here.
+    pub(crate) fn was_used(&self) -> bool {
+        self.0.join(OWN).is_dir()
+    }
+
+    /// Returns whether the sink has run in a cluster. Its cursor is in the store from then on.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.0.join(MOVED).exists()
+    }
+
+    /// Notes durably that the sink commits in the store.
+    pub(crate) fn set_moved(&self) -> Result<()> {
+        if self.has_moved() {
+            return Ok(());
+        }
+        let path = self.0.join(MOVED);
+        fs::create_dir_all(&self.0)
+            .and_then(|()| fs::write(&path, ""))
+            .map_err(|error| failed("write", &path, error))?;
+        sync_directory(&self.0)
+    }
+
     /// Returns the committed files, the oldest first.
     pub(crate) fn waiting(&self) -> Result<Vec<Waiting>> {
         let mut found = Vec::new();

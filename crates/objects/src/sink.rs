@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_connector::cluster::Task;
 use millpond_connector::files::{FileStore, Finished};
 use millpond_connector::sink::{
     Cursor, Encode, EncodedSink, Guarantee, Json, Records, Sink, SinkStart, SourcePositions, Text,
@@ -17,6 +18,7 @@ use millpond_local::FileSink;
 #[cfg(feature = "parquet")]
 use serde::de::DeserializeOwned;
 
+use crate::commits::Commits;
 use crate::files::ObjectFiles;
 use crate::format::Format;
 use crate::outbox::Outbox;
@@ -41,6 +43,8 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(20);
 /// minute, they become one object below the prefix. It appears complete, and never changes. After a crash, the next process
 /// continues with what is on the disk.
 ///
+/// In a cluster, each batch is committed in the store instead, below `_millpond/`, and each task writes objects of its own.
+///
 /// ```
 /// use std::time::Duration;
 /// use millpond::objects::{ObjectFiles, ObjectSink};
@@ -55,6 +59,9 @@ pub struct ObjectSink<E = Text> {
     format: Format,
     schedule: Schedule,
     started: Option<Started<E>>,
+    task: Option<Task>,
+    /// Replaces `started` once the sink has run in a cluster.
+    commits: Option<Commits>,
 }
 
 /// Bytes written since the last commit are counted when it succeeds.
@@ -136,7 +143,7 @@ fn columns<T: DeserializeOwned>(names: &[String]) -> Format {
 impl<E> ObjectSink<E> {
     fn new(files: ObjectFiles, encoder: E, format: Format) -> Self {
         let schedule = Schedule { object_limit_bytes: 64 << 20, object_interval: Duration::from_secs(60) };
-        ObjectSink { files, encoder, format, schedule, started: None }
+        ObjectSink { files, encoder, format, schedule, started: None, task: None, commits: None }
     }
 
     /// Approximate maximum size of an object, which is kept in memory while it is written. Default: 64 MiB; at most 512 MiB.
@@ -160,7 +167,14 @@ impl<E> ObjectSink<E> {
     /// Notes that this pipeline owns the prefix, or finds another owner.
     fn own(&self, start: &SinkStart) -> Result<()> {
         let deployment: String = start.deployment.iter().map(|byte| format!("{byte:02x}")).collect();
-        let owner = format!("{deployment} {} {}\n", start.application, start.name);
+        let of_directory = format!("{deployment} {} {}\n", start.application, start.name);
+        // The tasks of a cluster share the prefix. Their cursors show to which deployments they belong.
+        let application = self.task.as_ref().map_or(&start.application, |task| &task.application);
+        let owner = if self.started.is_none() {
+            format!("cluster {application} {}\n", start.name)
+        } else {
+            of_directory.clone()
+        };
         if self.files.write_once(Path::new(OWNER), owner.as_bytes())? == Finished::Created {
             return Ok(());
         }
@@ -169,7 +183,7 @@ impl<E> ObjectSink<E> {
             let cannot = |error| Error::new(ErrorKind::Retry, format!("cannot read {OWNER}")).with_source(error);
             std::io::Read::read_to_string(&mut reader, &mut found).map_err(cannot)?;
         }
-        if found == owner {
+        if found == owner || found == of_directory {
             return Ok(());
         }
         let (root, found) = (self.files.root().display(), found.trim());
@@ -211,19 +225,130 @@ where
         format!("{} objects in {}", self.format.name(), self.files.root().display())
     }
 
+    fn join(&mut self, task: &Task) {
+        self.task = Some(task.clone());
+    }
+
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        let started = match &mut self.started {
-            Some(started) => started,
-            None => {
-                let local = FileSink::staging(&start.directory, self.encoder.clone(), self.format.staged()?);
-                let local = local.part_limit_bytes(self.schedule.object_limit_bytes);
-                self.started.insert(Started { uncommitted_bytes: 0, shipper: None, local })
+        let (outbox, format) = (Outbox(start.directory.clone()), self.format.staged()?);
+        if self.task.is_some() || outbox.has_moved() {
+            let task = self.task.as_ref().map_or(0, |task| task.number);
+            let commits = self.commits.get_or_insert_with(|| {
+                // Its requests end with the sink, but not those of a source.
+                self.files = self.files.separate();
+                Commits::new(&self.files, self.format.clone(), self.schedule, task)
+            });
+            let cursor = commits.read_cursor()?;
+            // An application that moves into a cluster still has its cursor on the local disk.
+            if cursor.is_some() || !outbox.was_used() {
+                self.started = None;
+                return Ok(cursor);
             }
-        };
+        }
+        let started = self.started.get_or_insert_with(|| {
+            let local = FileSink::staging(&start.directory, self.encoder.clone(), format);
+            Started {
+                uncommitted_bytes: 0,
+                shipper: None,
+                local: local.part_limit_bytes(self.schedule.object_limit_bytes),
+            }
+        });
         started.local.read_cursor(start)
     }
 
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
+        let cursor = if self.commits.is_some() && self.started.is_none() {
+            self.own(start)?;
+            None
+        } else {
+            self.fence_locally(start)?
+        };
+        let Some(commits) = &mut self.commits else { return Ok(cursor) };
+        if let Some(shipper) = self.started.as_ref().and_then(|started| started.shipper.as_ref()) {
+            shipper.flush(LIMIT)?;
+        }
+        self.started = None;
+        Outbox(start.directory.clone()).set_moved()?;
+        commits.fence(start, cursor)
+    }
+
+    fn remember(&self) -> Vec<u8> {
+        self.started.as_ref().map(|started| started.local.remember()).unwrap_or_default()
+    }
+
+    fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
+        if self.commits.is_some() {
+            return Ok(());
+        }
+        let started = self.started()?;
+        if let Some(shipper) = &started.shipper {
+            shipper.wait_for_room(WAITING_LIMIT_BYTES, LIMIT)?;
+        }
+        started.local.begin(batch, positions)
+    }
+
+    fn takes_several_batches(&self) -> bool {
+        true
+    }
+
+    fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
+        if let Some(commits) = &mut self.commits {
+            return commits.write(batch, &records);
+        }
+        let started = self.started()?;
+        started.uncommitted_bytes += records.bytes() as u64;
+        started.local.write(batch, records)
+    }
+
+    fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
+        if let Some(commits) = &mut self.commits {
+            return commits.prepare(cursor);
+        }
+        self.started()?.local.prepare(cursor)
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        if let Some(commits) = &mut self.commits {
+            return commits.commit();
+        }
+        let started = self.started()?;
+        started.local.commit()?;
+        let bytes = std::mem::take(&mut started.uncommitted_bytes);
+        if let Some(shipper) = &started.shipper {
+            shipper.committed(bytes);
+        }
+        self.flush_if_each_commit_waits()
+    }
+
+    fn abort(&mut self) -> Result<()> {
+        if let Some(commits) = &mut self.commits {
+            commits.abort();
+            return Ok(());
+        }
+        let started = self.started()?;
+        started.uncommitted_bytes = 0;
+        started.local.abort()
+    }
+
+    fn close(&mut self) {
+        if let Some(Err(error)) = self.commits.take().map(|commits| commits.close(CLOSE_LIMIT)) {
+            tracing::warn!(%error, "committed output is in no object yet; the next owner of the task writes it");
+        }
+        let Some(mut started) = self.started.take() else { return };
+        if let Some(shipper) = started.shipper.take()
+            && let Err(error) = shipper.flush(CLOSE_LIMIT)
+        {
+            tracing::warn!(%error, "committed output is still on the local disk, and is written after the next start");
+        }
+        started.local.close();
+    }
+}
+
+impl<E> ObjectSink<E> {
+    fn fence_locally(&mut self, start: &SinkStart) -> Result<Option<Cursor>>
+    where
+        FileSink<E>: Sink,
+    {
         let cursor = self.started()?.local.fence(start)?;
         if self.started()?.shipper.is_none() {
             self.own(start)?;
@@ -237,64 +362,6 @@ where
         Ok(cursor)
     }
 
-    fn is_local(&self) -> bool {
-        true
-    }
-
-    fn remember(&self) -> Vec<u8> {
-        self.started.as_ref().map(|started| started.local.remember()).unwrap_or_default()
-    }
-
-    fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
-        let started = self.started()?;
-        if let Some(shipper) = &started.shipper {
-            shipper.wait_for_room(WAITING_LIMIT_BYTES, LIMIT)?;
-        }
-        started.local.begin(batch, positions)
-    }
-
-    fn takes_several_batches(&self) -> bool {
-        true
-    }
-
-    fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
-        let started = self.started()?;
-        started.uncommitted_bytes += records.bytes() as u64;
-        started.local.write(batch, records)
-    }
-
-    fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
-        self.started()?.local.prepare(cursor)
-    }
-
-    fn commit(&mut self) -> Result<()> {
-        let started = self.started()?;
-        started.local.commit()?;
-        let bytes = std::mem::take(&mut started.uncommitted_bytes);
-        if let Some(shipper) = &started.shipper {
-            shipper.committed(bytes);
-        }
-        self.flush_if_each_commit_waits()
-    }
-
-    fn abort(&mut self) -> Result<()> {
-        let started = self.started()?;
-        started.uncommitted_bytes = 0;
-        started.local.abort()
-    }
-
-    fn close(&mut self) {
-        let Some(mut started) = self.started.take() else { return };
-        if let Some(shipper) = started.shipper.take()
-            && let Err(error) = shipper.flush(CLOSE_LIMIT)
-        {
-            tracing::warn!(%error, "committed output is still on the local disk, and is written after the next start");
-        }
-        started.local.close();
-    }
-}
-
-impl<E> ObjectSink<E> {
     fn flush_if_each_commit_waits(&mut self) -> Result<()> {
         let waits = self.schedule.object_interval.is_zero();
         match &self.started()?.shipper {

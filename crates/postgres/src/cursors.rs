@@ -1,10 +1,13 @@
 //! The table of cursors: one row for each sink, written in the transaction of its output.
 //!
 //! Every fence gives the rows a new epoch. A commit of an older epoch finds no row to change, and fails.
+//!
+//! In a cluster, one more row has the epoch of the task's newest owner (CL10). Each step of a fence is a single statement that checks
+//! this row, so a process that pauses between two steps holds no lock and cannot disturb its successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_connector::sink::Cursor;
+use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::{Error, ErrorKind, Result};
 use tokio_postgres::error::SqlState;
 
@@ -13,6 +16,9 @@ use crate::session::Session;
 /// What `CREATE TABLE IF NOT EXISTS` answers if another session creates the table at the same moment.
 const CREATED_TWICE: [SqlState; 3] =
     [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];
+
+/// Name of the row with the epoch of the task. No sink can have it, because it contains a slash.
+const OWNER: &str = "cluster/owner";
 
 /// Where the cursors of one application are.
 pub(crate) struct Cursors {
@@ -39,21 +45,33 @@ impl Cursors {
     }
 
     /// Ends the sessions of earlier processes, gives every sink a new epoch and returns the cursors, which are final now.
-    pub(crate) fn fence(&self, session: &Session, sinks: &BTreeSet<String>) -> Result<BTreeMap<String, Fenced>> {
+    pub(crate) fn fence(
+        &self,
+        session: &Session,
+        sinks: &BTreeSet<String>,
+        start: &SinkStart,
+    ) -> Result<BTreeMap<String, Fenced>> {
         if !self.exists(session)? {
             self.create(session)?;
         }
-        self.end_sessions(session)?;
+        self.claim(session, start)?;
+        let is_owner = self.is_owner(start.epoch);
+        self.end_sessions(session, &is_owner)?;
         let names: Vec<&String> = sinks.iter().collect();
         // An earlier program may have had other sinks.
-        let sql = format!("UPDATE {} SET epoch = epoch + 1 WHERE application = $1 AND sink <> ALL ($2)", self.table);
+        let sql = format!(
+            "UPDATE {} SET epoch = epoch + 1 WHERE application = $1 AND sink <> ALL ($2) AND sink <> '{OWNER}' \
+             AND {is_owner}",
+            self.table
+        );
         session.run(&self.cannot("fence earlier processes with"), async {
             session.client().execute(&sql, &[&self.application, &names]).await
         })?;
         // Waits until an open transaction of an earlier session has ended.
         let sql = format!(
             "INSERT INTO {table} AS old (application, sink, epoch, pid, backend_start) SELECT $1, sink, 1, a.pid, \
-             a.backend_start FROM unnest($2::text[]) AS sink, pg_stat_activity a WHERE a.pid = pg_backend_pid() ORDER BY sink \
+             a.backend_start FROM unnest($2::text[]) AS sink, pg_stat_activity a WHERE a.pid = pg_backend_pid() \
+             AND {is_owner} ORDER BY sink \
              ON CONFLICT (application, sink) DO UPDATE SET epoch = old.epoch + 1, pid = excluded.pid, backend_start = \
              excluded.backend_start RETURNING sink, epoch, cursor",
             table = self.table
@@ -61,11 +79,44 @@ impl Cursors {
         let rows = session.run(&self.cannot("fence earlier processes with"), async {
             session.client().query(&sql, &[&self.application, &names]).await
         })?;
+        if rows.len() < names.len() {
+            self.claim(session, start)?;
+            return Err(Error::new(ErrorKind::Retry, format!("table {} was changed during a fence", self.table)));
+        }
         let fenced = |row: &tokio_postgres::Row| {
             let cursor: Option<&[u8]> = row.get(2);
             Ok((row.get(0), Fenced { epoch: row.get(1), cursor: cursor.map(|bytes| self.decode(bytes)).transpose()? }))
         };
         rows.iter().map(fenced).collect()
+    }
+
+    /// Stores the epoch of the task, or fails if a higher one is there.
+    fn claim(&self, session: &Session, start: &SinkStart) -> Result<()> {
+        if start.epoch == 0 {
+            return Ok(());
+        }
+        let sql = format!(
+            "INSERT INTO {} AS old (application, sink, epoch) VALUES ($1, '{OWNER}', {}) ON CONFLICT (application, sink) DO \
+             UPDATE SET epoch = greatest(old.epoch, excluded.epoch) RETURNING epoch",
+            self.table, start.epoch
+        );
+        let row = session.run(&self.cannot("fence earlier processes with"), async {
+            session.client().query_one(&sql, &[&self.application]).await
+        })?;
+        start
+            .check_epoch(row.get::<_, i64>(0).unsigned_abs())
+            .map_err(|error| error.context(format!("table {}", self.table)))
+    }
+
+    /// Returns the SQL condition that the task still has this epoch. Its lock makes the next claim wait for the statement.
+    fn is_owner(&self, epoch: u64) -> String {
+        match epoch {
+            0 => "true".to_owned(),
+            _ => format!(
+                "EXISTS (SELECT FROM {} o WHERE o.application = $1 AND o.sink = '{OWNER}' AND o.epoch = {epoch} FOR SHARE)",
+                self.table
+            ),
+        }
     }
 
     /// Adds the cursors to the open transaction.
@@ -130,10 +181,11 @@ impl Cursors {
     }
 
     /// Ends the sessions of this role that have fenced these cursors before. A stopped process would keep its locks.
-    fn end_sessions(&self, session: &Session) -> Result<()> {
+    fn end_sessions(&self, session: &Session, is_owner: &str) -> Result<()> {
         let sql = format!(
             "SELECT count(pg_terminate_backend(pid)) FROM (SELECT DISTINCT a.pid FROM {} c JOIN pg_stat_activity a ON a.pid = \
-             c.pid AND a.backend_start = c.backend_start WHERE c.application = $1 AND a.pid <> pg_backend_pid()) AS earlier",
+             c.pid AND a.backend_start = c.backend_start WHERE c.application = $1 AND a.pid <> pg_backend_pid() \
+             AND {is_owner}) AS earlier",
             self.table
         );
         session.run(&self.cannot("end the sessions of earlier processes in"), async {

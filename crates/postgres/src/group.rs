@@ -118,15 +118,19 @@ impl Group {
 
     /// Fences every earlier session and returns the cursor, which is final now. `seen` is the generation of the sink's last
     /// fence: one fence serves all sinks.
-    pub(crate) fn fence(&self, sink: &str, seen: u64) -> Result<(u64, Option<Cursor>)> {
+    pub(crate) fn fence(&self, sink: &str, seen: u64, start: &SinkStart) -> Result<(u64, Option<Cursor>)> {
         let mut state = self.state();
         let is_fenced = state.generation > seen
             && state.epochs.contains_key(sink)
             && matches!(state.transaction, Transaction::None | Transaction::Committed(_));
         if !is_fenced {
             state.roll_back();
+            if state.session.is_none() {
+                // A follower may have connected long ago.
+                state.session = Some(Session::open(&self.options, &self.cursors.application)?);
+            }
             let sinks = state.tables.keys().cloned().collect();
-            let fenced = state.attempt(|state| self.cursors.fence(state.session()?, &sinks))?;
+            let fenced = state.attempt(|state| self.cursors.fence(state.session()?, &sinks, start))?;
             fail::fail_point!(crate::failpoint::SINK_FENCED);
             state.generation += 1;
             state.transaction = Transaction::None;

@@ -165,9 +165,9 @@ impl Sink for PostgresSink {
         joined.group.join(&self.options, &joined.name)
     }
 
-    fn fence(&mut self, _: &SinkStart) -> Result<Option<Cursor>> {
+    fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         let joined = self.joined()?;
-        let (generation, cursor) = joined.group.fence(&joined.name, joined.generation)?;
+        let (generation, cursor) = joined.group.fence(&joined.name, joined.generation, start)?;
         joined.generation = generation;
         Ok(cursor)
     }

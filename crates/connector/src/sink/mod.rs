@@ -64,7 +64,8 @@ pub trait Sink: Send + 'static {
     /// final.
     ///
     /// # Errors
-    /// Same as [`read_cursor`](Sink::read_cursor).
+    /// Same as [`read_cursor`](Sink::read_cursor). [`ErrorKind::TakenOver`] if a higher [`epoch`](SinkStart::epoch) has fenced before;
+    /// that process must not be disturbed.
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>>;
 
     /// Returns data to store in each checkpoint. The next start receives it as [`SinkStart::remembered`].
@@ -121,6 +122,9 @@ pub struct SinkStart {
     pub deployment: [u8; 16],
     /// Random id of this process start.
     pub run: [u8; 16],
+    /// A fencing token below 2^63. It rises with every new owner of a task, and stays the same over recoveries within one run. It is 0
+    /// outside of a cluster, and in [`read_cursor`](Sink::read_cursor).
+    pub epoch: u64,
     /// What [`remember`](Sink::remember) returned before the newest checkpoint, in the sink's own encoding: a cluster
     /// id and transactional ids, for example. Empty at the first start.
     pub remembered: Vec<u8>,
@@ -134,6 +138,32 @@ pub struct SinkStart {
     pub shared: Arc<Shared>,
     /// How much output the sinks of the context may hold in memory together, in bytes.
     pub buffer_bytes: u64,
+}
+
+impl SinkStart {
+    /// Refuses a fence by an earlier owner of the task. `stored` is the highest [`epoch`](SinkStart::epoch) that has fenced the sink.
+    ///
+    /// ```
+    /// # use millpond_connector::{Result, sink::SinkStart};
+    /// fn fence(start: &SinkStart, stored: &mut u64) -> Result<()> {
+    ///     start.check_epoch(*stored)?;
+    ///     *stored = start.epoch.max(*stored);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::TakenOver`] if the epoch is lower, and not 0.
+    pub fn check_epoch(&self, stored: u64) -> Result<()> {
+        let SinkStart { application, epoch, .. } = self;
+        if *epoch == 0 || *epoch >= stored {
+            return Ok(());
+        }
+        let what = format!(
+            "another process has taken over `{application}` with epoch {stored}, and continues; this one has epoch {epoch}"
+        );
+        Err(Error::new(ErrorKind::TakenOver, what))
+    }
 }
 
 /// The positions of one source after a batch.

@@ -18,6 +18,7 @@ impl Outputs {
             application: application.to_owned(),
             deployment: manifest.deployment,
             run: journal.run,
+            epoch: 0,
             remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
             directory: directory.sink_path(&sink.name),
             shared: self.shared.clone(),

@@ -32,6 +32,7 @@ fn the_file_sinks_cursor_is_that_of_the_page() {
         application: "app".into(),
         deployment: [1; 16],
         run: [2; 16],
+        epoch: 0,
         remembered: Vec::new(),
         directory: place.path().join("unused"),
         shared: std::sync::Arc::new(Shared::default()),

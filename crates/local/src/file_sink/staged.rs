@@ -9,7 +9,7 @@ use super::{FileFormat, name_of};
 use crate::local_files::LocalFiles;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::{FileStore, FileWriter, Finished};
-use millpond_connector::sink::Records;
+use millpond_connector::sink::{RecordView, Records};
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{delete, failed};
 
@@ -101,20 +101,7 @@ impl StagedBatch {
     /// Writes the output of a task.
     fn write(&mut self, records: &Records, format: &FileFormat) -> Result<()> {
         for record in records.iter() {
-            let value = record.value().unwrap_or_default();
-            if let FileFormat::Framed(first) = format {
-                if self.part.is_none() && self.buffer.is_empty() {
-                    self.frame(first);
-                }
-                self.frame(value);
-            } else {
-                if let (FileFormat::Text, Some(key)) = (format, record.key()) {
-                    self.buffer.extend_from_slice(key);
-                    self.buffer.push(b'\t');
-                }
-                self.buffer.extend_from_slice(value);
-                self.buffer.push(b'\n');
-            }
+            format.append(record, self.part.is_none() && self.buffer.is_empty(), &mut self.buffer);
             if self.buffer.len() >= BUFFER {
                 self.flush()?;
                 if self.part_bytes >= self.part_limit_bytes {
@@ -123,12 +110,6 @@ impl StagedBatch {
             }
         }
         Ok(())
-    }
-
-    fn frame(&mut self, value: &[u8]) {
-        // Values are shorter than 4 GiB.
-        self.buffer.extend_from_slice(&(value.len() as u32).to_le_bytes());
-        self.buffer.extend_from_slice(value);
     }
 
     /// Syncs everything except the name of the staging directory.
@@ -165,5 +146,28 @@ impl StagedBatch {
                 Err(failed("create", &self.files.root().join(path), io::ErrorKind::AlreadyExists.into()))
             }
         }
+    }
+}
+
+impl FileFormat {
+    /// Appends a record to the content of a file. `is_first` says that the file is empty so far.
+    #[doc(hidden)]
+    #[inline]
+    pub fn append(&self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) {
+        let value = record.value().unwrap_or_default();
+        if let FileFormat::Framed(first) = self {
+            for value in is_first.then_some(&**first).into_iter().chain([value]) {
+                // Values are shorter than 4 GiB.
+                out.extend_from_slice(&(value.len() as u32).to_le_bytes());
+                out.extend_from_slice(value);
+            }
+            return;
+        }
+        if let (FileFormat::Text, Some(key)) = (self, record.key()) {
+            out.extend_from_slice(key);
+            out.push(b'\t');
+        }
+        out.extend_from_slice(value);
+        out.push(b'\n');
     }
 }

@@ -15,6 +15,7 @@ fn start() -> SinkStart {
         application: "tests".into(),
         deployment: [1; 16],
         run: [2; 16],
+        epoch: 0,
         remembered: Vec::new(),
         directory: "unused".into(),
         shared: Arc::new(Shared::default()),

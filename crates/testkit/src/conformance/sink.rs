@@ -362,6 +362,7 @@ fn start(harness: &impl SinkHarness, run: u8) -> SinkStart {
         application: "conformance".into(),
         deployment: [7; 16],
         run: [run; 16],
+        epoch: 0,
         remembered: Vec::new(),
         directory: harness.directory(),
         shared: Arc::new(Shared::default()),

@@ -26,8 +26,8 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<(
         let is_local = entry.sink.ask(At::SinkDescribe, |sink| sink.is_local());
         if is_local.map_err(|error| error.context(format!("sink `{}`", entry.name)))? {
             return Err(Error::configuration(format!(
-                "sink `{}` keeps output on the disk of this machine, where no other machine of a cluster finds it. Use a sink \
-                 for Kafka or PostgreSQL",
+                "sink `{}` keeps output on the disk of this machine, where no other machine of a cluster finds it. Write files \
+                 with ObjectSink::text(\"s3://bucket/prefix\"), or use a sink for Kafka or PostgreSQL",
                 entry.name
             )));
         }

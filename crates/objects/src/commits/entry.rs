@@ -1,0 +1,100 @@
+//! An entry of the log of commits (docs/formats.md, "In a cluster"). The newest one says everything that a successor needs.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use millpond_connector::files::FileStore;
+use millpond_connector::sink::Cursor;
+use millpond_connector::{Error, ErrorKind, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::files::ObjectFiles;
+
+pub(super) const VERSION: u32 = 1;
+/// No object is larger.
+const READ_LIMIT_BYTES: u64 = 1 << 30;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) version: u32,
+    pub(super) number: u64,
+    /// Number of the entry with which the writer has fenced.
+    pub(super) fence: u64,
+    /// The highest epoch of the task so far.
+    pub(super) epoch: u64,
+    pub(super) run: [u8; 16],
+    pub(super) cursor: Option<Vec<u8>>,
+    /// The format of the parts, as the end of an object's name.
+    pub(super) extension: String,
+    /// Committed output that may be in no object yet, oldest first.
+    pub(super) parts: Vec<Part>,
+    /// How many of the parts form the next object; 0 if that is not decided.
+    pub(super) shipment: usize,
+    /// Of the entries before this number, only the fences are left.
+    pub(super) cleaned: u64,
+}
+
+/// A hidden object with output of one commit.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Part {
+    /// With `sequence`, a name that no other attempt uses.
+    pub(super) fence: u64,
+    pub(super) sequence: u64,
+    /// The first and the last batch.
+    pub(super) batches_ms: (u64, u64),
+    /// Position within its commit.
+    pub(super) index: usize,
+    pub(super) bytes: u64,
+}
+
+impl Part {
+    pub(super) fn path(&self) -> PathBuf {
+        format!(".part-{}-{}", self.fence, self.sequence).into()
+    }
+
+    pub(super) fn fence_of(path: &Path) -> Option<u64> {
+        path.to_str()?.strip_prefix(".part-")?.split_once('-')?.0.parse().ok()
+    }
+}
+
+impl Entry {
+    pub(super) fn path(number: u64) -> PathBuf {
+        format!(".commit-{number:020}").into()
+    }
+
+    pub(super) fn number_of(path: &Path) -> Option<u64> {
+        path.to_str()?.strip_prefix(".commit-")?.parse().ok()
+    }
+
+    /// Returns `None` if the entry does not exist.
+    pub(super) fn read(log: &ObjectFiles, number: u64) -> Result<Option<Entry>> {
+        let path = Entry::path(number);
+        let Some(bytes) = read(log, &path)? else { return Ok(None) };
+        let invalid = || {
+            let name = log.root().join(&path);
+            let what = format!("{} is damaged, or was written by a newer version of Millpond", name.display());
+            Error::new(ErrorKind::Restore, what)
+        };
+        let entry: Entry = serde_json::from_slice(&bytes).map_err(|error| invalid().with_source(error))?;
+        let is_valid = entry.version == VERSION && entry.number == number && entry.shipment <= entry.parts.len();
+        if is_valid { Ok(Some(entry)) } else { Err(invalid()) }
+    }
+
+    pub(super) fn cursor(&self) -> Result<Option<Cursor>> {
+        self.cursor.as_deref().map(Cursor::decode).transpose()
+    }
+
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.bytes).sum()
+    }
+}
+
+/// Reads a whole object; `None` if it does not exist.
+pub(super) fn read(files: &ObjectFiles, path: &Path) -> Result<Option<Vec<u8>>> {
+    let Some(mut reader) = files.open(path, 0..READ_LIMIT_BYTES)? else { return Ok(None) };
+    let mut bytes = Vec::new();
+    reader.read_to_end(&mut bytes).map_err(|error| {
+        Error::new(ErrorKind::Retry, format!("cannot read {}", files.root().join(path).display())).with_source(error)
+    })?;
+    Ok(Some(bytes))
+}
