@@ -3,7 +3,9 @@
 //! `tests/conformance/cluster.rs` has the cases that need no servers. The chaos suite kills processes (`kafka-cluster`).
 
 mod sinks;
+mod support;
 mod tasks;
+mod through;
 
 use std::collections::BTreeMap;
 use std::path::Path;

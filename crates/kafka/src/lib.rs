@@ -13,6 +13,7 @@ mod formats_tests;
 mod inspect;
 mod native;
 mod position;
+mod relay;
 mod settings;
 #[doc(hidden)]
 pub mod simulation;
@@ -22,6 +23,7 @@ mod tasks;
 
 pub use inspect::InspectKafka;
 pub use millpond_connector::source::{Decode, DecodeWith, Json, OwnedRecord, Raw, RecordRef, Utf8};
+pub use relay::KafkaTopic;
 pub use sink::{KafkaSink, Partitioner};
 pub use source::{KafkaRanges, KafkaSource, KafkaSourceMetrics, OffsetRange, StartingOffsets};
 pub use tasks::KafkaTasks;

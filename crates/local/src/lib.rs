@@ -22,5 +22,5 @@ pub use file_source::{FileSource, TextFiles};
 pub use inspect::InspectFiles;
 pub use local_files::LocalFiles;
 pub use queue::{Queue, QueueSource};
-pub use receiver::{ChannelSource, Push, PushAll, Pusher, Receiver, ReceiverHandle, ReceiverSource, channel};
+pub use receiver::{ChannelSource, Push, PushAll, Pusher, Receiver, ReceiverHandle, ReceiverSource, Through, channel};
 pub use socket::{SocketReceiver, SocketSource};

@@ -52,7 +52,7 @@ pub mod source {
     pub use millpond_connector::source::*;
     pub use millpond_local::{
         ChannelSource, FileSource, Push, PushAll, Pusher, Queue, QueueSource, Receiver, ReceiverHandle, ReceiverSource,
-        SocketReceiver, SocketSource, TextFiles, channel,
+        SocketReceiver, SocketSource, TextFiles, Through, channel,
     };
 }
 
@@ -92,7 +92,7 @@ pub mod prelude {
         mebibytes, milliseconds, minutes, seconds,
     };
     #[cfg(feature = "kafka")]
-    pub use millpond_kafka::{KafkaSink, KafkaSource};
+    pub use millpond_kafka::{KafkaSink, KafkaSource, KafkaTopic};
     #[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs"))]
     pub use millpond_objects::{ObjectFiles, ObjectSink};
     #[cfg(feature = "postgres")]

@@ -12,6 +12,7 @@ mod output;
 pub mod partitioned;
 mod planned;
 mod record;
+mod relay;
 
 pub use crate::chunk::{chunk, chunk_len};
 pub use crate::plan::{BlockId, PartitionPosition, Plan, PlanRequest};
@@ -21,6 +22,7 @@ pub use output::{FedRecord, MalformedRecord, SourceOutput};
 pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
+pub use relay::{Relay, RelayWriter};
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -182,7 +182,9 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source<S: Source>(&self, name: &str, mut source: S) -> DStream<'g, S::Item> {
+        // Other sources are refused in any cluster, with better advice.
         if let Some(storage) = self.cluster()
+            && source.replay() == Replay::ByPosition
             && let Err(error) = source.divide(&storage.task)
         {
             self.fail(format!("source `{name}`: {error}"));

@@ -9,7 +9,7 @@ use millpond_connector::sink::Cursor;
 use super::own_topic::{OwnTopic, Purpose};
 
 /// Small segments that are compacted early, because a start reads the whole topic.
-pub(super) const CURSOR_TOPIC: Purpose = Purpose {
+pub(crate) const CURSOR_TOPIC: Purpose = Purpose {
     name: "cursor topic",
     policy: "compact",
     otherwise: "cursors would eventually be deleted",

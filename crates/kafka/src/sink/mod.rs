@@ -25,6 +25,7 @@ use millpond_connector::sink::{
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use self::client::{Cluster, Place};
+pub(crate) use self::cursors::CURSOR_TOPIC;
 use self::group::Group;
 use self::join::Groups;
 pub(crate) use self::librdkafka::Librdkafka;

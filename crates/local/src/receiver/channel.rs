@@ -263,8 +263,8 @@ impl<T> fmt::Debug for Push<T> {
 
 /// The source of records pushed with a [`Pusher`]. A record counts exactly once as soon as its push completes.
 pub struct ChannelSource<T> {
-    intake: Arc<Intake>,
-    decoder: Decoder<T>,
+    pub(super) intake: Arc<Intake>,
+    pub(super) decoder: Decoder<T>,
 }
 
 impl<T: Send + 'static> Source for ChannelSource<T> {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use super::payload::{Codec, Payload};
+use super::payload::{Codec, Payload, origin_of};
 use millpond_connector::codec;
 use millpond_connector::error::{BoxError, Result};
 use millpond_connector::source::{
-    BlockId, Chunks, Decode, DecodeWith, FedRecord, OnMalformed, RecordRef, SourceOutput,
+    BlockId, Chunks, Decode, DecodeWith, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, RecordRef, SourceOutput,
 };
 
 /// Decodes the records of a source, with one dynamic call per block instead of per record.
@@ -84,6 +84,22 @@ impl<T> Decoder<T> {
         let mut chunks = Chunks::new(out, self.on_malformed);
         self.decode.block(&Payload::open(source, block, payload)?, &mut chunks)?;
         chunks.finish()
+    }
+
+    /// Decodes the records of a relay.
+    pub(crate) fn decode_relayed(&self, records: &[OwnedRecord], out: &mut dyn SourceOutput<T>) -> Result<()> {
+        let mut chunks = Chunks::new(out, self.on_malformed);
+        for record in records {
+            match Payload::relayed(record) {
+                Some(payload) => self.decode.block(&payload, &mut chunks)?,
+                None => chunks.reject(|| {
+                    let OwnedRecord { key, value, headers, .. } = record.clone();
+                    let reason = "another producer has written it to the topic of .through(..)".into();
+                    MalformedRecord { origin: origin_of(record), reason, key, value, headers }
+                })?,
+            }
+        }
+        chunks.finish().map(drop)
     }
 
     /// Decodes records fed by a test.

@@ -132,6 +132,14 @@ impl Intake {
         }
     }
 
+    /// Acknowledges a block that a relay has stored, with these positions after it.
+    pub(super) fn block_relayed(&self, block: &Block, positions: positions::Positions) {
+        let mut state = self.lock();
+        state.block_relayed(block, &positions);
+        self.wake_all(state);
+        block.ticket.iter().for_each(|ticket| ticket.complete(Ok(())));
+    }
+
     /// Handles a block that the log rejected: tells its producers, or keeps it for a retry. Returns false if the source
     /// has stopped, so that the error does not matter.
     pub(super) fn block_rejected(&self, block: Block, error: &Error, now_ms: u64) -> bool {

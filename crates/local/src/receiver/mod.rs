@@ -6,6 +6,7 @@
 //! - `payload` is the format of a block, and `records` that of a raw record in it
 //! - `intake` lets producers and the engine use the `state`, which owns the blocks until a batch takes them
 //! - `logger` writes blocks to the log
+//! - `through` writes them to a topic instead, and reads them from there
 //! - `tracker` assigns logged blocks to batches
 //! - `plan` encodes what a batch takes
 //! - `partition` reads the records of a batch
@@ -35,12 +36,14 @@ mod sequences;
 mod state;
 #[cfg(test)]
 mod tests;
+mod through;
 mod ticket;
 mod tracker;
 
 pub use channel::{ChannelSource, Push, Pusher, channel};
 pub use handle::ReceiverHandle;
 pub use push_all::PushAll;
+pub use through::Through;
 
 pub(super) use self::encode::RawValues;
 
@@ -362,6 +365,22 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         self
     }
 
+    /// Starts the receiver. The intake must be open.
+    fn receive(&mut self) -> Result<()> {
+        let Some(receiver) = self.receiver.take() else {
+            return Err(Error::new(ErrorKind::Program, "a source was started twice"));
+        };
+        let (intake, lifecycle) = (Arc::clone(&self.intake), Arc::clone(&self.lifecycle));
+        let (encoder, restart_delay) = (self.encoder, self.restart_delay);
+        let outside = self.intake.outside()?;
+        let of_outside = outside.clone();
+        let handle = move |incarnation| {
+            let (intake, lifecycle) = (Arc::clone(&intake), Arc::clone(&lifecycle));
+            ReceiverHandle::new(intake, lifecycle, incarnation, encoder, restart_delay, of_outside.clone())
+        };
+        lifecycle::spawn(receiver, Arc::clone(&self.lifecycle), outside, handle)
+    }
+
     /// Changes a limit. The source has not started, so its intake can be recreated.
     fn limit(mut self, change: impl FnOnce(&mut Limits)) -> Self {
         change(&mut self.limits);
@@ -392,19 +411,8 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
     }
 
     fn start(&mut self, start: SourceStart) -> Result<()> {
-        let Some(receiver) = self.receiver.take() else {
-            return Err(Error::new(ErrorKind::Program, "a source was started twice"));
-        };
         logger::start(&self.intake, &start)?;
-        let (intake, lifecycle) = (Arc::clone(&self.intake), Arc::clone(&self.lifecycle));
-        let (encoder, restart_delay) = (self.encoder, self.restart_delay);
-        let outside = self.intake.outside()?;
-        let of_outside = outside.clone();
-        let handle = move |incarnation| {
-            let (intake, lifecycle) = (Arc::clone(&intake), Arc::clone(&lifecycle));
-            ReceiverHandle::new(intake, lifecycle, incarnation, encoder, restart_delay, of_outside.clone())
-        };
-        lifecycle::spawn(receiver, Arc::clone(&self.lifecycle), outside, handle)
+        self.receive()
     }
 
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {

@@ -6,7 +6,7 @@
 
 use super::records::{Details, Stored};
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::source::{BlockId, Chunks, Decode, MalformedRecord, RecordRef};
+use millpond_connector::source::{BlockId, Chunks, Decode, MalformedRecord, OwnedRecord, RecordRef};
 
 /// The version of new blocks. The positions of a block of version 1 have another format.
 const VERSION: u8 = 2;
@@ -38,6 +38,8 @@ pub(crate) struct Payload<'a> {
     block: BlockId,
     codec: Codec,
     records: &'a [u8],
+    /// The record of a relay whose value it is.
+    relayed: Option<&'a OwnedRecord>,
 }
 
 /// Returns the version of a block.
@@ -61,7 +63,13 @@ impl<'a> Payload<'a> {
             Some(codec) => return Err(broken(source, &format!("this program does not know its codec {codec}"))),
             None => return Err(broken(source, "it is cut")),
         };
-        Ok(Payload { source, block, codec, records: &payload[HEADER..] })
+        Ok(Payload { source, block, codec, records: &payload[HEADER..], relayed: None })
+    }
+
+    /// Opens a record of a relay; `None` if [`split`] has not made it.
+    pub(crate) fn relayed(record: &'a OwnedRecord) -> Option<Self> {
+        let payload = Payload::open(&record.topic, BlockId([0; 16]), record.value.as_deref()?).ok()?;
+        first_record(payload.records)?.1.is_empty().then_some(Payload { relayed: Some(record), ..payload })
     }
 
     /// Fails if the program reads records of another kind from this source than an earlier program stored.
@@ -123,6 +131,9 @@ impl<'a> Payload<'a> {
 
     /// Says where a record was received, and where it is in the log.
     fn origin(&self, record: &Stored<'_>, index: u64) -> String {
+        if let Some(relayed) = self.relayed {
+            return origin_of(relayed);
+        }
         let mut origin = format!("source `{}`", self.source);
         if !record.topic.is_empty() {
             origin += &format!(", topic {}", record.topic);
@@ -132,6 +143,26 @@ impl<'a> Payload<'a> {
         }
         origin + &format!(", block {:x}, record {index}", u128::from_be_bytes(self.block.0))
     }
+}
+
+/// Says where a record of a relay is.
+pub(crate) fn origin_of(record: &OwnedRecord) -> String {
+    format!("topic {}, partition {}, offset {}", record.topic, record.partition, record.offset)
+}
+
+/// Returns the first record with its length, and the others.
+fn first_record(records: &[u8]) -> Option<(&[u8], &[u8])> {
+    records.split_at_checked(4 + (u32::from_le_bytes(*records.first_chunk()?) & !CUT) as usize)
+}
+
+/// Divides a block that this process has built into blocks of one record each.
+pub(crate) fn split(payload: &[u8]) -> Vec<Vec<u8>> {
+    let ((header, mut rest), mut blocks) = (payload.split_at(HEADER), Vec::new());
+    while let Some((record, others)) = first_record(rest) {
+        blocks.push([header, record].concat());
+        rest = others;
+    }
+    blocks
 }
 
 /// Appends a record that `encode` writes. Leaves `out` as it was after an error.

@@ -44,6 +44,8 @@ pub(super) struct Sequences {
     under_way: HashMap<String, (u64, Arc<Ticket>)>,
     /// Pushes that are not in a block yet.
     pub(super) claims: Claims,
+    /// Other processes push too, and their numbers are unknown here.
+    pub(super) are_refused: bool,
 }
 
 impl Sequences {
@@ -86,6 +88,10 @@ impl Sequences {
 
     fn check_new(&self, producer: &str) -> Result<()> {
         let problem = match producer.len() {
+            _ if self.are_refused => {
+                "push_once does not work with .through(..), because a process does not know what others have pushed. Use push \
+                 with an id in the record, and remove repeated ones with drop_duplicates_within".to_owned()
+            }
             0 => "a producer needs a name".to_owned(),
             bytes if bytes > MAX_PRODUCER_BYTES => {
                 format!("the name of a producer has {bytes} bytes, the limit is {MAX_PRODUCER_BYTES}")

@@ -283,6 +283,17 @@ impl State {
         self.tracker.add(id, Waiting { records: block.records, bytes, position }, Some(payload));
     }
 
+    /// Forgets a block that a relay has stored. Batches read it from there.
+    pub(super) fn block_relayed(&mut self, block: &Block, positions: &Positions) {
+        self.under_way.remove(&block.number);
+        self.tracker.recover(Some(&positions.to_plan()));
+    }
+
+    /// Refuses pushes with sequence numbers from now on.
+    pub(super) fn refuse_numbers(&mut self) {
+        self.sequences.are_refused = true;
+    }
+
     /// Handles a block that the log rejected. Keeps it if no producer waits for it and a retry may succeed. Otherwise
     /// returns the ticket of its producers, if there are any.
     pub(super) fn block_rejected(&mut self, block: Block, error: &Error, now_ms: u64) -> Option<Arc<Ticket>> {

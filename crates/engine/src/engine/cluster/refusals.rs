@@ -15,10 +15,17 @@ pub(crate) const SINK: &str = "cluster/plans";
 /// Fails if a source or a sink keeps on this machine what another one would need.
 pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<()> {
     if let Some(source) = parts.sources.iter().find(|source| source.replay() != Replay::ByPosition) {
+        let name = source.name();
+        let advice = match (source.kind(), source.replay()) {
+            ("kafka", _) => "Remove .keep_records_in_log()".to_owned(),
+            (_, Replay::FromLog) => {
+                format!("Add a Kafka topic to the source: .through(KafkaTopic::on(brokers, \"{name}\"))")
+            }
+            _ => "Write the records to a Kafka topic, and read them with a KafkaSource".to_owned(),
+        };
         return Err(Error::configuration(format!(
-            "source `{}` receives each record only once and keeps it on the disk of this machine, where no other machine of a \
-             cluster finds it. Write the records to a Kafka topic, and read them with a KafkaSource",
-            source.name()
+            "source `{name}` receives each record only once and keeps it on the disk of this machine, where no other machine of a \
+             cluster finds it. {advice}"
         )));
     }
     for entry in &mut parts.sinks {

@@ -1,0 +1,40 @@
+//! [`Relay`]: a log on a server that keeps what a source receives, instead of the local disk.
+
+use super::{OwnedRecord, Source};
+use crate::error::Result;
+
+/// A log through which received records reach the tasks of a cluster. `KafkaTopic` implements it.
+///
+/// ```
+/// # use millpond_connector::{Result, source::Relay};
+/// # fn f(relay: impl Relay) -> Result<()> {
+/// let (mut writer, positions) = relay.exclusive_writer("orders")?;
+/// if positions.is_empty() {
+///     writer.write(&[b"the first record".to_vec()], b"1")?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub trait Relay: Send + Sync + 'static {
+    /// Returns a source of all that was written, which replays by position. Does not connect.
+    fn source(&self) -> Box<dyn Source<Item = OwnedRecord>>;
+
+    /// Returns one of any number of writers. It stores no positions, and can be used again after an error. Does not connect.
+    fn shared_writer(&self) -> Box<dyn RelayWriter>;
+
+    /// Fences the earlier writers of an application. Returns a writer that stores values and positions atomically, and the newest
+    /// positions, which are empty at first.
+    ///
+    /// # Errors
+    /// The settings are invalid, or the server remains unavailable.
+    fn exclusive_writer(&self, application: &str) -> Result<(Box<dyn RelayWriter>, Vec<u8>)>;
+}
+
+/// Appends to a [`Relay`]. The records of one writer keep their order.
+pub trait RelayWriter: Send {
+    /// Appends a record for each value, and blocks until all are durable.
+    ///
+    /// # Errors
+    /// After an error the outcome is unknown. [`TakenOver`](crate::ErrorKind::TakenOver) if a later writer has fenced this one.
+    fn write(&mut self, values: &[Vec<u8>], positions: &[u8]) -> Result<()>;
+}

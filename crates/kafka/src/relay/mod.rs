@@ -1,0 +1,75 @@
+//! [`KafkaTopic`]: keeps what a receiver or a channel gets, where every machine can read it.
+//!
+//! - `shared` writes pushed records, from any number of processes
+//! - `exclusive` writes those of a receiver, in one transaction with its positions
+
+mod exclusive;
+mod shared;
+
+use std::time::Duration;
+
+use millpond_connector::Result;
+use millpond_connector::source::{OwnedRecord, Relay, RelayWriter, Source};
+
+use self::exclusive::ExclusiveWriter;
+use self::shared::SharedWriter;
+use crate::settings::Settings;
+use crate::source::KafkaSource;
+
+/// The topic through which a receiver or a channel runs in a cluster. It must exist, and belongs to one source.
+///
+/// ```no_run
+/// use millpond::{prelude::*, source::SocketSource};
+///
+/// let topic = KafkaTopic::on("kafka:9092", "lines").setting("compression.type", "lz4").broker_timeout(seconds(30));
+/// let lines = SocketSource::connect("sensors:9999").through(topic);
+/// ```
+#[derive(Clone, Debug)]
+pub struct KafkaTopic {
+    brokers: String,
+    name: String,
+    settings: Settings,
+    broker_timeout: Duration,
+}
+
+impl KafkaTopic {
+    /// Names the topic. `brokers` is a comma-separated list of `host:port`. Does not connect.
+    pub fn on(brokers: impl Into<String>, topic: impl Into<String>) -> Self {
+        let (settings, broker_timeout) = (Settings::default(), Duration::from_secs(5 * 60));
+        KafkaTopic { brokers: brokers.into(), name: topic.into(), settings, broker_timeout }
+    }
+
+    /// Sets a librdkafka property of the producer. Those of the connection, such as TLS, apply to the consumer too.
+    pub fn setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.settings.set(key.into(), value.into());
+        self
+    }
+
+    /// Maximum time that a start or a write waits for an unavailable broker. Default: 5 minutes.
+    pub fn broker_timeout(mut self, limit: Duration) -> Self {
+        self.broker_timeout = limit;
+        self
+    }
+}
+
+impl Relay for KafkaTopic {
+    fn source(&self) -> Box<dyn Source<Item = OwnedRecord>> {
+        let mut source = KafkaSource::subscribe(&self.brokers, [&self.name]).broker_timeout(self.broker_timeout);
+        source.options.settings = self.settings.common();
+        Box::new(source)
+    }
+
+    fn shared_writer(&self) -> Box<dyn RelayWriter> {
+        Box::new(SharedWriter::new(self.clone()))
+    }
+
+    fn exclusive_writer(&self, application: &str) -> Result<(Box<dyn RelayWriter>, Vec<u8>)> {
+        let (writer, positions) = ExclusiveWriter::open(self.clone(), application)?;
+        Ok((Box::new(writer), positions))
+    }
+}
+
+/// Returns an id that differs between writers, also in different processes.
+fn random_id() -> [u8; 8] {
+    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id()).to_le_bytes()
+}

@@ -1,0 +1,83 @@
+//! Writes pushed records without a transaction, so that a process that dies holds up no reader.
+
+use std::time::{Duration, Instant};
+
+use millpond_connector::source::RelayWriter;
+use millpond_connector::{Error, Result};
+use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+
+use super::{KafkaTopic, random_id};
+use crate::client::{Reports, after};
+use crate::create::{Connected, create};
+use crate::error::kind_of;
+
+/// Time between two checks for acknowledgements.
+const POLL: Duration = Duration::from_millis(1);
+
+pub(super) struct SharedWriter {
+    topic: KafkaTopic,
+    /// The key of all records, which keeps them in one partition.
+    key: [u8; 8],
+    /// Replaced after an error.
+    producer: Option<Connected<BaseProducer<Reports>>>,
+}
+
+impl SharedWriter {
+    pub(super) fn new(topic: KafkaTopic) -> Self {
+        SharedWriter { topic, key: random_id(), producer: None }
+    }
+
+    fn connect(&self) -> Result<Connected<BaseProducer<Reports>>> {
+        let KafkaTopic { brokers, name, settings, .. } = &self.topic;
+        settings.check_sink()?;
+        let ours = [("linger.ms", "1"), ("message.timeout.ms", "0"), ("allow.auto.create.topics", "false")];
+        let config = settings.client(brokers, &ours, &[("enable.idempotence", "true")]);
+        create(&config, Reports::new(format!("the writer of topic {name}")))
+    }
+
+    fn send(&self, producer: &BaseProducer<Reports>, values: &[Vec<u8>]) -> Result<(), Code> {
+        let deadline = after(self.topic.broker_timeout);
+        let wait = || {
+            std::thread::sleep(POLL);
+            // Each call serves the report of one batch.
+            producer.poll(Duration::ZERO);
+            if Instant::now() < deadline { Ok(()) } else { Err(Code::MessageTimedOut) }
+        };
+        for value in values {
+            while let Err((error, _)) =
+                producer.send(BaseRecord::to(&self.topic.name).key(&self.key[..]).payload(value))
+            {
+                match error.rdkafka_error_code() {
+                    Some(Code::QueueFull) => wait()?,
+                    code => return Err(code.unwrap_or(Code::Unknown)),
+                }
+            }
+        }
+        while producer.in_flight_count() > 0 {
+            wait()?;
+        }
+        // A fatal error purges records, which does not count as undelivered.
+        let fatal = producer.client().fatal_error().map(|(code, _)| code);
+        producer.client().context().take_undelivered().map(|record| record.code).or(fatal).map_or(Ok(()), Err)
+    }
+}
+
+impl RelayWriter for SharedWriter {
+    fn write(&mut self, values: &[Vec<u8>], _: &[u8]) -> Result<()> {
+        let producer = self.producer.take().map_or_else(|| self.connect(), Ok)?;
+        self.send(&producer, values).map_err(|code| {
+            let KafkaTopic { brokers, name, .. } = &self.topic;
+            let advice = match code {
+                Code::MessageSizeTooLarge => "Raise max.message.bytes of the topic, and the setting message.max.bytes",
+                _ => "Check that the brokers are available, and that the topic exists and may be written",
+            };
+            let what = format!(
+                "topic {name} on {brokers} has not confirmed pushed records, which may count or not: {code}. {advice}"
+            );
+            Error::new(kind_of(Some(code)), what)
+        })?;
+        self.producer = Some(producer);
+        Ok(())
+    }
+}

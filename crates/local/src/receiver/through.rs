@@ -1,0 +1,315 @@
+//! [`Through`]: blocks go to a relay instead of the log, and batches read them from there.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::decode::Decoder;
+use super::intake::Intake;
+use super::positions::{self, Positions};
+use super::{ChannelSource, Receiver, ReceiverSource, partition, payload};
+use millpond_connector::clock::SystemClock;
+use millpond_connector::cluster::Task;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard;
+use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
+use millpond_connector::source::{
+    Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, Plan, PlanRequest, Prefetch, Relay, RelayWriter,
+    Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus,
+};
+use millpond_connector::time::BatchTime;
+
+/// A source whose records pass through a Kafka topic, so that it can run in a cluster.
+///
+/// [`ReceiverSource::through`] and [`ChannelSource::through`] create it. `R` is the receiver; that of a channel has none, and can be cloned.
+pub struct Through<T, R = ()> {
+    relay: Arc<dyn Relay>,
+    /// The locks only make the type `Sync`, so that the function that describes the tasks can capture it.
+    reader: Mutex<Box<dyn Source<Item = OwnedRecord>>>,
+    decoder: Decoder<T>,
+    /// Only the first task keeps it.
+    receiver: Mutex<Option<Box<dyn Relayed<Item = T>>>>,
+    /// Takes pushes until the last clone is dropped, unless it could not start.
+    channel: Option<Arc<Result<ChannelSource<T>>>>,
+    kind: PhantomData<fn() -> R>,
+}
+
+/// A [`ReceiverSource`] of any receiver.
+trait Relayed: Source {
+    fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()>;
+}
+
+impl<R: Receiver, T: Send + 'static> Relayed for ReceiverSource<R, T> {
+    fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()> {
+        let (writer, stored) = relay.exclusive_writer(&start.application)?;
+        let mut positions = Positions::default();
+        positions.pass(&stored)?;
+        forward(&self.intake, &SourceStart { positions: Some(positions.to_plan()), ..start }, writer, Some(positions))?;
+        self.receive()
+    }
+}
+
+impl<R: Receiver, T: Send + 'static> ReceiverSource<R, T> {
+    /// Keeps received records in a Kafka topic instead of the local log, as a cluster requires. Call it after all other settings.
+    ///
+    /// The receiver runs in the process that has task 0. Records count as stored when Kafka has committed them, together with the
+    /// receiver's positions.
+    ///
+    /// ```
+    /// # use millpond::{prelude::*, source::{Relay, SocketSource}};
+    /// # fn f(graph: &Graph<'_>, topic: impl Relay) {
+    /// // `topic` is KafkaTopic::on("kafka:9092", "lines").
+    /// graph.source("lines", SocketSource::connect("sensors:9999").through(topic)).print();
+    /// # }
+    /// ```
+    pub fn through(self, topic: impl Relay) -> Through<T, R> {
+        let through = Through::new(Arc::new(topic), self.decoder.clone());
+        Through { receiver: Mutex::new(Some(Box::new(self))), ..through }
+    }
+}
+
+impl<T: Send + 'static> ChannelSource<T> {
+    /// Keeps pushed records in a Kafka topic instead of the local log, as a cluster requires. Give each task a clone of the result.
+    ///
+    /// Every process can push from now on, even one without a task, until the last clone is dropped. A push completes when Kafka has its
+    /// record. After an error, the record may count or not. [`push_once`](super::Pusher::push_once) is refused.
+    ///
+    /// ```
+    /// # use millpond::{Builder, InCluster, source::{Relay, channel}};
+    /// # fn f(builder: Builder<InCluster>, topic: impl Relay) -> millpond::Result<()> {
+    /// let (pusher, orders) = channel::<String>();
+    /// // `topic` is KafkaTopic::on("kafka:9092", "orders").
+    /// let orders = orders.through(topic);
+    /// let context = builder.open(move |graph| {
+    ///     graph.source("orders", orders.clone()).print();
+    ///     Ok(())
+    /// })?;
+    /// let running = context.start()?;
+    /// pusher.push_blocking("a coffee".to_owned())?;
+    /// # running.stop_gracefully()
+    /// # }
+    /// ```
+    pub fn through(self, topic: impl Relay) -> Through<T> {
+        // The channel belongs to the process and to no context. Pushes get their errors themselves, and never wait for a time.
+        let start = SourceStart {
+            name: "channel".into(),
+            application: String::new(),
+            positions: None,
+            unplanned: Vec::new(),
+            blocks: BlockLog::new(Arc::new(MemoryBatchLog::new()), "channel", Budget::new(0)),
+            first_start: BatchTime::default(),
+            batch_interval: Duration::ZERO,
+            clock: Arc::new(SystemClock::new()),
+            events: SourceEvents::new(drop),
+        };
+        self.intake.lock().refuse_numbers();
+        let started = forward(&self.intake, &start, topic.shared_writer(), None);
+        let through = Through::new(Arc::new(topic), self.decoder.clone());
+        Through { channel: Some(Arc::new(started.map(|()| self))), ..through }
+    }
+}
+
+/// Opens an intake, and starts the thread that writes its blocks. `stored` are the positions of a receiver; a channel has none.
+fn forward(
+    intake: &Arc<Intake>,
+    start: &SourceStart,
+    mut writer: Box<dyn RelayWriter>,
+    mut stored: Option<Positions>,
+) -> Result<()> {
+    intake.open(start)?;
+    let intake = Arc::clone(intake);
+    let run = move || {
+        while let Some((block, outside)) = intake.next_block() {
+            let passed = stored.iter_mut().try_for_each(|stored| stored.pass(&block.position()));
+            let all = positions::encode(&stored.iter().flat_map(Positions::iter).collect::<Vec<_>>());
+            let write = || writer.write(&payload::split(&block.payload), &all);
+            let panicked = |text| Error::new(ErrorKind::Restart, format!("the writer of the topic panicked: {text}"));
+            match passed.and_then(|()| guard::caught(write).map_err(panicked)?) {
+                Ok(()) => intake.block_relayed(&block, stored.clone().unwrap_or_default()),
+                Err(error) => {
+                    let matters = !intake.is_abandoned();
+                    if stored.is_some() {
+                        // Only the next start can tell from which positions the receiver continues.
+                        intake.abandon();
+                    }
+                    intake.block_rejected(block, &error, outside.clock.now_ms());
+                    if matters {
+                        outside.events.fatal(error);
+                    }
+                }
+            }
+        }
+    };
+    std::thread::Builder::new().name(format!("relay {}", start.name)).spawn(run).map(drop).map_err(|error| {
+        Error::new(ErrorKind::Retry, "cannot start the thread that writes to the topic").with_source(error)
+    })
+}
+
+impl<T, R> Through<T, R> {
+    fn new(relay: Arc<dyn Relay>, decoder: Decoder<T>) -> Self {
+        Through {
+            reader: Mutex::new(relay.source()),
+            relay,
+            decoder,
+            receiver: Mutex::default(),
+            channel: None,
+            kind: PhantomData,
+        }
+    }
+
+    fn reader(&self) -> MutexGuard<'_, Box<dyn Source<Item = OwnedRecord>>> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn receiver(&self) -> MutexGuard<'_, Option<Box<dyn Relayed<Item = T>>>> {
+        self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T> Clone for Through<T> {
+    fn clone(&self) -> Self {
+        Through { channel: self.channel.clone(), ..Through::new(Arc::clone(&self.relay), self.decoder.clone()) }
+    }
+}
+
+impl<T, R> fmt::Debug for Through<T, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Through").field("kind", &self.reader().kind()).finish_non_exhaustive()
+    }
+}
+
+impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
+    type Item = T;
+
+    fn kind(&self) -> &'static str {
+        self.reader().kind()
+    }
+
+    fn identity(&self) -> String {
+        self.reader().identity()
+    }
+
+    fn replay(&self) -> Replay {
+        self.reader().replay()
+    }
+
+    fn divide(&mut self, task: &Task) -> Result<()> {
+        self.receiver().take_if(|_| task.number != 0);
+        self.reader().divide(task)
+    }
+
+    fn division(&self) -> Division {
+        self.reader().division()
+    }
+
+    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        self.reader().prefetch(prefetch);
+    }
+
+    fn start(&mut self, start: SourceStart) -> Result<()> {
+        if let Some(Err(error)) = self.channel.as_deref() {
+            return Err(Error::new(error.kind(), error.to_string()));
+        }
+        let of_receiver = SourceStart {
+            name: start.name.clone(),
+            application: start.application.clone(),
+            positions: None,
+            unplanned: Vec::new(),
+            blocks: start.blocks.clone(),
+            clock: start.clock.clone(),
+            events: start.events.clone(),
+            ..start
+        };
+        self.reader().start(start)?;
+        self.receiver().as_mut().map_or(Ok(()), |receiver| receiver.start_through(&*self.relay, of_receiver))
+    }
+
+    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
+        self.reader().plan(request)
+    }
+
+    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        self.reader().pending_since(request)
+    }
+
+    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
+        let decoded = |raw| Arc::new(Decoded { raw, decoder: self.decoder.clone() }) as Arc<dyn SourcePartition<T>>;
+        Ok(self.reader().read(plan)?.into_iter().map(decoded).collect())
+    }
+
+    fn release(&mut self, committed: BatchTime) {
+        self.reader().release(committed);
+    }
+
+    /// What is in the topic can stay there until the next start.
+    fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
+        let stopped = self.receiver().as_mut().map_or(Ok(()), |receiver| receiver.stop_receiving(limit));
+        self.reader().stop_receiving(limit).and(stopped)
+    }
+
+    fn next_time(&self) -> Option<NextTime> {
+        self.reader().next_time()
+    }
+
+    fn status(&self) -> SourceStatus {
+        let waiting_ms = self.receiver().as_ref().map_or(0, |receiver| receiver.status().waiting_ms);
+        SourceStatus { waiting_ms, ..self.reader().status() }
+    }
+
+    fn stop(&mut self) {
+        self.receiver().iter_mut().for_each(|receiver| receiver.stop());
+        self.reader().stop();
+    }
+
+    fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
+        Ok(partition::fed(self.decoder.clone(), records))
+    }
+}
+
+/// A partition of the relay, decoded as the blocks in the log would be.
+struct Decoded<T> {
+    raw: Arc<dyn SourcePartition<OwnedRecord>>,
+    decoder: Decoder<T>,
+}
+
+impl<T> SourcePartition<T> for Decoded<T> {
+    fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
+        self.raw.compute(&mut Decoding { decoder: &self.decoder, out })
+    }
+
+    fn records(&self) -> u64 {
+        self.raw.records()
+    }
+
+    fn input_partition(&self) -> String {
+        self.raw.input_partition()
+    }
+
+    fn is_caught_up(&self) -> bool {
+        self.raw.is_caught_up()
+    }
+}
+
+struct Decoding<'a, T> {
+    decoder: &'a Decoder<T>,
+    out: &'a mut dyn SourceOutput<T>,
+}
+
+impl<T> SourceOutput<OwnedRecord> for Decoding<'_, T> {
+    fn records(&mut self, chunk: Vec<OwnedRecord>) -> Result<()> {
+        self.decoder.decode_relayed(&chunk, self.out)
+    }
+
+    fn wants_malformed(&self) -> bool {
+        self.out.wants_malformed()
+    }
+
+    fn malformed(&mut self, record: MalformedRecord) -> Result<()> {
+        self.out.malformed(record)
+    }
+
+    fn skipped(&mut self, count: u64, first: &str) {
+        self.out.skipped(count, first);
+    }
+}

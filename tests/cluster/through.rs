@@ -1,0 +1,82 @@
+//! Pushes and receivers through a Kafka topic.
+
+use std::io::Write;
+use std::net::TcpListener;
+
+use millpond::ErrorKind;
+use millpond::prelude::*;
+use millpond::source::{Relay, SocketSource, channel};
+use millpond_chaos::{Outgoing, Producer};
+
+use crate::support::{TwoTasks, brokers, topic, values};
+
+#[test]
+fn records_that_a_process_without_tasks_has_pushed_count_once_and_in_order() {
+    let (app, input, output) = (TwoTasks::new(), topic(2), topic(1));
+    let new = || {
+        let (pusher, numbers) = channel::<u64>();
+        (pusher, numbers.through(KafkaTopic::on(brokers(), input)))
+    };
+    let (pusher, numbers) = new();
+    (1..=3).for_each(|number| pusher.push_blocking(number).unwrap());
+    drop(numbers);
+    assert_eq!(pusher.push_blocking(99).unwrap_err().kind(), ErrorKind::Stopped);
+
+    let (pusher, numbers) = new();
+    let running =
+        app.start(move |graph| graph.source("numbers", numbers.clone()).sink("out", KafkaSink::to(brokers(), output)));
+    assert_eq!(values(output, 3), ["1", "2", "3"]);
+    pusher.push_blocking(4).unwrap();
+    assert_eq!(values(output, 4), ["1", "2", "3", "4"]);
+    running.stop().unwrap();
+}
+
+#[test]
+fn a_receiver_that_was_replaced_writes_nothing_and_leaves_its_successor_alone() {
+    let name = topic(1);
+    let relay = KafkaTopic::on(brokers(), name);
+    let (mut old, _) = relay.exclusive_writer("orders").unwrap();
+    old.write(&["one".into()], b"1").unwrap();
+    let (mut new, positions) = relay.exclusive_writer("orders").unwrap();
+    assert_eq!(positions, b"1");
+    assert_eq!(old.write(&["late".into()], b"2").unwrap_err().kind(), ErrorKind::TakenOver);
+    new.write(&["two".into()], b"2").unwrap();
+    // To its writer, a transaction that has timed out looks like this.
+    millpond_chaos::Transaction::begin(brokers(), &format!("orders.{name}"), minutes(1)).unwrap().abort().unwrap();
+    new.write(&["three".into()], b"3").unwrap();
+    assert_eq!(values(name, 3), ["one", "two", "three"]);
+}
+
+#[test]
+fn a_socket_needs_a_topic_and_records_of_other_producers_are_malformed() {
+    let (app, input, output) = (TwoTasks::new(), topic(1), topic(1));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let socket = move || SocketSource::connect(address.to_string());
+    let error = app.open(move |graph| graph.source("lines", socket()).print()).unwrap_err().to_string();
+    assert!(error.contains(".through(KafkaTopic::on(brokers, \"lines\"))"), "{error}");
+
+    Producer::new(brokers()).unwrap().produce(input, [Outgoing::value("foreign")]).unwrap();
+    std::thread::spawn(move || listener.accept().unwrap().0.write_all(b"a\nb\n").unwrap());
+    let running = app.start(move |graph| {
+        let (lines, malformed) =
+            graph.source("lines", socket().through(KafkaTopic::on(brokers(), input))).split_malformed();
+        malformed.map(|record| record.origin).union(lines).sink("out", KafkaSink::to(brokers(), output));
+    });
+    assert_eq!(values(output, 3), [&format!("topic {input}, partition 0, offset 0"), "a", "b"]);
+    running.stop_gracefully().unwrap();
+}
+
+#[test]
+fn a_push_that_kafka_does_not_have_is_not_acknowledged() {
+    let (pusher, source) = channel::<u64>();
+    let _source = source.through(KafkaTopic::on("127.0.0.1:9", "nowhere").broker_timeout(milliseconds(100)));
+    assert!(pusher.push_blocking(1).unwrap_err().to_string().contains("topic nowhere"));
+    assert_eq!(pusher.push_once_blocking("till", 1, 1).unwrap_err().kind(), ErrorKind::Configuration);
+
+    // The client accepts this record, and the broker refuses it.
+    let (pusher, source) = channel::<String>();
+    let _source = source.through(KafkaTopic::on(brokers(), topic(1)).setting("message.max.bytes", "3000000"));
+    assert!(pusher.push_blocking("x".repeat(2 << 20)).unwrap_err().to_string().contains("max.message.bytes"));
+    pusher.push_blocking("small".into()).unwrap();
+}
