@@ -2,6 +2,7 @@
 //!
 //! `tests/conformance/cluster.rs` has the cases that need no servers. The chaos suite kills processes (`kafka-cluster`).
 
+mod co_partitioned;
 mod sinks;
 mod support;
 mod tasks;

@@ -25,5 +25,5 @@ pub use inspect::InspectKafka;
 pub use millpond_connector::source::{Decode, DecodeWith, Json, OwnedRecord, Raw, RecordRef, Utf8};
 pub use relay::KafkaTopic;
 pub use sink::{KafkaSink, Partitioner};
-pub use source::{KafkaRanges, KafkaSource, KafkaSourceMetrics, OffsetRange, StartingOffsets};
+pub use source::{KafkaRanges, KafkaSource, KafkaSourceMetrics, OffsetRange, StartingOffsets, WithKey};
 pub use tasks::KafkaTasks;

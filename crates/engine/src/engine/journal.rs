@@ -83,6 +83,7 @@ impl Journal {
         runtime.random(&mut run)?;
         let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
         let stretches = plans.iter().filter(|plan| every_batch && plan.first < plan.last);
+        parts.fingerprint.check_placements(&manifest.fingerprint)?;
         rules::check_event_time(&manifest.fingerprint, &parts.fingerprint)?;
         rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
         let journal = Journal {

@@ -2,6 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use millpond_connector::error::{Error, Result};
+
+/// Marks an operator whose keys are in the tasks that read their partitions.
+pub(super) const CO_PARTITIONED: &str = "[co-partitioned]";
+/// Marks an operator whose keys are all in the first task.
+pub(super) const GATHERED: &str = "[gathered]";
+
 /// The named parts of a graph, each with its kind, parameters and upstream parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fingerprint(pub(crate) BTreeMap<String, String>);
@@ -23,6 +30,29 @@ impl Fingerprint {
     /// Returns the first word of a part's description: `kafka` for `kafka source orders`.
     pub(crate) fn kind_of(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.split(' ').next()
+    }
+
+    /// Marks a part, after its kind.
+    pub(super) fn place(&mut self, name: &str, placement: &str) {
+        if let Some(what) = self.0.get_mut(name) {
+            *what = what.replacen(' ', &format!(" {placement} "), 1);
+        }
+    }
+
+    /// Returns where the keys of an operator are, unless they are in the tasks of their shards.
+    pub(crate) fn placement_of(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.split(' ').nth(1).filter(|word| [CO_PARTITIONED, GATHERED].contains(word))
+    }
+
+    /// Refuses an operator whose keys would reach other tasks than those with their state (CL15).
+    pub(crate) fn check_placements(&self, earlier: &Fingerprint) -> Result<()> {
+        let has_moved =
+            |name: &&String| earlier.0.contains_key(*name) && self.placement_of(name) != earlier.placement_of(name);
+        let Some(name) = self.0.keys().find(has_moved) else { return Ok(()) };
+        Err(Error::configuration(format!(
+            "the keys of `{name}` are divided among the tasks in another way than its state, because co_partitioned() or gather() was \
+             added or removed. To begin it anew, give it another name, and call .removed(\"{name}\") on the builder"
+        )))
     }
 
     /// Returns the differences from `earlier`, one per line; empty if there are none.

@@ -58,6 +58,8 @@ struct Described {
     data_sets: Identities,
     /// Set if the application is divided into several tasks.
     cluster: Option<TaskStorage>,
+    /// The operators whose keys are not in the tasks of their shards, and where they are instead.
+    placements: RefCell<HashMap<String, &'static str>>,
 }
 
 /// Replaces a source.
@@ -123,6 +125,7 @@ impl Graph<'_> {
             replace,
             interval_ms: interval.as_millis() as u64,
             slides: RefCell::default(),
+            placements: RefCell::default(),
             data_sets: Identities::default(),
             cluster: storage.filter(|storage| storage.task.count > 1).cloned(),
         };
@@ -138,6 +141,9 @@ impl Graph<'_> {
         let mut parts = self.described.parts.take();
         for (name, content) in self.described.data_sets.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             parts.fingerprint.0.insert(name, content);
+        }
+        for (name, placement) in self.described.placements.take() {
+            parts.fingerprint.place(&name, placement);
         }
         if parts.outputs.is_empty() {
             return Err(Error::configuration(
@@ -202,6 +208,15 @@ impl Graph<'_> {
     /// Returns the storage of the task that this graph is for, if there are several tasks.
     pub(crate) fn cluster(&self) -> Option<&TaskStorage> {
         self.described.cluster.as_ref()
+    }
+
+    /// Notes that the keys of an operator are not in the tasks of their shards.
+    pub(super) fn place(&self, operator: &str, placement: &'static str) {
+        self.described.placements.borrow_mut().insert(operator.to_owned(), placement);
+    }
+
+    pub(super) fn placement(&self, operator: &str) -> Option<&'static str> {
+        self.described.placements.borrow().get(operator).copied()
     }
 
     pub(crate) fn next_memo(&self) -> usize {

@@ -9,6 +9,7 @@ use millpond_connector::cluster::{SHARDS, task_of_shard};
 use millpond_state::hash;
 use serde::Serialize;
 
+use super::fingerprint::{CO_PARTITIONED, GATHERED};
 use super::{DStream, Graph};
 
 /// What a task has of a stream.
@@ -19,6 +20,8 @@ pub(crate) enum Scope {
     Any,
     /// All records of its keys.
     WholeKeys,
+    /// All records of its keys, which are others than after a shuffle: the source's partitions decide.
+    CoPartitioned,
     /// All records in the first task, and none in the others.
     Gathered,
     /// What an operator has combined by key from the records of one task. Its label.
@@ -33,7 +36,7 @@ impl Scope {
     /// Returns the scope after an operator that can change the keys.
     pub(super) fn with_new_keys(&self) -> Scope {
         match self {
-            Scope::WholeKeys => Scope::Any,
+            Scope::WholeKeys | Scope::CoPartitioned => Scope::Any,
             other => other.clone(),
         }
     }
@@ -76,7 +79,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn needs_whole_keys(&self, operator: &str) {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
-Scope::WholeKeys | Scope::Gathered | Scope::Own => {}
+            Scope::WholeKeys | Scope::Own => {}
+            Scope::CoPartitioned => self.graph.place(operator, CO_PARTITIONED),
+            Scope::Gathered => self.graph.place(operator, GATHERED),
             Scope::Partial(_) | Scope::Total(_) => self.needs_complete_results(),
             Scope::Any => self.graph.fail(format!(
                 "`{operator}` needs all records of a key in one place, but each of the {tasks} tasks of this cluster has some of those in \
@@ -98,7 +103,7 @@ Scope::WholeKeys | Scope::Gathered | Scope::Own => {}
                 "`{operator}` sees only the records that one of the {tasks} tasks of this cluster has. Add .per_task() before it if each \
                  task should have a result of its own. For one result, add .gather(\"all\") before it"
             )),
-            Scope::Any | Scope::WholeKeys | Scope::Gathered | Scope::Own => {}
+            Scope::Any | Scope::WholeKeys | Scope::CoPartitioned | Scope::Gathered | Scope::Own => {}
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::event::InputPart;
+use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
 use crate::rdd::{Rdd, SourceRdd};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -195,7 +196,7 @@ impl<'g> Graph<'g> {
     /// Like [`source`](Self::source), for one that has the share of this task already.
     pub(super) fn add_stream<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
         let name = self.name_source(name, source.kind(), &source.identity());
-        let division: Division = source.division();
+        let division = source.division();
         let (number, refused) = self.add_source(Box::new(Typed::new(name.clone(), source)));
         let label = name.clone();
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
@@ -206,6 +207,9 @@ impl<'g> Graph<'g> {
             Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions: input.to_vec(), refused }))
         });
         stream.source = Some((number, division));
+        if division == Division::Keys {
+            stream.scope = Scope::CoPartitioned;
+        }
         stream
     }
 }
@@ -249,6 +253,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         };
         // It has the partitions of the source.
         accepted.source = self.source;
+        accepted.scope = self.scope.clone();
         let label: Arc<str> = format!("{}.refused", self.label).into();
         let upstream = self.as_upstream();
         let refused = DStream::new(self.graph, label, upstream, move |run| {

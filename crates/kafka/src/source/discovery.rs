@@ -9,6 +9,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use regex::Regex;
 
+use super::keyed::check_topic;
 use super::options::{Options, StartingOffsets, Subscription};
 use super::queues::Key;
 use crate::client::{Consumer, after, client_of, retry, serve};
@@ -29,6 +30,7 @@ pub(crate) struct Discovery {
     subscription: Subscription,
     pattern: Option<Regex>,
     task: Option<Task>,
+    is_co_partitioned: bool,
 }
 
 impl Discovery {
@@ -39,7 +41,12 @@ impl Discovery {
             })?),
             _ => None,
         };
-        Ok(Discovery { subscription: options.subscription.clone(), pattern, task: options.task.clone() })
+        Ok(Discovery {
+            subscription: options.subscription.clone(),
+            pattern,
+            task: options.task.clone(),
+            is_co_partitioned: options.is_co_partitioned,
+        })
     }
 
     /// Whether the subscription includes a partition.
@@ -82,6 +89,9 @@ impl Discovery {
         let describe = |limit| describe_topics(client_of(consumer), &names, limit);
         let mut topics = retry(limit, describe, || serve(consumer))
             .map_err(|error| failed(format!("cannot describe the topics {}", names.join(", ")), error))?;
+        if let Some(task) = self.task.as_ref().filter(|_| self.is_co_partitioned) {
+            topics.iter().try_for_each(|topic| check_topic(topic, task))?;
+        }
         if let Subscription::Assigned(wanted) = &self.subscription {
             for topic in &mut topics {
                 let TopicInfo { name, partitions, leaderless, .. } = topic;

@@ -147,6 +147,7 @@ impl<D: Decode> BatchSource for KafkaRanges<D> {
             let wanted = Wanted { key: key.clone(), position, start, end, records: OnceLock::new() };
             partitions.push(Arc::new(Partition {
                 is_at_end: true,
+                keyed_tasks: None,
                 key,
                 records: range.until - range.from,
                 content: Content::AtBroker { replayer: Arc::clone(&replayer), wanted },

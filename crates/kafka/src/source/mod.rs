@@ -6,6 +6,7 @@ mod damage;
 mod discovery;
 mod fetcher;
 mod given;
+mod keyed;
 mod metrics;
 mod options;
 mod partition;
@@ -31,6 +32,7 @@ use millpond_connector::{BatchTime, BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 
 pub use self::given::{KafkaRanges, OffsetRange};
+pub use self::keyed::WithKey;
 pub use self::metrics::KafkaSourceMetrics;
 pub use self::options::StartingOffsets;
 pub(crate) use self::options::is_topic_name;
@@ -147,7 +149,7 @@ impl<D> KafkaSource<D> {
     /// ```
     pub fn with_decoder<D2: Decode>(self, decoder: D2) -> KafkaSource<D2> {
         KafkaSource {
-            options: self.options,
+            options: Options { is_co_partitioned: false, ..self.options },
             decoder: Arc::new(decoder),
             metrics: self.metrics,
             running: None,
@@ -289,7 +291,7 @@ impl<D: Decode> Source for KafkaSource<D> {
     }
 
     fn division(&self) -> Division {
-        Division::Partitions
+        if self.options.is_co_partitioned { Division::Keys } else { Division::Partitions }
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {
@@ -335,6 +337,12 @@ impl<D: Decode> Source for KafkaSource<D> {
                 records,
                 is_at_end,
                 content,
+                keyed_tasks: self
+                    .options
+                    .task
+                    .as_ref()
+                    .filter(|_| self.options.is_co_partitioned)
+                    .map(|task| task.count),
                 decoder: Arc::clone(&self.decoder),
                 on_malformed: self.options.on_malformed,
                 metrics: Arc::clone(&self.metrics),
@@ -389,6 +397,7 @@ impl<D: Decode> Source for KafkaSource<D> {
             records: records.len() as u64,
             is_at_end: true,
             content: Content::Fed(records),
+            keyed_tasks: None,
             decoder: Arc::clone(&self.decoder),
             on_malformed: self.options.on_malformed,
             metrics: Arc::clone(&self.metrics),

@@ -61,6 +61,7 @@ pub(crate) struct Options {
     pub(crate) lost: DataLoss,
     /// Whose partitions are read. `None`: all are.
     pub(crate) task: Option<Task>,
+    pub(crate) is_co_partitioned: bool,
 }
 
 impl Options {
@@ -78,6 +79,7 @@ impl Options {
             discovery_interval: Duration::from_secs(10),
             lost: DataLoss::default(),
             task: None,
+            is_co_partitioned: false,
         }
     }
 

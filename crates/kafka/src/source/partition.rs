@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millpond_connector::Result;
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::{
-    BlockId, Chunks, Decode, FedRecord, OnMalformed, RecordDetails, RecordRef, SourceOutput, SourcePartition,
+    BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, RecordDetails, RecordRef,
+    SourceOutput, SourcePartition,
 };
+use millpond_connector::{Error, Result};
 
 use super::content::{StoredRecord, decode_records, wrong_count};
+use super::keyed::misplaced;
 use super::metrics::KafkaSourceMetrics;
 use super::queues::{Held, Key};
 use super::replay::{Replayer, Wanted};
@@ -36,6 +38,8 @@ pub(crate) struct Partition<D> {
     /// The partition had no further records when the batch was planned.
     pub(crate) is_at_end: bool,
     pub(crate) content: Content,
+    /// The number of tasks, if each key must be in a partition of its own task.
+    pub(crate) keyed_tasks: Option<u32>,
     pub(crate) decoder: Arc<D>,
     pub(crate) on_malformed: OnMalformed,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
@@ -44,8 +48,14 @@ pub(crate) struct Partition<D> {
 impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
     fn compute(&self, out: &mut dyn SourceOutput<D::Item>) -> Result<()> {
         let (topic, partition) = (&*self.key.0, self.key.1);
-        let mut decoding =
-            Decoding { topic, partition, decoder: &*self.decoder, chunks: Chunks::new(out, self.on_malformed) };
+        let mut decoding = Decoding {
+            topic,
+            partition,
+            keyed_tasks: self.keyed_tasks,
+            wants_malformed: out.wants_malformed(),
+            decoder: &*self.decoder,
+            chunks: Chunks::new(out, self.on_malformed),
+        };
         match &self.content {
             Content::Empty => {}
             Content::Held(held) => {
@@ -106,6 +116,8 @@ impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
 struct Decoding<'a, 'o, D: Decode> {
     topic: &'a str,
     partition: i32,
+    keyed_tasks: Option<u32>,
+    wants_malformed: bool,
     decoder: &'a D,
     chunks: Chunks<'o, D::Item>,
 }
@@ -126,7 +138,18 @@ impl<D: Decode> Decoding<'_, '_, D> {
     fn record(&mut self, record: &RecordRef<'_>) -> Result<()> {
         let origin =
             || format!("topic {}, partition {}, offset {}", record.topic(), record.partition(), record.offset());
-        self.chunks.decode(self.decoder, record, origin)
+        match self.keyed_tasks.and_then(|tasks| misplaced(record, tasks)) {
+            None => self.chunks.decode(self.decoder, record, origin),
+            Some(reason) if self.wants_malformed => self.chunks.reject(|| {
+                let OwnedRecord { key, value, headers, .. } = record.to_owned();
+                MalformedRecord { origin: origin(), reason, key, value, headers }
+            }),
+            // Skipping could drop most of a topic.
+            Some(reason) => Err(Error::configuration(format!(
+                "{}: {reason}. Read such records with split_malformed(), or replace co_partitioned() with a shuffle",
+                origin()
+            ))),
+        }
     }
 }
 

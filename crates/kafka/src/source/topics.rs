@@ -1,12 +1,14 @@
 //! Handles topics and partitions that appear or disappear, while a source runs or between two runs.
 
 use std::collections::HashSet;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millpond_connector::Result;
 
 use super::fetcher::{Fetcher, WatchedTopic};
+use super::keyed::Uneven;
 use super::queues::{Key, PartitionQueue, position_of};
 use super::replay::METADATA_LIMIT;
 use super::watch::WHILE_FETCHING;
@@ -22,6 +24,7 @@ impl Fetcher {
     pub(super) fn discover(&mut self) -> Result<()> {
         let topics = match self.discovery.topics(&self.consumer, METADATA_LIMIT) {
             Ok(topics) => topics,
+            Err(error) if error.source().is_some_and(|cause| cause.is::<Uneven>()) => return Err(error),
             // The broker is unavailable. Try again at the next discovery.
             Err(error) => {
                 self.report("discovery", error);

@@ -14,6 +14,7 @@ use serde_json::Value as Json;
 use super::keyed::KeyedState;
 use crate::rdd::{Key, RddEnv, Value};
 use crate::stream::DStream;
+use crate::stream::fingerprint::CO_PARTITIONED;
 use crate::stream::scope::Scope;
 use millpond_connector::error::{Error, Result};
 
@@ -146,6 +147,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         if self.graph.tasks().is_some() && self.scope == Scope::Own {
             self.graph
                 .fail(format!("initial_state(..) of `{}`: after per_task(), no task has a key for itself", self.label));
+        }
+        if self.operator.as_ref().is_some_and(|operator| self.graph.placement(operator.name()) == Some(CO_PARTITIONED))
+        {
+            self.graph.fail(format!("initial_state(..) of `{}` does not work after co_partitioned(). Add .shuffle(\"by-key\") before the operator", self.label));
         }
         // In a cluster, each task has the states of its own keys.
         let states = states.into_iter().filter(|(key, _)| self.graph.has_key(&self.scope, key));

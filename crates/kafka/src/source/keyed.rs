@@ -1,0 +1,102 @@
+//! Topics whose partitions already have whole keys, so that a cluster needs no shuffle (CL15).
+//!
+//! If the number of partitions is a multiple of the number of tasks, the task of a key is its hash modulo the number of tasks. That
+//! holds for every such topic at any time, so nothing has to be stored to check it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use millpond_connector::cluster::Task;
+use millpond_connector::source::{Decode, RecordRef};
+use millpond_connector::{BoxError, Error, Result};
+
+use super::KafkaSource;
+use crate::native::TopicInfo;
+
+/// Pairs what another decoder returns with the record's key. [`KafkaSource::co_partitioned`] creates it.
+#[derive(Debug)]
+pub struct WithKey<D>(Arc<D>);
+
+impl<D: Decode> Decode for WithKey<D> {
+    type Item = (String, D::Item);
+
+    fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError> {
+        let key = std::str::from_utf8(record.key().ok_or("it has no key")?);
+        Ok((key.map_err(|error| format!("its key is not UTF-8: {error}"))?.to_owned(), self.0.decode(record)?))
+    }
+}
+
+impl<D: Decode> KafkaSource<D> {
+    /// Returns pairs of each record's key, as text, and its decoded value. In a cluster, operators by key need no shuffle after it, and
+    /// such sources can be joined. Call it after choosing the decoder.
+    ///
+    /// With several tasks, the number of partitions must be a multiple of the number of tasks, and producers must partition by murmur2,
+    /// as the Java client and [`KafkaSink`](crate::KafkaSink) do. A record in the wrong task stops the pipeline, even with
+    /// [`skip_malformed`](Self::skip_malformed), unless the program reads it from `split_malformed`.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(graph: &Graph<'_>) {
+    /// let payments = KafkaSource::subscribe("kafka:9092", ["cents-by-card"]).json::<u64>().co_partitioned();
+    /// graph.source("payments", payments).fold_state("totals", 0, |total, cents| total + cents).print();
+    /// # }
+    /// ```
+    pub fn co_partitioned(self) -> KafkaSource<WithKey<D>> {
+        let decoder = WithKey(Arc::clone(&self.decoder));
+        let mut source = self.with_decoder(decoder);
+        source.options.is_co_partitioned = true;
+        source
+    }
+}
+
+/// The cause of an error that waiting does not resolve: partitions that cannot be divided evenly.
+#[derive(Debug)]
+pub(super) struct Uneven;
+
+impl fmt::Display for Uneven {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("keys would reach other tasks than those with their state. Add partitions up to the next multiple")
+    }
+}
+
+impl std::error::Error for Uneven {}
+
+/// Refuses a topic whose keys would be in other tasks than those of other topics, or than before.
+pub(super) fn check_topic(topic: &TopicInfo, task: &Task) -> Result<()> {
+    let (name, partitions, tasks) = (&topic.name, topic.partitions.len(), task.count);
+    if topic.error.is_some() || partitions.is_multiple_of(tasks as usize) {
+        return Ok(());
+    }
+    let what =
+        format!("topic {name} has {partitions} partitions, and co_partitioned() needs a multiple of the {tasks} tasks");
+    Err(Error::configuration(what).with_source(Uneven))
+}
+
+/// Returns why a record does not belong to the task that reads its partition, if so.
+#[inline]
+pub(super) fn misplaced(record: &RecordRef<'_>, tasks: u32) -> Option<String> {
+    let owner = (murmur2(record.key()?) & 0x7fff_ffff) % tasks;
+    (owner != record.partition().unsigned_abs() % tasks).then(|| {
+        format!(
+            "its key belongs to task {owner}, which does not read this partition. Its producer does not partition by murmur2, or the \
+             number of partitions was no multiple of {tasks} when it was written"
+        )
+    })
+}
+
+/// The hash of Kafka's Java client.
+fn murmur2(key: &[u8]) -> u32 {
+    const M: u32 = 0x5bd1_e995;
+    let mut hash = 0x9747_b28c ^ key.len() as u32;
+    for chunk in key.chunks(4) {
+        let word = chunk.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte));
+        hash = if chunk.len() == 4 {
+            let word = word.wrapping_mul(M);
+            hash.wrapping_mul(M) ^ (word ^ (word >> 24)).wrapping_mul(M)
+        } else {
+            (hash ^ word).wrapping_mul(M)
+        };
+    }
+    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
+    hash ^ (hash >> 15)
+}
