@@ -3,6 +3,7 @@
 //! `tests/conformance/cluster.rs` has the cases that need no servers. The chaos suite kills processes (`kafka-cluster`).
 
 mod co_partitioned;
+mod killed;
 mod sinks;
 mod support;
 mod tasks;
