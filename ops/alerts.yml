@@ -8,7 +8,7 @@ groups:
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.application }} has committed nothing for more than a minute, or is not running"
+          summary: '{{ or $labels.application "The service" }} has committed nothing for more than a minute, or is not running'
           description: "The first sentence of its console says what it waits for."
       - alert: MillpondLag
         expr: millpond_lag_seconds > 300

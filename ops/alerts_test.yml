@@ -25,7 +25,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page }
             exp_annotations:
-              summary: " has committed nothing for more than a minute, or is not running"
+              summary: "The service has committed nothing for more than a minute, or is not running"
               description: The first sentence of its console says what it waits for.
   - name: records wait for more than five minutes
     interval: 1m
