@@ -162,7 +162,7 @@ fn pond(queue: &Queue<u64>, name: &'static str, marks: Watermarks) -> TestPond {
     let queue = queue.clone();
     TestPond::starting_at(NOON_MS, move |graph| {
         let events = graph.source("events", source(&queue)).event_time(name, |at_ms| *at_ms, marks);
-        let counts = events.map(|_| ((), 1_u64)).tumbling(seconds(10)).reduce("counts", |a, b| a + b);
+        let counts = events.map(|_| ((), 1_u64)).tumbling(seconds(10)).reduce(&format!("{name}-counts"), |a, b| a + b);
         let (counts, late) = counts.split_late::<((), u64)>();
         counts.map(|((_, window), count)| (window.start_ms, count)).sink("out", Collection::new().sink());
         late.map(|late| late.time_ms).sink("late", Collection::new().sink());
@@ -253,6 +253,17 @@ fn et9_if_the_clock_is_slow_the_watermark_stands_and_a_warning_says_why() {
     let warnings = warnings.of("et9: ");
     assert_eq!(warnings.len(), 3, "one for each ten seconds: {warnings:?}");
     assert!(warnings[0].contains("so far ahead of their batch that they do not advance the watermark"), "{warnings:?}");
+}
+
+#[test]
+fn late_records_that_the_program_reads_are_not_warned_of() {
+    let warnings = Warnings::listen();
+    let queue = queue_of(vec![vec![NOON_MS], vec![NOON_MS - 60_000]]);
+    let mut pond = pond(&queue, "split", Watermarks::ascending());
+    pond.tick();
+    pond.tick();
+    assert_eq!(pond.output("late"), [NOON_MS - 60_000]);
+    assert_eq!(warnings.of("split-counts: "), [""; 0]);
 }
 
 #[test]

@@ -336,6 +336,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
 
     fn warn(&self, task: &Task, late: &[Late<(K, V)>]) {
         if let Some(latest_ms) = late.iter().map(|late| late.watermark_ms.saturating_sub(late.time_ms)).max()
+            && !self.lates.are_split()
             && self.lates.warned.is_due(task.batch.as_ms())
         {
             let (operator, batch, records) = (&self.batch.label, task.batch, late.len());

@@ -54,6 +54,11 @@ impl Lates {
         })
     }
 
+    /// Returns whether the program reads the late records, so that none is dropped.
+    pub(super) fn are_split(&self) -> bool {
+        self.memo.get().is_some()
+    }
+
     /// Returns where the late records of this batch go; `None` if nobody reads them.
     pub(super) fn of_batch<T: Send + 'static>(&self, run: &BatchRun) -> Result<Option<Arc<LateRecords<T>>>> {
         self.memo.get().map(|memo| run.once(*memo, || Ok(LateRecords::new(run.env.partitions)))).transpose()
