@@ -19,7 +19,7 @@ spec:
     metadata:
       labels: { app: word-count }
     spec:
-      # Longer than the graceful stop, which takes up to 12 s by default, and the upload of the last checkpoint.
+      # Longer than `handover_timeout` and the graceful stop after it, which take up to 27 s by default.
       terminationGracePeriodSeconds: 60
       securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532 }
       containers:

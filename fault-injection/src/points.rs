@@ -37,7 +37,8 @@ pub const FILE_SINK: &[Point] = &[point("files-renamed", 2)];
 pub const KAFKA_SINK: &[Point] = &[point("transaction-begun", 2), point("offsets-sent", 2)];
 
 /// Passed in a cluster: by uploads, and by starts on a machine whose directory is not the newest.
-pub const CLUSTER: &[Point] = &[point("checkpoint-uploaded", 1), point("directory-current", 1)];
+pub const CLUSTER: &[Point] =
+    &[point("checkpoint-uploaded", 1), point("directory-current", 1), point("task-claimed", 1)];
 
 /// Passed only by the Postgres sink.
 pub const POSTGRES_SINK: &[Point] = &[point("transaction-begun", 2)];

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use millpond::{Cluster, ClusterStatus};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, read_committed, wait_until};
 
-use crate::victim::{Pipeline, Setup};
+use crate::victim::{Pipeline, Poison, Setup};
 
 /// How long the counts may take to be complete after the last fault. A lost process is noticed after 6 s.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -27,6 +28,8 @@ pub enum Event {
     MachineLost,
     /// SIGTERM, and a new process when it has ended, as in a rolling deployment.
     Replaced,
+    /// The same, and the new process has another version of the program.
+    Upgraded,
     /// SIGSTOP for longer than its session. Others take its tasks over, and it finds out.
     Paused,
     /// SIGKILL, and no new process for a while.
@@ -39,7 +42,7 @@ const EVENTS: [Event; 8] = [
     Event::MachineLost,
     Event::MachineLost,
     Event::Replaced,
-    Event::Replaced,
+    Event::Upgraded,
     Event::Paused,
     Event::Away,
 ];
@@ -96,20 +99,28 @@ pub struct Processes {
     producer: Producer,
     dice: Dice,
     report: Report,
+    has_poison: bool,
 }
 
 impl Processes {
-    /// Starts processes that share `tasks` tasks.
+    /// Starts processes that share `tasks` tasks. `copies` are the numbers of followers and of standbys.
     ///
     /// # Errors
     /// If a process cannot be started.
-    pub fn start(broker: &'static KafkaBroker, processes: usize, tasks: u32, seed: u64) -> Result<Processes> {
+    pub fn start(
+        broker: &'static KafkaBroker,
+        processes: usize,
+        tasks: u32,
+        copies: (usize, usize),
+        seed: u64,
+    ) -> Result<Processes> {
         let place = tempfile::tempdir()?;
         let mut setup = Setup::new(Pipeline::KafkaTasks, unique_name("shared"), place.path());
         setup.brokers = broker.bootstrap_servers().to_owned();
         (setup.input, setup.output) = (unique_name("in"), unique_name("out"));
         setup.second_output = place.path().join("checkpoints").display().to_string();
-        (setup.tasks, setup.batch_ms, setup.checkpoint_every) = (tasks, 50, 10);
+        (setup.tasks, setup.batch_ms, setup.checkpoint_every) = (tasks, 200, 10);
+        (setup.copies, setup.poison) = (copies, Poison::Abort);
         broker.create_topic(&setup.input, 6, &[])?;
         broker.create_topic(&setup.output, 3, &[])?;
         let member = |number| Member {
@@ -121,7 +132,7 @@ impl Processes {
         let members = (0..processes).map(member).collect();
         let producer = Producer::new(broker.bootstrap_servers())?;
         let (dice, report) = (Dice::new(seed), Report::default());
-        let mut processes = Processes { broker, place, setup, members, producer, dice, report };
+        let mut processes = Processes { broker, place, setup, members, producer, dice, report, has_poison: false };
         (0..processes.members.len()).try_for_each(|at| processes.launch(at))?;
         Ok(processes)
     }
@@ -179,6 +190,100 @@ impl Processes {
         Ok(())
     }
 
+    /// Returns what `millpond inspect` shows.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub fn status(&self) -> Result<ClusterStatus> {
+        Cluster::on(&self.setup.brokers)
+            .inspect(&self.setup.application)
+            .map_err(|error| Finding::new(error.to_string()))
+    }
+
+    /// Waits until all processes are members, and each task has its owner and its copies.
+    ///
+    /// # Errors
+    /// If that takes too long.
+    pub fn settle(&mut self) -> Result<ClusterStatus> {
+        self.members
+            .iter_mut()
+            .flat_map(|member| &mut member.process)
+            .try_for_each(|process| process.wait_ready(PATIENCE).map(drop))?;
+        wait_until(PATIENCE, "owners and copies of all tasks", || {
+            self.calm(Duration::from_millis(500))?;
+            let status = self.status()?;
+            let is_even = status.members.iter().filter(|member| !member.tasks.is_empty()).count() == self.members.len();
+            let is_placed = status.tasks.iter().all(|task| {
+                task.owner.is_some()
+                    && task.moving_to.is_none()
+                    && (task.followers.len(), task.standbys.len()) == self.setup.copies
+            });
+            Ok((is_even && is_placed).then_some(status))
+        })
+    }
+
+    /// Kills the first process or stops it gracefully, and deletes its directory. Returns the longest time between two commits of any
+    /// task, by the timestamps of its cursors.
+    ///
+    /// # Errors
+    /// If the tasks do not continue.
+    pub fn measure_pause(&mut self, is_killed: bool) -> Result<Duration> {
+        self.settle()?;
+        self.calm(Duration::from_secs(2))?;
+        let Some(mut process) = self.members[0].process.take() else { return Err(Finding::new("no process runs")) };
+        let cursors = format!("{}.millpond-cursor", self.setup.application);
+        let since_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+        if is_killed {
+            process.kill().map(drop)?
+        } else {
+            process.terminate()?
+        }
+        self.calm(PAUSE + Duration::from_secs(4))?;
+        let (mut newest, mut longest_ms) = (BTreeMap::new(), 0);
+        // A takeover commits a cursor too, but not that of the output.
+        for cursor in read_committed(&self.setup.brokers, &cursors)?.iter().filter(|cursor| cursor.key_text() == "out")
+        {
+            let time_ms = cursor.timestamp_ms.unwrap_or_default().max(since_ms);
+            longest_ms = longest_ms.max(time_ms - newest.insert(cursor.partition, time_ms).unwrap_or(since_ms));
+        }
+        if newest.values().any(|time_ms| *time_ms < since_ms + PAUSE.as_millis() as i64) {
+            return Err(Finding::new("a task has not continued").at(self.said()));
+        }
+        process.wait(PATIENCE)?;
+        std::fs::remove_dir_all(&self.members[0].directory)?;
+        self.launch(0)?;
+        Ok(Duration::from_millis(longest_ms.unsigned_abs()))
+    }
+
+    /// Writes a line that aborts every process, and starts them again until its task is parked. Then deploys a corrected program.
+    /// Returns the status in between, and the number of aborted processes.
+    ///
+    /// # Errors
+    /// If no task is parked while all others run.
+    pub fn poison(&mut self) -> Result<(ClusterStatus, u32)> {
+        self.settle()?;
+        self.producer.produce(&self.setup.input, [Outgoing::value("poison")])?;
+        self.has_poison = true;
+        let mut aborted = 0;
+        let parked = wait_until(PATIENCE, "a parked task", || {
+            let status = self.status()?;
+            for at in 0..self.members.len() {
+                let Some(process) = &mut self.members[at].process else { continue };
+                if process.ends_within(Duration::from_millis(500))?.is_some() {
+                    aborted += 1;
+                    self.launch(at)?;
+                }
+            }
+            let mut waiting = status.tasks.iter().filter(|task| task.owner.is_none()).peekable();
+            let is_parked = waiting.peek().is_some() && waiting.all(|task| task.parked.is_some());
+            Ok(is_parked.then_some(status))
+        });
+        let status = parked.map_err(|finding| finding.at(self.said()))?;
+        self.setup.poison = Poison::None;
+        (0..self.members.len()).try_for_each(|at| self.happen(Event::Upgraded, at))?;
+        Ok((status, aborted))
+    }
+
     fn happen(&mut self, event: Event, at: usize) -> Result<()> {
         let member = &mut self.members[at];
         let Some(process) = &mut member.process else { return Ok(()) };
@@ -195,7 +300,8 @@ impl Processes {
                     return Ok(());
                 }
             }
-            Event::Replaced => {
+            Event::Replaced | Event::Upgraded => {
+                self.setup.program_version += u32::from(event == Event::Upgraded);
                 process.wait_ready(PATIENCE)?;
                 process.terminate()?;
                 match process.wait(PATIENCE)? {
@@ -261,9 +367,11 @@ impl Processes {
             );
             return Err(Finding::new(what).at(self.said()));
         }
-        for member in &mut self.members {
-            let Some(process) = &mut member.process else { continue };
+        for process in self.members.iter_mut().flat_map(|member| &mut member.process) {
+            process.wait_ready(PATIENCE)?;
             process.terminate()?;
+        }
+        for process in self.members.iter_mut().flat_map(|member| &mut member.process) {
             let ended = process.wait(PATIENCE)?;
             if ended != Ended::Well {
                 return Err(Finding::new(format!("a process {ended}: {}", process.said())));
@@ -282,7 +390,10 @@ impl Processes {
     fn wanted(&self) -> BTreeMap<String, u64> {
         let lines = self.report.lines;
         let common = (0..COMMON).map(|word| (format!("common{word}"), (lines + COMMON - 1 - word) / COMMON));
-        common.chain((0..lines).map(|number| (format!("word{number}"), 1))).collect()
+        common
+            .chain(self.has_poison.then(|| ("poison".to_owned(), 1)))
+            .chain((0..lines).map(|number| (format!("word{number}"), 1)))
+            .collect()
     }
 
     /// Returns the newest count of each word. The counts of a word must grow, or a result came twice or in the wrong order.

@@ -78,6 +78,10 @@ pub struct Setup {
     pub transaction_timeout_ms: Option<u64>,
     /// Number of tasks of [`Pipeline::KafkaTasks`].
     pub tasks: u32,
+    /// Numbers of followers and of standbys of each task.
+    pub copies: (usize, usize),
+    /// Processes of different versions do not follow each other.
+    pub program_version: u32,
     /// Whether changes are saved between full checkpoints.
     pub saves_changes: bool,
     /// Memory of the context. `None` for the default.
@@ -186,6 +190,8 @@ impl Setup {
             recipe: Recipe::window(),
             transaction_timeout_ms: None,
             tasks: 4,
+            copies: (0, 0),
+            program_version: 0,
             saves_changes: true,
             memory_bytes: None,
             names: BTreeMap::new(),
@@ -261,6 +267,11 @@ fn run(setup: &Setup) -> millpond::Result<()> {
     }
     if setup.pipeline == Pipeline::KafkaTasks {
         let cluster = Cluster::on(&setup.brokers).tasks(setup.tasks).checkpoints(&setup.second_output);
+        let cluster = cluster
+            .followers(setup.copies.0)
+            .standbys(setup.copies.1)
+            .program_version(setup.program_version.to_string());
+        let cluster = cluster.member_address(setup.directory.file_name().unwrap_or_default().to_string_lossy());
         let described = setup.clone();
         let context = builder.cluster(cluster).open(move |graph| pipelines::describe(&described, graph).map(drop))?;
         return context.run_until_signal_with(|_| eprintln!("ready"));

@@ -8,8 +8,9 @@ use millpond_fault_injection::processes::Processes;
 
 #[test]
 fn cl8_shuffled_records_stay_until_no_checkpoint_needs_them() {
-    let mut processes = Processes::start(KafkaBroker::shared(), 1, 2, 1).expect("it starts");
-    processes.calm(Duration::from_secs(4)).expect("it works");
+    let mut processes = Processes::start(KafkaBroker::shared(), 1, 2, (0, 0), 1).expect("it starts");
+    processes.settle().expect("the tasks run");
+    processes.calm(Duration::from_secs(10)).expect("it works");
     let report = processes.finish().expect("every result once");
     assert!(report.left < report.results, "{report}");
 }
@@ -19,9 +20,19 @@ fn cl8_shuffled_records_stay_until_no_checkpoint_needs_them() {
 fn processes_that_are_killed_paused_and_replaced_lose_and_double_nothing() {
     let seed = Dice::seed_of_now();
     println!("MILLPOND_SEED={seed}");
-    let mut processes = Processes::start(KafkaBroker::shared(), 3, 4, seed).expect("they start");
+    let mut processes = Processes::start(KafkaBroker::shared(), 3, 4, (1, 0), seed).expect("they start");
     processes.trouble(10).expect("nothing but what was done to them");
     let report = processes.finish().expect("every result once");
     println!("{report}");
     assert!(report.results > 1_000, "{report}");
+}
+
+#[test]
+fn cl13_a_task_that_kills_its_owners_is_parked_until_the_program_is_corrected() {
+    let mut processes = Processes::start(KafkaBroker::shared(), 1, 2, (0, 0), 1).expect("it starts");
+    let (status, aborted) = processes.poison().expect("a task is parked");
+    let parked: Vec<&String> = status.tasks.iter().flat_map(|task| &task.parked).collect();
+    assert!(parked.len() == 1 && parked[0].contains("`lines` in-") && parked[0].contains("at offsets"), "{status}");
+    assert!(aborted >= 3, "{aborted}");
+    processes.finish().expect("every result once");
 }

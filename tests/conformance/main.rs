@@ -42,6 +42,7 @@ mod speculation;
 mod state;
 mod state_model;
 mod support;
+mod takeovers;
 mod task_times;
 mod tasks;
 mod telemetry;

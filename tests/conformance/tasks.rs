@@ -20,7 +20,7 @@ use crate::support::LIMIT;
 
 /// Lines in partitions, which all processes read.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<BTreeMap<String, Vec<String>>>>);
+pub(crate) struct Lines(Arc<Mutex<BTreeMap<String, Vec<String>>>>);
 
 impl Lines {
     /// Adds lines to partitions in turn.
@@ -53,18 +53,18 @@ impl PartitionedLog for Lines {
 }
 
 /// A word count with four tasks.
-struct WordCount {
+pub(crate) struct WordCount {
     place: TempDir,
-    storage: ClusterStorage,
-    lines: Lines,
+    pub(crate) storage: ClusterStorage,
+    pub(crate) lines: Lines,
     counts: Collection,
     written: u64,
 }
 
-const TASKS: u32 = 4;
+pub(crate) const TASKS: u32 = 4;
 
 impl WordCount {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let storage = ClusterStorage { count: TASKS, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
         let place = tempfile::tempdir().expect("a directory");
         let words = WordCount { place, storage, lines: Lines::default(), counts: Collection::new(), written: 0 };
@@ -73,16 +73,16 @@ impl WordCount {
         words
     }
 
-    fn directory(&self, machine: &str) -> PathBuf {
+    pub(crate) fn directory(&self, machine: &str) -> PathBuf {
         self.place.path().join(machine)
     }
 
-    fn open(&self, machine: &str, storage: ClusterStorage) -> millpond::Result<ClusterContext> {
+    pub(crate) fn open(&self, machine: &str, storage: ClusterStorage) -> millpond::Result<ClusterContext> {
         let (lines, counts) = (self.lines.clone(), self.counts.clone());
         StreamingContext::builder("words")
             .directory(self.directory(machine))
             .batch_interval(milliseconds(20))
-            .checkpoint_interval(milliseconds(200))
+            .checkpoint_interval(seconds(1))
             .threads(2)
             .cluster(storage)
             .open(move |graph| {
@@ -99,12 +99,12 @@ impl WordCount {
             })
     }
 
-    fn start(&self, machine: &str) -> RunningCluster {
+    pub(crate) fn start(&self, machine: &str) -> RunningCluster {
         self.open(machine, self.storage.clone()).and_then(ClusterContext::start).expect("it starts")
     }
 
     /// Writes lines with one new word and one that they share.
-    fn write(&mut self, lines: u64) {
+    pub(crate) fn write(&mut self, lines: u64) {
         self.lines.write((self.written..self.written + lines).map(|number| format!("all word{number}")));
         self.written += lines;
     }
@@ -124,7 +124,7 @@ impl WordCount {
     }
 
     /// Waits until all lines are counted.
-    fn check(&self) {
+    pub(crate) fn check(&self) {
         let since = Instant::now();
         let is_complete = |counts: &BTreeMap<String, u64>| {
             counts.get("all") == Some(&self.written) && counts.len() as u64 == self.written + 1
@@ -144,7 +144,7 @@ impl WordCount {
 }
 
 /// Waits until the processes have these numbers of tasks.
-fn await_shares(processes: &[&RunningCluster], shares: &[usize]) {
+pub(crate) fn await_shares(processes: &[&RunningCluster], shares: &[usize]) {
     let since = Instant::now();
     let found = || processes.iter().map(|process| process.tasks().len()).collect::<Vec<_>>();
     while found() != shares {

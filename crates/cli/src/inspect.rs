@@ -1,4 +1,4 @@
-//! `millpond inspect DIR`, as text and as JSON.
+//! `millpond inspect DIR` and `millpond inspect BROKERS/APPLICATION`, as text and as JSON.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -12,17 +12,35 @@ use crate::output::print;
 /// Maximum number of partitions listed per source.
 const LISTED_PARTITIONS: usize = 8;
 
-pub(crate) fn run(directory: &Path, json: bool) -> Result<ExitCode> {
-    let found = inspect(directory)?;
-    if json {
-        let text = serde_json::to_string_pretty(&found);
-        let text = text
-            .map_err(|error| Error::new(ErrorKind::Program, "cannot format the result as JSON").with_source(error))?;
-        print(&(text + "\n"))?;
-    } else {
-        print(&text(&found))?;
+pub(crate) fn run(place: &Path, json: bool, settings: &[String]) -> Result<ExitCode> {
+    let has_port = |brokers: &str| brokers.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    match place.to_str().and_then(|place| place.split_once('/')) {
+        Some((brokers, application)) if has_port(brokers) && !place.exists() => {
+            cluster(brokers, application, json, settings)?
+        }
+        _ => show(&inspect(place)?, json, text)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn show<T: serde::Serialize>(found: &T, json: bool, text: fn(&T) -> String) -> Result<()> {
+    let cannot = |error| Error::new(ErrorKind::Program, "cannot format the result as JSON").with_source(error);
+    print(&if json { serde_json::to_string_pretty(found).map_err(cannot)? + "\n" } else { text(found) })
+}
+
+#[cfg(feature = "kafka")]
+fn cluster(brokers: &str, application: &str, json: bool, settings: &[String]) -> Result<()> {
+    let mut cluster = millpond::Cluster::on(brokers).broker_timeout(millpond::seconds(10));
+    for setting in settings {
+        let (key, value) = setting.split_once('=').ok_or_else(|| Error::configuration("--setting needs KEY=VALUE"))?;
+        cluster = cluster.setting(key, value);
+    }
+    show(&cluster.inspect(application)?, json, ToString::to_string)
+}
+
+#[cfg(not(feature = "kafka"))]
+fn cluster(brokers: &str, _: &str, _: bool, _: &[String]) -> Result<()> {
+    Err(Error::configuration(format!("cannot ask Kafka at {brokers}: build this command with its feature `kafka`")))
 }
 
 /// Lines with a label in the first column.

@@ -42,8 +42,11 @@ enum Command {
                       nothing; the application may be running. Exit status 0 if the directory could be read, healthy or not; otherwise 1."
     )]
     Inspect {
-        /// The directory that the program passes to .directory(path)
+        /// The directory that the program passes to .directory(path); or HOST:PORT/APPLICATION for the processes and tasks of a cluster
         directory: PathBuf,
+        /// A property of the Kafka client, for example for TLS
+        #[arg(long, value_name = "KEY=VALUE")]
+        setting: Vec<String>,
         /// Print one JSON object, with times in milliseconds since the epoch
         #[arg(long)]
         json: bool,
@@ -87,7 +90,7 @@ enum Command {
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
         Command::Demo(options) => demo::run(options),
-        Command::Inspect { directory, json } => inspect::run(&directory, json),
+        Command::Inspect { directory, json, setting } => inspect::run(&directory, json, &setting),
         Command::Verify { directory } => verify::run(&directory),
         Command::Savepoint { directory, target } => savepoint::run(&directory, &target),
         Command::State(options) => state::run(&options),

@@ -53,12 +53,10 @@ pub const NAMES: &[(&str, &str)] = &[
     ("checkpoint-uploaded", "a checkpoint is in the object store, but no record names it"),
     // Recovery.
     ("recovery-checkpoint-found", "the directory is locked and its newest checkpoint found"),
-    (
-        "directory-current",
-        "the directory has the newest state of the cluster; fetched files are not marked as complete",
-    ),
+    ("directory-current", "the directory has the newest state of the cluster, and no process is fenced yet"),
     ("recovery-log-read", "the log has been read"),
     ("recovery-run-logged", "the run id of this start is durable in the log"),
+    ("task-claimed", "the task log names this run as the owner; a fetched directory is still marked as a copy"),
     ("sink-fenced", "earlier processes are fenced off from a sink, but their open transactions are not resolved"),
     ("recovery-sinks-fenced", "all sinks are fenced and have returned their cursors"),
     ("recovery-state-opened", "the state of the checkpoint is open"),

@@ -1,5 +1,6 @@
 //! [`Console`]: turns requests into answers, without any I/O.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use crate::http::{Request, Response};
 use crate::page;
 use crate::status::{Phase, Status};
 use crate::summary::Summary;
+use crate::verdict::Verdict;
 use crate::words::duration;
 
 /// An application that a console shows.
@@ -68,9 +70,41 @@ const HUNG_MS: u64 = 60_000;
 /// ```
 #[derive(Clone)]
 pub struct Console {
-    application: Arc<dyn Application>,
+    subject: Subject,
     access: Access,
     mounted: Vec<(String, Arc<Handler>)>,
+}
+
+#[derive(Clone)]
+enum Subject {
+    Application(Arc<dyn Application>),
+    Cluster(Arc<dyn ClusterMember>),
+}
+
+/// A process that shares an application with others.
+pub trait ClusterMember: Send + Sync + 'static {
+    /// Describes the whole application.
+    fn overview(&self) -> Overview;
+
+    /// Returns the consoles of the tasks that this process runs.
+    fn tasks(&self) -> BTreeMap<u32, Console>;
+
+    /// Returns the metrics of these tasks and of the cluster, in the Prometheus text format.
+    fn metrics(&self) -> String;
+
+    /// Returns whether the process has begun to stop.
+    fn is_leaving(&self) -> bool;
+}
+
+/// What the page of a cluster shows.
+#[derive(Clone, Debug, Serialize)]
+pub struct Overview {
+    /// The application's id.
+    pub application: String,
+    /// How the application is.
+    pub verdict: Verdict,
+    /// The title and the rows of each table. The first row has the headings.
+    pub tables: Vec<(&'static str, Vec<Vec<String>>)>,
 }
 
 type Handler = dyn Fn(&Request) -> Response + Send + Sync;
@@ -93,7 +127,20 @@ struct Shown {
 impl Console {
     /// Creates the console of an application.
     pub fn new(application: Arc<dyn Application>, access: Access) -> Self {
-        Console { application, access, mounted: Vec::new() }
+        Console { subject: Subject::Application(application), access, mounted: Vec::new() }
+    }
+
+    /// Creates the console of a process in a cluster. Its page shows the whole application, `/cluster` has the same as JSON, and the
+    /// console of task 3 is at `/tasks/3/`. `/status` is that of its first task.
+    ///
+    /// ```
+    /// # use millpond_console::{Access, ClusterMember, Console};
+    /// # fn f(member: std::sync::Arc<dyn ClusterMember>) {
+    /// let console = Console::of_cluster(member, Access::default());
+    /// # }
+    /// ```
+    pub fn of_cluster(member: Arc<dyn ClusterMember>, access: Access) -> Self {
+        Console { subject: Subject::Cluster(member), access, mounted: Vec::new() }
     }
 
     /// Adds a page or an answer at `path` and below it. The handler receives requests of any method that have passed the
@@ -112,9 +159,7 @@ impl Console {
         if let "/livez" | "/readyz" = request.path()
             && request.method == "GET"
         {
-            let status = self.application.status();
-            let result = if request.path() == "/livez" { live(&status) } else { ready(&status) };
-            return match result {
+            return match self.probe(request.path() == "/livez") {
                 Ok(()) => Response::text(200, "ok"),
                 Err(_) if refused.is_some() => Response::text(503, "no"),
                 Err(reason) => Response::text(503, reason),
@@ -130,29 +175,67 @@ impl Console {
         if request.method != "GET" {
             return Response::text(405, "the console only reads").with_header("Allow", "GET");
         }
-        match request.path() {
-            "/" => page::response(),
-            "/status" => Response::json(&self.shown()),
+        self.page(request.path())
+    }
+
+    fn probe(&self, is_liveness: bool) -> Result<(), String> {
+        match &self.subject {
+            Subject::Application(application) if is_liveness => live(&application.status()),
+            Subject::Application(application) => ready(&application.status()),
+            Subject::Cluster(member) if is_liveness => member.tasks().values().try_for_each(|task| task.probe(true)),
+            Subject::Cluster(member) if member.is_leaving() => Err("the process is leaving the cluster".into()),
+            Subject::Cluster(_) => Ok(()),
+        }
+    }
+
+    fn page(&self, path: &str) -> Response {
+        let metrics = |page| Response::new(200, "text/plain; version=0.0.4; charset=utf-8", page);
+        let missing = || Response::text(404, format!("there is no page `{path}`"));
+        match (&self.subject, path) {
             // Without a server that keeps the connection, the browser asks again after `retry`.
-            "/events" => Response::new(200, "text/event-stream", format!("retry: 500\n\n{}", self.event())),
-            "/metrics" => Response::new(200, "text/plain; version=0.0.4; charset=utf-8", self.application.metrics()),
-            path => Response::text(404, format!("there is no page `{path}`")),
+            (_, "/events") => Response::new(200, "text/event-stream", format!("retry: 500\n\n{}", self.event())),
+            (Subject::Application(_), "/") => page::response(page::APPLICATION),
+            (Subject::Cluster(_), "/") => page::response(page::CLUSTER),
+            (Subject::Application(_), "/status") | (Subject::Cluster(_), "/cluster") => {
+                Response::new(200, "application/json", self.json())
+            }
+            (Subject::Application(application), "/metrics") => metrics(application.metrics()),
+            (Subject::Cluster(member), "/metrics") => metrics(member.metrics()),
+            (Subject::Cluster(member), "/status") => member
+                .tasks()
+                .values()
+                .next()
+                .map_or_else(|| Response::text(503, "this process runs no task"), |task| task.page(path)),
+            (Subject::Cluster(member), _) => {
+                let task = path.strip_prefix("/tasks/").and_then(|rest| rest.split_at_checked(rest.find('/')?));
+                let page = task.and_then(|(number, path)| Some(member.tasks().get(&number.parse().ok()?)?.page(path)));
+                page.unwrap_or_else(missing)
+            }
+            (Subject::Application(_), _) => missing(),
         }
     }
 
     /// Returns the state as a server-sent event.
     pub(crate) fn event(&self) -> String {
-        let json = serde_json::to_string(&self.shown()).unwrap_or_else(|error| format!("\"{error}\""));
-        format!("data: {json}\n\n")
+        format!("data: {}\n\n", self.json())
     }
 
     pub(crate) fn access(&self) -> &Access {
         &self.access
     }
 
-    fn shown(&self) -> Shown {
-        let status = self.application.status();
-        Shown { summary: Summary::of(&status), status }
+    fn json(&self) -> String {
+        let json = match &self.subject {
+            Subject::Application(application) => {
+                let status = application.status();
+                serde_json::to_string(&Shown { summary: Summary::of(&status), status })
+            }
+            Subject::Cluster(member) => {
+                let here: Vec<u32> = member.tasks().into_keys().collect();
+                serde_json::to_string(&serde_json::json!({ "overview": member.overview(), "here": here }))
+            }
+        };
+        json.unwrap_or_else(|error| format!("\"{error}\""))
     }
 
     fn mounted_at(&self, path: &str) -> Option<&Handler> {

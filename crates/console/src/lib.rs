@@ -18,7 +18,7 @@ mod verdict;
 mod words;
 
 pub use access::Access;
-pub use console::{Application, Console};
+pub use console::{Application, ClusterMember, Console, Overview};
 pub use http::{Request, Response};
 pub use server::Server;
 pub use status::{

@@ -1,30 +1,37 @@
-//! The page: one HTML file, put together from markup, style and script when this crate is compiled.
+//! The pages: one HTML file each, put together from markup, style and script when this crate is compiled.
 
 use std::hash::{BuildHasher, RandomState};
 
 use crate::http::Response;
 
-const PAGE: &str = concat!(
-    include_str!("page/head.html"),
-    "<style nonce=\"{nonce}\">",
-    include_str!("page/style.css"),
-    "</style>\n",
-    include_str!("page/body.html"),
-    "<script nonce=\"{nonce}\">",
-    include_str!("page/script.js"),
-    "</script>\n</html>\n"
-);
+macro_rules! page {
+    ($body:literal, $script:literal) => {
+        concat!(
+            include_str!("page/head.html"),
+            "<style nonce=\"{nonce}\">",
+            include_str!("page/style.css"),
+            "</style>\n",
+            include_str!($body),
+            "<script nonce=\"{nonce}\">",
+            include_str!($script),
+            "</script>\n</html>\n"
+        )
+    };
+}
 
-/// Returns the page. Its policy lets the browser run this style and this script, which it knows by a random number, and
+pub(crate) const APPLICATION: &str = page!("page/body.html", "page/script.js");
+pub(crate) const CLUSTER: &str = page!("page/cluster.html", "page/cluster.js");
+
+/// Returns a page. Its policy lets the browser run this style and this script, which it knows by a random number, and
 /// nothing else: text that finds its way into the page unescaped stays text.
-pub(crate) fn response() -> Response {
+pub(crate) fn response(page: &str) -> Response {
     // The keys of a `RandomState` are random and never leave the process.
     let nonce = format!("{:016x}{:016x}", RandomState::new().hash_one(0), RandomState::new().hash_one(1));
     let policy = format!(
         "default-src 'none'; connect-src 'self'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; img-src data:; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
-    let page = PAGE.replace("{nonce}", &nonce);
+    let page = page.replace("{nonce}", &nonce);
     Response::new(200, "text/html; charset=utf-8", page).with_header("Content-Security-Policy", policy)
 }
 
@@ -34,7 +41,7 @@ mod tests {
 
     #[test]
     fn the_page_loads_nothing_from_elsewhere_and_fits_its_policy() {
-        let response = response();
+        let response = response(APPLICATION);
         let page = String::from_utf8(response.body.clone()).unwrap();
         assert!(!page.contains("http://") && !page.contains("https://"), "an address of another server");
         // The policy forbids both, and the browser would drop them silently.
@@ -42,6 +49,6 @@ mod tests {
         let policy = response.header("content-security-policy").unwrap();
         let nonce = policy.split("script-src 'nonce-").nth(1).and_then(|rest| rest.split('\'').next()).unwrap();
         assert_eq!(page.matches(&format!("nonce=\"{nonce}\"")).count(), 2);
-        assert_ne!(policy, super::response().header("content-security-policy").unwrap());
+        assert_ne!(policy, super::response(APPLICATION).header("content-security-policy").unwrap());
     }
 }

@@ -25,13 +25,14 @@ pub mod console {
 pub use batch::{BatchContext, Broadcast};
 /// Reading the state of a running context.
 pub mod state {
-    pub use crate::engine::{AsOf, Get, GetMany, LiveState, Scan};
+    pub use crate::engine::{AsOf, ClusterState, Get, GetMany, LiveState, Scan};
 }
 
 pub use engine::{
-    Builder, ClusterContext, ContextState, InCluster, MissedSlides, Progress, Running, RunningCluster, StreamingContext,
+    Builder, ClusterContext, ClusterStatus, ContextState, InCluster, MemberStatus, MissedSlides, Progress, Running,
+    RunningCluster, StreamingContext, TaskMove, TaskStatus,
 };
 pub use exec::{Accumulator, Speculation};
 pub use millpond_state::StateBackend;
 pub use rdd::Rdd;
-pub use stream::{DStream, Graph, PartInfo, State, Values};
+pub use stream::{DStream, Epoch, Graph, PartInfo, State, Values};

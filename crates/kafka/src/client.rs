@@ -52,7 +52,7 @@ struct Inner {
 }
 
 /// Called by the thread that polls a member of a group, before its assignment changes.
-pub(crate) type OnRebalance = Box<dyn Fn(&BaseConsumer<Reports>, &Rebalance<'_>) + Send + Sync>;
+pub(crate) type OnRebalance = Box<dyn Fn(&Rebalance<'_>) + Send + Sync>;
 
 impl fmt::Debug for Inner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -187,9 +187,9 @@ impl ClientContext for Reports {
 }
 
 impl ConsumerContext for Reports {
-    fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+    fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let Some(work) = self.0.rebalances.get() {
-            work(consumer, rebalance);
+            work(rebalance);
         }
     }
 }

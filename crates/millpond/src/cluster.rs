@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage};
+use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings};
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, Result};
+use millpond_engine::ClusterStatus;
 use millpond_kafka::KafkaTasks;
 use millpond_local::LocalFiles;
 
@@ -48,6 +49,7 @@ pub struct Cluster {
     checkpoints: Option<Checkpoints>,
     tasks: u32,
     only: Option<Range<u32>>,
+    member: MemberSettings,
 }
 
 enum Checkpoints {
@@ -68,7 +70,13 @@ impl Cluster {
     /// Names the Kafka cluster that keeps the plans: a comma-separated list of `host:port`. Usually it is that of the output.
     /// The topic `APPLICATION.millpond-tasks` is created in it.
     pub fn on(brokers: impl Into<String>) -> Self {
-        Cluster { kafka: KafkaTasks::on(brokers), checkpoints: None, tasks: 1, only: None }
+        Cluster {
+            kafka: KafkaTasks::on(brokers),
+            checkpoints: None,
+            tasks: 1,
+            only: None,
+            member: MemberSettings::default(),
+        }
     }
 
     /// Number of tasks, from 1 to 256. Default: 1. It is fixed at the first start of the application.
@@ -99,6 +107,83 @@ impl Cluster {
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.kafka = self.kafka.session_timeout(timeout);
         self
+    }
+
+    /// Number of other processes that compute each task too, without output. Default: 0.
+    ///
+    /// A follower takes the task over about a second after its owner has died. It needs the CPU time and the memory of the task.
+    ///
+    /// ```
+    /// use millpond::{Cluster, seconds};
+    ///
+    /// let cluster = Cluster::on("kafka:9092").tasks(8).followers(1).standbys(1).heartbeat_timeout(seconds(1));
+    /// ```
+    pub fn followers(mut self, followers: usize) -> Self {
+        self.member.followers = followers;
+        self
+    }
+
+    /// Number of further processes that fetch each checkpoint of a task. Default: 0.
+    ///
+    /// A standby needs only disk space. If the owner dies, it computes the batches since the checkpoint again.
+    pub fn standbys(mut self, standbys: usize) -> Self {
+        self.member.standbys = standbys;
+        self
+    }
+
+    /// Time without a heartbeat after which followers and standbys take over the tasks of this process. At least 100 ms. Default:
+    /// 500 ms with followers or standbys, otherwise 3 seconds.
+    pub fn heartbeat_timeout(mut self, timeout: Duration) -> Self {
+        self.member.heartbeat_timeout = Some(timeout);
+        self
+    }
+
+    /// Maximum time that a graceful stop waits until other processes have taken over. Default: 15 seconds. Then the remaining
+    /// tasks stop, and pause until their state is fetched. Raise it if a fetch takes longer.
+    ///
+    /// ```
+    /// let cluster = millpond::Cluster::on("kafka:9092").handover_timeout(millpond::minutes(5));
+    /// ```
+    pub fn handover_timeout(mut self, timeout: Duration) -> Self {
+        self.member.handover_timeout = timeout;
+        self
+    }
+
+    /// Sets the address at which clients reach this process. Millpond does not listen there. It names the address in the console, and
+    /// when another process is asked for [state](crate::RunningCluster::state) that is here. Default: host name and process id.
+    ///
+    /// ```
+    /// let cluster = millpond::Cluster::on("kafka:9092").member_address("10.0.0.3:8080");
+    /// ```
+    pub fn member_address(mut self, address: impl Into<String>) -> Self {
+        self.member.address = Some(address.into());
+        self
+    }
+
+    /// Identifies the pipeline's code. Default: a hash of the executable.
+    ///
+    /// Only processes of the same version follow each other, because they must compute the same results. Set it to deploy changes
+    /// to other parts of your service without a pause, and change it whenever the pipeline changes.
+    ///
+    /// ```
+    /// let cluster = millpond::Cluster::on("kafka:9092").program_version("7");
+    /// ```
+    pub fn program_version(mut self, version: impl Into<String>) -> Self {
+        self.member.program_version = Some(version.into());
+        self
+    }
+
+    /// Reads which processes an application has and what they do, without joining it.
+    ///
+    /// ```no_run
+    /// println!("{}", millpond::Cluster::on("kafka:9092").inspect("word-count")?);
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if Kafka cannot be reached, or if the application has never run there.
+    pub fn inspect(&self, application: &str) -> Result<ClusterStatus> {
+        ClusterStatus::read(&self.kafka, application)
     }
 
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.
@@ -161,7 +246,13 @@ impl IntoClusterStorage for Cluster {
                 ));
             }
         };
-        Ok(ClusterStorage { tasks: Arc::new(self.kafka), checkpoints, count: self.tasks, only: self.only })
+        Ok(ClusterStorage {
+            tasks: Arc::new(self.kafka),
+            checkpoints,
+            count: self.tasks,
+            only: self.only,
+            member: self.member,
+        })
     }
 }
 

@@ -17,9 +17,9 @@ pub use millpond_connector::{
     seconds,
 };
 pub use millpond_engine::{
-    Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ContextState, DStream, Graph, InCluster,
-    MissedSlides, Progress, Rdd, Running, RunningCluster, Speculation, State, StateBackend, StreamingContext, Values,
-    listen, rate, rdd, stream,
+    Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Epoch, Graph,
+    InCluster, MemberStatus, MissedSlides, Progress, Rdd, Running, RunningCluster, Speculation, State, StateBackend,
+    StreamingContext, TaskMove, TaskStatus, Values, listen, rate, rdd, stream,
 };
 #[cfg(feature = "kafka")]
 pub use millpond_kafka as kafka;
@@ -69,7 +69,7 @@ pub mod event {
 
 /// Reading the state of a running context.
 pub mod state {
-    pub use millpond_engine::state::{AsOf, Get, GetMany, LiveState, Scan};
+    pub use millpond_engine::state::{AsOf, ClusterState, Get, GetMany, LiveState, Scan};
 }
 
 /// Where an application in a cluster keeps its state, for a storage of your own.

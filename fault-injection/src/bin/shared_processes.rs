@@ -17,6 +17,15 @@ struct Arguments {
     /// Number of tasks.
     #[arg(long, default_value_t = 8)]
     tasks: u32,
+    /// Number of followers of each task.
+    #[arg(long, default_value_t = 0)]
+    followers: usize,
+    /// Number of standbys of each task.
+    #[arg(long, default_value_t = 0)]
+    standbys: usize,
+    /// Before the events, measure this often how long tasks pause after a kill and after a graceful stop.
+    #[arg(long, default_value_t = 0)]
+    pauses: u32,
     /// Number of events. A little more than half of them are kills.
     #[arg(long, default_value_t = 100)]
     events: u64,
@@ -27,11 +36,18 @@ struct Arguments {
 
 fn main() -> ExitCode {
     run_if_asked();
-    let Arguments { processes, tasks, events, seed } = Arguments::parse();
+    let Arguments { processes, tasks, followers, standbys, pauses, events, seed } = Arguments::parse();
     let seed = seed.unwrap_or_else(Dice::seed_of_now);
     println!("seed {seed}");
     let run = || {
-        let mut processes = Processes::start(KafkaBroker::shared(), processes, tasks, seed)?;
+        let mut processes = Processes::start(KafkaBroker::shared(), processes, tasks, (followers, standbys), seed)?;
+        for _ in 0..pauses {
+            println!(
+                "longest pause: {:?} after SIGKILL, {:?} after SIGTERM",
+                processes.measure_pause(true)?,
+                processes.measure_pause(false)?
+            );
+        }
         processes.trouble(events)?;
         processes.finish()
     };

@@ -59,7 +59,9 @@ pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Opt
             counts.sink_records("out", kafka_sink(setup), encode_count);
         }
         Pipeline::KafkaTasks => {
+            let poison = setup.poison;
             let words = topic_lines(setup, graph)
+                .filter(move |line| !line.contains("poison") || bear(poison))
                 .flat_map(|line| line.split_whitespace().map(String::from).collect::<Vec<_>>())
                 .map(|word| (word, 1_u64));
             let counts =

@@ -6,14 +6,15 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::{Assignment, Membership, Shuffle, Shuffled, Task, TaskLog, Tasks, Visit, task_of_shard};
+use super::{MemberLog, Membership, Shuffle, Shuffled, Tail, TailRecord, Task, TaskLog, Tasks, Visit, task_of_shard};
+use crate::clock::{Clock, SystemClock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::PartitionPosition;
 use crate::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
 use crate::source::{OwnedRecord, PartitionedLog, PartitionedSource, RecordRef};
 use crate::time::BatchTime;
 
-/// How long a member waits before it looks again whether it has other tasks.
+/// Pause of a reader at the end of a log.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The tasks of one application in memory. Clones share them, so a clone can continue what another process has written.
@@ -22,10 +23,9 @@ const LOOK: Duration = Duration::from_millis(5);
 /// use millpond_connector::cluster::{MemoryTasks, Task, Tasks};
 ///
 /// let log = MemoryTasks::new().log(&Task::only("words"));
-/// log.take_over(&mut |_, _| Ok(()), &mut || Ok(Some(vec![7])))?;
 /// let mut records = Vec::new();
 /// log.read(&mut |_, record| Ok(records.push(record.to_vec())))?;
-/// assert_eq!(records, [[7]]);
+/// assert!(records.is_empty());
 /// # Ok::<(), millpond_connector::Error>(())
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -37,8 +37,7 @@ struct Application {
     /// The records on their way, by shuffle and reading task.
     shuffled: BTreeMap<(String, u32), Topic>,
     members: BTreeSet<u64>,
-    /// The member that runs each task.
-    owners: BTreeMap<u32, u64>,
+    heartbeats: Vec<TailRecord>,
     next_member: u64,
 }
 
@@ -46,8 +45,8 @@ struct Application {
 struct OneTask {
     log: Topic,
     cursors: BTreeMap<String, Cursor>,
-    /// Number of fences so far. Only the newest owner may write.
-    owner: u64,
+    /// Number of fences of each sink so far. Only the newest owner may write.
+    fences: BTreeMap<String, u64>,
 }
 
 /// Key and value of each record, by offset.
@@ -84,12 +83,20 @@ impl Tasks for MemoryTasks {
         Arc::new(MemoryLog { all: self.clone(), task: task.clone() })
     }
 
+    fn create(&self, _: &str, _: u32) -> Result<()> {
+        Ok(())
+    }
+
+    fn members(&self, _: &str) -> Result<Arc<dyn MemberLog>> {
+        Ok(Arc::new(self.clone()))
+    }
+
     fn join(&self, _: &str, tasks: u32) -> Result<Box<dyn Membership>> {
         let mut all = self.lock();
         let id = all.next_member;
         all.next_member += 1;
         all.members.insert(id);
-        Ok(Box::new(MemoryMember { all: self.clone(), id, tasks, last: None }))
+        Ok(Box::new(MemoryMember { all: self.clone(), id, tasks }))
     }
 }
 
@@ -98,44 +105,14 @@ struct MemoryMember {
     all: MemoryTasks,
     id: u64,
     tasks: u32,
-    last: Option<Assignment>,
-}
-
-impl MemoryMember {
-    fn current(&self) -> Assignment {
-        let Application { members, owners, .. } = &mut *self.all.lock();
-        let mut assignment = Assignment::default();
-        for task in 0..self.tasks {
-            let wanted = members.iter().nth(task as usize % members.len().max(1)) == Some(&self.id);
-            let owner = owners.get(&task).copied();
-            if owner == Some(self.id) && !wanted {
-                assignment.leaving.insert(task);
-            } else if wanted && owner.is_none_or(|owner| owner == self.id) {
-                owners.insert(task, self.id);
-                assignment.tasks.insert(task);
-            }
-        }
-        assignment
-    }
 }
 
 impl Membership for MemoryMember {
-    fn assignment(&mut self, limit: Duration) -> Result<Assignment> {
-        let mut left = limit;
-        loop {
-            let current = self.current();
-            if self.last.as_ref() != Some(&current) || left.is_zero() {
-                return Ok(self.last.insert(current).clone());
-            }
-            let step = left.min(LOOK);
-            std::thread::sleep(step);
-            left -= step;
-        }
-    }
-
-    fn release(&mut self) {
-        let leaving = self.current().leaving;
-        self.all.lock().owners.retain(|task, _| !leaving.contains(task));
+    fn assignment(&mut self) -> Result<BTreeSet<u32>> {
+        let members = &self.all.lock().members;
+        Ok((0..self.tasks)
+            .filter(|task| members.iter().nth(*task as usize % members.len()) == Some(&self.id))
+            .collect())
     }
 }
 
@@ -143,7 +120,51 @@ impl Drop for MemoryMember {
     fn drop(&mut self) {
         let mut all = self.all.lock();
         all.members.remove(&self.id);
-        all.owners.retain(|_, owner| *owner != self.id);
+    }
+}
+
+impl MemberLog for MemoryTasks {
+    fn append(&self, key: &str, value: Option<&[u8]>, _: Duration) {
+        let (key, value) = (key.into(), value.unwrap_or_default().into());
+        self.lock().heartbeats.push(TailRecord { key, value, time_ms: SystemClock::new().wall_ms() });
+    }
+
+    fn tail(&self) -> Result<Box<dyn Tail>> {
+        Ok(Box::new(MemoryTail { all: self.clone(), ..MemoryTail::default() }))
+    }
+}
+
+/// Reads the log of a task, or the heartbeats.
+#[derive(Default)]
+struct MemoryTail {
+    all: MemoryTasks,
+    task: Option<u32>,
+    next: u64,
+    has_reached_end: bool,
+}
+
+impl MemoryTail {
+    fn find(&self) -> Option<(u64, TailRecord)> {
+        let all = self.all.lock();
+        let Some(task) = self.task else { return Some((self.next, all.heartbeats.get(self.next as usize)?.clone())) };
+        let (offset, (key, value)) = all.tasks.get(&task)?.log.records.range(self.next..).next()?;
+        Some((*offset, TailRecord { key: key.clone(), value: value.clone(), time_ms: 0 }))
+    }
+}
+
+impl Tail for MemoryTail {
+    fn next(&mut self, limit: Duration) -> Result<Option<TailRecord>> {
+        let Some((offset, record)) = self.find() else {
+            self.has_reached_end = true;
+            std::thread::sleep(limit.min(LOOK));
+            return Ok(None);
+        };
+        self.next = offset + 1;
+        Ok(Some(record))
+    }
+
+    fn has_reached_end(&self) -> bool {
+        self.has_reached_end
     }
 }
 
@@ -173,20 +194,8 @@ impl TaskLog for MemoryLog {
         records.iter().try_for_each(|(position, (_, record))| visit(*position, record))
     }
 
-    fn take_over(&self, visit: &mut Visit<'_>, next: &mut dyn FnMut() -> Result<Option<Vec<u8>>>) -> Result<()> {
-        let owner = self.with(|task| {
-            task.owner += 1;
-            task.owner
-        });
-        self.read(visit)?;
-        let record = next()?;
-        self.with(|task| {
-            if task.owner != owner {
-                return Err(fenced(ErrorKind::TakenOver));
-            }
-            record.into_iter().for_each(|record| task.log.push(&[], &record));
-            Ok(())
-        })
+    fn tail(&self) -> Result<Box<dyn Tail>> {
+        Ok(Box::new(MemoryTail { all: self.all.clone(), task: Some(self.task.number), ..MemoryTail::default() }))
     }
 
     fn sink(&self) -> Box<dyn Sink> {
@@ -212,10 +221,6 @@ impl TaskLog for MemoryLog {
     fn delete_shuffled(&self, _: &str, _: &[PartitionPosition]) -> Result<()> {
         Ok(())
     }
-}
-
-fn fenced(kind: ErrorKind) -> Error {
-    Error::new(kind, "another process writes to this log")
 }
 
 /// Writes to the log of a task, or to those tasks that read a shuffle.
@@ -247,11 +252,9 @@ impl Sink for MemorySink {
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         let mut all = self.all.lock();
         let task = all.tasks.entry(self.task.number).or_default();
-        // All sinks of a process share a transaction, so only the first one fences.
-        if self.shuffle.is_none() {
-            task.owner += 1;
-        }
-        self.owner = task.owner;
+        let fences = task.fences.entry(start.name.clone()).or_default();
+        *fences += 1;
+        self.owner = *fences;
         Ok(task.cursors.get(&start.name).cloned())
     }
 
@@ -277,9 +280,9 @@ impl Sink for MemorySink {
         let mut all = self.all.lock();
         let Application { tasks, shuffled, .. } = &mut *all;
         let task = tasks.entry(self.task.number).or_default();
-        if self.shuffle.is_none() && task.owner != self.owner {
+        if task.fences.get(&self.name) != Some(&self.owner) {
             // Whoever owns the task decides itself in a recovery.
-            return Err(fenced(ErrorKind::Retry));
+            return Err(Error::new(ErrorKind::Retry, "another process writes to this log"));
         }
         for records in self.written.drain(..) {
             for record in records.iter() {

@@ -27,34 +27,65 @@ pub trait Tasks: Send + Sync + 'static {
     /// Returns the log of a task. Does not connect.
     fn log(&self, task: &Task) -> Arc<dyn TaskLog>;
 
-    /// Joins the processes that share the application.
+    /// Creates what an application needs, unless it exists.
     ///
     /// # Errors
     /// Fails if the system cannot be reached, or if the application has another number of tasks.
+    fn create(&self, application: &str, tasks: u32) -> Result<()>;
+
+    /// Connects to the log in which the processes say what they do.
+    ///
+    /// # Errors
+    /// Fails if the system cannot be reached, or if the application does not exist.
+    fn members(&self, application: &str) -> Result<Arc<dyn MemberLog>>;
+
+    /// Joins the group that spreads the tasks over the processes.
+    ///
+    /// # Errors
+    /// Fails if the settings are invalid.
     fn join(&self, application: &str, tasks: u32) -> Result<Box<dyn Membership>>;
 }
 
 /// The membership of a process in the group that shares an application. Dropping it leaves the group.
 ///
-/// The group only proposes who runs a task. A process owns a task from [`TaskLog::take_over`] on until another one calls it.
+/// The group only proposes who runs a task. The owner is the process that has fenced the [sink](TaskLog::sink) of its log last.
 pub trait Membership: Send {
-    /// Waits up to `limit` for a change, and returns the current assignment.
+    /// Returns the tasks that this process should run. Does not wait.
     ///
     /// # Errors
     /// An error from which the membership cannot recover. It recovers from lost connections by itself.
-    fn assignment(&mut self, limit: Duration) -> Result<Assignment>;
-
-    /// Gives back the tasks that are [`leaving`](Assignment::leaving). This process has stopped them.
-    fn release(&mut self);
+    fn assignment(&mut self) -> Result<BTreeSet<u32>>;
 }
 
-/// Which tasks a process should run.
+/// Carries the heartbeats of all processes, in one order for all readers. It keeps at least the newest value of each key.
+///
+/// No result depends on it: a record that is late or lost can only delay a takeover, or cause a needless one.
+pub trait MemberLog: Send + Sync + 'static {
+    /// Appends a value, or deletes a key. Waits up to `limit` until the record is stored.
+    fn append(&self, key: &str, value: Option<&[u8]>, limit: Duration);
+
+    /// Returns a reader that begins with the oldest record.
+    fn tail(&self) -> Result<Box<dyn Tail>>;
+}
+
+/// Reads the committed records of a log as they arrive.
+pub trait Tail: Send {
+    /// Waits up to `limit` for the next record. Returns `None` if there is none, also while the system cannot be reached.
+    fn next(&mut self, limit: Duration) -> Result<Option<TailRecord>>;
+
+    /// Returns whether the reader has returned all records that existed when it was opened.
+    fn has_reached_end(&self) -> bool;
+}
+
+/// A record from a [`Tail`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Assignment {
-    /// The tasks to run.
-    pub tasks: BTreeSet<u32>,
-    /// The tasks that go to other processes as soon as this one has stopped them and has called [`Membership::release`].
-    pub leaving: BTreeSet<u32>,
+pub struct TailRecord {
+    /// The key.
+    pub key: Vec<u8>,
+    /// The value. It is empty if the key was deleted.
+    pub value: Vec<u8>,
+    /// When a [`MemberLog`] stored the record, by the clock of its server, in ms since the Unix epoch.
+    pub time_ms: u64,
 }
 
 /// Stores the records of one task, in order, where every machine can read them.
@@ -72,15 +103,11 @@ pub trait TaskLog: Send + Sync + 'static {
         self.read(visit)
     }
 
-    /// Shuts out all other processes that run the task. Passes all records to `visit`, which are final now, and then
-    /// appends the record that `next` returns, if it returns one.
-    ///
-    /// Fails with [`TakenOver`](crate::ErrorKind::TakenOver) if another process does the same meanwhile. At most one of them appends a
-    /// record.
-    fn take_over(&self, visit: &mut Visit<'_>, next: &mut dyn FnMut() -> Result<Option<Vec<u8>>>) -> Result<()>;
+    /// Returns a reader that begins with the oldest record.
+    fn tail(&self) -> Result<Box<dyn Tail>>;
 
     /// Returns a sink that appends the value of each record to the log, in one transaction with the output to the same
-    /// system. Its `fence` shuts out other processes as [`take_over`](Self::take_over) does.
+    /// system. Its `fence` shuts out all other processes that run the task.
     fn sink(&self) -> Box<dyn Sink>;
 
     /// Deletes the records before a position. They may stay if the system does not support it.
@@ -139,12 +166,50 @@ pub struct ClusterStorage {
     pub count: u32,
     /// The tasks that this process runs. `None`: the group spreads them over the processes.
     pub only: Option<Range<u32>>,
+    /// How this process works with the others.
+    pub member: MemberSettings,
+}
+
+/// How a process works with the others. The methods of `millpond::Cluster` explain the fields.
+#[derive(Clone, Debug)]
+pub struct MemberSettings {
+    /// Where clients reach this process.
+    pub address: Option<String>,
+    /// Number of other processes that compute each task too.
+    pub followers: usize,
+    /// Number of further processes that fetch the checkpoints of each task.
+    pub standbys: usize,
+    /// Time without a heartbeat after which this process counts as dead. `None`: the default.
+    pub heartbeat_timeout: Option<Duration>,
+    /// Maximum time that a process that stops waits until others have taken its tasks over.
+    pub handover_timeout: Duration,
+    /// Identifies the program. `None`: a hash of the executable.
+    pub program_version: Option<String>,
+}
+
+impl Default for MemberSettings {
+    fn default() -> Self {
+        MemberSettings {
+            address: None,
+            followers: 0,
+            standbys: 0,
+            heartbeat_timeout: None,
+            handover_timeout: Duration::from_secs(15),
+            program_version: None,
+        }
+    }
 }
 
 impl ClusterStorage {
     /// Creates the storage of an application with a single task.
     pub fn new(tasks: impl Tasks, checkpoints: impl FileStore) -> Self {
-        ClusterStorage { tasks: Arc::new(tasks), checkpoints: Arc::new(checkpoints), count: 1, only: None }
+        ClusterStorage {
+            tasks: Arc::new(tasks),
+            checkpoints: Arc::new(checkpoints),
+            count: 1,
+            only: None,
+            member: MemberSettings::default(),
+        }
     }
 
     /// Returns the storage of one task.

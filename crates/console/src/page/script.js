@@ -184,4 +184,7 @@ events.onmessage = event => {
   show(JSON.parse(event.data));
   if (selected && element("selected").textContent.startsWith("Select")) showSelected();
 };
-events.onerror = () => element("connection").textContent = "no answer, trying again";
+// The page of a task in a cluster gets one event per connection.
+let silence;
+events.addEventListener("message", () => silence = clearTimeout(silence));
+events.onerror = () => silence ??= setTimeout(() => element("connection").textContent = "no answer, trying again", 1500);

@@ -212,3 +212,9 @@ impl<M: Send, W: FnMut(M) -> bool + Send> Actor for Work<M, W> {
         self.inbox.try_recv().map_or(true, &mut self.work)
     }
 }
+
+/// Starts a thread that no simulation includes.
+pub(crate) fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<std::thread::JoinHandle<()>> {
+    let cannot = |error| Error::new(ErrorKind::Retry, format!("cannot start the thread `{name}`")).with_source(error);
+    std::thread::Builder::new().name(name.clone()).spawn(run).map_err(cannot)
+}

@@ -61,7 +61,7 @@ impl Driver {
             Ok(written) => {
                 tracing::debug!(%batch, took = ?written.time, full = !written.incremental, bytes = written.new_bytes, "saved");
                 // The changes are saved all the time. What is worth a report is a checkpoint of everything.
-                if !written.incremental {
+                if !written.incremental && self.follower.is_none() {
                     let took = self.state.writing_for(self.clock.now());
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
                     self.member.iter_mut().for_each(Member::checkpointed);

@@ -74,7 +74,8 @@ impl Driver {
         let incarnation = self.mailbox.incarnation;
         let targets = self.outputs.targets(incarnation, batch, self.positions_after(batch));
         let now = self.clock.now();
-        if batch > self.machine.committed {
+        if batch > self.machine.committed && self.follower.is_none() {
+            self.member.iter_mut().for_each(|member| member.probation.begin(plan));
             self.inputs.pace.started(batch, now);
         }
         let now_ms = self.clock.now_ms();
@@ -95,6 +96,7 @@ impl Driver {
             Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
                 let took = self.state.computing_for(self.clock.now());
                 self.reporting.computed(took);
+                self.member.iter_mut().for_each(|member| member.probation.passed());
                 tracing::debug!(%batch, ?took, "computed");
                 if let Some(plan) = self.journal.plans.get(batch) {
                     self.inputs.pace.computed(plan.records(), took + unread / self.settings.threads() as u32);
@@ -123,6 +125,7 @@ impl Driver {
     /// Compares replayed output with what the sinks have committed.
     fn check_output(&mut self, batch: BatchTime, digests: &[Digest]) -> Result<()> {
         self.outputs.computed(batch, digests);
+        self.check_followed(batch)?;
         self.outputs.check_digests(batch, &self.journal.checkpoint(), self.settings.accept_changed_program)
     }
 
@@ -141,7 +144,10 @@ impl Driver {
         }
         let positions = self.positions_after(batch);
         if let Some(member) = &mut self.member {
-            let records = member.records(batch, self.journal.plans.iter());
+            let own = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
+            member.cursor = own.map(|(_, cursor)| cursor.clone()).or(member.cursor.take());
+            let records =
+                member.records(batch, self.journal.plans.iter(), self.machine.committed, self.outputs.digest());
             self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
         }
         let saved = self.is_freezing_next.then(|| self.state.expect_save());
@@ -190,6 +196,7 @@ impl Driver {
 
     /// Reports whether a source still has records that are in no plan.
     fn waiting(&self) -> Event {
-        Event::Waiting(self.inputs.have_unlogged())
+        // Only full checkpoints are uploaded, and the next owner needs one of the last batch (CL14).
+        Event::Waiting(self.inputs.have_unlogged() || self.member.is_some() && self.machine.ends_with_changes())
     }
 }

@@ -10,7 +10,7 @@ use super::orders::{Order, OrderQueue, Waiting};
 use super::settings::Settings;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
-use millpond_connector::sink::{Cursor, Sink, SinkStart, SourcePositions};
+use millpond_connector::sink::{Cursor, Records, Sink, SinkStart, SourcePositions};
 use millpond_connector::time::BatchTime;
 
 /// Maximum time that a commit waits until the changes of the batch are saved.
@@ -145,10 +145,7 @@ impl<F: Fn(Outcome)> Work<F> {
         match order {
             Order::Write { .. } | Order::Commit { .. } if self.failed => {}
             Order::Write { incarnation, batch, of, sink, records, positions, room: _room } => {
-                let written = self
-                    .begin(batch, sink, &positions)
-                    .and_then(|()| self.sinks[sink].of_batch(of, Place::SinkWrite, |sink| sink.write(of, records)));
-                if let Err(error) = written {
+                if let Err(error) = self.write(batch, of, sink, records, &positions) {
                     self.failed = true;
                     (self.report)(Outcome { incarnation, batch, result: Err(error), busy: Vec::new() });
                 }
@@ -159,6 +156,11 @@ impl<F: Fn(Outcome)> Work<F> {
                 let busy = self.sinks.iter_mut().map(|sink| (sink.name.clone(), std::mem::take(&mut sink.busy)));
                 let busy = busy.collect();
                 (self.report)(Outcome { incarnation, batch, result, busy });
+            }
+            Order::Append { sink, records, cursor, answer } => {
+                let batch = cursor.batch;
+                let written = self.write(batch, batch, sink, records, &[]);
+                let _ = answer.send(written.and_then(|()| self.commit(batch, &[(sink, cursor)], &[], None)));
             }
             Order::Abort { done } => {
                 self.abort();
@@ -203,6 +205,18 @@ impl<F: Fn(Outcome)> Work<F> {
         Ok(())
     }
 
+    fn write(
+        &mut self,
+        batch: BatchTime,
+        of: BatchTime,
+        sink: usize,
+        records: Records,
+        positions: &[SourcePositions],
+    ) -> Result<()> {
+        self.begin(batch, sink, positions)?;
+        self.sinks[sink].of_batch(of, Place::SinkWrite, |sink| sink.write(of, records))
+    }
+
     fn commit(
         &mut self,
         batch: BatchTime,
@@ -238,14 +252,15 @@ impl<F: Fn(Outcome)> Work<F> {
         }
     }
 
-    fn cursors(&mut self, fence: bool, starts: &[SinkStart]) -> Result<Vec<Option<Cursor>>> {
-        let one = |(named, start): (&mut NamedSink, &SinkStart)| {
+    fn cursors(&mut self, fence: bool, starts: &[(usize, SinkStart)]) -> Result<Vec<Option<Cursor>>> {
+        let one = |(sink, start): &(usize, SinkStart)| {
+            let named = &mut self.sinks[*sink];
             let cursor = match fence {
                 true => named.call(Place::SinkFence, |sink| sink.fence(start)),
                 false => named.call(Place::SinkReadCursor, |sink| sink.read_cursor(start)),
             };
             cursor.map_err(|error| error.context(format!("sink `{}`", named.name)))
         };
-        self.sinks.iter_mut().zip(starts).map(one).collect()
+        starts.iter().map(one).collect()
     }
 }

@@ -29,8 +29,25 @@ impl Outputs {
 
     /// Reads the cursor of every sink. With `fence`, first shuts out earlier processes and epochs.
     pub(super) fn cursors(&self, fence: bool, starts: &[SinkStart]) -> Result<Vec<Option<Cursor>>> {
-        let starts = starts.to_vec();
-        self.committer.ask(|answer| Order::Cursors { fence, starts, answer })?
+        self.cursors_of(fence, starts, |_| true)
+    }
+
+    /// Like [`cursors`](Self::cursors), for the chosen sinks. The others get `None`.
+    pub(super) fn cursors_of(
+        &self,
+        fence: bool,
+        starts: &[SinkStart],
+        is_chosen: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Option<Cursor>>> {
+        let epoch = if fence { self.epoch.get() } else { 0 };
+        let starts = starts
+            .iter()
+            .map(|start| SinkStart { epoch, ..start.clone() })
+            .enumerate()
+            .filter(|(sink, _)| is_chosen(*sink))
+            .collect();
+        let mut found = self.committer.ask(|answer| Order::Cursors { fence, starts, answer })??.into_iter();
+        Ok((0..self.sinks.len()).map(|sink| is_chosen(sink).then(|| found.next()?)?).collect())
     }
 
     /// Drops cursors that do not count: those of other deployments in sinks that this one may take over from a
@@ -85,6 +102,7 @@ impl Outputs {
     pub(super) fn take_cursors(&mut self, cursors: Vec<Option<Cursor>>, snapshot: BatchTime) -> BatchTime {
         for (sink, cursor) in self.sinks.iter_mut().zip(cursors) {
             sink.cursor = cursor.filter(|_| sink.keeps_cursors());
+            sink.is_fenced = true;
         }
         let at = |sink: &SinkInfo| sink.cursor.as_ref().map_or(snapshot, |cursor| cursor.batch);
         // Without sinks, it is unknown what was committed: everything after S runs again, at least once.

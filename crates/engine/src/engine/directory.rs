@@ -38,7 +38,7 @@ const CHECKPOINTS: &str = "checkpoints";
 const PARTS: [&str; 6] = ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING];
 /// Files on their way to or from an object store.
 pub(crate) const TRANSFER: &str = "transfer";
-/// Exists while the directory is made from what was uploaded. What it contains does not count then.
+/// Exists while the directory is a copy of a task that this process does not own. A start uses only its files then.
 pub(crate) const RESTORING: &str = "restoring";
 /// Prefix of the directory of a sink. The sink's name follows, which may be `..`.
 const SINK: &str = "sink-";
@@ -66,17 +66,13 @@ impl Directory {
     /// Fails if the directory is in use, contains foreign files or does not match the settings. A foreign directory is
     /// not changed.
     pub(crate) fn open(settings: &Settings, runtime: &Runtime, zero: BatchTime) -> Result<(Directory, Manifest)> {
-        let path = settings.directory.clone().ok_or_else(|| {
-            Error::configuration(
-                "no directory set: the log and the checkpoints need one. Call .directory(path) on the builder",
-            )
-        })?;
+        let path = path_of(settings)?;
         look_for_strangers(&path)?;
         let lock = DirectoryLock::acquire(&path)?;
         // Delete the leftovers of a killed process.
         delete(&path.join("spill"))?;
         let storage = settings.cluster.as_ref();
-        let joined = storage.map(|storage| cluster::bring_up_to_date(&path, storage, settings, runtime)).transpose()?;
+        let joined = storage.map(|storage| cluster::bring_up_to_date(&path, storage, settings)).transpose()?;
         let snapshots = Arc::new(LocalSnapshotStore::open(&path.join("checkpoints"))?);
         let options = StoreOptions {
             memory_limit_bytes: settings.limits.state,
@@ -253,6 +249,15 @@ impl Directory {
     }
 }
 
+/// Returns the directory that the program has set.
+pub(super) fn path_of(settings: &Settings) -> Result<PathBuf> {
+    settings.directory.clone().ok_or_else(|| {
+        Error::configuration(
+            "no directory set: the log and the checkpoints need one. Call .directory(path) on the builder",
+        )
+    })
+}
+
 /// Returns the number of partitions, which is fixed at creation (H13). `what` starts the error message if the settings
 /// differ.
 fn partitions_of(snapshot: &Snapshot, settings: &Settings, what: &str) -> Result<usize> {
@@ -302,7 +307,7 @@ pub(crate) fn publish(store: &StateStore, snapshots: &dyn SnapshotStore, manifes
 }
 
 /// Refuses a directory with foreign files before changing anything in it (case I1).
-fn look_for_strangers(path: &Path) -> Result<()> {
+pub(super) fn look_for_strangers(path: &Path) -> Result<()> {
     let cannot = |error: std::io::Error| {
         Error::configuration(format!("cannot use {} as the directory of an application", path.display()))
             .with_source(error)

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use super::batch_clock::BatchClock;
-use super::cluster::{Member, Uploaded};
+use super::cluster::{Follower, Goal, Member, Uploaded};
 use super::inputs::Inputs;
 use super::journal::Journal;
 use super::machine::{Command, Event, Failure, Machine};
@@ -40,6 +40,8 @@ pub(crate) struct Driver {
     pub(super) journal: Journal,
     /// If plans and checkpoints outlive this machine.
     pub(super) member: Option<Member>,
+    /// While another process owns the task.
+    pub(super) follower: Option<Follower>,
     pub(super) reporting: Reporting,
     pub(super) samples: Samples,
     pub(super) memory: Memory,
@@ -57,8 +59,12 @@ pub(crate) struct Driver {
 impl Driver {
     /// Executes the first step.
     pub(crate) fn begin(&mut self) -> Flow {
-        self.go_live();
-        self.handle(Event::Tick(self.clock.now_ms()))
+        match self.follower {
+            Some(_) => self.reporting.live(false),
+            None => self.go_live(),
+        }
+        self.handle(Event::Tick(self.clock.now_ms()))?;
+        self.follow()
     }
 
     /// Executes a further step, for the next message or, without one, because a deadline has passed.
@@ -77,7 +83,7 @@ impl Driver {
             Err(failure) => return Flow::Break(failure),
         }
         self.serve_questions();
-        Flow::Continue(())
+        self.follow()
     }
 
     /// Returns whether a message is waiting.
@@ -92,7 +98,7 @@ impl Driver {
     }
 
     /// Passes an event to the machine and executes the commands, including those that result from them.
-    fn handle(&mut self, event: Event) -> Flow {
+    pub(super) fn handle(&mut self, event: Event) -> Flow {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let has_recovered = matches!(event, Event::Recovered { .. });
@@ -130,7 +136,7 @@ impl Driver {
         failure.or_else(|| self.mailbox.source_failure())
     }
 
-    fn go_live(&mut self) {
+    pub(super) fn go_live(&mut self) {
         self.clock.continue_from(self.machine.planned);
         self.show();
         let now_ms = self.clock.now_ms();
@@ -143,6 +149,7 @@ impl Driver {
         self.reporting.live(self.inputs.have_positions());
         // An earlier process may not have uploaded it.
         self.member.iter_mut().for_each(Member::checkpointed);
+        self.settings.resources.control.report(Goal::Own);
     }
 
     fn stop_took_too_long(&mut self) -> Error {
@@ -196,6 +203,10 @@ impl Driver {
                 self.questions.take_back(reading, self.mailbox.incarnation);
                 None
             }
+            Message::Followed(record) => {
+                self.followed(record).map_err(Some)?;
+                None
+            }
             Message::Uploaded(outcome) => {
                 if let Ok(Some(uploaded)) = &outcome {
                     let Uploaded { batch, bytes, took, .. } = uploaded;
@@ -212,7 +223,10 @@ impl Driver {
                     self.reporting.observer.busy(outcome.batch, outcome.busy);
                     self.committed(outcome.batch)
                 }
-                Err(error) => self.failed(None, 0, error),
+                Err(error) => {
+                    self.member.iter_mut().for_each(|member| member.may_be_fenced = true);
+                    self.failed(None, 0, error)
+                }
             }),
         })
     }
@@ -222,7 +236,11 @@ impl Driver {
         let hopeless = matches!(error.kind(), ErrorKind::Restore | ErrorKind::Stopped | ErrorKind::TakenOver)
             || error.kind() == ErrorKind::Configuration
             || error.kind() == ErrorKind::Restart && batch.is_none();
-        tracing::error!(%error, hopeless, "a batch or a part of the context failed");
+        if error.kind() == ErrorKind::TakenOver || self.settings.resources.control.has_successor() {
+            tracing::info!(%error, "the task moves to another process");
+        } else {
+            tracing::error!(%error, hopeless, "a batch or a part of the context failed");
+        }
         self.reporting.failed(error);
         Event::Failed(Failure { batch, attempts, hopeless })
     }
@@ -254,15 +272,17 @@ impl Driver {
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
     pub(crate) fn finish(self, failure: Option<Error>) {
         let now_ms = self.clock.now_ms();
-        let time_left = self.clock.stop_time_left().filter(|_| failure.is_none());
+        let time_left =
+            self.clock.stop_time_left().filter(|_| failure.is_none() && self.machine.snapshot == self.machine.planned);
         let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, .. } = self;
         reporting.observer.stopped(failure.as_ref(), now_ms);
         inputs.refuse();
         let directory = state.close(mailbox);
-        outputs.close();
-        if let Some(member) = member {
-            member.leave(&journal.runs, time_left);
+        if let Some(mut member) = member {
+            member.probation.end(failure.as_ref().map(Error::kind));
+            member.leave(&outputs, time_left);
         }
+        outputs.close();
         journal.close();
         inputs.stop(&reporting.observer);
         reporting.close_listeners();

@@ -72,15 +72,25 @@ fn the_bytes_are_those_of_the_page() {
 }
 
 const TASK_RECORD: &str = "\
-01 00 00 00                                      # version
+02 00 00 00                                      # version
 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01  # deployment
 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02  # run
+03 00 00 00 00 00 00 00                          # epoch
+e8 03 00 00 00 00 00 00                          # committed
+00 00 00 00 00 00 00 00                          # no digest
 01 00 00 00                                      # one checkpoint
 01 00 00 00 61                                   # its name
 ";
 
 #[test]
 fn a_record_of_the_task_log_is_as_documented() {
-    let record = TaskRecord { deployment: [1; 16], run: [2; 16], checkpoints: vec!["a".into()], plan: None };
+    let record = TaskRecord {
+        deployment: [1; 16],
+        run: [2; 16],
+        checkpoints: vec!["a".into()],
+        epoch: 3,
+        committed: BatchTime::from_ms(1000),
+        ..TaskRecord::default()
+    };
     check("a record of a task log", &record.encode(), TASK_RECORD);
 }

@@ -70,18 +70,16 @@ pub(crate) struct SourceContext<'a> {
     pub(crate) zero: BatchTime,
     pub(crate) observer: &'a Observer,
     pub(crate) mailbox: &'a Mailbox,
+    /// The sources only read the plans of another process.
+    pub(crate) follows: bool,
 }
 
 impl Inputs {
     /// Takes the sources from the graph. Their positions are those of the newest plan, or of the checkpoint.
     pub(crate) fn new(parts: &mut GraphParts, settings: &Settings, plans: &Plans, manifest: &Manifest) -> Self {
         let sources = std::mem::take(&mut parts.sources);
-        let positions = |source: &dyn AnySource| {
-            let newest = plans.iter().filter_map(|plan| planned(plan, source.name())).last();
-            newest.map(|plan| plan.positions.clone()).or_else(|| manifest.positions_of(source.name()).cloned())
-        };
         Inputs {
-            positions: sources.iter().map(|source| positions(&**source)).collect(),
+            positions: newest_positions(&sources, plans, manifest),
             sources,
             budget: Budget::new(settings.limits.input),
             unplanned: Arc::default(),
@@ -99,6 +97,11 @@ impl Inputs {
         }
     }
 
+    /// Continues after plans that another process has made.
+    pub(crate) fn continue_after(&mut self, plans: &Plans, manifest: &Manifest) {
+        self.positions = newest_positions(&self.sources, plans, manifest);
+    }
+
     /// Lets the sources begin to fetch what a restart has to compute again.
     pub(crate) fn prefetch(&mut self, plans: &Plans, application: &str) {
         let first = plans.iter().find(|plan| plan.records() > 0);
@@ -111,7 +114,7 @@ impl Inputs {
 
     /// Starts the sources. `blocks` are those in the log that are in no plan, with their sources.
     pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
-        let SourceContext { settings, log, clock, zero, observer, mailbox } = context;
+        let SourceContext { settings, log, clock, zero, observer, mailbox, follows } = context;
         let mut by_source: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
         for (block, source) in blocks {
             self.unplanned.add(block);
@@ -137,8 +140,11 @@ impl Inputs {
                 clock: (*clock).clone(),
                 events: SourceEvents::new(report),
             };
-            source.start(start).map_err(|error| error.context(format!("source `{}`", source.name())))?;
-            observer.source(number).started();
+            let started = if *follows { source.follow(start) } else { source.start(start) };
+            started.map_err(|error| error.context(format!("source `{}`", source.name())))?;
+            if !follows {
+                observer.source(number).started();
+            }
         }
         // Blocks of removed sources no longer keep log segments alive.
         by_source.into_values().flatten().for_each(|block| self.unplanned.remove(block));
@@ -316,6 +322,19 @@ impl Inputs {
             observer.source(number).stopped();
         }
     }
+}
+
+/// Returns the positions of each source after the newest plan, or after the checkpoint.
+fn newest_positions(
+    sources: &[Box<dyn AnySource>],
+    plans: &Plans,
+    manifest: &Manifest,
+) -> Vec<Option<Vec<PartitionPosition>>> {
+    let positions = |name: &str| {
+        let newest = plans.iter().filter_map(|plan| planned(plan, name)).last();
+        newest.map(|plan| plan.positions.clone()).or_else(|| manifest.positions_of(name).cloned())
+    };
+    sources.iter().map(|source| positions(source.name())).collect()
 }
 
 /// Returns a source's part of a plan.

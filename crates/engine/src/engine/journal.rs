@@ -104,8 +104,15 @@ impl Journal {
 
     /// Logs the id of this start. From then on, a copy of the directory can detect that this one has run (H2).
     pub(crate) fn log_run(&mut self) -> Result<()> {
-        self.log.append(&LogEntry::Run(self.run))?;
-        self.runs.push(self.run);
+        self.add_run(self.run)
+    }
+
+    /// Logs the id of a run, unless it is known.
+    pub(crate) fn add_run(&mut self, run: [u8; 16]) -> Result<()> {
+        if !self.runs.contains(&run) {
+            self.log.append(&LogEntry::Run(run))?;
+            self.runs.push(run);
+        }
         Ok(())
     }
 
@@ -163,6 +170,30 @@ impl Journal {
     pub(crate) fn push(&mut self, plan: BatchPlan, logged: Logged) {
         self.chain = plan.chain;
         self.plans.push(plan, logged);
+    }
+
+    /// Adds a plan that another process has committed. Returns false if it is known.
+    ///
+    /// # Errors
+    /// Fails if plans before it are missing.
+    pub(crate) fn adopt(&mut self, plan: &BatchPlan) -> Result<bool> {
+        if plan.last <= self.plans.iter().last().map_or(self.manifest.batch, |newest| newest.last) {
+            return Ok(false);
+        }
+        if plan.chain != plan.chain_from(self.chain) {
+            let what =
+                format!("the state in {} is too old: the plans before {} are deleted", self.directory, plan.first);
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
+        let at = self.log.append(&LogEntry::Plan(plan.clone()))?;
+        self.push(plan.clone(), Logged { at, whole: None });
+        Ok(true)
+    }
+
+    /// Returns whether the program differs from that of the checkpoint.
+    pub(crate) fn is_changed(&self, settings: &Settings) -> bool {
+        let is_same = self.fingerprint.difference(&self.manifest.fingerprint).is_empty();
+        !is_same || self.was_renamed || self.manifest.interval_ms != settings.interval_ms()
     }
 
     /// Returns the hash over all plans up to `batch`.

@@ -30,6 +30,7 @@ impl Lifecycle {
         match flow {
             Flow::Continue(()) => Lifecycle::Running(driver),
             Flow::Break(failure) => {
+                let failure = failure.map(|error| driver.blame_at_end(error));
                 driver.finish(failure);
                 Lifecycle::Over
             }

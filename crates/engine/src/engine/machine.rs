@@ -19,11 +19,16 @@
 //!   it has been written (H8). Each write is a checkpoint: of everything once per checkpoint interval, of the changes
 //!   whenever a restart would have much to compute again.
 //! - Any failure that is not retried in place recovers from the newest checkpoint (H10).
+//! - A follower plans and commits nothing. It learns P and C from the owner of its task.
 //! - S <= C <= P holds after every event.
+
+mod messages;
 
 use std::collections::VecDeque;
 
 use millpond_connector::time::BatchTime;
+
+pub(crate) use self::messages::{Command, Event, Failure, Planned, Schedule};
 
 /// Maximum number of plans waiting to be computed. Up to this number, each record belongs to the batch in which it
 /// arrived, even if a batch takes many intervals.
@@ -35,99 +40,10 @@ const MAX_MISSED_PLANS_AHEAD: usize = 2;
 /// Maximum number of computed batches waiting for a shared commit.
 const MAX_SHARING_BATCHES: usize = 16;
 
-/// Settings that are fixed at startup.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Schedule {
-    pub(crate) zero: BatchTime,
-    pub(crate) interval_ms: u64,
-    /// A multiple of the interval.
-    pub(crate) checkpoint_interval_ms: u64,
-    /// How long batches may have been computed since the last freeze before the next one.
-    pub(crate) unsaved_limit_ms: u64,
-    /// Maximum number of attempts per batch, including recoveries, before it fails permanently.
-    pub(crate) max_attempts: u32,
-    /// Maximum number of consecutive recoveries without a commit.
-    pub(crate) max_recoveries: u32,
-    /// Whether batches computed during a commit are committed together afterwards.
-    pub(crate) shares_commits: bool,
-}
-
-/// A planned batch, or range of batches, identified by its last time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Planned {
-    pub(crate) first: BatchTime,
-    pub(crate) last: BatchTime,
-    pub(crate) records: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
-    /// The current time in ms.
-    Tick(u64),
-    /// A plan is durable. `waiting`: a source still has records that are in no plan.
-    Planned { plan: Planned, waiting: bool },
-    /// A batch has been computed and its output has been sent to the committer.
-    Computed { batch: BatchTime, took_ms: u64, over_limit: bool },
-    /// The changed state after `batch` has been frozen.
-    Frozen { batch: BatchTime },
-    /// Every sink has committed the batch.
-    Committed { batch: BatchTime },
-    /// Frozen state has been written to disk as a checkpoint.
-    Written { batch: BatchTime },
-    /// A failure that was not retried in place.
-    Failed(Failure),
-    /// The state of the newest checkpoint is open again, and the sinks' cursors have been read.
-    Recovered { snapshot: BatchTime, committed: BatchTime },
-    /// Stop after processing all received records.
-    StopGracefully,
-    /// Whether a source still has records that are in no plan; reported after `StopReceiving`.
-    Waiting(bool),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
-    /// The batch that caused the failure, if a function of the program failed; `None` for other failures, such as disk
-    /// or broker.
-    pub(crate) batch: Option<BatchTime>,
-    /// Number of attempts in place.
-    pub(crate) attempts: u32,
-    /// Whether retrying cannot help.
-    pub(crate) hopeless: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Command {
-    /// Plan the batches from `time`. The plan may include following batches up to `until` if there is no input before.
-    Plan {
-        time: BatchTime,
-        until: BatchTime,
-    },
-    Compute {
-        batch: BatchTime,
-    },
-    Commit {
-        batch: BatchTime,
-    },
-    Freeze {
-        batch: BatchTime,
-    },
-    /// Write frozen state to disk and publish a checkpoint: a full one, or the changes since the last one.
-    Write {
-        batch: BatchTime,
-        full: bool,
-    },
-    /// Make the sources stop receiving and hand over their remaining records.
-    StopReceiving,
-    /// Drop the state in memory, open the newest checkpoint and read the sinks' cursors.
-    Recover,
-    /// Stop the context. `failed`: because of the last failure.
-    Finish {
-        failed: bool,
-    },
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
+    /// Computes the plans of another process, without output.
+    Following,
     Live,
     /// A graceful stop, until everything is planned and committed.
     Draining {
@@ -158,7 +74,7 @@ pub(crate) struct Machine {
     pub(crate) snapshot: BatchTime,
     pub(crate) committed: BatchTime,
     pub(crate) planned: BatchTime,
-    computed: BatchTime,
+    pub(crate) computed: BatchTime,
     /// The newest batch that was ever committed. After a recovery, C can be older if a sink keeps no cursor.
     reached: BatchTime,
     /// Plans after the newest checkpoint, oldest first.
@@ -212,6 +128,23 @@ impl Machine {
             attempts: 0,
             recoveries: 0,
         }
+    }
+
+    /// Follows another process until [`Event::TookOver`].
+    pub(crate) fn follow(&mut self) {
+        self.phase = Phase::Following;
+    }
+
+    /// Returns whether only the changes of the newest planned batch are saved, so that a stop now would end without a full checkpoint.
+    pub(crate) fn ends_with_changes(&self) -> bool {
+        let newest =
+            self.frozen.map_or((self.snapshot, self.full == self.snapshot), |frozen| (frozen.batch, frozen.full));
+        newest == (self.planned, false)
+    }
+
+    /// Returns the number of plans that are not computed.
+    pub(crate) fn uncomputed_plans(&self) -> usize {
+        self.plans.iter().rev().take_while(|plan| plan.last > self.computed).count()
     }
 
     /// Returns when the next batch is due, in ms; `None` if the clock does not trigger one.
@@ -270,7 +203,7 @@ impl Machine {
                 self.unsaved_ms += took_ms;
                 self.computed = batch;
                 self.over_limit = over_limit;
-                if batch > self.committed {
+                if batch > self.committed && self.phase != Phase::Following {
                     self.uncommitted.push_back(batch);
                     self.commit_what_waits(&mut commands);
                 }
@@ -301,7 +234,16 @@ impl Machine {
             }
             Event::Failed(failure) => self.failed(failure, &mut commands),
             Event::Recovered { snapshot, committed } => self.recovered(snapshot, committed),
+            Event::TookOver { committed, plans } => {
+                self.planned = plans.last().map_or(self.planned, |plan| plan.last);
+                self.plans.extend(plans);
+                self.took_over(committed, &mut commands);
+            }
             Event::StopGracefully => match self.phase {
+                Phase::Following => {
+                    self.phase = Phase::Finished;
+                    commands.push(Command::Finish { failed: false });
+                }
                 Phase::Live => {
                     self.phase = Phase::Draining { drained: false };
                     commands.push(Command::StopReceiving);
@@ -428,6 +370,8 @@ impl Machine {
         let last = self.compute_now().is_none() && self.nothing_left();
         let full = last || intervals(batch) > intervals(self.full);
         let due = full || self.over_limit || self.unsaved_ms >= unsaved_limit_ms;
+        // No later freeze would make it full.
+        let full = full || self.phase == (Phase::Draining { drained: true }) && batch == self.planned;
         due.then_some(Frozen { batch, full, writing: false })
     }
 
@@ -448,8 +392,8 @@ impl Machine {
     fn failed(&mut self, failure: Failure, commands: &mut Vec<Command>) {
         match self.phase {
             Phase::Finished => return,
-            // The recovery or the final checkpoint has failed too.
-            Phase::Closing | Phase::RecoveringToClose => {
+            // The recovery or the final checkpoint has failed too. A follower cannot recover, because that fences.
+            Phase::Closing | Phase::RecoveringToClose | Phase::Following => {
                 self.phase = Phase::Finished;
                 return commands.push(Command::Finish { failed: true });
             }
@@ -473,6 +417,15 @@ impl Machine {
             }
         };
         commands.push(Command::Recover);
+    }
+
+    fn took_over(&mut self, committed: BatchTime, commands: &mut Vec<Command>) {
+        if committed < self.computing.unwrap_or(self.computed).max(self.committed) {
+            // A sink lacks a batch whose output the follower has dropped.
+            self.phase = Phase::Recovering { draining: false };
+            return commands.push(Command::Recover);
+        }
+        (self.phase, self.committed, self.reached) = (Phase::Live, committed, committed);
     }
 
     fn recovered(&mut self, snapshot: BatchTime, committed: BatchTime) {

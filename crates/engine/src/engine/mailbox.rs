@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::actor::Runtime;
 use super::checkpoint_writer::Written;
-use super::cluster::Uploaded;
+use super::cluster::{TaskRecord, Uploaded};
 use super::committer::Outcome;
 use super::questions::{Question, Reading};
 use super::workers::Computed;
@@ -15,7 +15,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Messages to the driver.
 pub(crate) enum Message {
-    /// The clock was changed.
+    /// The clock was changed, or what this process should do with its task.
     Wake,
     /// Someone asks for the state.
     Ask(Box<dyn Question>),
@@ -33,6 +33,8 @@ pub(crate) enum Message {
     },
     /// A checkpoint was uploaded; `None` if there was no newer one.
     Uploaded(Result<Option<Uploaded>>),
+    /// The owner of the task has committed a record; `None` when the follower first reaches the end of the task log.
+    Followed(Result<Option<TaskRecord>>),
     /// A thread of the engine has panicked, so its work will never finish.
     Died(&'static str),
 }

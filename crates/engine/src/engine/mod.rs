@@ -62,7 +62,9 @@ pub(crate) use settings::SHARDS;
 
 pub use actor::{Actor, Simulator};
 pub use builder::Builder;
-pub use cluster::{ClusterContext, InCluster, RunningCluster};
+pub use cluster::{
+    ClusterContext, ClusterState, ClusterStatus, InCluster, MemberStatus, RunningCluster, TaskMove, TaskStatus,
+};
 pub use context::StreamingContext;
 pub use live_state::{AsOf, Get, GetMany, LiveState, Scan};
 pub use missed::MissedSlides;

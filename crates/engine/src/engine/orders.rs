@@ -32,14 +32,21 @@ pub(crate) enum Order {
         /// Disconnected when the changes of the batch are saved, if they are.
         saved: Option<Receiver<()>>,
     },
+    /// Commit records to one sink, outside of any batch. No batch is open.
+    Append {
+        sink: usize,
+        records: Records,
+        cursor: Cursor,
+        answer: Sender<Result<()>>,
+    },
     /// Abort open batches. After a failure, all orders before this one are ignored.
     Abort {
         done: Sender<()>,
     },
-    /// Read the cursor of every sink. With `fence`, first fence off earlier processes and epochs.
+    /// Read the cursors of these sinks. With `fence`, first fence off earlier processes and epochs.
     Cursors {
         fence: bool,
-        starts: Vec<SinkStart>,
+        starts: Vec<(usize, SinkStart)>,
         answer: Sender<Result<Vec<Option<Cursor>>>>,
     },
     Close {

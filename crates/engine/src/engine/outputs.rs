@@ -13,7 +13,7 @@ use super::manifest::{Manifest, SinkState};
 use super::orders::{Order, Room};
 use super::rules::Stored;
 use super::settings::Settings;
-use crate::stream::{OutputTarget, SinkEntry};
+use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
 use millpond_connector::error::Result;
 use millpond_connector::guard::Place;
 use millpond_connector::sink::{Cursor, Digest, Guarantee, Records, Shared, SourcePositions};
@@ -28,6 +28,8 @@ pub(crate) struct Outputs {
     pub(super) buffer_bytes: u64,
     /// Whether all sinks can commit several batches together.
     pub(crate) shares_commits: bool,
+    /// Sinks are fenced with it.
+    pub(super) epoch: Epoch,
 }
 
 /// The driver's information about a sink, which is owned by the committer.
@@ -37,6 +39,8 @@ pub(crate) struct SinkInfo {
     guarantee: Guarantee,
     /// Its cursor at the last recovery.
     pub(crate) cursor: Option<Cursor>,
+    /// This process has fenced it. A follower has not, and sends it nothing.
+    pub(crate) is_fenced: bool,
     pub(crate) introduced: bool,
     /// The sink was missing from the program at the newest checkpoint, so its cursor may be older than that.
     pub(crate) has_returned: bool,
@@ -67,6 +71,7 @@ impl SinkInfo {
             description,
             guarantee,
             cursor: None,
+            is_fenced: false,
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
             has_returned: kept.is_some_and(|kept| kept.absent),
             chain: kept.map_or(0, |kept| kept.digest),
@@ -84,14 +89,14 @@ impl SinkInfo {
 
     /// Returns whether the sink still has to commit a batch.
     fn is_to_commit(&self, batch: BatchTime) -> bool {
-        self.cursor.as_ref().is_none_or(|cursor| cursor.batch < batch)
+        self.is_fenced && self.cursor.as_ref().is_none_or(|cursor| cursor.batch < batch)
     }
 }
 
 impl Outputs {
     /// Starts the committer with the graph's sinks.
     pub(crate) fn start(
-        entries: Vec<SinkEntry>,
+        parts: &mut GraphParts,
         manifest: &Manifest,
         introduced: &[String],
         runtime: &Runtime,
@@ -99,6 +104,7 @@ impl Outputs {
         reporter: Reporter,
         at_work: &AtWork,
     ) -> Result<Self> {
+        let (entries, epoch) = (std::mem::take(&mut parts.sinks), parts.epoch.clone());
         let mut sinks = Vec::with_capacity(entries.len());
         let mut named = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -109,7 +115,14 @@ impl Outputs {
         let shares_commits = named.iter().all(|sink| sink.shares);
         let report = move |outcome| reporter.send(Message::Outcome(outcome));
         let committer = Committer::start(runtime, named, settings, report)?;
-        Ok(Outputs { sinks, committer, shared: Arc::default(), buffer_bytes: settings.limits.output, shares_commits })
+        Ok(Outputs {
+            sinks,
+            committer,
+            shared: Arc::default(),
+            buffer_bytes: settings.limits.output,
+            shares_commits,
+            epoch,
+        })
     }
 
     /// Returns where the tasks of a batch send their output. Sinks that have already committed the batch get none.
@@ -174,6 +187,17 @@ impl Outputs {
         // They are small, and the driver must not wait for the sinks.
         let (positions, room) = (positions.into(), Room::none());
         self.committer.order(Order::Write { incarnation, batch, of: batch, sink, records, positions, room });
+    }
+
+    /// Commits records for other machines outside of any batch, and waits. `cursor` repeats the newest committed one.
+    pub(crate) fn append_record(&self, records: Records, cursor: Cursor) -> Result<()> {
+        let Some((sink, _)) = self.records() else { return Ok(()) };
+        self.committer.ask(|answer| Order::Append { sink, records, cursor, answer })?
+    }
+
+    /// Returns a digest of the output of all sinks, up to the last computed batch.
+    pub(crate) fn digest(&self) -> u64 {
+        self.sinks.iter().fold(0, |digest, sink| digest.wrapping_add(sink.chain))
     }
 
     /// Returns the cursors to commit, by sink. `cursor` has what they have in common.

@@ -30,12 +30,15 @@ impl Driver {
         self.inputs.prefetch(&self.journal.plans, &self.settings.application);
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
-        let Driver { outputs, journal, state, settings, .. } = self;
-        let has_threads = self.clock.runtime.has_threads();
+        let Driver { outputs, journal, state, settings, member, .. } = self;
+        let (has_threads, wall_ms) = (self.clock.runtime.has_threads(), self.clock.clock.wall_ms());
         let (committed, opened) = beside(
             has_threads,
             || state.open(snapshot, &settings.renamed),
-            || recover_sinks(outputs, journal, settings, &starts),
+            || {
+                peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
+                fence_sinks(outputs, journal, member.as_mut(), settings, &starts, wall_ms)
+            },
         );
         let committed = committed?;
         self.continue_records(snapshot);
@@ -47,12 +50,11 @@ impl Driver {
         // The maximum of all sinks, because each sink's output is compared with the replay.
         let replayed = self.outputs.replayed(committed);
         let fingerprint = &self.journal.fingerprint;
-        let changed = self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted)?;
-        let interval_changed = self.journal.manifest.interval_ms != self.settings.interval_ms();
+        self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted)?;
         opened?;
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");
-        if changed || self.journal.was_renamed || interval_changed {
+        if self.journal.is_changed(&self.settings) {
             self.check_removed(committed)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let manifest = self.manifest_for_new_program();
@@ -62,6 +64,19 @@ impl Driver {
         }
         self.introduce_sinks(snapshot)?;
         self.create_note(committed);
+        self.inputs.pause_polling(self.has_records_to_replay());
+        self.start_sources(unplanned)?;
+        self.machine = Machine::new(schedule, snapshot, committed, self.journal.plans.planned());
+        self.begin_replay();
+        tracing::info!(
+            directory = %self.state.directory.name(), %snapshot, %committed, planned = %self.machine.planned, "recovered"
+        );
+        Ok(())
+    }
+
+    /// Starts the sources after the newest plan.
+    pub(super) fn start_sources(&mut self, unplanned: Vec<(BlockId, String)>) -> Result<()> {
+        self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         let context = SourceContext {
             settings: &self.settings,
             log: &self.journal.log,
@@ -69,15 +84,9 @@ impl Driver {
             zero: self.journal.manifest.zero,
             observer: &self.reporting.observer,
             mailbox: &self.mailbox,
+            follows: self.follower.is_some(),
         };
-        self.inputs.pause_polling(self.has_records_to_replay());
-        self.inputs.start(unplanned, &context)?;
-        self.machine = Machine::new(schedule, snapshot, committed, self.journal.plans.planned());
-        self.begin_replay();
-        tracing::info!(
-            directory = %self.state.directory.name(), %snapshot, %committed, planned = %self.machine.planned, "recovered"
-        );
-        Ok(())
+        self.inputs.start(unplanned, &context)
     }
 
     /// Recovers inside the process: drops the state, reopens S and reads the sinks' cursors. Sources and log have not
@@ -93,7 +102,9 @@ impl Driver {
         self.mailbox.drop_reports();
         self.questions.recover();
         self.state.close_store();
-        self.check_owner()?;
+        if let Some(member) = &mut self.member {
+            member.await_successor(&self.journal.runs, &self.clock.runtime)?;
+        }
         // Also abort what the old epoch wrote between the first abort and the end of its last task.
         self.outputs.abort()?;
         self.adopt_newest_checkpoint()?;
@@ -121,8 +132,20 @@ impl Driver {
     /// check can fail.
     pub(super) fn blame(&self, error: Error) -> Error {
         let was_replaced = || self.check_owner().err().filter(|found| found.kind() == ErrorKind::TakenOver);
-        // If a server does not answer, there is nobody to ask.
-        if error.kind() == ErrorKind::Retry { error } else { was_replaced().unwrap_or(error) }
+        // A server that does not answer cannot be asked, and a copy has never been the owner.
+        if error.kind() == ErrorKind::Retry || self.member.as_ref().is_some_and(Member::is_copy) {
+            error
+        } else {
+            was_replaced().unwrap_or(error)
+        }
+    }
+
+    /// Returns the error that stops a running context. A successor's fence, or its cleaning, can look like damage.
+    pub(super) fn blame_at_end(&self, error: Error) -> Error {
+        // An open transaction would hold up the read of the task log.
+        let may_be_replaced =
+            self.member.is_some() && error.kind() == ErrorKind::Restore && self.outputs.abort().is_ok();
+        if may_be_replaced { self.blame(error) } else { error }
     }
 
     fn check_owner(&self) -> Result<()> {
@@ -130,14 +153,14 @@ impl Driver {
     }
 
     /// The next record for other machines is that of the first batch that none was committed with.
-    fn continue_records(&mut self, snapshot: BatchTime) {
+    pub(super) fn continue_records(&mut self, snapshot: BatchTime) {
         let committed = self.outputs.recorded().unwrap_or(snapshot);
         self.member.iter_mut().for_each(|member| member.recovered(committed));
     }
 
     /// Leaves the processors to the batches that must be computed again, up to the first that is not committed. Reading
     /// further input, compacting state and verifying files wait until then.
-    fn begin_replay(&mut self) {
+    pub(super) fn begin_replay(&mut self) {
         self.is_replaying = true;
         self.inputs.pause_polling(self.has_records_to_replay());
         if !self.has_records_to_replay() {
@@ -240,7 +263,7 @@ impl Driver {
     }
 
     /// Commits a first cursor at S, without output, to each sink that has none, and then records this in the log (H3).
-    fn introduce_sinks(&mut self, snapshot: BatchTime) -> Result<()> {
+    pub(super) fn introduce_sinks(&mut self, snapshot: BatchTime) -> Result<()> {
         let (manifest, run) = (&self.journal.manifest, self.journal.run);
         let first = |(number, sink): (usize, &SinkInfo)| {
             let (deployment, plans) = (manifest.deployment, manifest.plans);
@@ -268,27 +291,48 @@ impl Driver {
         Ok(())
     }
 
-    fn create_note(&mut self, committed: BatchTime) {
+    pub(super) fn create_note(&mut self, committed: BatchTime) {
         let sinks = self.outputs.sinks.iter().map(|sink| (sink.name.to_string(), sink.description.clone())).collect();
         let noted = Noted { run: self.journal.run, committed, sinks };
         self.reporting.create_note(self.state.directory.path(), &noted);
     }
 }
 
-/// Checks the sinks' cursors, shuts out earlier processes, and returns C.
-fn recover_sinks(
-    outputs: &mut Outputs,
-    journal: &mut Journal,
+/// Checks the sinks' cursors, without disturbing a running process.
+pub(super) fn peek_sinks(
+    outputs: &Outputs,
+    journal: &Journal,
+    member: Option<&Member>,
     settings: &Settings,
     starts: &[SinkStart],
-) -> Result<BatchTime> {
+) -> Result<()> {
     let peeked = outputs.cursors(false, starts)?;
-    let peeked = outputs.without_taken_over(peeked, &journal.manifest, settings);
-    outputs.check_peeked(&peeked, journal)?;
+    let mut peeked = outputs.without_taken_over(peeked, &journal.manifest, settings);
+    if member.is_some_and(Member::is_copy) {
+        // The owner may be ahead of the copy.
+        for cursor in &mut peeked {
+            cursor.take_if(|cursor| cursor.deployment == journal.manifest.deployment);
+        }
+    }
     tracing::debug!("cursors read");
+    outputs.check_peeked(&peeked, journal)
+}
+
+/// Shuts out earlier processes, and returns C.
+pub(super) fn fence_sinks(
+    outputs: &mut Outputs,
+    journal: &mut Journal,
+    member: Option<&mut Member>,
+    settings: &Settings,
+    starts: &[SinkStart],
+    wall_ms: u64,
+) -> Result<BatchTime> {
     journal.log_run()?;
     fail::fail_point!("recovery-run-logged");
-    let fenced = outputs.cursors(true, starts)?;
+    let fenced = match member {
+        Some(member) => member.claim(outputs, journal, settings, starts, wall_ms)?,
+        None => outputs.cursors(true, starts)?,
+    };
     let fenced = outputs.without_taken_over(fenced, &journal.manifest, settings);
     outputs.check_cursors(&fenced, journal)?;
     Ok(outputs.take_cursors(fenced, journal.manifest.batch))

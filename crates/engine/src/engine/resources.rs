@@ -1,8 +1,9 @@
 //! What the tasks of an application share if they run in the same process.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
+use super::cluster::Control;
 use super::settings::Settings;
 use crate::exec::Pool;
 use millpond_connector::error::Result;
@@ -14,14 +15,14 @@ pub(crate) struct Resources {
     pub(super) pool: Option<Arc<Pool>>,
     /// Number of contexts that divide the memory among themselves.
     pub(super) contexts: Option<Arc<AtomicU64>>,
-    /// The task that is being opened goes to another process. Each task has its own.
-    pub(super) is_abandoned: Arc<AtomicBool>,
+    /// What the process wants of the task. Each task has its own.
+    pub(super) control: Arc<Control>,
 }
 
 impl Resources {
     pub(super) fn shared(settings: &Settings) -> Result<Resources> {
         let pool = Pool::new(settings.threads(), &settings.application)?;
-        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), is_abandoned: Arc::default() })
+        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), control: Arc::default() })
     }
 }
 

@@ -346,11 +346,8 @@ impl Running {
     /// Fails if an earlier error had stopped the context, or if a task does not end in time.
     pub fn stop(&self) -> Result<()> {
         self.process.check()?;
-        self.status.update(|shown| {
-            shown.stopping = true;
-            shown.waits_for = "the tasks under way".into();
-        });
-        let _ = self.outbox.send(Message::StopNow);
+        self.status.update(|shown| shown.waits_for = "the tasks under way".into());
+        self.ask_to_stop_now();
         self.await_stop_or_abandon()
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::actor::Runtime;
 use super::batch_clock::BatchClock;
-use super::cluster::Member;
+use super::cluster::{Goal, Member};
 use super::directory::Directory;
 use super::driver::Driver;
 use super::inputs::Inputs;
@@ -67,15 +67,15 @@ impl Opened {
         let Found { introduced, unplanned } = found;
         let manifest = &journal.manifest;
 
-        let (sinks, reporter) = (std::mem::take(&mut parts.sinks), mailbox.reporter("commits"));
+        let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
-        let outputs = Outputs::start(sinks, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
+        let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
         let (zero, listeners) = (manifest.zero, bus.clone());
         let runner =
             BatchRunner::new(&mut parts, &settings, &directory, zero, clock.clone(), listeners, metrics.clone())?;
         let member = |storage| {
             let reporter = mailbox.reporter("uploads checkpoints");
-            Member::start(storage, &settings, &directory, &journal, &parts.shuffles, &runtime, reporter)
+            Member::start(storage, &settings, &directory, &journal, &parts, &runtime, reporter)
         };
         let member = settings.cluster.as_ref().map(member).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
@@ -99,6 +99,7 @@ impl Opened {
             state,
             journal,
             member,
+            follower: None,
             reporting: Reporting::new(status, observer, bus),
             samples: Samples::default(),
             memory,
@@ -109,7 +110,10 @@ impl Opened {
             is_unverified: true,
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());
-        let outcome = driver.recover_from_outside(schedule, unplanned);
+        let outcome = match driver.settings.resources.control.goal() {
+            Goal::Follow => driver.start_following(),
+            _ => driver.recover_from_outside(schedule, unplanned),
+        };
         driver.started(is_new, began_ms, driver.clock.now() - since);
         match outcome {
             Ok(()) => Ok(Some(driver)),

@@ -10,6 +10,7 @@ mod facade;
 mod families;
 mod prometheus;
 
+pub(crate) use prometheus::merge_pages;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

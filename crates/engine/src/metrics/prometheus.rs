@@ -1,5 +1,6 @@
 //! Writes series in the Prometheus text format, version 0.0.4.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -61,4 +62,16 @@ fn labels(application: &str, family: &Family, label: &Arc<str>) -> String {
 
 fn escaped(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
+/// Joins the pages of several contexts. Prometheus wants the series of a family in one place.
+pub(crate) fn merge_pages(pages: &[String]) -> String {
+    let mut families: BTreeMap<(&str, &str), String> = BTreeMap::new();
+    for family in pages.iter().flat_map(|page| page.split("# HELP ")) {
+        let mut parts = family.splitn(3, '\n');
+        if let (Some(help), Some(kind), Some(series)) = (parts.next(), parts.next(), parts.next()) {
+            families.entry((help, kind)).or_default().push_str(series);
+        }
+    }
+    families.into_iter().map(|((help, kind), series)| format!("# HELP {help}\n{kind}\n{series}")).collect()
 }

@@ -87,6 +87,11 @@ pub(crate) struct GraphParts {
     pub(crate) sinks: Vec<SinkEntry>,
     /// Names of the sources that receive what was shuffled.
     pub(crate) shuffles: Vec<String>,
+    /// The operators whose keys are divided among the tasks of a cluster by their shards.
+    pub(crate) sharded: Vec<String>,
+    /// An output that has effects outside of sinks, which a follower would repeat.
+    pub(crate) with_effects: Option<Arc<str>>,
+    pub(crate) epoch: super::Epoch,
     /// In registration order.
     pub(crate) outputs: Vec<Box<dyn Output>>,
     /// Per-batch window maintenance. It runs after the outputs, whether or not an output read the window, and each
@@ -360,6 +365,10 @@ impl Graph<'_> {
 
     pub(crate) fn add_operator(&self, operator: Arc<dyn AnyOperator>) {
         self.described.parts.borrow_mut().operators.push(operator);
+    }
+
+    pub(super) fn with_parts<R>(&self, work: impl FnOnce(&mut GraphParts) -> R) -> R {
+        work(&mut self.described.parts.borrow_mut())
     }
 
     pub(crate) fn add_readable(&self, readable: Readable) {

@@ -4,6 +4,7 @@
 //! stream twice, clone it: its batches are still computed once (H14).
 
 mod checkpoint;
+mod epoch;
 pub mod event;
 mod extend;
 mod fingerprint;
@@ -34,6 +35,7 @@ use crate::rdd::Rdd;
 use millpond_connector::error::Result;
 use millpond_connector::source::Division;
 
+pub use epoch::Epoch;
 pub use graph::Graph;
 pub use map_with_state::State;
 pub use parts::PartInfo;

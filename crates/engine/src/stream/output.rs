@@ -424,6 +424,7 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
         let f = move |rdd: Rdd<'_, T>, time| {
             f(rdd, time).map_err(|error| Error::new(ErrorKind::Program, "for_each_rdd failed").with_source(error))
         };
+        self.graph.with_parts(|parts| parts.with_effects = Some(self.label.clone()));
         self.graph.add_output(Box::new(ForEachRdd {
             label: format!("{}.for_each_rdd", self.label).into(),
             node: self.node(),

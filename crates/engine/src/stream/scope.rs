@@ -79,9 +79,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn needs_whole_keys(&self, operator: &str) {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
-            Scope::WholeKeys | Scope::Own => {}
             Scope::CoPartitioned => self.graph.place(operator, CO_PARTITIONED),
             Scope::Gathered => self.graph.place(operator, GATHERED),
+            Scope::WholeKeys => self.graph.with_parts(|parts| parts.sharded.push(operator.to_owned())),
+            Scope::Own => {}
             Scope::Partial(_) | Scope::Total(_) => self.needs_complete_results(),
             Scope::Any => self.graph.fail(format!(
                 "`{operator}` needs all records of a key in one place, but each of the {tasks} tasks of this cluster has some of those in \

@@ -35,6 +35,12 @@ pub(crate) trait AnySource: Send {
     fn kind(&self) -> &'static str;
     fn replay(&self) -> Replay;
     fn prefetch(&mut self, _: &Prefetch<'_>) {}
+    fn can_follow(&self) -> bool {
+        false
+    }
+    fn follow(&mut self, start: SourceStart) -> Result<()> {
+        Err(Error::configuration(format!("source `{}` cannot follow another process", start.name)))
+    }
     fn start(&mut self, start: SourceStart) -> Result<()>;
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan>;
     fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
@@ -60,6 +66,7 @@ struct Typed<S: Source> {
     name: Arc<str>,
     kind: &'static str,
     replay: Replay,
+    can_follow: bool,
     source: UserCode<S>,
     events: Option<SourceEvents>,
 }
@@ -67,7 +74,7 @@ struct Typed<S: Source> {
 impl<S: Source> Typed<S> {
     fn new(name: Arc<str>, source: S) -> Self {
         let (kind, replay) = (source.kind(), source.replay());
-        Typed { name, kind, replay, source: UserCode::new(source), events: None }
+        Typed { name, kind, replay, can_follow: source.can_follow(), source: UserCode::new(source), events: None }
     }
 
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut S) -> Result<R>) -> Result<R> {
@@ -105,6 +112,12 @@ impl<S: Source> AnySource for Typed<S> {
         if let Err(error) = self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)) {
             tracing::warn!(source = %self.name, %error, "a source could not fetch ahead");
         }
+    }
+    fn can_follow(&self) -> bool {
+        self.can_follow
+    }
+    fn follow(&mut self, start: SourceStart) -> Result<()> {
+        self.call(Place::SourceStart, |source| source.follow(start))
     }
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.events = Some(start.events.clone());

@@ -24,6 +24,8 @@ const INTERNAL: &[&str] = &["__consumer_offsets", "__transaction_state", "__shar
 pub(crate) const CURSOR_TOPIC_SUFFIX: &str = ".millpond-cursor";
 /// End of the name of the topic with the plans of an application in a cluster.
 pub(crate) const TASK_TOPIC_SUFFIX: &str = ".millpond-tasks";
+/// End of the names of the consumer group of a cluster, and of the topic for its heartbeats.
+pub(crate) const MEMBERS_SUFFIX: &str = ".millpond-members";
 
 /// Finds the topics and partitions that a source reads.
 pub(crate) struct Discovery {
@@ -125,6 +127,7 @@ impl Discovery {
             && !INTERNAL.contains(&name)
             && !name.ends_with(CURSOR_TOPIC_SUFFIX)
             && !name.ends_with(TASK_TOPIC_SUFFIX)
+            && !name.ends_with(MEMBERS_SUFFIX)
             && !crate::sink::is_cursor_topic(name)
     }
 

@@ -14,7 +14,7 @@ use super::discovery::{Discovery, Ends, ends};
 use super::options::Subscription;
 use super::partition::{Content, Partition};
 use super::queues::Key;
-use super::replay::{Replayer, Wanted};
+use super::replay::{REPLAY_WAIT_MS, Replayer, Wanted};
 use crate::position::{Next, Position, TopicId, partition_name};
 
 /// Consumer group id of the client, for the broker's ACLs. The client does not join the group.
@@ -121,7 +121,7 @@ impl<D: Decode> BatchSource for KafkaRanges<D> {
         options.subscription =
             Subscription::Assigned(ranges.iter().map(|range| (range.topic.clone(), range.partition)).collect());
         let options = Arc::new(options);
-        let replayer = Arc::new(Replayer::new(Arc::clone(&options), name.clone(), GROUP, || true)?);
+        let replayer = Arc::new(Replayer::new(Arc::clone(&options), name.clone(), GROUP, REPLAY_WAIT_MS, || true)?);
         let topics = Discovery::new(&options)?.first(replayer.consumer(), options.broker_timeout, true, |_| false)?;
         // Each partition once: a broker rejects duplicates in one request.
         let mut keys: Vec<Key> = ranges.iter().map(OffsetRange::key).collect();

@@ -42,7 +42,7 @@ use self::prefetch::Prefetched;
 use self::running::Running;
 use crate::position::partition_name;
 
-pub(crate) use self::discovery::{CURSOR_TOPIC_SUFFIX, TASK_TOPIC_SUFFIX};
+pub(crate) use self::discovery::{CURSOR_TOPIC_SUFFIX, MEMBERS_SUFFIX, TASK_TOPIC_SUFFIX};
 
 /// Reads records from Kafka topics.
 ///
@@ -306,12 +306,25 @@ impl<D: Decode> Source for KafkaSource<D> {
         }
     }
 
+    fn can_follow(&self) -> bool {
+        true
+    }
+
+    fn follow(&mut self, start: SourceStart) -> Result<()> {
+        self.options.check()?;
+        self.running = Some(Running::idle(Arc::new(self.options.clone()), &start));
+        Ok(())
+    }
+
     /// May be called again after a failure. Received records are dropped and read again.
     fn start(&mut self, start: SourceStart) -> Result<()> {
         let prefetched = self.prefetched.take();
+        // A follower has fetched ahead what it has not computed yet.
+        let replayer = self.running.as_mut().and_then(|running| running.replayer.take());
         self.stop();
         self.options.check()?;
-        self.running = Some(Running::start(Arc::new(self.options.clone()), start, &self.metrics, prefetched)?);
+        let running = Running::start(Arc::new(self.options.clone()), start, &self.metrics, prefetched)?;
+        self.running.insert(running).replayer = replayer;
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use millpond_connector::source::partitioned::ranges::{decode_ranges, with_ranges
 use millpond_connector::source::{Plan, Prefetch};
 
 use super::options::Options;
-use super::replay::{FETCHED_AHEAD, Replayer, Wanted};
+use super::replay::{FETCHED_AHEAD, REPLAY_WAIT_MS, Replayer, Wanted};
 use crate::position::decode_all;
 
 /// A replayer that is being connected, and then fetches the first ranges of a plan. Dropping it ends that.
@@ -35,7 +35,9 @@ impl Prefetched {
         let run = move || {
             let goes_on = || is_wanted.load(Ordering::Relaxed);
             // What fails here fails again when the range is read, and is reported then.
-            let Ok(replayer) = Replayer::new(options, replay_of(&name), &group, goes_on) else { return };
+            let Ok(replayer) = Replayer::new(options, replay_of(&name), &group, REPLAY_WAIT_MS, goes_on) else {
+                return;
+            };
             let replayer = Arc::new(replayer);
             let _ = connect.send(Arc::clone(&replayer));
             for wanted in &wanted {

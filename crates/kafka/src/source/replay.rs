@@ -27,6 +27,10 @@ use crate::native::{FetchQueue, Fetched, MessageView, Messages, describe_topics}
 use crate::position::{Position, TopicId, cluster_hash, partition_name};
 use millpond_connector::source::DataLoss;
 
+/// Time that a fetch waits at the end of a partition. A broker answers requests in order, so this delays all others.
+pub(super) const REPLAY_WAIT_MS: u32 = 10;
+/// The same for a follower, which is at the end most of the time.
+pub(super) const FOLLOW_WAIT_MS: u32 = 200;
 /// How much of each partition is fetched ahead.
 const QUEUE_BYTES: u64 = 8 << 20;
 /// Maximum number of messages per fetch.
@@ -91,12 +95,16 @@ impl Wanted {
 impl Replayer {
     /// Connects to the cluster. `of` names the replayer in messages, for example ``replay of source `lines` ``.
     /// Gives up when `goes_on` returns false.
-    pub(crate) fn new(options: Arc<Options>, of: String, group: &str, goes_on: impl Fn() -> bool) -> Result<Self> {
+    pub(crate) fn new(
+        options: Arc<Options>,
+        of: String,
+        group: &str,
+        wait_ms: u32,
+        goes_on: impl Fn() -> bool,
+    ) -> Result<Self> {
         let reports = Reports::new(of);
         let mut config = options.client(group, QUEUE_BYTES);
-        // A broker answers requests in order, so a fetch that waits at the end of one partition delays all others by
-        // this time.
-        config.set("fetch.wait.max.ms", "10");
+        config.set("fetch.wait.max.ms", wait_ms.to_string());
         let consumer = Arc::new(create(&config, reports)?);
         let serve = || serve(&consumer);
         let id = wait_for_cluster(client_of(&consumer), &options.brokers, options.broker_timeout, serve, goes_on)?;

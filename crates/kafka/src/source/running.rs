@@ -18,7 +18,7 @@ use super::options::Options;
 use super::partition::Content;
 use super::prefetch::{Prefetched, replay_of};
 use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, stored};
-use super::replay::{Replayer, Wanted};
+use super::replay::{FOLLOW_WAIT_MS, REPLAY_WAIT_MS, Replayer, Wanted};
 use crate::position::{Position, decode_all};
 
 /// A started source.
@@ -30,7 +30,7 @@ pub(super) struct Running {
     thread: Option<JoinHandle<()>>,
     blocks: BlockLog,
     batches: LiveBatches,
-    replayer: Option<Arc<Replayer>>,
+    pub(super) replayer: Option<Arc<Replayer>>,
     prefetched: Option<Prefetched>,
     /// Remaining time that missed batches may wait for their records.
     patience: Duration,
@@ -43,13 +43,30 @@ impl Drop for Running {
 }
 
 impl Running {
+    /// Returns a source that can replay, and fetches nothing.
+    pub(super) fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
+        Running {
+            options,
+            name: start.name.clone(),
+            group: start.application.clone(),
+            shared: Arc::default(),
+            thread: None,
+            blocks: start.blocks.clone(),
+            batches: LiveBatches::default(),
+            replayer: None,
+            prefetched: None,
+            patience: BACKLOG_PATIENCE,
+        }
+    }
+
     pub(super) fn start(
         options: Arc<Options>,
         start: SourceStart,
         metrics: &Arc<KafkaSourceMetrics>,
         prefetched: Option<Prefetched>,
     ) -> Result<Self> {
-        let shared = Arc::new(Shared::default());
+        let mut running = Running::idle(Arc::clone(&options), &start);
+        let shared = Arc::clone(&running.shared);
         add_known(&mut shared.queues(), &start)?;
         let first_start = start.positions.is_none();
         let task = Task {
@@ -70,18 +87,8 @@ impl Running {
             let fetcher = Fetcher::connect(task)?;
             spawn(&start.name, start.events, Arc::clone(&shared), move || Ok(fetcher))?
         };
-        Ok(Running {
-            options,
-            name: start.name,
-            group: start.application,
-            shared,
-            thread: Some(thread),
-            blocks: start.blocks,
-            batches: LiveBatches::default(),
-            replayer: None,
-            prefetched,
-            patience: BACKLOG_PATIENCE,
-        })
+        (running.thread, running.prefetched) = (Some(thread), prefetched);
+        Ok(running)
     }
 
     pub(super) fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
@@ -143,7 +150,10 @@ impl Running {
         let prefetched = self.prefetched.take().and_then(Prefetched::replayer);
         let replayer = match prefetched {
             Some(replayer) => replayer,
-            None => Arc::new(Replayer::new(Arc::clone(&self.options), replay_of(&self.name), &self.group, || true)?),
+            None => {
+                let wait = if self.thread.is_some() { REPLAY_WAIT_MS } else { FOLLOW_WAIT_MS };
+                Arc::new(Replayer::new(Arc::clone(&self.options), replay_of(&self.name), &self.group, wait, || true)?)
+            }
         };
         self.replayer = Some(Arc::clone(&replayer));
         Ok(replayer)

@@ -3,17 +3,17 @@
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millpond_connector::cluster::{Shuffle, Shuffled, Task, TaskLog, Visit};
-use millpond_connector::sink::{Records, Sink};
+use millpond_connector::cluster::{Shuffle, Shuffled, Tail, Task, TaskLog, Visit};
+use millpond_connector::sink::Sink;
 use millpond_connector::source::{PartitionPosition, RecordRef};
 use millpond_connector::{Error, ErrorKind, Result};
 
+use super::tail::KafkaTail;
 use super::{place, task_topic};
 use crate::position::decode_all;
 use crate::sink::client::Cluster;
-use crate::sink::fence::fence;
 use crate::sink::own_topic::{OwnTopic, Purpose};
-use crate::sink::{Failure, KafkaSink, Options, Placement, TransactionalProducer, hide_from_patterns};
+use crate::sink::{KafkaSink, Options, Placement, hide_from_patterns};
 use crate::source::KafkaSource;
 
 /// What it keeps is deleted by the application, when no checkpoint needs it.
@@ -40,7 +40,7 @@ pub(super) struct KafkaTaskLog {
     clients: Arc<dyn Cluster>,
     task: Task,
     topic: Mutex<Option<OwnTopic>>,
-    /// The topics that exist before the first sink starts.
+    /// The topics that have yet to be created, before the first sink starts.
     shuffles: Mutex<Vec<String>>,
 }
 
@@ -57,13 +57,19 @@ impl KafkaTaskLog {
     }
 
     /// Passes the topic to `work`. The first call connects to it, and creates the topics that are missing.
-    fn with_topic<R>(&self, work: impl FnOnce(&OwnTopic) -> Result<R>) -> Result<R> {
+    pub(super) fn with_topic<R>(&self, work: impl FnOnce(&OwnTopic) -> Result<R>) -> Result<R> {
         // Held meanwhile, because a topic has one reader.
         let mut known = self.topic.lock().unwrap_or_else(PoisonError::into_inner);
-        work(match &mut *known {
+        let topic = match &mut *known {
             Some(topic) => topic,
             none => none.insert(self.connect()?),
-        })
+        };
+        let mut shuffles = self.shuffles.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some(shuffle) = shuffles.last() {
+            topic.create_other(&SHUFFLE_TOPIC, &place(shuffle.clone(), &self.task)?, 1)?;
+            shuffles.pop();
+        }
+        work(topic)
     }
 
     fn connect(&self) -> Result<OwnTopic> {
@@ -79,18 +85,7 @@ impl KafkaTaskLog {
         let (topic, _) =
             OwnTopic::connect(&TASK_TOPIC, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
         topic.create(1)?;
-        for shuffle in &*self.shuffles.lock().unwrap_or_else(PoisonError::into_inner) {
-            topic.create_other(&SHUFFLE_TOPIC, &place(shuffle.clone(), &self.task)?, 1)?;
-        }
         Ok(topic)
-    }
-
-    fn producer(&self, topic: &OwnTopic) -> Result<TransactionalProducer> {
-        let settings = self.options.settings.for_application(&self.task.id());
-        let id = self.options.transactional_id(&self.task.id());
-        let mut producer = TransactionalProducer::new(&self.clients, &self.options.brokers, &id, &settings)?;
-        producer.add_topic(topic.topic(), topic.placement())?;
-        Ok(producer)
     }
 
     fn sink_to(&self, topic: String, placement: Placement) -> Box<dyn Sink> {
@@ -100,15 +95,6 @@ impl KafkaTaskLog {
 
     fn shuffle_topic(&self, name: &str) -> String {
         format!("{}.{name}", self.task.application)
-    }
-}
-
-fn error_of(failure: Failure) -> Error {
-    match failure {
-        Failure::Producer { error, fenced: true } => {
-            Error::new(ErrorKind::TakenOver, "another process has started meanwhile, and continues").with_source(error)
-        }
-        Failure::Abort(error) | Failure::Producer { error, .. } => error,
     }
 }
 
@@ -129,22 +115,8 @@ impl TaskLog for KafkaTaskLog {
         self.with_topic(|topic| topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record)))
     }
 
-    fn take_over(&self, visit: &mut Visit<'_>, next: &mut dyn FnMut() -> Result<Option<Vec<u8>>>) -> Result<()> {
-        self.with_topic(|topic| {
-            // The id is that of the output, so what an earlier process writes from now on is refused.
-            let limit = self.options.broker_timeout;
-            let mut producer = fence(&*self.clients, limit, &mut || self.producer(topic))?.map_err(error_of)?;
-            topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record))?;
-            let Some(record) = next()? else { return Ok(()) };
-            let mut records = Records::new();
-            records.push(Some(self.task.id().as_bytes()), Some(&record));
-            let written = producer.begin().and_then(|()| {
-                producer.produce(topic.topic(), &records)?;
-                producer.drain()?;
-                producer.commit()
-            });
-            written.map_err(error_of)
-        })
+    fn tail(&self) -> Result<Box<dyn Tail>> {
+        KafkaTail::open(&self.options, &self.task.id(), task_topic(&self.task.application), self.task.number as i32)
     }
 
     fn sink(&self) -> Box<dyn Sink> {

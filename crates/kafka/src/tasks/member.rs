@@ -3,49 +3,40 @@
 //! It subscribes to the task topic, and reads no record of it: only the assignment matters. The group therefore knows nothing of the
 //! partitions of the input, and a rebalance disturbs no data.
 //!
-//! A thread polls the client. When tasks go to another process, it waits in the rebalance until they are stopped. Only then does the
-//! group assign them anew.
+//! A thread polls the client. A rebalance waits for nothing: a task runs on until its next owner is ready.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use millpond_connector::cluster::{Assignment, Membership};
+use millpond_connector::cluster::Membership;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::consumer::{Consumer as _, Rebalance};
 use rdkafka::topic_partition_list::TopicPartitionList;
 
-use super::task_topic;
+use super::{members_name, task_topic};
 use crate::client::{Consumer, Reports, client_of};
 use crate::create::create;
 use crate::error::failed;
 use crate::sink::Options;
 
-/// End of the name of the group.
-const GROUP_SUFFIX: &str = ".millpond-members";
 /// How long to poll at a time. A member that leaves waits for the end of a poll.
 const STEP: Duration = Duration::from_millis(50);
-/// How long a rebalance waits until tasks are stopped. After five minutes without a poll (`max.poll.interval.ms`), the group would
-/// give all tasks to others.
-const RELEASE_LIMIT: Duration = Duration::from_secs(240);
 
 pub(super) struct Member {
     shared: Arc<Shared>,
-    /// What [`Membership::assignment`] has returned last.
-    last: Option<Assignment>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    assignment: Assignment,
+    assignment: BTreeSet<u32>,
     /// Why the member cannot go on.
     error: Option<String>,
     leaves: bool,
@@ -56,32 +47,13 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update(&self, change: impl FnOnce(&mut State)) {
-        change(&mut self.lock());
-        self.changed.notify_all();
-    }
-
-    /// Waits until `is_done`, for at most `limit`.
-    fn wait(&self, limit: Duration, is_done: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
-        let waited = self.changed.wait_timeout_while(self.lock(), limit, |state| !is_done(state));
-        waited.unwrap_or_else(PoisonError::into_inner).0
-    }
-
     /// Called before the assignment of the client changes.
-    fn rebalances(&self, rebalance: &Rebalance<'_>, is_lost: bool) {
+    fn rebalances(&self, rebalance: &Rebalance<'_>) {
         match rebalance {
-            Rebalance::Assign(list) => self.update(|state| state.assignment.tasks.extend(numbers(list))),
+            Rebalance::Assign(list) => self.lock().assignment.extend(numbers(list)),
             Rebalance::Revoke(list) => {
                 let revoked = numbers(list);
-                self.update(|state| {
-                    state.assignment.tasks.retain(|task| !revoked.contains(task));
-                    // Lost tasks have other owners already, who shut this process out (CL1). Until then it goes on.
-                    if !is_lost && !state.leaves {
-                        state.assignment.leaving.extend(revoked);
-                    }
-                });
-                let is_released = |state: &State| state.assignment.leaving.is_empty() || state.leaves;
-                self.wait(RELEASE_LIMIT, is_released).assignment.leaving.clear();
+                self.lock().assignment.retain(|task| !revoked.contains(task));
             }
             Rebalance::Error(error) => tracing::warn!(%error, "a rebalance of the application's group has failed"),
         }
@@ -94,8 +66,8 @@ fn numbers(list: &TopicPartitionList) -> BTreeSet<u32> {
 
 impl Member {
     pub(super) fn join(options: &Options, session: Duration, application: &str) -> Result<Member> {
-        let group = format!("{application}{GROUP_SUFFIX}");
-        let (session_ms, heartbeat_ms) = (session.as_millis().to_string(), (session / 4).as_millis().to_string());
+        let group = members_name(application);
+        let (session_ms, heartbeat_ms) = (session.as_millis().to_string(), (session / 12).as_millis().to_string());
         let must = [
             ("group.id", &*group),
             ("partition.assignment.strategy", "cooperative-sticky"),
@@ -110,9 +82,7 @@ impl Member {
         let config = settings.client(&options.brokers, &[("fetch.wait.max.ms", "5000")], &must);
         let (shared, reports) = (Arc::new(Shared::default()), Reports::new(format!("group `{group}`")));
         let state = Arc::clone(&shared);
-        reports.on_rebalance(Box::new(move |consumer, rebalance| {
-            state.rebalances(rebalance, consumer.assignment_lost());
-        }));
+        reports.on_rebalance(Box::new(move |rebalance| state.rebalances(rebalance)));
         let consumer: Consumer = create(&config, reports)?;
         let cannot = |error| failed(format!("cannot join the group `{group}`"), error);
         consumer.subscribe(&[&task_topic(application)]).map_err(cannot)?;
@@ -124,7 +94,7 @@ impl Member {
         });
         let thread =
             thread.map_err(|error| Error::new(ErrorKind::Retry, "cannot start a thread").with_source(error))?;
-        Ok(Member { shared, last: None, thread: Some(thread) })
+        Ok(Member { shared, thread: Some(thread) })
     }
 }
 
@@ -137,7 +107,8 @@ fn poll(consumer: &Consumer, shared: &Shared) {
             tracing::debug!(%error, "the group of this application cannot be reached");
         }
         if let Some((code, reason)) = client_of(consumer).fatal_error() {
-            return shared.update(|state| state.error = Some(format!("{reason} ({code})")));
+            shared.lock().error = Some(format!("{reason} ({code})"));
+            return;
         }
         // Nobody needs the records of the task topic here.
         if let Ok(assigned) = consumer.assignment()
@@ -150,28 +121,21 @@ fn poll(consumer: &Consumer, shared: &Shared) {
 }
 
 impl Membership for Member {
-    fn assignment(&mut self, limit: Duration) -> Result<Assignment> {
-        let has_news = |state: &State| state.error.is_some() || self.last.as_ref() != Some(&state.assignment);
-        let state = self.shared.wait(limit, has_news);
+    fn assignment(&mut self) -> Result<BTreeSet<u32>> {
+        let state = self.shared.lock();
         if let Some(error) = &state.error {
             return Err(Error::new(
                 ErrorKind::Restart,
                 format!("the process has left the application's group: {error}"),
             ));
         }
-        let assignment = state.assignment.clone();
-        drop(state);
-        Ok(self.last.insert(assignment).clone())
-    }
-
-    fn release(&mut self) {
-        self.shared.update(|state| state.assignment.leaving.clear());
+        Ok(state.assignment.clone())
     }
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.shared.update(|state| state.leaves = true);
+        self.shared.lock().leaves = true;
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -2,22 +2,27 @@
 //!
 //! - `log` has the plans of a task, in its partition of the task topic, and the topics of shuffles
 //! - `member` takes part in the consumer group that spreads the tasks over the processes
+//! - `heartbeats` is the topic in which the processes say what they do
+//! - `tail` reads plans and heartbeats as they arrive
 
+mod heartbeats;
 mod log;
 mod member;
+mod tail;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::cluster::{Membership, Task, TaskLog, Tasks};
+use millpond_connector::cluster::{MemberLog, Membership, Task, TaskLog, Tasks};
 use millpond_connector::{Error, ErrorKind, Result};
 
+use self::heartbeats::{Heartbeats, MEMBER_TOPIC};
 use self::log::KafkaTaskLog;
 use self::member::Member;
 use crate::sink::client::{Cluster, Place};
 use crate::sink::{KafkaSink, Librdkafka, Options};
-use crate::source::{TASK_TOPIC_SUFFIX, is_topic_name};
+use crate::source::{MEMBERS_SUFFIX, TASK_TOPIC_SUFFIX, is_topic_name};
 
 /// Shortest session that brokers accept by default (`group.min.session.timeout.ms`).
 const SESSION: Duration = Duration::from_secs(6);
@@ -70,10 +75,19 @@ impl Tasks for KafkaTasks {
         Arc::new(KafkaTaskLog::new(&self.options, &self.clients, task.clone()))
     }
 
-    fn join(&self, application: &str, tasks: u32) -> Result<Box<dyn Membership>> {
-        // Creates the topic, and checks the number of tasks.
+    fn create(&self, application: &str, tasks: u32) -> Result<()> {
         let first = Task { application: application.to_owned(), number: 0, count: tasks };
-        self.log(&first).read(&mut |_, _| Ok(()))?;
+        let members = place(members_name(application), &Task::only(application))?;
+        // Connecting creates the task topic, and checks the number of tasks.
+        let log = KafkaTaskLog::new(&self.options, &self.clients, first);
+        log.with_topic(|topic| topic.create_other(&MEMBER_TOPIC, &members, 1))
+    }
+
+    fn members(&self, application: &str) -> Result<Arc<dyn MemberLog>> {
+        Ok(Arc::new(Heartbeats::connect(&self.options, application)?))
+    }
+
+    fn join(&self, application: &str, _: u32) -> Result<Box<dyn Membership>> {
         Ok(Box::new(Member::join(&self.options, self.session, application)?))
     }
 }
@@ -95,4 +109,9 @@ fn place(topic: String, task: &Task) -> Result<Place> {
 
 fn task_topic(application: &str) -> String {
     format!("{application}{TASK_TOPIC_SUFFIX}")
+}
+
+/// Returns the name of the consumer group, which is also that of the topic for heartbeats.
+fn members_name(application: &str) -> String {
+    format!("{application}{MEMBERS_SUFFIX}")
 }

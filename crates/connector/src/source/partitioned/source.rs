@@ -260,6 +260,15 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         Ok(())
     }
 
+    fn can_follow(&self) -> bool {
+        true
+    }
+
+    fn follow(&mut self, start: SourceStart) -> Result<()> {
+        self.running = Some(Running::idle(&self.connect, &self.options, &start));
+        Ok(())
+    }
+
     /// May be called again after a failure. Received records are dropped and read again.
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.stop();
@@ -310,7 +319,7 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
             if running.batches.release(committed) {
                 running.replayer.close_idle();
             }
-            running.thread.unpark();
+            running.wake();
         }
     }
 
@@ -355,9 +364,8 @@ fn not_started() -> Error {
 /// A started source.
 struct Running<L> {
     shared: Arc<Shared>,
-    thread: Thread,
-    /// Disconnected when the thread has ended.
-    ended: mpsc::Receiver<()>,
+    /// The thread that fetches, and a channel that is disconnected when it has ended. A follower has none.
+    fetcher: Option<(Thread, mpsc::Receiver<()>)>,
     budget: Arc<Budget>,
     batches: LiveBatches<Arc<str>, Vec<OwnedRecord>>,
     planned: PlannedBatches,
@@ -369,17 +377,33 @@ struct Running<L> {
 }
 
 impl<L: PartitionedLog> Running<L> {
+    /// Returns a source that can replay, and fetches nothing.
+    fn idle(connect: &Connect<L>, options: &Options, start: &SourceStart) -> Self {
+        let lost = Arc::new(AtomicU64::new(0));
+        let replayer = Replayer::new(Arc::clone(connect), options.lost, Arc::clone(&lost), options.broker_timeout);
+        Running {
+            shared: Arc::default(),
+            fetcher: None,
+            budget: Arc::clone(start.blocks.budget()),
+            batches: LiveBatches::default(),
+            planned: PlannedBatches::default(),
+            replayer: Arc::new(replayer),
+            lost,
+            patience: BACKLOG_PATIENCE,
+        }
+    }
+
     fn start(connect: &Connect<L>, options: &Options, start: SourceStart) -> Result<Self> {
-        let shared = Arc::new(Shared::default());
+        let mut running = Running::idle(connect, options, &start);
+        let shared = Arc::clone(&running.shared);
         for position in start.positions.iter().flatten() {
             let (next, end) = decode(&position.position).map_err(|error| error.context(&position.partition))?;
             let name = Arc::from(&*position.partition);
             shared.queues().partitions.insert(name, PartitionQueue::new(next, end != End::NotReached, InDoubt(false)));
         }
-        let lost = Arc::new(AtomicU64::new(0));
         let task = Task {
             options: options.clone(),
-            lost: Arc::clone(&lost),
+            lost: Arc::clone(&running.lost),
             shared: Arc::clone(&shared),
             budget: Arc::clone(start.blocks.budget()),
             events: start.events.clone(),
@@ -387,30 +411,15 @@ impl<L: PartitionedLog> Running<L> {
         };
         let fetcher = Fetcher::connect(task, Arc::clone(connect))?;
         let (alive, ended) = mpsc::channel::<()>();
-        let of_thread = Arc::clone(&shared);
         let body = move || {
-            run(fetcher, &of_thread, &start.events);
+            run(fetcher, &shared, &start.events);
             drop(alive);
         };
         let thread = std::thread::Builder::new().name(format!("fetch {}", start.name)).spawn(body);
         let thread = thread
             .map_err(|error| Error::new(ErrorKind::Retry, "cannot start the thread that fetches").with_source(error))?;
-        Ok(Running {
-            shared,
-            thread: thread.thread().clone(),
-            ended,
-            budget: Arc::clone(start.blocks.budget()),
-            batches: LiveBatches::default(),
-            planned: PlannedBatches::default(),
-            replayer: Arc::new(Replayer::new(
-                Arc::clone(connect),
-                options.lost,
-                Arc::clone(&lost),
-                options.broker_timeout,
-            )),
-            lost,
-            patience: BACKLOG_PATIENCE,
-        })
+        running.fetcher = Some((thread.thread().clone(), ended));
+        Ok(running)
     }
 
     /// Returns the current location of a partition's records, and their number.
@@ -425,9 +434,13 @@ impl<L: PartitionedLog> Running<L> {
 }
 
 impl<L> Running<L> {
+    fn wake(&self) {
+        self.fetcher.iter().for_each(|(thread, _)| thread.unpark());
+    }
+
     fn stop_receiving(&mut self) {
         self.shared.stop();
-        self.thread.unpark();
+        self.wake();
         // Nothing is added from here on, even if the thread still waits for the log.
         self.shared.queues().partitions.values_mut().for_each(PartitionQueue::drop_waiting);
     }
@@ -436,7 +449,9 @@ impl<L> Running<L> {
 impl<L> Drop for Running<L> {
     fn drop(&mut self) {
         self.stop_receiving();
-        if self.ended.recv_timeout(STOP_LIMIT) == Err(mpsc::RecvTimeoutError::Timeout) {
+        if let Some((_, ended)) = &self.fetcher
+            && ended.recv_timeout(STOP_LIMIT) == Err(mpsc::RecvTimeoutError::Timeout)
+        {
             tracing::warn!("a `PartitionedLog` has not returned within {STOP_LIMIT:?}; its thread is left behind");
         }
     }

@@ -1,14 +1,12 @@
 //! The beginning of a start in a cluster: is the directory the newest state of the application? If not, it is made again.
 
-use std::cell::RefCell;
 use std::fs::File;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 
 use super::checkpoints::{Checkpoints, Stored, batch_of};
+use super::control::Goal;
 use super::record::{TaskHistory, TaskRecord};
-use crate::engine::actor::Runtime;
 use crate::engine::directory::{RESTORING, TRANSFER};
 use crate::engine::manifest::Manifest;
 use crate::engine::plans::LogState;
@@ -57,26 +55,32 @@ impl Local {
     }
 }
 
-/// Makes the directory again if another process has continued the application since it was used, or if it is lost. The
-/// directory must be locked.
+/// Maximum number of fetches in a row, if the owner uploads newer checkpoints meanwhile.
+const FETCHES: usize = 4;
+
+/// Makes the directory a copy of the task if another process has continued it since the directory was used, or if the directory is
+/// lost. Disturbs no process. The directory must be locked.
 ///
 /// Returns what the task log contains then.
 ///
 /// # Errors
 /// Fails if Kafka or the object store cannot be reached, if the state was never uploaded, or if the directory belongs to
 /// another deployment.
-pub(crate) fn bring_up_to_date(
-    path: &Path,
-    storage: &TaskStorage,
-    settings: &Settings,
-    runtime: &Runtime,
-) -> Result<TaskHistory> {
+pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Settings) -> Result<TaskHistory> {
     let application = &settings.application;
     let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
     let marker = path.join(RESTORING);
     delete(&path.join(TRANSFER))?;
-    let history = TaskHistory::read(&*storage.log)?;
-    let Some(newest) = &history.newest else { return Ok(is_current(history)) };
+    let mut history = TaskHistory::read(&*storage.log)?;
+    let is_current = |history| {
+        if settings.resources.control.goal() < Goal::Own {
+            let what = format!("no other process has committed to {} yet", storage.log.describe());
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
+        fail::fail_point!("directory-current");
+        Ok(history)
+    };
+    let Some(newest) = &history.newest else { return is_current(history) };
     let local = match marker.exists() {
         true => None,
         false => Local::read(path, &log).unwrap_or_else(|error| {
@@ -96,38 +100,45 @@ pub(crate) fn bring_up_to_date(
                 ),
             ));
         }
-        Some(local) if local.has_all(&history) => return Ok(is_current(history)),
+        Some(local) if local.has_all(&history) => return is_current(history),
         _ => {}
     }
-    tracing::info!(directory = %path.display(), "fetching the state, which another process has continued");
-    std::fs::create_dir_all(path).map_err(|error| failed("create", path, error))?;
+    let mut name = newest_checkpoint(&history, storage, application)?;
+    tracing::debug!(directory = %path.display(), "fetching the state, which another process has continued");
+    mark_as_copy(path)?;
+    let fetching = Fetching { path, storage, snapshots: LocalSnapshotStore::open(&path.join("checkpoints"))? };
+    let mut fetches = 0;
+    // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
+    let stored = loop {
+        let fetched = fetching.fetch(&name);
+        fetches += 1;
+        history = TaskHistory::read(&*storage.log)?;
+        let newest = newest_checkpoint(&history, storage, application)?;
+        if newest == name {
+            break fetched?;
+        }
+        if fetches == FETCHES {
+            let is_kept = history.newest.iter().any(|record| record.checkpoints.contains(&name));
+            let what = format!("the checkpoints of {} are replaced faster than they can be fetched", storage.task);
+            break fetched.ok().filter(|_| is_kept).ok_or_else(|| Error::new(ErrorKind::Retry, what))?;
+        }
+        name = newest;
+    };
+    fetching.make_again(&stored, &history, &log)?;
+    fail::fail_point!("directory-current");
+    Ok(history)
+}
+
+/// From now on, a start uses only the files of the directory, and not its checkpoints or plans.
+pub(super) fn mark_as_copy(path: &Path) -> Result<()> {
+    let marker = path.join(RESTORING);
     File::create(&marker).and_then(|file| file.sync_all()).map_err(|error| failed("create", &marker, error))?;
-    sync_directory(path)?;
-    let snapshots = LocalSnapshotStore::open(&path.join("checkpoints"))?;
-    let fetching = Fetching { path, storage, settings, snapshots };
-    // The other process works on while the files are fetched. Those that it replaces meanwhile are fetched afterwards.
-    if let Err(error) = fetching.fetch(newest) {
-        tracing::debug!(%error, "not all files could be fetched beforehand");
-    }
-    let mut run = [0; 16];
-    runtime.random(&mut run)?;
-    let history = RefCell::new(TaskHistory::default());
-    let visit = |position, record: &[u8]| history.borrow_mut().add(position, record);
-    if settings.resources.is_abandoned.load(Ordering::Relaxed) {
-        let what = format!("{} was assigned to another process while its state was fetched", storage.task);
-        return Err(Error::new(ErrorKind::TakenOver, what));
-    }
-    storage.log.take_over(&mut { visit }, &mut || {
-        let history = history.borrow();
-        let newest = history.newest.as_ref().ok_or_else(|| is_gone(storage))?;
-        let stored = fetching.fetch(newest)?;
-        fetching.make_again(&stored, &history, run, &log)?;
-        fail::fail_point!("directory-current");
-        Ok(Some(TaskRecord { run, plan: None, ..newest.clone() }.encode()))
-    })?;
-    delete(&marker)?;
-    sync_directory(path)?;
-    Ok(history.into_inner())
+    sync_directory(path)
+}
+
+fn newest_checkpoint(history: &TaskHistory, storage: &TaskStorage, application: &str) -> Result<String> {
+    let newest = history.newest.as_ref().ok_or_else(|| is_gone(storage))?;
+    newest.checkpoints.last().cloned().ok_or_else(|| never_uploaded(application, &storage.log.describe()))
 }
 
 /// Returns whether a task was interrupted in this directory, and nobody has continued it. No other process uses the directory, so the
@@ -151,26 +162,7 @@ pub(super) fn is_continued_here(path: &Path, storage: &TaskStorage, settings: &S
     Ok(local.is_some_and(|local| !local.is_empty() && local.has_all(&history)))
 }
 
-/// Refuses to continue if another process has taken over (CL1). `runs` are those of this directory.
-pub(super) fn check_owner(storage: &TaskStorage, runs: &[[u8; 16]]) -> Result<()> {
-    let mut history = TaskHistory::default();
-    storage.log.read_final(&mut |position, record| history.add(position, record))?;
-    // An owner that was shut out may have written once more before it noticed. Then it is the owner again.
-    let ours = history.runs.iter().rfind(|run| runs.contains(run));
-    if history.newest.as_ref().is_none_or(|newest| Some(&newest.run) == ours) {
-        return Ok(());
-    }
-    let what = format!("another process has taken over {} and continues it, so this one stops", storage.task);
-    Err(Error::new(ErrorKind::TakenOver, what))
-}
-
-/// Nothing has to be fetched.
-fn is_current(history: TaskHistory) -> TaskHistory {
-    fail::fail_point!("directory-current");
-    history
-}
-
-fn is_gone(storage: &TaskStorage) -> Error {
+pub(super) fn is_gone(storage: &TaskStorage) -> Error {
     let what = format!("{} is empty now, and was not before. Was it deleted?", storage.log.describe());
     Error::new(ErrorKind::Restore, what)
 }
@@ -189,24 +181,21 @@ fn never_uploaded(application: &str, log: &str) -> Error {
 struct Fetching<'a> {
     path: &'a Path,
     storage: &'a TaskStorage,
-    settings: &'a Settings,
     /// Opened once, because opening deletes the files that no checkpoint of the directory contains.
     snapshots: LocalSnapshotStore,
 }
 
 impl Fetching<'_> {
-    /// Fetches the newest uploaded checkpoint, without the files that the directory has.
-    fn fetch(&self, newest: &TaskRecord) -> Result<Stored> {
-        let application = &self.settings.application;
-        let never = || never_uploaded(application, &self.storage.log.describe());
+    /// Fetches a checkpoint, without the files that the directory has.
+    fn fetch(&self, name: &str) -> Result<Stored> {
         let checkpoints = Checkpoints(self.storage.checkpoints.clone());
-        let stored = checkpoints.find(newest.checkpoints.last().ok_or_else(never)?)?;
+        let stored = checkpoints.find(name)?;
         checkpoints.fetch(&stored, &self.snapshots, &self.path.join(TRANSFER))?;
         Ok(stored)
     }
 
-    /// Makes checkpoint and log from what was fetched. `run` is the id under which this process has taken over.
-    fn make_again(&self, stored: &Stored, history: &TaskHistory, run: [u8; 16], log: &LocalBatchLog) -> Result<()> {
+    /// Makes checkpoint and log from what was fetched.
+    fn make_again(&self, stored: &Stored, history: &TaskHistory, log: &LocalBatchLog) -> Result<()> {
         let manifest = Manifest::decode(&stored.manifest.meta)?;
         let snapshot = manifest.batch;
         let plans: Vec<&BatchPlan> =
@@ -220,9 +209,9 @@ impl Fetching<'_> {
         let others = snapshots.batches()?.into_iter().filter(|batch| *batch != snapshot.as_ms());
         others.into_iter().try_for_each(|batch| snapshots.withdraw(batch))?;
         delete(&self.path.join("log"))?;
-        let runs = history.runs.iter().copied().chain([run]).map(LogEntry::Run);
+        let runs = history.runs.iter().copied().map(LogEntry::Run);
         write_log(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)))?;
-        tracing::info!(%snapshot, planned = ?history.end().map(|(batch, _)| batch), "state fetched");
+        tracing::debug!(%snapshot, planned = ?history.end().map(|(batch, _)| batch), "state fetched");
         Ok(())
     }
 }

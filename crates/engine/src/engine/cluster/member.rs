@@ -1,34 +1,47 @@
 //! The driver's part in a cluster: it adds a record to each batch, and orders uploads.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::checkpoints::prefix;
-use super::join::check_owner;
+use super::probation::Probation;
 use super::record::TaskRecord;
 use super::uploader::{Job, KEPT, Uploaded, Uploader};
 use crate::engine::actor::{Runtime, Worker};
-use crate::engine::directory::{Directory, TRANSFER};
+use crate::engine::directory::{Directory, RESTORING, TRANSFER};
 use crate::engine::journal::Journal;
 use crate::engine::mailbox::{Message, Reporter};
+use crate::engine::outputs::Outputs;
 use crate::engine::settings::Settings;
+use crate::stream::{Epoch, GraphParts};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
-use millpond_connector::sink::Records;
+use millpond_connector::sink::{Cursor, Records};
 use millpond_connector::time::BatchTime;
 
 pub(crate) struct Member {
-    storage: TaskStorage,
+    pub(super) storage: TaskStorage,
     application: String,
     deployment: [u8; 16],
     run: [u8; 16],
+    pub(super) epoch: Epoch,
+    /// The hash of the fingerprint.
+    program: u64,
+    /// The directory, while it is marked as a copy.
+    pub(super) copy: Option<PathBuf>,
+    /// The newest cursor that was sent to the sink for records.
+    pub(crate) cursor: Option<Cursor>,
+    /// A sink has failed since the last recovery.
+    pub(crate) may_be_fenced: bool,
+    pub(crate) probation: Probation,
     /// The uploaded checkpoints that the next record names, oldest first.
-    checkpoints: Vec<String>,
+    pub(super) checkpoints: Vec<String>,
     /// The newest batch whose plan was handed to the sink.
     recorded: BatchTime,
     /// The batch whose record is the first to name the newest checkpoint.
     names_newest: Option<BatchTime>,
-    uploader: Worker<Job>,
+    pub(super) uploader: Worker<Job>,
     is_uploading: bool,
     /// There is a newer checkpoint than the one that is being uploaded.
     has_newer: bool,
@@ -40,7 +53,7 @@ impl Member {
         settings: &Settings,
         directory: &Directory,
         journal: &Journal,
-        shuffles: &[String],
+        parts: &GraphParts,
         runtime: &Runtime,
         reporter: Reporter,
     ) -> Result<Member> {
@@ -52,14 +65,14 @@ impl Member {
             // A process that reopens the directory may find a thread that has not ended yet.
             scratch: directory.path().join(TRANSFER).join(prefix(&journal.run)),
             run: journal.run,
-            earlier_runs: journal.runs.clone(),
-            shuffles: shuffles.to_vec(),
+            earlier_runs: Vec::new(),
+            shuffles: parts.shuffles.clone(),
             stored: Vec::new(),
-            unread: checkpoints.clone(),
+            unread: Vec::new(),
         };
         let work = move |job| {
             match job {
-                Job::Upload => reporter.send(Message::Uploaded(uploader.upload())),
+                Job::Upload => reporter.send(Message::Uploaded(uploader.upload_newer())),
                 Job::UploadNow(done) => {
                     let uploaded = uploader.upload().map(|uploaded| uploaded.map(|uploaded| uploaded.name));
                     let _ = done.send(uploaded);
@@ -69,16 +82,24 @@ impl Member {
                         tracing::warn!(%error, "old checkpoints or plans could not be deleted; it is tried again");
                     }
                 }
-                Job::Leave { record, runs, done } => {
-                    if let Err(error) = uploader.leave(record, &runs) {
-                        tracing::warn!(%error, "the last checkpoint was not uploaded; another machine would compute some batches again");
-                    }
-                    let _ = done.send(());
+                Job::Inherit { checkpoints, runs } => (uploader.unread, uploader.earlier_runs) = (checkpoints, runs),
+                Job::Leave(done) => {
+                    let uploaded = uploader.upload();
+                    let _ =
+                        done.send(uploaded.map(|_| uploader.stored.iter().map(|stored| stored.name.clone()).collect()));
                 }
             }
             true
         };
+        let described: String =
+            journal.fingerprint.0.iter().flat_map(|(name, what)| [name, "\n", what, "\n"]).collect();
         Ok(Member {
+            epoch: parts.epoch.clone(),
+            program: xxhash_rust::xxh3::xxh3_64(described.as_bytes()),
+            copy: directory.path().join(RESTORING).exists().then(|| directory.path().to_owned()),
+            cursor: None,
+            may_be_fenced: false,
+            probation: Probation::new(storage.task.number, settings.resources.control.clone()),
             storage: storage.clone(),
             deployment: journal.manifest.deployment,
             run: journal.run,
@@ -95,6 +116,7 @@ impl Member {
     /// Continues after the newest batch that the sink has committed.
     pub(crate) fn recovered(&mut self, committed: BatchTime) {
         self.recorded = committed;
+        self.probation.interrupted();
         // The record that named it may have been aborted.
         self.names_newest = None;
     }
@@ -119,22 +141,34 @@ impl Member {
         if is_new && self.checkpoints.is_empty() {
             self.upload_now()?;
         }
+        Ok(self.without_plan())
+    }
+
+    /// Returns a record that belongs to no batch.
+    pub(super) fn without_plan(&self) -> Records {
         let mut records = Records::new();
-        records.push(Some(self.application.as_bytes()), Some(&self.record(None).encode()));
-        Ok(records)
+        records.push(Some(self.application.as_bytes()), Some(&self.record().encode()));
+        records
     }
 
-    /// Refuses to go on if another process has taken over (CL1). Call it before a fence, so that this process does not disturb
-    /// its successor, and after it, because the successor may have come in between.
-    pub(crate) fn check_owner(&self, runs: &[[u8; 16]]) -> Result<()> {
-        check_owner(&self.storage, runs)
+    /// Returns the digest of a record, from that of the output.
+    pub(super) fn digest(&self, output: u64) -> u64 {
+        self.program ^ output
     }
 
-    /// Returns the records to commit with a batch: one for each plan up to it that has none yet.
-    pub(crate) fn records<'p>(&mut self, batch: BatchTime, plans: impl Iterator<Item = &'p BatchPlan>) -> Records {
+    /// Returns the records to commit with a batch: one for each plan up to it that has none yet. `committed` is C, and
+    /// `output` the digest of all output up to the batch.
+    pub(crate) fn records<'p>(
+        &mut self,
+        batch: BatchTime,
+        plans: impl Iterator<Item = &'p BatchPlan>,
+        committed: BatchTime,
+        output: u64,
+    ) -> Records {
         let mut records = Records::new();
         for plan in plans.filter(|plan| plan.last > self.recorded && plan.last <= batch) {
-            let record = self.record(Some(plan.clone()));
+            let digest = if plan.last == batch { self.digest(output) } else { 0 };
+            let record = TaskRecord { committed, digest, plan: Some(plan.clone()), ..self.record() };
             records.push(Some(self.application.as_bytes()), Some(&record.encode()));
         }
         if !records.is_empty() {
@@ -144,25 +178,27 @@ impl Member {
         records
     }
 
-    /// Ends the membership. After a graceful stop, waits up to `limit` for the upload of the last checkpoint. All sinks
-    /// must be closed.
-    pub(crate) fn leave(self, runs: &[[u8; 16]], limit: Option<Duration>) {
-        if let Some(limit) = limit {
-            let (done, has_left) = crossbeam_channel::bounded(1);
-            self.uploader.send(Job::Leave { record: self.record(None), runs: runs.to_vec(), done });
-            if has_left.recv_timeout(limit).is_err() {
-                tracing::warn!(
-                    ?limit,
-                    "the last checkpoint is not uploaded yet; another machine would compute some batches again"
-                );
+    /// Ends the membership. After a graceful stop, uploads the last checkpoint within `limit` and names it in a last record, so that
+    /// the next owner has no batch to compute again.
+    pub(crate) fn leave(mut self, outputs: &Outputs, limit: Option<Duration>) {
+        if let Some((limit, cursor)) = limit.zip(self.cursor.take()) {
+            let (done, uploaded) = crossbeam_channel::bounded(1);
+            self.uploader.send(Job::Leave(done));
+            let late = |_| Err(Error::new(ErrorKind::Retry, format!("the upload takes longer than {limit:?}")));
+            let named = uploaded.recv_timeout(limit).unwrap_or_else(late).and_then(|checkpoints| {
+                self.checkpoints = checkpoints;
+                outputs.append_record(self.without_plan(), Cursor { records: 0, ..cursor })
+            });
+            if let Err(error) = named {
+                tracing::warn!(%error, "the last checkpoint was not uploaded; another machine would compute some batches again");
             }
         }
         self.uploader.abandon();
     }
 
-    fn record(&self, plan: Option<BatchPlan>) -> TaskRecord {
-        let (deployment, run) = (self.deployment, self.run);
-        TaskRecord { deployment, run, checkpoints: self.checkpoints.clone(), plan }
+    fn record(&self) -> TaskRecord {
+        let (deployment, run, epoch) = (self.deployment, self.run, self.epoch.get());
+        TaskRecord { deployment, run, epoch, checkpoints: self.checkpoints.clone(), ..TaskRecord::default() }
     }
 
     /// Deletes old checkpoints when the newest one is published, which is when a committed record names it.

@@ -6,32 +6,51 @@
 //!
 //! For the process:
 //! - `open` checks a pipeline, and opens its tasks
-//! - `placement` decides which tasks to start and stop, `process` is the thread that does it, `running` is the handle to it
+//! - `heartbeat` is what a process says of itself, `roster` what it knows of all others
+//! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
+//! - `running` is the handle to the process, `state` reads keys, `status` describes the application, `console` shows it
 //!
 //! For each task:
+//! - `control` carries the wishes of the process to the task, and its progress back
 //! - `refusals` are for programs that could not continue on another machine
 //! - `record` is the format of a record, and what a start finds in the log
 //! - `checkpoints` uploads and fetches checkpoints
 //! - `join` decides at a start which state counts, and makes the directory again
+//! - `follower` computes the plans of the owner, `ownership` takes the task from it
 //! - `member` belongs to the driver: it adds records to batches, and orders uploads
+//! - `probation` finds the batch that kills every owner
 //! - `uploader` is the thread that uploads
 
 mod checkpoints;
+#[cfg(feature = "console")]
+mod console;
+mod control;
+mod follower;
+mod heartbeat;
 mod join;
 mod member;
 mod open;
+mod ownership;
 mod placement;
+mod probation;
 mod process;
 mod record;
 mod refusals;
+mod roster;
 mod running;
+mod slot;
+mod state;
+mod status;
 mod uploader;
 
+pub(crate) use control::{Control, Goal};
+pub(crate) use follower::Follower;
 pub(crate) use join::bring_up_to_date;
 pub(crate) use member::Member;
 pub use open::{ClusterContext, InCluster};
-#[cfg(test)]
 pub(crate) use record::TaskRecord;
 pub(crate) use refusals::{SINK, prepare};
 pub use running::RunningCluster;
+pub use state::ClusterState;
+pub use status::{ClusterStatus, MemberStatus, TaskMove, TaskStatus};
 pub(crate) use uploader::Uploaded;

@@ -1,22 +1,25 @@
 //! Opens an application in a cluster: each task is a context of its own.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use super::join::is_continued_here;
+use super::control::Control;
+use super::placement::Policy;
+use super::process::Process;
 use super::running::RunningCluster;
 use crate::engine::builder::Builder;
 use crate::engine::context::{StreamingContext, described};
+use crate::engine::directory::{self, RESTORING};
 use crate::engine::resources::Resources;
 use crate::engine::settings::Settings;
 use crate::engine::signals::StopSignals;
 use crate::engine::supervisor;
 use crate::listen::{BatchInfo, CheckpointInfo, OutputOperationInfo, ReceiverInfo, RecoveryInfo, StreamingListener};
-use crate::stream::{Graph, Replace};
+use crate::stream::{Graph, GraphParts, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
-use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, SHARDS, TaskStorage};
+use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
 
@@ -109,6 +112,7 @@ impl Builder<InCluster> {
         let Builder { settings, clock, hooks, listeners, cluster: InCluster(storage), .. } = self;
         let storage = storage?;
         settings.validate()?;
+        directory::path_of(&settings)?;
         let (count, shards) = (storage.count, u32::from(SHARDS));
         if !(1..=shards).contains(&count) {
             return Err(Error::configuration(format!("the cluster has {count} tasks, it must have 1 to {shards}")));
@@ -130,7 +134,10 @@ impl Builder<InCluster> {
                 "from_savepoint: a savepoint has the state of one task, and this application has several",
             ));
         }
-        let tasks = Tasks {
+        let mut tasks = Tasks {
+            policy: Policy::default(),
+            readable: Vec::new(),
+            sharded: Vec::new(),
             resources: Resources::shared(&settings)?,
             clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
             listeners: listeners
@@ -145,8 +152,22 @@ impl Builder<InCluster> {
             describe: Arc::new(describe),
         };
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
-        let mut settings = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
-        described(&mut settings, Replace::default(), &*tasks.describe)?;
+        let (mut settings, _) =
+            tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start), &Arc::default());
+        let (parts, ()) = described(&mut settings, Replace::default(), &*tasks.describe)?;
+        let MemberSettings { followers, standbys, .. } = tasks.storage.member;
+        let obstacle = obstacle_to_following(&parts);
+        if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
+            return Err(Error::configuration(format!(
+                "followers({followers}): {obstacle}. Call .standbys({followers}) instead"
+            )));
+        }
+        if tasks.heartbeat_timeout() < Duration::from_millis(100) {
+            return Err(Error::configuration("heartbeat_timeout must be at least 100 ms"));
+        }
+        tasks.policy =
+            Policy { followers, standbys, can_follow: obstacle.is_none(), has_group: tasks.storage.only.is_none() };
+        (tasks.readable, tasks.sharded) = (parts.readable, parts.sharded);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
 }
@@ -177,9 +198,16 @@ impl ClusterContext {
     /// ```
     ///
     /// # Errors
-    /// Fails if the group cannot be reached, or if the application has another number of tasks.
+    /// Fails if the group cannot be reached, if the application has another number of tasks, or if the clock of this machine
+    /// differs from that of the brokers by more than 10 seconds.
     pub fn start(self) -> Result<RunningCluster> {
-        RunningCluster::start(self.tasks)
+        let process = Process::join(self.tasks)?;
+        let running = RunningCluster(process.shared());
+        #[cfg(feature = "console")]
+        process.start(running.serve_console()?)?;
+        #[cfg(not(feature = "console"))]
+        process.start(())?;
+        Ok(running)
     }
 
     /// Starts the context and blocks until it stops. SIGTERM and SIGINT stop it gracefully: other processes continue its tasks.
@@ -229,61 +257,73 @@ pub(super) struct Tasks {
     pub(super) settings: Settings,
     pub(super) storage: ClusterStorage,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) policy: Policy,
+    /// The operators whose state can be read, for their names and types.
+    pub(super) readable: Vec<Readable>,
+    /// The operators whose keys are divided among the tasks by their shards.
+    pub(super) sharded: Vec<String>,
     resources: Resources,
     listeners: Vec<(&'static str, Shared)>,
-    unsaved_limit: Option<std::time::Duration>,
+    unsaved_limit: Option<Duration>,
     #[cfg(feature = "console")]
-    console: crate::engine::console::ConsoleSettings,
+    pub(super) console: crate::engine::console::ConsoleSettings,
     describe: Arc<Describe>,
 }
 
 impl Tasks {
-    fn directory(&self, number: u32) -> Option<PathBuf> {
-        let directory = self.settings.directory.as_ref()?;
-        Some(if self.storage.count == 1 { directory.clone() } else { directory.join(format!("task-{number}")) })
+    pub(super) fn directory(&self, number: u32) -> PathBuf {
+        // `open` has refused a program without one.
+        let directory = self.settings.directory.clone().unwrap_or_default();
+        if self.storage.count == 1 { directory } else { directory.join(format!("task-{number}")) }
     }
 
-    fn settings_of(&self, number: u32) -> Settings {
+    /// Returns whether a task has had an owner in the directory of this process.
+    pub(super) fn has_run_here(&self, number: u32) -> bool {
+        let directory = self.directory(number);
+        directory.join("checkpoints").is_dir() && !directory.join(RESTORING).exists()
+    }
+
+    pub(super) fn heartbeat_timeout(&self) -> Duration {
+        let member = &self.storage.member;
+        let has_copies = member.followers > 0 || member.standbys > 0;
+        member.heartbeat_timeout.unwrap_or(Duration::from_millis(if has_copies { 500 } else { 3_000 }))
+    }
+
+    pub(super) fn settings_of(&self, number: u32, control: &Arc<Control>) -> (Settings, TaskStorage) {
         let storage = self.storage.of_task(&self.settings.application, number);
-        Settings {
+        let settings = Settings {
             application: storage.task.id(),
-            directory: self.directory(number),
-            cluster: Some(storage),
-            resources: self.resources.clone(),
+            directory: Some(self.directory(number)),
+            cluster: Some(storage.clone()),
+            resources: Resources { control: control.clone(), ..self.resources.clone() },
             ..self.settings.clone()
-        }
+        };
+        (settings, storage)
     }
 
-    /// Returns whether the newest state of a task is in the directory of this process, and its last owner is dead.
-    pub(super) fn is_continued_here(&self, number: u32) -> Result<bool> {
-        let settings = self.settings_of(number);
-        match (&settings.directory, &settings.cluster) {
-            (Some(path), Some(storage)) if path.join("checkpoints").is_dir() => {
-                is_continued_here(path, storage, &settings)
-            }
-            _ => Ok(false),
-        }
+    /// Opens a task. May have to fetch its state.
+    pub(super) fn open(&self, settings: Settings) -> Result<StreamingContext> {
+        let builder = Builder {
+            settings,
+            clock: Some(self.clock.clone()),
+            hooks: TestHooks { unsaved_limit: self.unsaved_limit, ..TestHooks::default() },
+            listeners: self.listeners.iter().map(|(name, one)| (*name, one.boxed())).collect(),
+            runtime: Default::default(),
+            cluster: (),
+            #[cfg(feature = "console")]
+            console: self.console.of_task(),
+        };
+        builder.open(|graph| (self.describe)(graph))
     }
+}
 
-    /// Opens a task. May have to fetch its state. Fails if it is abandoned meanwhile.
-    pub(super) fn open(&self, number: u32, is_abandoned: &Arc<AtomicBool>) -> Result<StreamingContext> {
-        let mut settings = self.settings_of(number);
-        settings.resources.is_abandoned = is_abandoned.clone();
-        if let Some(storage) = settings.cluster.take() {
-            let builder = Builder {
-                settings,
-                clock: Some(self.clock.clone()),
-                hooks: TestHooks { unsaved_limit: self.unsaved_limit, ..TestHooks::default() },
-                listeners: self.listeners.iter().map(|(name, one)| (*name, one.boxed())).collect(),
-                runtime: Default::default(),
-                cluster: (),
-                #[cfg(feature = "console")]
-                console: self.console.of_task(number),
-            };
-            return builder.one_task(storage).open(|graph| (self.describe)(graph));
-        }
-        Err(Error::configuration("a task needs the storage of its cluster"))
-    }
+/// Returns why another process cannot compute the plans of this program, if it cannot.
+fn obstacle_to_following(parts: &GraphParts) -> Option<String> {
+    let source = parts.sources.iter().find(|source| !source.can_follow());
+    let source = source.map(|source| format!("source `{}` cannot read the batches of another process", source.name()));
+    source.or_else(|| {
+        Some(format!("a follower would repeat the effects of the output of `{}`", parts.with_effects.as_ref()?))
+    })
 }
 
 /// A listener that hears all tasks of the process, one event at a time.

@@ -1,296 +1,207 @@
-//! Decides which tasks this process starts and stops. Uses no clock and no thread.
+//! Decides what this process does with each task. Uses no clock and no thread.
 //!
-//! The group proposes who runs a task, and the fence decides who does. So a process that has lost contact with the group goes on until
-//! another one shuts it out, and a task is never without an owner because of a rebalance alone.
+//! The group proposes who runs a task, and the fence decides who does. An owner runs on until its successor is ready, so a task is never
+//! without one because of a rebalance. All processes apply the same rules to the same heartbeats. If two disagree for a moment, that
+//! costs time, and no result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use millpond_connector::cluster::Assignment;
+use super::control::Goal;
+use super::heartbeat::{Heartbeat, Role};
+use super::roster::Roster;
 
-/// Pause before this process takes a task again that another one has taken over, although the group assigns it here (CL2). It doubles
-/// with each further time.
-const FIRST_PAUSE_MS: u64 = 1_000;
+/// Pause after a task has ended against the will of this process.
+const REST_MS: u64 = 1_000;
+/// Limit of the pause before this process takes a task back from a living owner (CL2). It doubles each time.
 const LONGEST_PAUSE_MS: u64 = 60_000;
+/// Time in which a task is not followed after that has failed. Other pauses are forgotten after it.
+const MEMORY_MS: u64 = 300_000;
+/// Number of times that a follower starts again before that.
+const FOLLOW_RETRIES: u32 = 5;
 
-/// What the process has to do next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
-    Start(u32),
-    /// Stop gracefully, so that the next owner has nothing to compute again.
-    Stop(u32),
-    /// Tell the group that all tasks that leave are stopped.
-    Release,
+/// The settings that placement depends on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Policy {
+    pub(super) followers: usize,
+    pub(super) standbys: usize,
+    /// Whether the program can be followed at all.
+    pub(super) can_follow: bool,
+    /// Whether a group assigns the tasks of a process that leaves to others.
+    pub(super) has_group: bool,
 }
 
-/// The tasks as this process sees them.
+/// How the thread of a task has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Stopped,
+    /// Another process runs it.
+    TakenOver,
+    /// Another attempt may succeed.
+    Failed,
+    /// The follower has computed other output than the owner, or was too slow.
+    CannotFollow,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Placement {
-    assignment: Assignment,
+    policy: Policy,
     tasks: BTreeMap<u32, Task>,
-    /// The tasks that leave have not been released yet.
-    is_releasing: bool,
+    /// When a process that leaves stops waiting for successors.
+    pub(super) leave_by_ms: Option<u64>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Task {
-    runs: bool,
-    is_stopping: bool,
-    /// It does not run, but its directory is still in use.
-    is_abandoned: bool,
+    /// `None` while it has no thread.
+    goal: Option<Goal>,
+    rest_until_ms: u64,
+    follow_from_ms: u64,
+    failed_followers: u32,
     pause_ms: u64,
-    /// Not to be started before.
-    not_before_ms: u64,
+    take_back_from_ms: u64,
+}
+
+impl Task {
+    fn was_taken(&mut self, now_ms: u64) {
+        let is_again = now_ms < self.take_back_from_ms + MEMORY_MS;
+        self.pause_ms = (self.pause_ms * 2 * u64::from(is_again)).clamp(REST_MS, LONGEST_PAUSE_MS);
+        self.take_back_from_ms = now_ms + self.pause_ms;
+    }
+}
+
+/// What a decision about one task depends on.
+struct Case<'a> {
+    number: u32,
+    task: Task,
+    me: &'a Heartbeat,
+    roster: &'a Roster,
+    now_ms: u64,
 }
 
 impl Placement {
-    /// The task runs, although the group has not assigned it: its newest state is in the directory of this process.
+    pub(super) fn new(policy: Policy) -> Self {
+        Placement { policy, ..Placement::default() }
+    }
+
+    /// The task starts without a decision, because its last owner has died in the directory of this process.
     pub(super) fn adopt(&mut self, task: u32) {
-        self.tasks.entry(task).or_default().runs = true;
+        self.tasks.entry(task).or_default().goal = Some(Goal::Own);
     }
 
-    pub(super) fn assign(&mut self, assignment: Assignment) {
-        if self.assignment == assignment {
-            return;
-        }
-        for task in assignment.tasks.difference(&self.assignment.tasks) {
-            let task = self.tasks.entry(*task).or_default();
-            (task.pause_ms, task.not_before_ms) = (0, 0);
-        }
-        self.is_releasing = !assignment.leaving.is_empty();
-        self.assignment = assignment;
-    }
-
-    /// A task that leaves was not open yet. It can be released, and must end before it starts here again.
-    pub(super) fn abandon(&mut self, number: u32) {
+    pub(super) fn ended(&mut self, number: u32, end: End, me: &Heartbeat, now_ms: u64) {
         let task = self.tasks.entry(number).or_default();
-        (task.runs, task.is_stopping, task.is_abandoned) = (false, false, true);
+        match (task.goal.take(), end) {
+            (Some(Goal::Drop), _) | (_, End::Stopped) => return,
+            (Some(Goal::Follow), End::Failed) if task.failed_followers < FOLLOW_RETRIES => task.failed_followers += 1,
+            (Some(Goal::Follow), _) => (task.follow_from_ms, task.failed_followers) = (now_ms + MEMORY_MS, 0),
+            (_, End::TakenOver) if me.assigned.contains(&number) => task.was_taken(now_ms),
+            _ => {}
+        }
+        task.rest_until_ms = now_ms + REST_MS;
     }
 
-    /// A task has ended. `was_taken_over` says that another process runs it now.
-    pub(super) fn ended(&mut self, number: u32, was_taken_over: bool, now_ms: u64) {
-        let task = self.tasks.entry(number).or_default();
-        if std::mem::take(&mut task.is_abandoned) {
-            return;
-        }
-        (task.runs, task.is_stopping) = (false, false);
-        if was_taken_over {
-            task.pause_ms = (task.pause_ms * 2).clamp(FIRST_PAUSE_MS, LONGEST_PAUSE_MS);
-            task.not_before_ms = now_ms + task.pause_ms;
-        }
-    }
-
-    /// Returns what to do now. The process does it, and reports the ends of tasks.
-    pub(super) fn next(&mut self, now_ms: u64) -> Vec<Action> {
-        let mut actions = Vec::new();
-        for number in &self.assignment.tasks {
-            let task = self.tasks.entry(*number).or_default();
-            if !task.runs && !task.is_abandoned && task.not_before_ms <= now_ms {
-                task.runs = true;
-                actions.push(Action::Start(*number));
+    /// Returns the tasks that have a new goal. `me` is the state of this process.
+    pub(super) fn next(&mut self, me: &Heartbeat, roster: &Roster, now_ms: u64) -> Vec<(u32, Goal)> {
+        let mut changes = Vec::new();
+        for number in 0..me.task_count {
+            let mut task = self.tasks.get(&number).copied().unwrap_or_default();
+            let case = Case { number, task, me, roster, now_ms };
+            let wanted = match task.goal {
+                Some(Goal::HandOver | Goal::Drop) => continue,
+                None if now_ms < task.rest_until_ms => continue,
+                Some(Goal::Own) => Some(self.as_owner(&case)),
+                _ if me.is_leaving => None,
+                _ => roster.owner(number).map_or_else(|| case.without_owner(), |owner| self.with_owner(&case, owner)),
+            };
+            if wanted == task.goal {
+                continue;
             }
-        }
-        for number in &self.assignment.leaving {
-            let task = self.tasks.entry(*number).or_default();
-            if task.runs && !std::mem::replace(&mut task.is_stopping, true) {
-                actions.push(Action::Stop(*number));
+            // A thread cannot go back to an earlier goal. A new one starts when it has ended.
+            let goal = wanted.filter(|_| wanted > task.goal).unwrap_or(Goal::Drop);
+            if (task.goal, goal) == (Some(Goal::Own), Goal::Drop) && me.assigned.contains(&number) {
+                task.was_taken(now_ms);
             }
+            self.tasks.insert(number, Task { goal: Some(goal), ..task });
+            changes.push((number, goal));
         }
-        if self.is_releasing && self.assignment.leaving.iter().all(|number| !self.tasks[number].runs) {
-            self.is_releasing = false;
-            actions.push(Action::Release);
-        }
-        actions
+        changes
     }
 
-    /// Returns the tasks that run, or are being started or stopped.
-    pub(super) fn running(&self) -> BTreeSet<u32> {
-        self.tasks.iter().filter(|(_, task)| task.runs || task.is_abandoned).map(|(number, _)| *number).collect()
+    fn as_owner(&self, &Case { number, me, roster, now_ms, .. }: &Case<'_>) -> Goal {
+        if (1..roster.epoch(number)).contains(&me.epoch(number)) {
+            return Goal::Drop;
+        }
+        if me.epoch(number) == 0 && me.is_leaving {
+            return Goal::Drop;
+        }
+        if me.assigned.contains(&number)
+            || roster.owner(number).is_some() && self.leave_by_ms.is_none_or(|by_ms| now_ms < by_ms)
+        {
+            return Goal::Own;
+        }
+        let staying = || roster.peers().map(|(_, peer)| peer).filter(|peer| !peer.is_leaving);
+        let successor = staying().find(|peer| peer.assigned.contains(&number));
+        // A successor that cannot follow needs a last checkpoint (CL14).
+        let is_awaited = me.role(number) == Some(Role::Owner)
+            && successor.is_some_and(|peer| peer.role(number) == Some(Role::Standby));
+        let expects_one = successor.is_some() || self.policy.has_group && staying().next().is_some();
+        let must_go = self.leave_by_ms.is_some_and(|by_ms| now_ms >= by_ms || !expects_one);
+        if is_awaited || must_go { Goal::HandOver } else { Goal::Own }
+    }
+
+    /// Decides about a task that a living process owns.
+    fn with_owner(&self, case: &Case<'_>, owner: &Heartbeat) -> Option<Goal> {
+        let &Case { number, task, me, now_ms, .. } = case;
+        if owner.role(number) != Some(Role::Owner) {
+            return task.goal;
+        }
+        let Policy { followers, standbys, can_follow, .. } = self.policy;
+        let can_follow = can_follow && owner.version == me.version && now_ms >= task.follow_from_ms;
+        let warmest = if can_follow { Goal::Follow } else { Goal::StandBy };
+        if me.assigned.contains(&number) {
+            // If two processes have the same assignment, the first keeps the task (CL16).
+            let is_free = !owner.assigned.contains(&number) && now_ms >= task.take_back_from_ms;
+            return Some(if can_follow && is_free && me.role(number) == Some(Role::Follower) {
+                Goal::Own
+            } else {
+                warmest
+            });
+        }
+        let own = case.affinity(&case.roster.me);
+        let rank = case.members().filter(|(id, member)| !member.owns(number) && case.affinity(id) > own).count();
+        (rank < followers.saturating_add(standbys)).then_some(if rank < followers { warmest } else { Goal::StandBy })
+    }
+}
+
+impl Case<'_> {
+    /// Returns the living processes that stay, with this one.
+    fn members(&self) -> impl Iterator<Item = (&str, &Heartbeat)> {
+        self.roster.peers().chain([(self.roster.me.as_str(), self.me)]).filter(|(_, member)| !member.is_leaving)
+    }
+
+    /// Orders the processes differently for each task. The order of two does not depend on the others.
+    fn affinity(&self, id: &str) -> u64 {
+        xxhash_rust::xxh3::xxh3_64_with_seed(id.as_bytes(), self.number.into())
+    }
+
+    /// Decides about a task that no living process owns: the one that is best prepared takes it.
+    fn without_owner(&self) -> Option<Goal> {
+        let &Case { number, task, roster, .. } = self;
+        let willing = || self.members().filter(|(_, member)| !roster.is_parked(number, &member.version));
+        // Only the version that has committed the batches after the checkpoint can compute them again (CL14).
+        let needed =
+            roster.interrupted_by(number).filter(|version| willing().any(|(_, member)| member.version == *version));
+        let is_able = |member: &Heartbeat| needed.is_none_or(|version| member.version == version);
+        let needs_substitute = willing().any(|(_, member)| member.assigned.contains(&number) && !is_able(member));
+        let candidates = willing().filter(|(_, member)| is_able(member)).filter_map(|(id, member)| {
+            let copy = member.role(number).filter(|role| (Role::Standby..=Role::Follower).contains(role));
+            let is_assigned = member.assigned.contains(&number);
+            let rank = (is_assigned && copy.is_some(), copy, is_assigned, self.affinity(id), id);
+            (is_assigned || copy.is_some() || needs_substitute).then_some(rank)
+        });
+        if candidates.max().is_some_and(|(.., id)| id == roster.me) { Some(Goal::Own) } else { task.goal }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TASKS: u32 = 6;
-
-    /// Processes, the group and the fences, in steps of 100 ms. Everything random comes from a seed.
-    struct Model {
-        members: Vec<Member>,
-        /// The owner of each task, which is the last one that has started it.
-        owners: BTreeMap<u32, usize>,
-        /// Whom the group has assigned each task to.
-        assigned: BTreeMap<u32, usize>,
-        now_ms: u64,
-        takeovers: u64,
-    }
-
-    struct Member {
-        placement: Placement,
-        is_alive: bool,
-        /// Cannot reach the group, or does not run at all.
-        is_silent: bool,
-        leaving: BTreeSet<u32>,
-    }
-
-    struct Dice(u64);
-
-    impl Dice {
-        fn below(&mut self, count: u64) -> u64 {
-            self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (self.0 >> 33) % count
-        }
-    }
-
-    impl Model {
-        fn new(members: usize) -> Self {
-            let member = |_| Member {
-                placement: Placement::default(),
-                is_alive: true,
-                is_silent: false,
-                leaving: BTreeSet::new(),
-            };
-            let (owners, assigned) = (BTreeMap::new(), BTreeMap::new());
-            Model { members: (0..members).map(member).collect(), owners, assigned, now_ms: 0, takeovers: 0 }
-        }
-
-        /// Spreads the tasks evenly over those that the group hears. The others keep theirs until they release them.
-        fn rebalance(&mut self) {
-            let heard = |member: &Member| member.is_alive && !member.is_silent;
-            let present: Vec<usize> = (0..self.members.len()).filter(|at| heard(&self.members[*at])).collect();
-            for task in 0..TASKS {
-                let Some(wanted) = present.get(task as usize % present.len().max(1)).copied() else { return };
-                match self.assigned.get(&task).copied() {
-                    Some(owner) if owner == wanted => {}
-                    Some(owner) if heard(&self.members[owner]) => {
-                        self.members[owner].leaving.insert(task);
-                    }
-                    _ => {
-                        self.assigned.insert(task, wanted);
-                    }
-                }
-            }
-        }
-
-        fn step(&mut self) {
-            self.now_ms += 100;
-            self.rebalance();
-            for at in 0..self.members.len() {
-                let Member { is_alive, is_silent, leaving, .. } = &self.members[at];
-                if !is_alive {
-                    continue;
-                }
-                if !is_silent {
-                    let mine = self.assigned.iter().filter(|(task, owner)| **owner == at && !leaving.contains(task));
-                    let assignment =
-                        Assignment { tasks: mine.map(|(task, _)| *task).collect(), leaving: leaving.clone() };
-                    self.members[at].placement.assign(assignment);
-                }
-                for task in self.members[at].placement.running() {
-                    if !is_silent_now(&self.members[at]) && self.owners.get(&task) != Some(&at) {
-                        self.members[at].placement.ended(task, true, self.now_ms);
-                    }
-                }
-                for action in self.members[at].placement.next(self.now_ms) {
-                    match action {
-                        Action::Start(task) => {
-                            let before = self.owners.insert(task, at);
-                            self.takeovers += u64::from(before.is_some_and(|before| before != at));
-                        }
-                        Action::Stop(task) => self.members[at].placement.ended(task, false, self.now_ms),
-                        Action::Release => {
-                            let released = std::mem::take(&mut self.members[at].leaving);
-                            self.assigned.retain(|task, _| !released.contains(task));
-                        }
-                    }
-                }
-            }
-        }
-    }
-
-    fn is_silent_now(member: &Member) -> bool {
-        member.is_silent
-    }
-
-    #[test]
-    fn after_any_trouble_each_task_has_one_owner_that_the_group_agrees_with() {
-        for seed in 1..=300 {
-            let (mut model, mut dice) = (Model::new(4), Dice(seed));
-            for _ in 0..200 {
-                let at = dice.below(4) as usize;
-                match dice.below(12) {
-                    0 => model.members[at].is_silent = true,
-                    1 => model.members[at].is_silent = false,
-                    2 => {
-                        model.members[at] = Member {
-                            placement: Placement::default(),
-                            is_alive: true,
-                            is_silent: false,
-                            leaving: BTreeSet::new(),
-                        };
-                        model.assigned.retain(|_, owner| *owner != at);
-                    }
-                    _ => {}
-                }
-                model.step();
-            }
-            model.members.iter_mut().for_each(|member| member.is_silent = false);
-            // The longest pause.
-            (0..700).for_each(|_| model.step());
-            for task in 0..TASKS {
-                let runs = |member: &Member| member.placement.running().contains(&task);
-                let owners: Vec<usize> = (0..4).filter(|at| runs(&model.members[*at])).collect();
-                assert_eq!(owners, [model.owners[&task]], "task {task}, seed {seed}");
-                assert_eq!(model.assigned[&task], owners[0], "task {task}, seed {seed}");
-            }
-            // Nobody takes anything from anybody now.
-            let takeovers = model.takeovers;
-            (0..100).for_each(|_| model.step());
-            assert_eq!(model.takeovers, takeovers, "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn cl2_a_task_that_is_taken_again_and_again_is_retaken_less_and_less_often() {
-        let mut placement = Placement::default();
-        placement.assign(Assignment { tasks: [0].into(), leaving: BTreeSet::new() });
-        let mut starts = Vec::new();
-        for now_ms in (0..200_000).step_by(100) {
-            if placement.next(now_ms) == [Action::Start(0)] {
-                starts.push(now_ms);
-                placement.ended(0, true, now_ms);
-            }
-        }
-        assert_eq!(starts, [0, 1_000, 3_000, 7_000, 15_000, 31_000, 63_000, 123_000, 183_000]);
-    }
-
-    #[test]
-    fn a_task_that_leaves_before_it_is_open_holds_up_nobody() {
-        let mut placement = Placement::default();
-        placement.assign(Assignment { tasks: [0].into(), leaving: BTreeSet::new() });
-        assert_eq!(placement.next(0), [Action::Start(0)]);
-        placement.assign(Assignment { tasks: BTreeSet::new(), leaving: [0].into() });
-        assert_eq!(placement.next(0), [Action::Stop(0)]);
-        placement.abandon(0);
-        assert_eq!(placement.next(0), [Action::Release]);
-        // It comes back before the thread has ended that opens it.
-        placement.assign(Assignment { tasks: [0].into(), leaving: BTreeSet::new() });
-        assert_eq!(placement.next(0), []);
-        placement.ended(0, true, 0);
-        assert_eq!(placement.next(0), [Action::Start(0)]);
-    }
-
-    #[test]
-    fn a_task_that_leaves_is_stopped_before_it_is_released() {
-        let mut placement = Placement::default();
-        placement.assign(Assignment { tasks: [0, 1].into(), leaving: BTreeSet::new() });
-        assert_eq!(placement.next(0), [Action::Start(0), Action::Start(1)]);
-        placement.assign(Assignment { tasks: [0].into(), leaving: [1].into() });
-        assert_eq!(placement.next(0), [Action::Stop(1)]);
-        assert_eq!(placement.next(0), []);
-        placement.ended(1, false, 0);
-        assert_eq!(placement.next(0), [Action::Release]);
-        assert_eq!(placement.next(0), []);
-        assert_eq!(placement.running(), [0].into());
-    }
-}
+mod tests;

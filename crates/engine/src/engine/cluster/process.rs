@@ -1,226 +1,342 @@
-//! The thread that starts and stops the tasks of this process, as the group assigns them.
-//!
-//! `placement` decides. Each task has a thread that opens it, which can take as long as its state is fetched, and waits for its end.
+//! The thread of the process. It reads the heartbeats and the group, lets `placement` decide, and sends its own heartbeats.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
+use super::control::{Control, Goal, ProcessLinks};
+use super::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
 use super::open::Tasks;
-use super::placement::{Action, Placement};
-use super::running::{Shared, Stop};
-use crate::engine::exit::stop_at_exit;
-use crate::engine::status::{ContextState, StatusSnapshot};
-use millpond_connector::cluster::{Assignment, Membership};
+use super::placement::{End, Placement};
+use super::roster::Roster;
+use super::running::{Shared, Slot, State, Stop};
+use super::slot;
+use crate::engine::actor::{Runtime, spawn};
+use millpond_connector::cluster::{Membership, Tail};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 
-/// How long the thread waits for news of the group, before it looks what its tasks do.
-const STEP: Duration = Duration::from_millis(50);
+/// How long the thread waits for a heartbeat, before it looks what its tasks do.
+const STEP: Duration = Duration::from_millis(25);
 /// Time for a task to end after its own limit for a graceful stop.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum time until a new process reads its own first heartbeat.
+const JOIN_LIMIT: Duration = Duration::from_secs(60);
+/// Maximum difference between the clocks of this machine and of the member log (CL12).
+const CLOCK_LIMIT_MS: u64 = 10_000;
+/// Number of heartbeats within their timeout.
+const HEARTBEATS: u64 = 5;
 
 pub(super) struct Process {
     tasks: Arc<Tasks>,
     shared: Arc<Shared>,
-    /// `None` if the program has chosen the tasks.
+    tail: Box<dyn Tail>,
+    /// `None` if the program has chosen the tasks, and after the process has begun to leave.
     membership: Option<Box<dyn Membership>>,
+    /// The thread that leaves the group.
+    leaving: Option<JoinHandle<()>>,
     placement: Placement,
-    ended: Receiver<(u32, End)>,
-    reports: Sender<(u32, End)>,
-}
-
-/// How a task has ended.
-enum End {
-    Stopped,
-    /// Another process runs it, or is about to.
-    TakenOver,
-    /// Its newest state is elsewhere, so this process waits until the group assigns it.
-    NotHere,
-    Failed(Error),
+    key: String,
+    me: Heartbeat,
+    /// The newest heartbeat that was sent, and when the next one is due.
+    sent: (Heartbeat, Instant),
+    /// The parked tasks that are reported.
+    parked: BTreeSet<u32>,
+    /// The tasks that have ended here without a graceful stop. Their epochs show which version has to continue them (CL14).
+    unfinished: BTreeMap<u32, TaskProgress>,
+    since: Instant,
+    ended: Receiver<(u32, Result<End>)>,
+    reports: Sender<(u32, Result<End>)>,
 }
 
 impl Process {
-    /// Joins the group, and starts the thread.
-    pub(super) fn start(tasks: Arc<Tasks>, shared: Arc<Shared>) -> Result<()> {
+    /// Connects, and learns what the other processes do.
+    pub(super) fn join(tasks: Arc<Tasks>) -> Result<Process> {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
-        let membership = match &storage.only {
-            Some(_) => None,
-            None => Some(storage.tasks.join(application, storage.count)?),
+        storage.tasks.create(application, storage.count)?;
+        let log = storage.tasks.members(application)?;
+        let version = storage.member.program_version.clone().map_or_else(version_of_executable, Ok)?;
+        let mut id = [0; 16];
+        Runtime::default().random(&mut id)?;
+        let id = format!("{:032x}", u128::from_le_bytes(id));
+        let me = Heartbeat {
+            address: storage.member.address.clone().unwrap_or_else(host_and_process),
+            version: version.clone(),
+            timeout_ms: tasks.heartbeat_timeout().as_millis() as u64,
+            task_count: storage.count,
+            ..Heartbeat::default()
         };
         let (reports, ended) = unbounded();
-        let name = format!("{application}-tasks");
-        let process = Process { tasks, shared, membership, placement: Placement::default(), ended, reports };
+        let mut process = Process {
+            tail: log.tail()?,
+            shared: Arc::new(Shared::new(
+                tasks.clone(),
+                ProcessLinks { log, version, turn: bounded(1) },
+                Roster::new(&id),
+            )),
+            membership: None,
+            leaving: None,
+            placement: Placement::new(tasks.policy),
+            key: format!("{MEMBER}{id}"),
+            sent: (me.clone(), Instant::now()),
+            me,
+            parked: BTreeSet::new(),
+            unfinished: BTreeMap::new(),
+            since: Instant::now(),
+            ended,
+            reports,
+            tasks,
+        };
+        process.await_own_heartbeat()?;
+        Ok(process)
+    }
+
+    pub(super) fn shared(&self) -> Arc<Shared> {
+        self.shared.clone()
+    }
+
+    /// Reads the member log up to the present, and compares the clocks (CL12).
+    fn await_own_heartbeat(&mut self) -> Result<()> {
+        let before_ms = self.tasks.clock.wall_ms();
+        while self.shared.lock().roster.now_ms == 0 {
+            if self.since.elapsed() > JOIN_LIMIT {
+                let what = format!(
+                    "this process has not read its own heartbeat within {JOIN_LIMIT:?}. May it write to the member topic?"
+                );
+                return Err(Error::new(ErrorKind::Retry, what));
+            }
+            self.send_heartbeat();
+            self.listen()?;
+        }
+        let (stored_ms, after_ms) = (self.shared.lock().roster.now_ms, self.tasks.clock.wall_ms());
+        let (off_ms, how) =
+            (before_ms.saturating_sub(stored_ms), "ahead of").max((stored_ms.saturating_sub(after_ms), "behind"));
+        if off_ms <= CLOCK_LIMIT_MS {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "the clock of this machine is {} s {how} that of the brokers. Every later owner of its tasks would have to continue from \
+             its batch times. Set the clock",
+            off_ms / 1000
+        )))
+    }
+
+    /// Joins the group, and starts the thread. `console` lives as long as it.
+    pub(super) fn start(mut self, console: impl Send + 'static) -> Result<()> {
+        let (storage, application) = (&self.tasks.storage, &self.tasks.settings.application);
+        match &storage.only {
+            Some(only) => self.me.assigned = only.clone().collect(),
+            None => self.membership = Some(storage.tasks.join(application, storage.count)?),
+        }
+        let (name, shared) = (format!("{application}-tasks"), self.shared());
         let run = move || {
-            let shared = process.shared.clone();
-            let outcome = guard::caught(|| process.run());
             let panicked =
                 |text| Err(Error::new(ErrorKind::Restart, format!("the thread that runs tasks panicked: {text}")));
-            shared.ended(outcome.unwrap_or_else(panicked));
+            let outcome = guard::caught(|| self.run()).unwrap_or_else(panicked);
+            drop(console);
+            shared.ended(outcome);
         };
-        let started = std::thread::Builder::new().name(name).spawn(run);
-        started.map(drop).map_err(|error| Error::new(ErrorKind::Retry, "cannot start a thread").with_source(error))
+        spawn(name, run).map(drop)
     }
 
     fn run(mut self) -> Result<()> {
-        match &self.tasks.storage.only {
-            Some(only) => self.placement.assign(Assignment { tasks: only.clone().collect(), ..Assignment::default() }),
-            // After a crash, this process need not wait until the group has noticed it.
-            None => (0..self.tasks.storage.count).try_for_each(|task| {
-                self.placement.adopt(task);
-                self.open(task, true)
-            })?,
+        let mut outcome = self.adopt();
+        while outcome.is_ok() && self.shared.lock().stop.is_none() {
+            outcome = self.step();
         }
-        let outcome = loop {
-            if self.shared.lock().stop.is_some() {
-                break Ok(());
-            }
-            if let Err(error) = self.step() {
-                break Err(error);
-            }
-        };
-        tracing::info!(tasks = ?self.placement.running(), "stopping the tasks of this process");
         let stopped = self.stop(outcome.is_err());
-        tracing::info!("leaving the group");
-        // Only now, so that the next owners have nothing to compute again.
-        drop(self.membership);
+        let last = (!self.me.progress.is_empty()).then(|| Heartbeat { timeout_ms: 0, ..self.me.clone() });
+        self.shared.links.log.append(
+            &self.key,
+            last.and_then(|last| serde_json::to_vec(&last).ok()).as_deref(),
+            PATIENCE,
+        );
+        let _ = self.leaving.map(JoinHandle::join);
         tracing::info!("the process has left");
         outcome.and(stopped)
     }
 
-    fn step(&mut self) -> Result<()> {
-        match &mut self.membership {
-            Some(membership) => {
-                let assignment = membership.assignment(STEP)?;
-                self.placement.assign(assignment);
-                while let Ok((task, end)) = self.ended.try_recv() {
-                    self.has_ended(task, end)?;
-                }
-            }
-            None => {
-                if let Ok((task, end)) = self.ended.recv_timeout(STEP) {
-                    self.has_ended(task, end)?;
-                }
-            }
-        }
-        for action in self.placement.next(self.tasks.clock.now_ms()) {
-            match action {
-                Action::Start(task) => self.open(task, false)?,
-                Action::Stop(task) => {
-                    tracing::info!(task, "another process continues this task");
-                    let state = self.shared.lock();
-                    if let Some(running) = state.tasks.get(&task) {
-                        running.ask_to_stop();
-                    } else if let Some(is_abandoned) = state.opening.get(&task) {
-                        // The next owner need not wait until the state is fetched here.
-                        is_abandoned.store(true, Ordering::Relaxed);
-                        self.placement.abandon(task);
-                    }
-                }
-                Action::Release => self.membership.iter_mut().for_each(|membership| membership.release()),
+    /// Continues the tasks that a crash has interrupted in this directory, before any other process has noticed it.
+    fn adopt(&mut self) -> Result<()> {
+        let shared = self.shared();
+        let mut state = shared.lock();
+        for task in 0..self.me.task_count {
+            let is_other_version = |peer: &Heartbeat| peer.version != self.me.version;
+            let is_ours = !state.roster.owner(task).is_some_and(is_other_version)
+                && state.roster.interrupted_by(task).is_none_or(|version| version == self.me.version);
+            if is_ours && self.tasks.has_run_here(task) && !state.roster.is_parked(task, &self.me.version) {
+                self.placement.adopt(task);
+                self.direct(&mut state, task, Goal::Own, true)?;
             }
         }
         Ok(())
     }
 
-    fn has_ended(&mut self, task: u32, end: End) -> Result<()> {
-        let was_taken_over = matches!(end, End::TakenOver);
-        self.placement.ended(task, was_taken_over, self.tasks.clock.now_ms());
-        match end {
-            End::Failed(error) => Err(error.context(format!("task {task}"))),
-            End::TakenOver => {
-                tracing::info!(task, "another process has taken over this task");
-                Ok(())
+    fn now_ms(&self) -> u64 {
+        self.since.elapsed().as_millis() as u64
+    }
+
+    /// Waits for records of the member log, and reads those that have arrived.
+    fn listen(&mut self) -> Result<()> {
+        let (mut limit, until) = (STEP, Instant::now() + STEP);
+        while let Some(record) = self.tail.next(std::mem::take(&mut limit))? {
+            self.shared.lock().roster.add(&record);
+            if Instant::now() > until {
+                break;
             }
-            End::Stopped | End::NotHere => Ok(()),
+        }
+        Ok(())
+    }
+
+    fn step(&mut self) -> Result<()> {
+        let mut outcome = self.listen();
+        if let Some(membership) = &mut self.membership {
+            self.me.assigned = membership.assignment()?;
+        }
+        self.shared().update(|state| {
+            while let Ok((task, end)) = self.ended.try_recv() {
+                tracing::debug!(task, ?end, "the thread of a task has ended");
+                let goal = state.slots.remove(&task).map(|slot| slot.control.goal());
+                if !matches!((goal, &end), (Some(Goal::HandOver), Ok(End::Stopped))) {
+                    self.unfinished.extend(self.me.progress.remove_entry(&task));
+                }
+                self.placement.ended(task, *end.as_ref().unwrap_or(&End::Failed), &self.me, self.now_ms());
+                if let Err(error) = end {
+                    outcome = std::mem::replace(&mut outcome, Ok(())).and(Err(error));
+                }
+            }
+            self.describe(state);
+            if state.stop != Some(Stop::Now) {
+                for (task, goal) in self.placement.next(&self.me, &state.roster, self.now_ms()) {
+                    self.direct(state, task, goal, false)?;
+                    self.describe(state);
+                }
+            }
+            self.report_parked(&state.roster);
+            if let Some(id) = state.roster.forget_one() {
+                self.shared.links.log.append(&format!("{MEMBER}{id}"), None, Duration::ZERO);
+            }
+            Ok::<_, Error>(())
+        })?;
+        self.send_heartbeat();
+        outcome
+    }
+
+    /// Updates what this process says of its tasks.
+    fn describe(&mut self, state: &State) {
+        self.unfinished.retain(|task, progress| progress.epoch >= state.roster.epoch(*task));
+        (self.me.roles, self.me.progress) = (BTreeMap::new(), self.unfinished.clone());
+        for (task, slot) in &state.slots {
+            let shown = slot.running.as_ref().map(|running| running.status.read());
+            let (committed_ms, lag_records) = shown.map_or((0, 0), |shown| {
+                (shown.progress.committed.as_ms(), shown.behind.iter().map(|behind| behind.records).sum())
+            });
+            let mut control = slot.control.lock();
+            control.has_successor = state.roster.owner(*task).is_some();
+            self.me.roles.extend(control.goal.role(control.reached).map(|role| (*task, role)));
+            if control.goal == Goal::Own {
+                self.me.progress.remove(task);
+            }
+            if control.epoch > 0 {
+                self.me.progress.insert(*task, TaskProgress { epoch: control.epoch, committed_ms, lag_records });
+            }
         }
     }
 
-    /// Starts the thread of a task. With `only_if_here`, the task runs only if its newest state is in the directory of this process.
-    fn open(&self, task: u32, only_if_here: bool) -> Result<()> {
-        let (tasks, shared, reports) = (self.tasks.clone(), self.shared.clone(), self.reports.clone());
-        let name = format!("{}-task-{task}", tasks.settings.application);
-        shared.update(|state| state.opening.insert(task, Arc::default()));
-        let run = move || {
-            let outcome = guard::caught(|| match only_if_here && !tasks.is_continued_here(task)? {
-                true => Ok(End::NotHere),
-                false => run(&tasks, &shared, task),
-            });
-            let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its thread panicked: {text}")));
-            let end = outcome.unwrap_or_else(panicked).unwrap_or_else(|error| match error.kind() {
-                ErrorKind::TakenOver => End::TakenOver,
-                _ => End::Failed(error),
-            });
-            shared.update(|state| {
-                state.opening.remove(&task);
-                state.tasks.remove(&task)
-            });
-            // Nobody listens any more if the process has given up waiting.
-            let _ = reports.send((task, end));
-        };
-        let started = std::thread::Builder::new().name(name).spawn(run);
-        started.map(drop).map_err(|error| Error::new(ErrorKind::Retry, "cannot start a thread").with_source(error))
+    /// Sends a heartbeat if one is due, or if others wait for what has changed.
+    fn send_heartbeat(&mut self) {
+        let (me, (sent, due)) = (&self.me, &self.sent);
+        // A follower falls behind and catches up many times per second.
+        let steady =
+            |(task, role): (&u32, &Role)| (*task, if *role == Role::CatchingUp { Role::Follower } else { *role });
+        let is_same = me.roles.iter().map(steady).eq(sent.roles.iter().map(steady))
+            && (&me.assigned, me.is_leaving) == (&sent.assigned, sent.is_leaving);
+        if !is_same || Instant::now() >= *due {
+            self.shared.links.log.append(&self.key, serde_json::to_vec(me).ok().as_deref(), Duration::ZERO);
+            self.sent = (me.clone(), Instant::now() + Duration::from_millis(me.timeout_ms / HEARTBEATS));
+        }
     }
 
-    /// Stops all tasks, and waits for them.
+    fn report_parked(&mut self, roster: &Roster) {
+        let is_parked = |task: &u32| {
+            roster.is_parked(*task, &self.me.version) && !self.me.owns(*task) && roster.owner(*task).is_none()
+        };
+        let parked: BTreeSet<u32> = roster.attempts.keys().copied().filter(is_parked).collect();
+        for task in parked.difference(&self.parked) {
+            let why = &roster.attempts[task];
+            tracing::error!(
+                "task {task} is parked: {why}. Deploy a corrected program, or call unpark({task}) to try again"
+            );
+        }
+        self.parked = parked;
+    }
+
+    /// Gives a task a new goal, and starts its thread if it has none.
+    fn direct(&self, state: &mut State, task: u32, goal: Goal, only_if_here: bool) -> Result<()> {
+        tracing::info!(task, ?goal, "a task has a new goal");
+        let attempt = state.roster.attempt(task, &self.me.version).cloned();
+        if let Some(slot) = state.slots.get(&task) {
+            if goal == Goal::Own {
+                slot.control.lock().attempt = attempt;
+            }
+            slot.direct(goal);
+            return Ok(());
+        }
+        let control = Arc::new(Control::new(goal, self.shared.links.clone()));
+        control.lock().attempt = attempt;
+        let (tasks, shared, reports, own) = (self.tasks.clone(), self.shared(), self.reports.clone(), control.clone());
+        // The process does not listen any more if it has given up waiting.
+        let run = move || drop(reports.send((task, slot::run(&tasks, &shared, task, &own, only_if_here))));
+        spawn(format!("{}-task-{task}", self.tasks.settings.application), run)?;
+        state.slots.insert(task, Slot { control, running: None });
+        Ok(())
+    }
+
+    /// Leaves the group, and waits until the tasks are taken over or have stopped.
     fn stop(&mut self, has_failed: bool) -> Result<()> {
-        let is_graceful = !has_failed && self.shared.lock().stop == Some(Stop::Gracefully);
-        // Also for those that are still being opened.
-        self.shared.update(|state| {
-            state.stop.get_or_insert(Stop::Now);
-            state.opening.values().for_each(|is_abandoned| is_abandoned.store(true, Ordering::Relaxed));
-        });
-        let limit = self.tasks.settings.graceful_stop_timeout() + PATIENCE;
-        let (deadline, mut outcome) = (Instant::now() + limit, Ok(()));
-        let mut asked = std::collections::BTreeSet::new();
+        tracing::info!(tasks = ?self.me.roles, "leaving the application");
+        (self.me.is_leaving, self.me.assigned) = (true, BTreeSet::new());
+        // That can take long, and the heartbeats must continue.
+        let membership = self.membership.take();
+        self.leaving = spawn(format!("{}-leaving", self.tasks.settings.application), || drop(membership)).ok();
+        if has_failed {
+            self.shared.lock().stop = Some(Stop::Now);
+        }
+        let is_graceful = self.shared.lock().stop == Some(Stop::Gracefully);
+        let handover = if is_graceful { self.tasks.storage.member.handover_timeout } else { Duration::ZERO };
+        self.placement.leave_by_ms =
+            Some(self.now_ms().saturating_add(handover.as_millis().try_into().unwrap_or(u64::MAX)));
+        let limit = handover.saturating_add(self.tasks.settings.graceful_stop_timeout()).saturating_add(PATIENCE);
+        let (since, mut outcome) = (Instant::now(), Ok(()));
         loop {
-            while let Ok((task, end)) = self.ended.try_recv() {
-                outcome = outcome.and(self.has_ended(task, end));
+            outcome = outcome.and(self.step());
+            let state = self.shared.lock();
+            if state.stop == Some(Stop::Now) {
+                state
+                    .slots
+                    .values()
+                    .filter(|slot| slot.control.goal() != Goal::Drop)
+                    .for_each(|slot| slot.direct(Goal::Drop));
             }
-            let tasks = self.shared.lock().tasks.clone();
-            for (task, running) in &tasks {
-                if asked.insert(*task) {
-                    if is_graceful { running.ask_to_stop() } else { running.ask_to_stop_now() }
-                }
-            }
-            // One that recovers has nothing to finish, and may wait for a broker.
-            let recovers =
-                |task: &u32| tasks.get(task).is_none_or(|running| running.context_state() == ContextState::Initialized);
-            let left = self.placement.running();
-            if left.iter().all(recovers) {
-                return outcome;
-            }
-            if Instant::now() >= deadline {
+            // One that still fetches or recovers has nothing to finish, and may wait for a server.
+            let is_awaited = |slot: &Slot| since.elapsed() < PATIENCE || slot.control.lock().reached == Some(Goal::Own);
+            let left: Vec<u32> =
+                state.slots.iter().filter(|(_, slot)| is_awaited(slot)).map(|(task, _)| *task).collect();
+            if left.is_empty() || since.elapsed() >= limit {
+                state.slots.values().for_each(|slot| slot.direct(Goal::Drop));
                 let what =
                     format!("tasks {left:?} did not stop within {limit:?}. Nothing is lost: the next owner recovers");
-                return outcome.and(Err(Error::new(ErrorKind::Stopped, what)));
+                return outcome.and(if left.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Stopped, what)) });
             }
-            std::thread::sleep(Duration::from_millis(5));
         }
     }
 }
 
-/// Runs a task to its end.
-fn run(tasks: &Tasks, shared: &Shared, task: u32) -> Result<End> {
-    let is_abandoned = shared.lock().opening.get(&task).cloned().unwrap_or_default();
-    let context = tasks.open(task, &is_abandoned)?;
-    let running = context.spawn()?;
-    let has_recovered = |shown: &StatusSnapshot| (shown.state != ContextState::Initialized).then_some(());
-    let is_over = shared.update(|state| {
-        state.opening.remove(&task);
-        state.tasks.insert(task, running.clone());
-        state.stop.is_some() || is_abandoned.load(Ordering::Relaxed)
-    });
-    if is_over {
-        running.ask_to_stop_now();
-    }
-    running.status.wait(None, has_recovered);
-    stop_at_exit(&running);
-    match running.await_termination() {
-        // It was asked to stop before it had recovered, which is left to the next owner.
-        Err(error) if error.kind() == ErrorKind::Stopped && running.status.read().active_ms == 0 => Ok(End::Stopped),
-        outcome => outcome.map(|()| End::Stopped),
-    }
+/// Names a process that has no address.
+fn host_and_process() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{}/{}", host.trim(), std::process::id())
 }

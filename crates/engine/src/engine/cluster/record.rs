@@ -7,14 +7,21 @@ use millpond_connector::error::Result;
 use millpond_connector::log::{BatchPlan, LogEntry};
 use millpond_connector::time::BatchTime;
 
-const VERSION: u32 = 1;
+/// Version 1 had no epoch, committed batch or digest.
+const VERSION: u32 = 2;
 
 /// What a process tells its successors. Each record contains everything but the plans, so the newest one is enough.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TaskRecord {
     pub(crate) deployment: [u8; 16],
     /// The start of the process that wrote it.
     pub(crate) run: [u8; 16],
+    /// Rises with each owner.
+    pub(crate) epoch: u64,
+    /// A batch that all sinks had committed before. Those on other servers commit after the record (CL18).
+    pub(crate) committed: BatchTime,
+    /// Of the program and its output up to the plan; 0 if unknown.
+    pub(crate) digest: u64,
     /// The uploaded checkpoints, oldest first. None if the state has not been uploaded yet.
     pub(crate) checkpoints: Vec<String>,
     /// The plan of the batch that the record was committed with. A process that takes over writes a record without one.
@@ -27,6 +34,9 @@ impl TaskRecord {
         out.u32(VERSION);
         out.fixed(&self.deployment);
         out.fixed(&self.run);
+        out.u64(self.epoch);
+        out.u64(self.committed.as_ms());
+        out.u64(self.digest);
         out.list(&self.checkpoints, |out, name| out.text(name));
         if let Some(plan) = &self.plan {
             out.rest(&LogEntry::Plan(plan.clone()).encode());
@@ -37,12 +47,14 @@ impl TaskRecord {
     pub(crate) fn decode(bytes: &[u8]) -> Result<TaskRecord> {
         let mut bytes = Reader::new("a record of the task log", bytes);
         let version = bytes.u32()?;
-        if version != VERSION {
+        if !(1..=VERSION).contains(&version) {
             return Err(bytes.broken(&format!(
                 "it has format version {version}, this program reads version {VERSION}: was it written by a newer Millpond?"
             )));
         }
         let (deployment, run) = (bytes.fixed()?, bytes.fixed()?);
+        let (epoch, committed, digest) =
+            if version == 1 { (0, 0, 0) } else { (bytes.u64()?, bytes.u64()?, bytes.u64()?) };
         let checkpoints = bytes.list(Reader::text)?;
         let plan = match bytes.rest() {
             [] => None,
@@ -51,7 +63,7 @@ impl TaskRecord {
                 _ => None,
             },
         };
-        Ok(TaskRecord { deployment, run, checkpoints, plan })
+        Ok(TaskRecord { deployment, run, epoch, committed: BatchTime::from_ms(committed), digest, checkpoints, plan })
     }
 }
 
@@ -73,6 +85,13 @@ impl TaskHistory {
     pub(crate) fn read(log: &dyn TaskLog) -> Result<TaskHistory> {
         let mut history = TaskHistory::default();
         log.read(&mut |position, record| history.add(position, record))?;
+        Ok(history)
+    }
+
+    /// Like [`read`](Self::read), after all open transactions are decided.
+    pub(crate) fn read_final(log: &dyn TaskLog) -> Result<TaskHistory> {
+        let mut history = TaskHistory::default();
+        log.read_final(&mut |position, record| history.add(position, record))?;
         Ok(history)
     }
 
@@ -119,12 +138,24 @@ mod tests {
             sources: Vec::new(),
             chain: ms + 1,
         };
-        TaskRecord { deployment: [1; 16], run: [2; 16], checkpoints: vec!["a".into()], plan: batch.map(plan) }
+        TaskRecord {
+            deployment: [1; 16],
+            run: [2; 16],
+            checkpoints: vec!["a".into()],
+            plan: batch.map(plan),
+            ..TaskRecord::default()
+        }
+    }
+
+    #[test]
+    fn a_record_of_version_1_is_read() {
+        let bytes = [[1, 0, 0, 0].as_slice(), &[1; 16], &[2; 16], &[1, 0, 0, 0, 1, 0, 0, 0, b'a']].concat();
+        assert_eq!(TaskRecord::decode(&bytes).ok(), Some(record(None)));
     }
 
     #[test]
     fn a_record_comes_back_as_written_and_cut_or_newer_ones_are_errors() {
-        for record in [record(None), record(Some(7))] {
+        for record in [record(None), TaskRecord { epoch: 3, digest: 4, ..record(Some(7)) }] {
             assert_eq!(TaskRecord::decode(&record.encode()).ok(), Some(record));
         }
         let whole = record(None).encode();

@@ -1,33 +1,67 @@
 //! A handle to the tasks that this process runs.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::control::{Control, Goal, ProcessLinks};
+use super::heartbeat::ATTEMPT;
 use super::open::Tasks;
-use super::process::Process;
+use super::roster::Roster;
+use super::status::ClusterStatus;
+use crate::engine::mailbox::Message;
 use crate::engine::running::Running;
 use crate::engine::supervisor;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// A handle to the share that this process has of an application in a cluster. Clones refer to the same process.
 #[derive(Clone)]
-pub struct RunningCluster(Arc<Shared>);
+pub struct RunningCluster(pub(super) Arc<Shared>);
 
 /// What the handle and the threads of the tasks share.
-#[derive(Default)]
 pub(super) struct Shared {
+    pub(super) tasks: Arc<Tasks>,
+    pub(super) links: Arc<ProcessLinks>,
     state: Mutex<State>,
     changed: Condvar,
 }
 
+/// A task that has a thread in this process.
+pub(super) struct Slot {
+    pub(super) control: Arc<Control>,
+    pub(super) running: Option<Running>,
+}
+
+impl Slot {
+    pub(super) fn direct(&self, goal: Goal) {
+        self.control.set_goal(goal);
+        match (&self.running, goal) {
+            (None, _) => {}
+            (Some(running), Goal::HandOver) => running.ask_to_stop(),
+            (Some(running), Goal::Drop) => running.ask_to_stop_now(),
+            (Some(running), _) => drop(running.outbox.send(Message::Wake)),
+        }
+    }
+
+    /// The goal may have changed while the task was opened.
+    pub(super) fn opened(&mut self, running: Running) {
+        self.running = Some(running);
+        self.direct(self.control.goal());
+    }
+
+    /// Returns the task if this process owns it.
+    pub(super) fn owned(&self) -> Option<&Running> {
+        let control = self.control.lock();
+        self.running.as_ref().filter(|_| control.reached == Some(Goal::Own) && control.goal != Goal::Drop)
+    }
+}
+
 #[derive(Default)]
 pub(super) struct State {
-    /// The tasks that have begun to recover.
-    pub(super) tasks: BTreeMap<u32, Running>,
-    /// The tasks that are being opened. Set if they go to other processes.
-    pub(super) opening: BTreeMap<u32, Arc<AtomicBool>>,
+    pub(super) slots: BTreeMap<u32, Slot>,
+    pub(super) roster: Roster,
+    #[cfg(feature = "console")]
+    pub(super) console_address: Option<std::net::SocketAddr>,
     pub(super) stop: Option<Stop>,
     /// Set when all tasks have ended. Of an error, every caller gets a copy.
     outcome: Option<Option<(ErrorKind, String)>>,
@@ -40,6 +74,11 @@ pub(super) enum Stop {
 }
 
 impl Shared {
+    pub(super) fn new(tasks: Arc<Tasks>, links: ProcessLinks, roster: Roster) -> Self {
+        let state = Mutex::new(State { roster, ..State::default() });
+        Shared { tasks, links: Arc::new(links), state, changed: Condvar::new() }
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,6 +95,10 @@ impl Shared {
 }
 
 impl State {
+    fn tasks(&self) -> BTreeMap<u32, Running> {
+        self.slots.iter().filter_map(|(task, slot)| Some((*task, slot.owned()?.clone()))).collect()
+    }
+
     fn outcome(&self) -> Option<Result<()>> {
         let outcome = self.outcome.as_ref()?;
         Some(outcome.clone().map_or(Ok(()), |(kind, message)| Err(Error::new(kind, message))))
@@ -64,17 +107,11 @@ impl State {
 
 impl std::fmt::Debug for RunningCluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("RunningCluster").field(&self.0.lock().tasks).finish()
+        f.debug_tuple("RunningCluster").field(&self.tasks()).finish()
     }
 }
 
 impl RunningCluster {
-    pub(super) fn start(tasks: Arc<Tasks>) -> Result<RunningCluster> {
-        let shared = Arc::new(Shared::default());
-        Process::start(tasks, shared.clone())?;
-        Ok(RunningCluster(shared))
-    }
-
     /// Returns the tasks that this process runs at the moment, by number.
     ///
     /// ```
@@ -85,7 +122,42 @@ impl RunningCluster {
     /// # }
     /// ```
     pub fn tasks(&self) -> BTreeMap<u32, Running> {
-        self.0.lock().tasks.clone()
+        self.0.lock().tasks()
+    }
+
+    /// Returns the processes and tasks of the whole application, as of their newest heartbeats.
+    ///
+    /// ```
+    /// # fn f(running: &millpond::RunningCluster) {
+    /// let lag: u64 = running.status().tasks.iter().map(|task| task.lag_records).sum();
+    /// # }
+    /// ```
+    pub fn status(&self) -> ClusterStatus {
+        ClusterStatus::of(&self.0.tasks.settings.application, &self.0.lock().roster)
+    }
+
+    /// Returns the metrics of the tasks that this process runs, and those of the cluster, in the Prometheus text format.
+    ///
+    /// ```
+    /// # fn f(running: &millpond::RunningCluster) {
+    /// assert!(running.prometheus().contains("millpond_cluster_tasks"));
+    /// # }
+    /// ```
+    pub fn prometheus(&self) -> String {
+        let pages: Vec<String> = self.tasks().values().map(Running::prometheus).collect();
+        crate::metrics::merge_pages(&pages) + &self.status().prometheus()
+    }
+
+    /// Lets the processes try a [parked](crate::TaskStatus::parked) task again, for example after they have got more memory. Waits up
+    /// to 5 seconds for the broker; [`status`](Self::status) shows the result.
+    ///
+    /// ```
+    /// # fn f(running: &millpond::RunningCluster) {
+    /// running.unpark(7);
+    /// # }
+    /// ```
+    pub fn unpark(&self, task: u32) {
+        self.0.links.log.append(&format!("{ATTEMPT}{task}"), None, Duration::from_secs(5));
     }
 
     /// Blocks until this process runs at least `count` tasks.
@@ -100,11 +172,11 @@ impl RunningCluster {
     /// # Errors
     /// Returns the error that stopped the process, or [`Retry`](ErrorKind::Retry) after `timeout`.
     pub fn await_tasks(&self, count: usize, timeout: Duration) -> Result<()> {
-        let state = self.wait(Some(timeout), |state| state.tasks.len() >= count || state.outcome.is_some());
-        if state.tasks.len() >= count {
+        let state = self.wait(Some(timeout), |state| state.tasks().len() >= count || state.outcome.is_some());
+        if state.tasks().len() >= count {
             return Ok(());
         }
-        let what = format!("waited {timeout:?} for {count} tasks, this process has {}", state.tasks.len());
+        let what = format!("waited {timeout:?} for {count} tasks, this process has {}", state.tasks().len());
         state.outcome().unwrap_or(Err(Error::new(ErrorKind::Retry, what)))
     }
 
@@ -135,7 +207,8 @@ impl RunningCluster {
         self.wait(None, |state| state.outcome.is_some()).outcome().unwrap_or(Ok(()))
     }
 
-    /// Stops the tasks after they have committed what they have received, and leaves the group. Other processes continue them.
+    /// Leaves the group, and runs each task until another process has taken it over. Without another process, or after the
+    /// cluster's `handover_timeout`, the tasks commit what they have received, and stop.
     ///
     /// ```
     /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 
-use super::checkpoints::{Checkpoints, Stored, make_empty};
-use super::record::{TaskHistory, TaskRecord};
+use super::checkpoints::{Checkpoints, Stored, batch_of, make_empty};
+use super::record::TaskHistory;
 use crate::engine::manifest as engine;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::Result;
@@ -27,8 +27,10 @@ pub(super) enum Job {
     UploadNow(Sender<Result<Option<String>>>),
     /// A committed record names these checkpoints. Delete earlier ones, and the plans that none of them needs.
     Retain(Vec<String>),
-    /// The application has stopped gracefully. Upload its last checkpoint, and name it in a last record.
-    Leave { record: TaskRecord, runs: Vec<[u8; 16]>, done: Sender<()> },
+    /// This process has taken over. These checkpoints and runs were there before.
+    Inherit { checkpoints: Vec<String>, runs: Vec<[u8; 16]> },
+    /// Upload the last checkpoint, and answer with the names of all that exist.
+    Leave(Sender<Result<Vec<String>>>),
 }
 
 /// Reports an uploaded checkpoint.
@@ -88,6 +90,16 @@ impl Uploader {
         Ok(Some(uploaded))
     }
 
+    /// Like [`upload`](Self::upload), unless a later checkpoint is uploaded. A follower that has just taken over
+    /// can have an older one, whose plans are deleted.
+    pub(super) fn upload_newer(&mut self) -> Result<Option<Uploaded>> {
+        let names = self.stored.iter().map(|stored| &stored.name).chain(&self.unread);
+        let uploaded = names.filter_map(|name| batch_of(name)).max();
+        let local = Snapshot::newest_full(self.snapshots.clone())?
+            .map(|snapshot| BatchTime::from_ms(snapshot.manifest().batch));
+        if local < uploaded { Ok(None) } else { self.upload() }
+    }
+
     /// Links the files of a checkpoint, because the context may delete it before it is uploaded.
     fn link(&self, manifest: &Manifest) -> Result<()> {
         make_empty(&self.scratch)?;
@@ -100,9 +112,13 @@ impl Uploader {
     /// Deletes the checkpoints before the named ones, and the plans and shuffled records that none of the others needs. Later ones stay: the driver
     /// may not know yet that they are uploaded.
     pub(super) fn retain(&mut self, names: &[String]) -> Result<()> {
+        if !names.iter().all(|name| self.stored.iter().any(|stored| stored.name == *name)) {
+            // The objects of a checkpoint that could not be read would count as leftovers.
+            return Ok(());
+        }
         let first = self.stored.iter().position(|stored| names.contains(&stored.name));
         self.stored.drain(..first.unwrap_or_default());
-        let Some(oldest) = self.stored.first().filter(|_| self.unread.is_empty()) else { return Ok(()) };
+        let Some(oldest) = self.stored.first() else { return Ok(()) };
         let shuffled = self.shuffled_before(oldest)?;
         let oldest = BatchTime::from_ms(oldest.manifest.batch);
         // Only runs that are known to be over, and this one: a successor's objects are not this process's to judge.
@@ -119,9 +135,7 @@ impl Uploader {
         tracing::debug!(%oldest, deleted, "old checkpoints deleted");
         Ok(())
     }
-}
 
-impl Uploader {
     /// Returns how far the tasks have read each shuffle before a checkpoint.
     fn shuffled_before(&self, stored: &Stored) -> Result<Vec<(String, Vec<PartitionPosition>)>> {
         if self.shuffles.is_empty() {
@@ -130,25 +144,6 @@ impl Uploader {
         let sources = engine::Manifest::decode(&stored.manifest.meta)?.sources.into_iter();
         let is_shuffle = |source: &engine::SourceState| self.shuffles.contains(&source.name);
         Ok(sources.filter(is_shuffle).filter_map(|source| Some((source.name, source.positions?))).collect())
-    }
-
-    /// Uploads the last checkpoint and names it, so that another machine has no batch to compute again. `runs` are those of
-    /// this directory.
-    pub(super) fn leave(&mut self, mut record: TaskRecord, runs: &[[u8; 16]]) -> Result<()> {
-        self.upload()?;
-        record.checkpoints = self.stored.iter().map(|stored| stored.name.clone()).collect();
-        let is_ours = |history: &TaskHistory| history.newest.as_ref().is_some_and(|newest| runs.contains(&newest.run));
-        if !is_ours(&TaskHistory::read(&*self.storage.log)?) {
-            // A successor must not be disturbed.
-            return Ok(());
-        }
-        let mut history = TaskHistory::default();
-        let history = std::cell::RefCell::new(&mut history);
-        let visit = |position, bytes: &[u8]| history.borrow_mut().add(position, bytes);
-        self.storage.log.take_over(&mut { visit }, &mut || {
-            let history = history.borrow();
-            Ok(is_ours(&history).then(|| record.encode()))
-        })
     }
 }
 
@@ -189,5 +184,8 @@ mod tests {
         uploader.retain(&names[1..3]).expect("old ones are deleted");
         let exists = |name: &String| Checkpoints(checkpoints.clone()).find(name).is_ok();
         assert_eq!(names.iter().map(exists).collect::<Vec<_>>(), [false, true, true, true]);
+        uploader.stored.remove(1);
+        uploader.retain(&names[2..]).expect("nothing is deleted");
+        assert!(exists(&names[2]), "it is named, although it could not be read");
     }
 }

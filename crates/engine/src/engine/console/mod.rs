@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
-use millpond_console::{Access, Console, Request, Response};
+use millpond_console::{Access, Console, Request, Response, Server};
 
 use self::problems::Problems;
 use self::watched::Watched;
@@ -29,8 +29,8 @@ pub(crate) struct ConsoleSettings {
     pub(super) address: Option<String>,
     pub(super) access: Access,
     pub(super) mounts: Vec<(String, Mount)>,
-    /// Added to the port: each task of a cluster has a console of its own.
-    port_offset: u16,
+    /// A task of a cluster has no server of its own.
+    is_of_task: bool,
 }
 
 impl fmt::Debug for ConsoleSettings {
@@ -41,8 +41,8 @@ impl fmt::Debug for ConsoleSettings {
 
 impl ConsoleSettings {
     /// Returns the settings for a task of a cluster.
-    pub(super) fn of_task(&self, number: u32) -> Self {
-        ConsoleSettings { port_offset: number as u16, ..self.clone() }
+    pub(super) fn of_task(&self) -> Self {
+        ConsoleSettings { is_of_task: true, ..self.clone() }
     }
 
     /// Creates the console, and starts its server if the program or the environment sets an address. The server ends
@@ -51,34 +51,45 @@ impl ConsoleSettings {
     /// # Errors
     /// Fails if the program's address cannot be used. One from the environment must not keep a service from starting.
     pub(super) fn serve(self, running: &Running, settings: &Settings) -> Result<()> {
-        let ConsoleSettings { address, mut access, mounts, port_offset } = self;
-        if let Ok(token) = std::env::var(TOKEN_VARIABLE) {
-            access = access.token(token);
-        }
         let problems = Problems::new(running.clock.clone());
         running.add_listener(problems.clone())?;
-        let mut console = Console::new(Arc::new(Watched::new(running, settings, problems)), access);
-        mounts.into_iter().for_each(|(path, handler)| console.mount(&path, move |request| handler(request)));
-        let console = running.console.get_or_init(|| console).clone();
-        match (address, std::env::var(ADDRESS_VARIABLE)) {
-            (Some(address), _) => serve(&address, port_offset, console, running, settings),
-            (None, Ok(address)) => serve(&address, port_offset, console, running, settings).or_else(|error| {
+        let console = self.console(|access| Console::new(Arc::new(Watched::new(running, settings, problems)), access));
+        if let Some(server) = self.listen(running.console.get_or_init(|| console).clone(), settings)? {
+            running.status.update(|shown| shown.console_address = Some(server.address()));
+            running.status.keep_until_stopped(Box::new(server));
+        }
+        Ok(())
+    }
+
+    /// Creates a console with the program's rules of access and its pages.
+    pub(super) fn console(&self, new: impl FnOnce(Access) -> Console) -> Console {
+        let mut console = new(std::env::var(TOKEN_VARIABLE).into_iter().fold(self.access.clone(), Access::token));
+        for (path, handler) in self.mounts.clone() {
+            console.mount(&path, move |request| handler(request));
+        }
+        console
+    }
+
+    /// Starts a server if the program or the environment sets an address.
+    pub(super) fn listen(&self, console: Console, settings: &Settings) -> Result<Option<Server>> {
+        match (&self.address, std::env::var(ADDRESS_VARIABLE)) {
+            _ if self.is_of_task => Ok(None),
+            (Some(address), _) => serve(address, console, settings).map(Some),
+            (None, Ok(address)) => serve(&address, console, settings).map(Some).or_else(|error| {
                 tracing::warn!(%error, "{ADDRESS_VARIABLE} is set, but there is no console");
-                Ok(())
+                Ok(None)
             }),
-            (None, Err(_)) => Ok(()),
+            (None, Err(_)) => Ok(None),
         }
     }
 }
 
-fn serve(address: &str, port_offset: u16, console: Console, running: &Running, settings: &Settings) -> Result<()> {
+fn serve(address: &str, console: Console, settings: &Settings) -> Result<Server> {
     let failed =
         |error| Error::configuration(format!("the console cannot use the address `{address}`")).with_source(error);
     let parsed = address.to_socket_addrs().map_err(failed)?.next();
     let parsed = parsed.ok_or_else(|| Error::configuration(format!("`{address}` has no address for the console")))?;
-    // With port 0, the system chooses one for each task.
-    let port = if parsed.port() == 0 { 0 } else { parsed.port().saturating_add(port_offset) };
-    let server = console.serve(SocketAddr::new(parsed.ip(), port)).map_err(failed)?;
+    let server = console.serve(parsed).map_err(failed)?;
     let address: SocketAddr = server.address();
     tracing::info!("the console is at http://{address}/");
     if let Some(directory) = &settings.directory
@@ -86,9 +97,7 @@ fn serve(address: &str, port_offset: u16, console: Console, running: &Running, s
     {
         tracing::debug!(%error, "`millpond top` will not find the console by the directory");
     }
-    running.status.update(|shown| shown.console_address = Some(address));
-    running.status.keep_until_stopped(Box::new(server));
-    Ok(())
+    Ok(server)
 }
 
 impl Running {

@@ -167,17 +167,26 @@ impl<K, V> fmt::Debug for LiveState<K, V> {
     }
 }
 
+/// Finds an operator by its name, and checks its types.
+pub(crate) fn find_operator<'r, K: Key, V: Value>(
+    name: &str,
+    all: &'r [Readable],
+) -> Result<(&'r Readable, Arc<dyn ReadState<V>>)> {
+    let known = all.iter().find(|readable| *readable.name == *name).ok_or_else(|| {
+        let names: Vec<String> = all.iter().map(|readable| format!("`{}`", readable.name)).collect();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        Error::configuration(format!("no operator `{name}` keeps a value for each key. Operators that do: {names}"))
+    })?;
+    let reads = known.typed::<K, V>().ok_or_else(|| {
+        let asked = std::any::type_name::<(K, V)>();
+        Error::configuration(format!("operator `{name}` keeps {} for its keys, not {asked}", known.types))
+    })?;
+    Ok((known, reads))
+}
+
 impl<K: Key, V: Value> LiveState<K, V> {
     pub(crate) fn find(name: &str, links: Links) -> Result<Self> {
-        let known = links.readable.iter().find(|readable| *readable.name == *name).ok_or_else(|| {
-            let names: Vec<String> = links.readable.iter().map(|readable| format!("`{}`", readable.name)).collect();
-            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            Error::configuration(format!("no operator `{name}` keeps a value for each key. Operators that do: {names}"))
-        })?;
-        let reads = known.typed::<K, V>().ok_or_else(|| {
-            let asked = std::any::type_name::<(K, V)>();
-            Error::configuration(format!("operator `{name}` keeps {} for its keys, not {asked}", known.types))
-        })?;
+        let (known, reads) = find_operator::<K, V>(name, &links.readable)?;
         Ok(LiveState {
             operator: known.name.clone(),
             reads,

@@ -1,0 +1,104 @@
+//! What a process wants of one of its tasks, and how far the task has come.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::heartbeat::{Attempt, Role};
+use millpond_connector::cluster::MemberLog;
+
+/// What to do with a task. While the task has a thread, its goal only moves down this list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Goal {
+    /// Fetch its checkpoints.
+    StandBy,
+    /// Compute its plans.
+    Follow,
+    /// Take it over, and run it.
+    #[default]
+    Own,
+    /// Stop gracefully, so that the next owner has nothing to compute again.
+    HandOver,
+    /// Stop at once.
+    Drop,
+}
+
+impl Goal {
+    /// Returns what other processes are told about a task with this goal.
+    pub(super) fn role(self, reached: Option<Goal>) -> Option<Role> {
+        Some(match (self, reached) {
+            (Goal::Drop, _) => return None,
+            (Goal::HandOver, _) => Role::Stopping,
+            (Goal::Own, Some(Goal::Own)) => Role::Owner,
+            (Goal::Own, _) => Role::Starting,
+            (_, None) => Role::Fetching,
+            (Goal::Follow, Some(Goal::Follow)) => Role::Follower,
+            (Goal::Follow, _) => Role::CatchingUp,
+            (Goal::StandBy, _) => Role::Standby,
+        })
+    }
+}
+
+/// Shared by the process and one task. The default is for a context that runs alone.
+#[derive(Default)]
+pub(crate) struct Control {
+    state: Mutex<ControlState>,
+    changed: Condvar,
+    pub(super) process: Option<Arc<ProcessLinks>>,
+}
+
+#[derive(Default)]
+pub(super) struct ControlState {
+    pub(super) goal: Goal,
+    pub(super) reached: Option<Goal>,
+    /// 0 until the task is claimed.
+    pub(super) epoch: u64,
+    /// Another process is about to take over.
+    pub(super) has_successor: bool,
+    /// What earlier owners have tried in vain.
+    pub(super) attempt: Option<Attempt>,
+}
+
+/// What all tasks of a process need for their probation.
+pub(super) struct ProcessLinks {
+    pub(super) log: Arc<dyn MemberLog>,
+    pub(super) version: String,
+    /// Has room for one message. The task that has sent it may compute a suspect batch.
+    pub(super) turn: (crossbeam_channel::Sender<()>, crossbeam_channel::Receiver<()>),
+}
+
+impl Control {
+    pub(super) fn new(goal: Goal, process: Arc<ProcessLinks>) -> Self {
+        let state = Mutex::new(ControlState { goal, ..ControlState::default() });
+        Control { state, changed: Condvar::new(), process: Some(process) }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, ControlState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn goal(&self) -> Goal {
+        self.lock().goal
+    }
+
+    pub(super) fn set_goal(&self, goal: Goal) {
+        self.lock().goal = goal;
+        self.changed.notify_all();
+    }
+
+    /// Waits up to `limit` while the goal is `goal`.
+    pub(super) fn await_other_goal(&self, goal: Goal, limit: Duration) {
+        drop(self.changed.wait_timeout_while(self.lock(), limit, |state| state.goal == goal));
+    }
+
+    pub(crate) fn report(&self, reached: Goal) {
+        self.lock().reached = Some(reached);
+    }
+
+    pub(super) fn claimed(&self, epoch: u64) {
+        self.lock().epoch = epoch;
+    }
+
+    pub(crate) fn has_successor(&self) -> bool {
+        self.lock().has_successor
+    }
+}

@@ -1,0 +1,159 @@
+//! What a process knows of all others, from the member log. Uses no clock and no thread.
+//!
+//! Time is that of the log, and advances only with the heartbeats of this process. So a process that is paused or cut off takes no
+//! other one for dead.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER};
+use millpond_connector::cluster::TailRecord;
+
+/// Time that other processes have to reconnect after this one was not heard either.
+const GRACE_MS: u64 = 1_500;
+/// Time after which a dead process is forgotten.
+const FORGET_MS: u64 = 60_000;
+/// Number of moves that are remembered.
+const MOVES: usize = 20;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Roster {
+    pub(super) me: String,
+    /// When the log stored the newest heartbeat of this process.
+    pub(super) now_ms: u64,
+    members: BTreeMap<String, Seen>,
+    pub(super) attempts: BTreeMap<u32, Attempt>,
+    /// The newest owner of each task.
+    owners: BTreeMap<u32, Owner>,
+    /// Task, old owner and new owner; the newest first.
+    pub(super) moves: VecDeque<(u32, Owner, Owner)>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Owner {
+    pub(super) address: String,
+    pub(super) epoch: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Seen {
+    heartbeat: Heartbeat,
+    alive_until_ms: u64,
+    had_grace: bool,
+}
+
+impl Roster {
+    pub(super) fn new(me: &str) -> Self {
+        Roster { me: me.to_owned(), ..Roster::default() }
+    }
+
+    /// Adds the next record of the log. One that cannot be decoded counts as a deleted key.
+    pub(super) fn add(&mut self, record: &TailRecord) {
+        let key = String::from_utf8_lossy(&record.key);
+        if let Some(id) = key.strip_prefix(MEMBER) {
+            self.heard(id, serde_json::from_slice(&record.value).ok(), record.time_ms);
+        } else if let Some(task) = key.strip_prefix(ATTEMPT).and_then(|task| task.parse().ok()) {
+            match serde_json::from_slice(&record.value) {
+                Ok(attempt) => self.attempts.insert(task, attempt),
+                Err(_) => self.attempts.remove(&task),
+            };
+        }
+    }
+
+    /// Adds a heartbeat; `None` if the process has left.
+    pub(super) fn heard(&mut self, id: &str, heartbeat: Option<Heartbeat>, time_ms: u64) {
+        let Some(heartbeat) = heartbeat else { return drop(self.members.remove(id)) };
+        if id == self.me {
+            // The server may have been away for all.
+            if self.now_ms > 0 && time_ms > self.now_ms + heartbeat.timeout_ms / 4 * 3 {
+                for seen in
+                    self.members.values_mut().filter(|seen| seen.alive_until_ms >= self.now_ms && !seen.had_grace)
+                {
+                    (seen.alive_until_ms, seen.had_grace) = (seen.alive_until_ms.max(time_ms + GRACE_MS), true);
+                }
+            }
+            self.now_ms = time_ms;
+        }
+        for (task, progress) in &heartbeat.progress {
+            if progress.epoch > self.epoch(*task) {
+                let new = Owner { address: heartbeat.address.clone(), epoch: progress.epoch };
+                if let Some(old) = self.owners.insert(*task, new.clone()) {
+                    self.moves.push_front((*task, old, new));
+                    self.moves.truncate(MOVES);
+                }
+            }
+        }
+        let alive_until_ms = time_ms.saturating_add(heartbeat.timeout_ms);
+        self.members.insert(id.to_owned(), Seen { heartbeat, alive_until_ms, had_grace: false });
+    }
+
+    /// Returns the newest epoch of a task.
+    pub(super) fn epoch(&self, task: u32) -> u64 {
+        self.owners.get(&task).map_or(0, |owner| owner.epoch)
+    }
+
+    /// Returns all processes, each with its id and whether it is alive.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Heartbeat, bool)> {
+        self.members.iter().map(|(id, seen)| (id.as_str(), &seen.heartbeat, seen.alive_until_ms >= self.now_ms))
+    }
+
+    /// Returns the other processes that are alive.
+    pub(super) fn peers(&self) -> impl Iterator<Item = (&str, &Heartbeat)> {
+        self.all().filter(|(id, _, is_alive)| *is_alive && *id != self.me).map(|(id, heartbeat, _)| (id, heartbeat))
+    }
+
+    /// Returns the other living process that owns a task, or is taking it over.
+    pub(super) fn owner(&self, task: u32) -> Option<&Heartbeat> {
+        let is_current = |peer: &&Heartbeat| peer.owns(task) && [0, self.epoch(task)].contains(&peer.epoch(task));
+        self.peers().map(|(_, peer)| peer).filter(is_current).min_by_key(|peer| peer.epoch(task))
+    }
+
+    /// Returns the version of the last owner of a task, if it has ended without a graceful stop.
+    pub(super) fn interrupted_by(&self, task: u32) -> Option<&str> {
+        let was_last = |dead: &Heartbeat| dead.epoch(task) > 0 && dead.epoch(task) == self.epoch(task);
+        self.all()
+            .find(|(_, member, is_alive)| !(*is_alive && member.owns(task)) && was_last(member))
+            .map(|(_, dead, _)| dead.version.as_str())
+    }
+
+    /// Returns what earlier owners of this version have tried in vain.
+    pub(super) fn attempt(&self, task: u32, version: &str) -> Option<&Attempt> {
+        self.attempts.get(&task).filter(|attempt| attempt.version == version)
+    }
+
+    pub(super) fn is_parked(&self, task: u32, version: &str) -> bool {
+        self.attempt(task, version).is_some_and(Attempt::parks)
+    }
+
+    /// Removes a process that has been dead for long, and returns its id.
+    pub(super) fn forget_one(&mut self) -> Option<String> {
+        let is_old = |seen: &Seen| seen.alive_until_ms.saturating_add(FORGET_MS) < self.now_ms;
+        let id = self.members.iter().find(|(_, seen)| is_old(seen))?.0.clone();
+        self.members.remove(&id).map(|_| id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether another process, last heard at 1,000 ms, is alive after heartbeats of this one.
+    fn is_alive_after(own_ms: &[u64]) -> bool {
+        let (mut roster, heartbeat) = (Roster::new("me"), Heartbeat { timeout_ms: 500, ..Heartbeat::default() });
+        roster.heard("other", Some(heartbeat.clone()), 1_000);
+        own_ms.iter().for_each(|time_ms| roster.heard("me", Some(heartbeat.clone()), *time_ms));
+        roster.peers().count() == 1
+    }
+
+    #[test]
+    fn a_process_is_dead_when_it_is_silent_while_this_one_is_heard() {
+        assert!(is_alive_after(&[1_100, 1_300, 1_500]));
+        assert!(!is_alive_after(&[1_100, 1_300, 1_501]));
+        assert!(!is_alive_after(&[9_000]), "it died before this process started");
+    }
+
+    #[test]
+    fn after_a_silence_of_all_a_process_has_time_to_return_once() {
+        assert!(is_alive_after(&[1_100, 9_000, 9_100]));
+        assert!(!is_alive_after(&[1_100, 9_000, 11_000]));
+    }
+}

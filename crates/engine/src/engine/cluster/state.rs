@@ -1,0 +1,140 @@
+//! Reads the state of an application in a cluster: a key is answered by its task, or the error names the process that has it.
+
+use std::borrow::Borrow;
+use std::marker::PhantomData;
+
+use serde::Serialize;
+
+use super::running::RunningCluster;
+use crate::engine::live_state::{LiveState, find_operator};
+use crate::rdd::{Key, Value};
+use millpond_connector::cluster::{SHARDS, task_of_shard};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_state::{KeyBytes, hash};
+
+/// The committed state of an operator in all tasks of this process, from [`RunningCluster::state`]. It stays valid when tasks move.
+///
+/// A process that is cut off from Kafka does not know that it was replaced, and answers from its last committed batch.
+#[derive(Clone, Debug)]
+pub struct ClusterState<K, V> {
+    running: RunningCluster,
+    operator: String,
+    types: PhantomData<fn() -> (K, V)>,
+}
+
+impl RunningCluster {
+    /// Returns the committed state of an operator, for reading, like [`Running::state`](crate::Running::state).
+    ///
+    /// ```
+    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
+    /// let counts = running.state::<String, u64>("counts")?;
+    /// println!("{:?}", counts.get("pond")?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, if it has other types, or if it does not follow a
+    /// `shuffle`. Ask each of the [`tasks`](Self::tasks) in the last case.
+    pub fn state<K: Key, V: Value>(&self, name: &str) -> Result<ClusterState<K, V>> {
+        let tasks = &self.0.tasks;
+        find_operator::<K, V>(name, &tasks.readable)?;
+        if tasks.storage.count > 1 && !tasks.sharded.iter().any(|sharded| sharded == name) {
+            return Err(Error::configuration(format!(
+                "`{name}` does not follow a shuffle, so a key does not say which task has it. Ask each of running.tasks()"
+            )));
+        }
+        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), types: PhantomData })
+    }
+}
+
+impl<K: Key, V: Value> ClusterState<K, V> {
+    /// Returns the value of a key; `None` if it has none.
+    ///
+    /// ```
+    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
+    /// let counts = running.state::<String, u64>("counts")?;
+    /// let count = counts.get("pond")?.unwrap_or(0);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Retry`](ErrorKind::Retry) if this process does not run the key's task. The message names its owner. Also the errors of
+    /// [`LiveState::get`].
+    pub fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
+    where
+        K: Borrow<Q>,
+    {
+        self.of_task(self.task_of(key)?)?.get(key)
+    }
+
+    /// Like [`get`](Self::get), without blocking the thread.
+    ///
+    /// ```
+    /// # async fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
+    /// let counts = running.state::<String, u64>("counts")?;
+    /// let count = counts.get_async("pond").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`get`](Self::get).
+    pub async fn get_async<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
+    where
+        K: Borrow<Q>,
+    {
+        let answer = self.of_task(self.task_of(key)?)?.get_async(key);
+        answer.await
+    }
+
+    /// Returns the `member_address` of the process to ask for a key; `None` if it is this one.
+    ///
+    /// ```
+    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
+    /// let counts = running.state::<String, u64>("counts")?;
+    /// let redirect = counts.owner_of("pond")?.map(|address| format!("http://{address}/counts/pond"));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Retry`](ErrorKind::Retry) while no process runs the key's task.
+    pub fn owner_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<String>>
+    where
+        K: Borrow<Q>,
+    {
+        Ok(match self.find(self.task_of(key)?)? {
+            Found::Here(_) => None,
+            Found::At(address) => Some(address),
+        })
+    }
+
+    fn task_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<u32> {
+        let shard = hash::shard_of(hash::key_hash(KeyBytes::encode(key)?.as_bytes()), SHARDS);
+        Ok(task_of_shard(shard as u8, self.running.0.tasks.storage.count))
+    }
+
+    fn of_task(&self, task: u32) -> Result<LiveState<K, V>> {
+        match self.find(task)? {
+            Found::Here(state) => Ok(state),
+            Found::At(address) => Err(self.not_here(task, &format!("runs at {address}. Ask there"))),
+        }
+    }
+
+    fn find(&self, task: u32) -> Result<Found<K, V>> {
+        let state = self.running.0.lock();
+        if let Some(running) = state.slots.get(&task).and_then(|slot| slot.owned()) {
+            return running.state(&self.operator).map(Found::Here);
+        }
+        let owner =
+            state.roster.owner(task).ok_or_else(|| self.not_here(task, "has no owner at the moment. Ask again"))?;
+        Ok(Found::At(owner.address.clone()))
+    }
+
+    fn not_here(&self, task: u32, which: &str) -> Error {
+        Error::new(ErrorKind::Retry, format!("this key of `{}` belongs to task {task}, which {which}", self.operator))
+    }
+}
+
+enum Found<K, V> {
+    Here(LiveState<K, V>),
+    At(String),
+}

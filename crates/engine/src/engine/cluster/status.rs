@@ -1,0 +1,257 @@
+//! [`ClusterStatus`]: the processes and tasks of an application, for programs, the console and `millpond inspect`.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use super::heartbeat::{Heartbeat, Role};
+use super::roster::Roster;
+use millpond_connector::clock::{Clock, SystemClock};
+use millpond_connector::cluster::Tasks;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::time::BatchTime;
+
+/// Maximum time to read the member log.
+const READ_LIMIT: Duration = Duration::from_secs(30);
+/// How far the clock of a reader may be ahead of that of the brokers.
+const CLOCK_LEAD_MS: u64 = 10_000;
+
+/// The processes and tasks of an application in a cluster. It prints as tables. Processes are named by their `member_address`.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// The application's id.
+    pub application: String,
+    /// The processes, with those that have died in the last minute.
+    pub members: Vec<MemberStatus>,
+    /// The tasks, by number. Empty after all processes have left.
+    pub tasks: Vec<TaskStatus>,
+    /// Up to 20 changes of owners, the newest first.
+    pub moves: Vec<TaskMove>,
+}
+
+/// A process in a [`ClusterStatus`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// Its address.
+    pub address: String,
+    /// The version of its program.
+    pub version: String,
+    /// Whether its heartbeats arrive.
+    pub is_alive: bool,
+    /// Whether it has begun to stop.
+    pub is_leaving: bool,
+    /// The tasks that it runs.
+    pub tasks: Vec<u32>,
+}
+
+/// A task in a [`ClusterStatus`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct TaskStatus {
+    /// Its number.
+    pub number: u32,
+    /// The process that runs it.
+    pub owner: Option<String>,
+    /// The process that prepares to take it over.
+    pub moving_to: Option<String>,
+    /// The time of its newest committed batch, in ms since the Unix epoch; 0 without an owner.
+    pub committed_ms: u64,
+    /// Number of input records that are in no batch yet.
+    pub lag_records: u64,
+    /// The processes that compute its plans too.
+    pub followers: Vec<String>,
+    /// The processes that have its newest checkpoint.
+    pub standbys: Vec<String>,
+    /// If it has ended three owners in a row: the batch and its offsets. Only another version of the program takes it then.
+    pub parked: Option<String>,
+}
+
+/// A change of a task's owner, in a [`ClusterStatus`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct TaskMove {
+    /// The number of the task.
+    pub task: u32,
+    /// The old owner.
+    pub from: String,
+    /// The new owner.
+    pub to: String,
+    /// When it took over, in ms since the Unix epoch.
+    pub time_ms: u64,
+}
+
+/// A title, and rows of which the first has the headings.
+pub(super) type Table = (&'static str, Vec<Vec<String>>);
+
+impl ClusterStatus {
+    /// Reads the status from outside of the application.
+    #[doc(hidden)]
+    pub fn read(tasks: &dyn Tasks, application: &str) -> Result<ClusterStatus> {
+        let (mut tail, mut roster, since) = (tasks.members(application)?.tail()?, Roster::default(), Instant::now());
+        // If all processes are dead, the log does not show that time has passed.
+        roster.now_ms = SystemClock::new().wall_ms().saturating_sub(CLOCK_LEAD_MS);
+        while !tail.has_reached_end() {
+            if since.elapsed() > READ_LIMIT {
+                let what = format!("cannot read the heartbeats of application `{application}` within {READ_LIMIT:?}");
+                return Err(Error::new(ErrorKind::Retry, what));
+            }
+            if let Some(record) = tail.next(Duration::from_millis(100))? {
+                roster.add(&record);
+                roster.now_ms = roster.now_ms.max(record.time_ms);
+            }
+        }
+        Ok(ClusterStatus::of(application, &roster))
+    }
+
+    pub(super) fn of(application: &str, roster: &Roster) -> ClusterStatus {
+        let count = roster.all().map(|(_, member, _)| member.task_count).max().unwrap_or(0);
+        let living = || roster.all().filter(|(.., is_alive)| *is_alive).map(|(_, member, _)| member);
+        let runs = |member: &Heartbeat, task| {
+            member.role(task) >= Some(Role::Owner) && member.epoch(task) == roster.epoch(task)
+        };
+        let task = |number| {
+            let named = |is_wanted: &dyn Fn(&Heartbeat) -> bool| -> Vec<String> {
+                living().filter(|member| is_wanted(member)).map(|member| member.address.clone()).collect()
+            };
+            let owner = living().find(|member| runs(member, number));
+            let progress = owner.and_then(|owner| owner.progress.get(&number)).copied().unwrap_or_default();
+            let attempt = roster.attempts.get(&number).filter(|_| !living().any(|member| member.owns(number)));
+            let parked = attempt.filter(|attempt| attempt.parks()).map(ToString::to_string);
+            let comes = |member: &Heartbeat| {
+                !runs(member, number)
+                    && (member.assigned.contains(&number) || member.role(number) == Some(Role::Starting))
+            };
+            TaskStatus {
+                number,
+                owner: owner.map(|owner| owner.address.clone()),
+                moving_to: named(&comes).pop().filter(|_| parked.is_none()),
+                committed_ms: progress.committed_ms,
+                lag_records: progress.lag_records,
+                followers: named(&|member| matches!(member.role(number), Some(Role::Follower | Role::CatchingUp))),
+                standbys: named(&|member| member.role(number) == Some(Role::Standby)),
+                parked,
+            }
+        };
+        let member = |(_, member, is_alive): (&str, &Heartbeat, bool)| MemberStatus {
+            address: member.address.clone(),
+            version: member.version.clone(),
+            is_alive,
+            is_leaving: member.is_leaving,
+            tasks: (0..count).filter(|task| is_alive && runs(member, *task)).collect(),
+        };
+        let mut members: Vec<MemberStatus> = roster.all().map(member).collect();
+        members.sort_by(|one, other| one.address.cmp(&other.address));
+        let moves = roster.moves.iter().map(|(task, from, to)| TaskMove {
+            task: *task,
+            from: from.address.clone(),
+            to: to.address.clone(),
+            time_ms: to.epoch,
+        });
+        ClusterStatus {
+            application: application.to_owned(),
+            members,
+            tasks: (0..count).map(task).collect(),
+            moves: moves.collect(),
+        }
+    }
+
+    /// Returns the numbers of tasks that run, that wait for an owner, and that are parked.
+    pub(super) fn counts(&self) -> [usize; 3] {
+        let running = self.tasks.iter().filter(|task| task.owner.is_some()).count();
+        let parked = self.tasks.iter().filter(|task| task.parked.is_some()).count();
+        [running, self.tasks.len() - running - parked, parked]
+    }
+
+    fn living(&self) -> usize {
+        self.members.iter().filter(|member| member.is_alive).count()
+    }
+
+    /// Says in a sentence or two how the application is.
+    pub(super) fn verdict(&self) -> String {
+        let [running, ..] = self.counts();
+        let all = match self.living() {
+            0 => "No process runs.".to_owned(),
+            1 => format!("1 process runs {running} of {} tasks.", self.tasks.len()),
+            living => format!("{living} processes run {running} of {} tasks.", self.tasks.len()),
+        };
+        let parked = self
+            .tasks
+            .iter()
+            .filter_map(|task| Some(format!(" Task {} is parked: {}.", task.number, task.parked.as_ref()?)));
+        std::iter::once(all).chain(parked).collect()
+    }
+
+    pub(super) fn tables(&self) -> [Table; 3] {
+        fn table<const N: usize>(
+            title: &'static str,
+            headings: [&str; N],
+            rows: impl Iterator<Item = [String; N]>,
+        ) -> Table {
+            let filled = |row: [String; N]| row.map(|cell| if cell.is_empty() { "-".into() } else { cell }).into();
+            (title, std::iter::once(headings.map(String::from)).chain(rows).map(filled).collect())
+        }
+        let time = |ms| if ms == 0 { String::new() } else { BatchTime::from_ms(ms).to_string() };
+        let tasks = self.tasks.iter().map(|task| {
+            let owner = task.owner.as_deref().or(task.parked.as_ref().map(|_| "parked")).unwrap_or_default();
+            let moving_to = task.moving_to.clone().unwrap_or_default();
+            [
+                task.number.to_string(),
+                owner.into(),
+                time(task.committed_ms),
+                task.lag_records.to_string(),
+                task.followers.join(", "),
+                task.standbys.join(", "),
+                moving_to,
+            ]
+        });
+        let members = self.members.iter().map(|member| {
+            let state = if !member.is_alive {
+                "silent"
+            } else if member.is_leaving {
+                "leaving"
+            } else {
+                "alive"
+            };
+            let tasks: Vec<String> = member.tasks.iter().map(u32::to_string).collect();
+            [member.address.clone(), state.into(), member.version.clone(), tasks.join(", ")]
+        });
+        let moves =
+            self.moves.iter().map(|one| [time(one.time_ms), one.task.to_string(), one.from.clone(), one.to.clone()]);
+        [
+            table("Tasks", ["task", "owner", "committed", "lag", "followers", "standbys", "moving to"], tasks),
+            table("Members", ["member", "state", "version", "tasks"], members),
+            table("Moves", ["moved at", "task", "from", "to"], moves),
+        ]
+    }
+
+    pub(super) fn prometheus(&self) -> String {
+        let application = format!("application=\"{}\"", self.application);
+        let family = |name, help| format!("# HELP {name} {help}\n# TYPE {name} gauge\n");
+        let mut page = family("millpond_cluster_members", "Processes whose heartbeats arrive");
+        page += &format!("millpond_cluster_members{{{application}}} {}\n", self.living());
+        page += &family("millpond_cluster_tasks", "Tasks of the whole application");
+        for (state, count) in ["running", "waiting", "parked"].into_iter().zip(self.counts()) {
+            page += &format!("millpond_cluster_tasks{{{application},state=\"{state}\"}} {count}\n");
+        }
+        page
+    }
+}
+
+impl fmt::Display for ClusterStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}: {}", self.application, self.verdict())?;
+        for (_, rows) in self.tables().iter().filter(|(_, rows)| rows.len() > 1) {
+            writeln!(f)?;
+            let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+            let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
+            for row in rows {
+                let line: String = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}  ")).collect();
+                writeln!(f, "{}", line.trim_end())?;
+            }
+        }
+        Ok(())
+    }
+}

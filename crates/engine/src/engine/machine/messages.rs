@@ -1,0 +1,96 @@
+//! What the state machine is given, and what it answers.
+
+use millpond_connector::time::BatchTime;
+
+/// Settings that are fixed at startup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Schedule {
+    pub(crate) zero: BatchTime,
+    pub(crate) interval_ms: u64,
+    /// A multiple of the interval.
+    pub(crate) checkpoint_interval_ms: u64,
+    /// How long batches may have been computed since the last freeze before the next one.
+    pub(crate) unsaved_limit_ms: u64,
+    /// Maximum number of attempts per batch, including recoveries, before it fails permanently.
+    pub(crate) max_attempts: u32,
+    /// Maximum number of consecutive recoveries without a commit.
+    pub(crate) max_recoveries: u32,
+    /// Whether batches computed during a commit are committed together afterwards.
+    pub(crate) shares_commits: bool,
+}
+
+/// A planned batch, or range of batches, identified by its last time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Planned {
+    pub(crate) first: BatchTime,
+    pub(crate) last: BatchTime,
+    pub(crate) records: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// The current time in ms.
+    Tick(u64),
+    /// A plan is durable. `waiting`: a source still has records that are in no plan.
+    Planned { plan: Planned, waiting: bool },
+    /// A batch has been computed and its output has been sent to the committer.
+    Computed { batch: BatchTime, took_ms: u64, over_limit: bool },
+    /// The changed state after `batch` has been frozen.
+    Frozen { batch: BatchTime },
+    /// Every sink has committed the batch.
+    Committed { batch: BatchTime },
+    /// Frozen state has been written to disk as a checkpoint.
+    Written { batch: BatchTime },
+    /// A failure that was not retried in place.
+    Failed(Failure),
+    /// The state of the newest checkpoint is open again, and the sinks' cursors have been read.
+    Recovered { snapshot: BatchTime, committed: BatchTime },
+    /// A follower has become the owner, and has read the sinks' cursors and the last plans of the old owner.
+    TookOver { committed: BatchTime, plans: Vec<Planned> },
+    /// Stop after processing all received records.
+    StopGracefully,
+    /// Whether a source still has records that are in no plan; reported after `StopReceiving`.
+    Waiting(bool),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    /// The batch that caused the failure, if a function of the program failed; `None` for other failures, such as disk
+    /// or broker.
+    pub(crate) batch: Option<BatchTime>,
+    /// Number of attempts in place.
+    pub(crate) attempts: u32,
+    /// Whether retrying cannot help.
+    pub(crate) hopeless: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Command {
+    /// Plan the batches from `time`. The plan may include following batches up to `until` if there is no input before.
+    Plan {
+        time: BatchTime,
+        until: BatchTime,
+    },
+    Compute {
+        batch: BatchTime,
+    },
+    Commit {
+        batch: BatchTime,
+    },
+    Freeze {
+        batch: BatchTime,
+    },
+    /// Write frozen state to disk and publish a checkpoint: a full one, or the changes since the last one.
+    Write {
+        batch: BatchTime,
+        full: bool,
+    },
+    /// Make the sources stop receiving and hand over their remaining records.
+    StopReceiving,
+    /// Drop the state in memory, open the newest checkpoint and read the sinks' cursors.
+    Recover,
+    /// Stop the context. `failed`: because of the last failure.
+    Finish {
+        failed: bool,
+    },
+}

@@ -1,0 +1,93 @@
+//! The topic in which the processes of an application say what they do. It has one partition, and no transactions.
+
+use std::time::{Duration, Instant};
+
+use millpond_connector::cluster::{MemberLog, Tail};
+use millpond_connector::{Error, Result};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+
+use super::members_name;
+use super::tail::KafkaTail;
+use crate::client::{Reports, after, retry, wait_for_cluster};
+use crate::create::{Connected, create};
+use crate::error::failed;
+use crate::native::describe_topics;
+use crate::sink::Options;
+use crate::sink::own_topic::Purpose;
+
+/// Small segments that are compacted early, because a start reads the whole topic.
+pub(super) const MEMBER_TOPIC: Purpose = Purpose {
+    name: "member topic",
+    policy: "compact",
+    otherwise: "each start would read days of heartbeats",
+    settings: &[
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "1048576"),
+        ("min.cleanable.dirty.ratio", "0.1"),
+        ("delete.retention.ms", "600000"),
+        // One clock for the heartbeats of all machines.
+        ("message.timestamp.type", "LogAppendTime"),
+    ],
+};
+
+/// Maximum time that the topic may be unknown: brokers learn of new topics with a delay.
+const UNKNOWN_TOPIC_LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) struct Heartbeats {
+    producer: Connected<BaseProducer<Reports>>,
+    options: Options,
+    application: String,
+    topic: String,
+}
+
+impl Heartbeats {
+    pub(super) fn connect(options: &Options, application: &str) -> Result<Self> {
+        let Options { brokers, broker_timeout, .. } = options;
+        let topic = members_name(application);
+        // An old heartbeat is worthless, and must not overtake a newer one.
+        let must = [("linger.ms", "0"), ("message.timeout.ms", "5000"), ("max.in.flight", "1")];
+        let config = options.settings.for_application(application).common().client(brokers, &[], &must);
+        let producer: Connected<BaseProducer<Reports>> = create(&config, Reports::new(format!("topic `{topic}`")))?;
+        let serve = || producer.poll(Duration::ZERO);
+        wait_for_cluster(producer.client(), brokers, *broker_timeout, serve, || true)?;
+        let deadline = after(UNKNOWN_TOPIC_LIMIT);
+        loop {
+            let describe = |limit| describe_topics(producer.client(), std::slice::from_ref(&topic), limit);
+            let found = retry(*broker_timeout, describe, serve)
+                .map_err(|error| failed(format!("cannot describe topic {topic}"), error))?;
+            let Some(code) = found.iter().find_map(|found| found.error) else { break };
+            if Instant::now() >= deadline {
+                return Err(Error::configuration(format!(
+                    "topic {topic} at {brokers}: {code}. Has an application `{application}` run there with .cluster(..)?"
+                )));
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        Ok(Heartbeats { producer, options: options.clone(), application: application.to_owned(), topic })
+    }
+}
+
+impl MemberLog for Heartbeats {
+    fn append(&self, key: &str, value: Option<&[u8]>, limit: Duration) {
+        let record = BaseRecord { payload: value, ..BaseRecord::to(&self.topic).partition(0).key(key) };
+        if let Err((error, _)) = self.producer.send(record) {
+            tracing::warn!(topic = self.topic, %error, "a heartbeat could not be sent");
+        }
+        let deadline = after(limit);
+        loop {
+            // Each call serves one event.
+            (0..self.producer.in_flight_count()).for_each(|_| self.producer.poll(Duration::ZERO));
+            if self.producer.in_flight_count() == 0 || Instant::now() >= deadline {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        if let Some(lost) = self.producer.context().take_undelivered() {
+            tracing::debug!(topic = self.topic, code = %lost.code, "a heartbeat was lost");
+        }
+    }
+
+    fn tail(&self) -> Result<Box<dyn Tail>> {
+        KafkaTail::open(&self.options, &self.application, self.topic.clone(), 0)
+    }
+}

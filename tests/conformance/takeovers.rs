@@ -1,0 +1,224 @@
+//! How tasks change their owners: followers, standbys and other versions, and what a process says about the others.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Instant;
+
+use millpond::prelude::*;
+use millpond::source::PartitionedSource;
+use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster};
+use millpond_connector::cluster::{ClusterStorage, MemberSettings};
+use millpond_engine::testing::TestHooks;
+use millpond_testkit::{Collection, ManualClock};
+
+use crate::support::LIMIT;
+use crate::tasks::{TASKS, WordCount, await_shares};
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let since = Instant::now();
+    while !holds() {
+        assert!(since.elapsed() < LIMIT, "waited for {what}");
+        std::thread::sleep(milliseconds(5));
+    }
+}
+
+/// A process that is only slow must not count as dead here.
+fn member(address: &str) -> MemberSettings {
+    MemberSettings { address: Some(address.into()), heartbeat_timeout: Some(LIMIT), ..MemberSettings::default() }
+}
+
+fn start(words: &WordCount, member: MemberSettings) -> RunningCluster {
+    let machine = member.address.clone().expect("an address");
+    words
+        .open(&machine, ClusterStorage { member, ..words.storage.clone() })
+        .and_then(ClusterContext::start)
+        .expect("it starts")
+}
+
+/// Returns a builder for an application with one task, which saves the changes of each batch, and uploads only its first and last checkpoint.
+fn single(words: &WordCount, member: MemberSettings) -> Builder<InCluster> {
+    let builder =
+        StreamingContext::builder("words").directory(words.directory(member.address.as_ref().expect("an address")));
+    builder
+        .batch_interval(milliseconds(20))
+        .checkpoint_interval(minutes(60))
+        .test_hooks(TestHooks { unsaved_limit: Some(Duration::ZERO), ..TestHooks::default() })
+        .cluster(ClusterStorage { member, count: 1, ..words.storage.clone() })
+}
+
+/// Starts a process that copies the lines with a suffix. Returns how many it has computed.
+fn copying(
+    words: &WordCount,
+    out: &Collection,
+    member: MemberSettings,
+    suffix: &'static str,
+) -> (RunningCluster, Arc<AtomicU64>) {
+    let (lines, out, calls) = (words.lines.clone(), out.clone(), Arc::new(AtomicU64::new(0)));
+    let counted = calls.clone();
+    let context = single(words, member).open(move |graph| {
+        let (lines, calls) = (lines.clone(), calls.clone());
+        let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
+        let copy = move |line: String| {
+            calls.fetch_add(1, Ordering::Relaxed);
+            line + suffix
+        };
+        source.filter(|line| !line.is_empty()).map(copy).sink("out", out.sink());
+        Ok(())
+    });
+    (context.and_then(ClusterContext::start).expect("it starts"), counted)
+}
+
+fn await_copied(out: &Collection, lines: usize) {
+    until("the output", || out.committed("out").iter().map(|batch| batch.records.len()).sum::<usize>() == lines);
+}
+
+#[test]
+fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
+    let (mut words, out) = (WordCount::new(), Collection::new());
+    let (one, _) = copying(&words, &out, member("one"), "");
+    await_shares(&[&one], &[1]);
+    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, "");
+    words.write(100);
+    until("the follower", || calls.load(Ordering::Relaxed) == 100);
+    await_copied(&out, 100);
+    assert!(two.tasks().is_empty());
+    one.stop().expect("it stops");
+    words.write(10);
+    await_copied(&out, 110);
+    assert_eq!(calls.load(Ordering::Relaxed), 110);
+    two.stop_gracefully().expect("it stops");
+}
+
+#[test]
+fn cl14_another_program_gets_a_last_checkpoint_even_if_it_claims_the_same_version() {
+    for (program_version, follows) in [(Some("new".to_owned()), false), (None, true)] {
+        let (mut words, out) = (WordCount::new(), Collection::new());
+        let (one, _) = copying(&words, &out, member("one"), "");
+        words.write(100);
+        await_copied(&out, 100);
+        let (two, calls) =
+            copying(&words, &out, MemberSettings { followers: 1, program_version, ..member("two") }, "!");
+        until("a standby instead of a follower", || one.status().tasks[0].standbys == ["two"]);
+        assert_eq!(calls.swap(0, Ordering::Relaxed) > 0, follows);
+        one.stop_gracefully().expect("it stops");
+        words.write(10);
+        await_copied(&out, 110);
+        assert_eq!(calls.load(Ordering::Relaxed), 10);
+        two.stop_gracefully().expect("it stops");
+    }
+}
+
+#[test]
+fn followers_and_standbys_continue_the_counts_of_processes_that_stop_at_once() {
+    let mut words = WordCount::new();
+    let all =
+        ["one", "two", "three"].map(|name| start(&words, MemberSettings { followers: 1, standbys: 1, ..member(name) }));
+    await_shares(&all.each_ref(), &[2, 1, 1]);
+    until("all copies", || {
+        all[0].status().tasks.iter().all(|task| (task.followers.len(), task.standbys.len()) == (1, 1))
+    });
+    for process in &all {
+        words.write(100);
+        words.check();
+        words.write(100);
+        process.stop().expect("it stops");
+    }
+}
+
+#[test]
+fn a_key_is_answered_by_its_owner_and_every_other_process_names_that_one() {
+    let mut words = WordCount::new();
+    let all = ["one:80", "two:80"].map(|name| start(&words, member(name)));
+    await_shares(&all.each_ref(), &[2, 2]);
+    words.write(20);
+    words.check();
+    until("the heartbeats", || all.iter().all(|one| one.status().members.iter().all(|member| member.tasks.len() == 2)));
+    let counts = all.each_ref().map(|process| process.state::<String, u64>("counts").expect("the operator"));
+    for number in 0..30 {
+        let word = format!("word{number}");
+        let owner = usize::from(counts[0].owner_of(&word).expect("an owner").is_some());
+        assert_eq!(counts[owner].get(&word).expect("an answer"), (number < 20).then_some(1));
+        let error = counts[1 - owner].get(&word).expect_err("it is elsewhere");
+        assert!(error.kind() == ErrorKind::Retry && error.to_string().contains(["one:80", "two:80"][owner]), "{error}");
+    }
+    assert!(all[0].state::<String, u8>("counts").is_err());
+    all.iter().for_each(|process| process.stop().expect("it stops"));
+}
+
+#[test]
+fn one_console_shows_the_cluster_and_each_task_of_the_process() {
+    let words = WordCount::new();
+    let one = start(&words, member("one"));
+    await_shares(&[&one], &[TASKS as usize]);
+    let two = start(&words, member("two"));
+    await_shares(&[&one, &two], &[2, 2]);
+    let get = |path: &str| {
+        let response = one.console().respond(&millpond::console::Request::get(path).with_header("Host", "localhost"));
+        (response.status, String::from_utf8(response.body).expect("text"))
+    };
+    until("the heartbeats", || get("/cluster").1.contains("2 processes run 4 of 4 tasks"));
+    until("the moves", || {
+        one.status().moves.iter().filter(|moved| (&*moved.from, &*moved.to) == ("one", "two")).count() >= 2
+    });
+    assert_eq!(["/", "/livez", "/readyz", "/tasks/2/", "/tasks/1/"].map(|path| get(path).0), [200, 200, 200, 200, 404]);
+    assert!(get("/tasks/2/status").1.contains("words-2"));
+    let metrics = get("/metrics").1;
+    assert!(
+        metrics.contains("millpond_cluster_members{application=\"words\"} 2")
+            && metrics.contains("\"words-0\"")
+            && metrics.contains("\"words-2\""),
+        "{metrics}"
+    );
+    assert!(metrics.lines().filter(|line| line.starts_with("# TYPE")).all(|line| metrics.matches(line).count() == 1));
+    one.stop().and(two.stop()).expect("they stop");
+}
+
+#[test]
+fn cl10_effects_get_an_epoch_that_rises_and_no_follower_repeats_them() {
+    let words = WordCount::new();
+    let open = |member| {
+        let (lines, (send, epochs)) = (words.lines.clone(), mpsc::channel());
+        let context = single(&words, member).open(move |graph| {
+            let (lines, send, epoch) = (lines.clone(), send.clone(), graph.epoch());
+            graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8()).for_each_rdd(
+                move |_, _| {
+                    let _ = send.send(epoch.get());
+                    Ok(())
+                },
+            );
+            Ok(())
+        });
+        context.map(|context| (context, epochs))
+    };
+    let epochs = ["one", "two", "two"].map(|machine| {
+        let (context, epochs) = open(member(machine)).expect("it opens");
+        let running = context.start().expect("it starts");
+        let epoch = epochs.recv_timeout(LIMIT).expect("a batch");
+        running.stop().expect("it stops");
+        epoch
+    });
+    assert!(0 < epochs[0] && epochs[0] < epochs[1] && epochs[1] < epochs[2], "{epochs:?}");
+    let error = open(MemberSettings { followers: 1, ..member("three") }).expect_err("it is refused");
+    assert!(error.to_string().contains(".standbys(1)"), "{error}");
+}
+
+#[test]
+fn cl12_a_machine_with_a_wrong_clock_takes_no_task() {
+    let words = WordCount::new();
+    let now_ms = std::time::UNIX_EPOCH.elapsed().expect("a time").as_millis() as u64;
+    for (time_ms, how) in [(now_ms + 3_600_000, "s ahead of"), (now_ms - 3_600_000, "s behind")] {
+        let lines = words.lines.clone();
+        let builder = StreamingContext::builder("words")
+            .directory(words.directory("one"))
+            .clock(Arc::new(ManualClock::at_ms(time_ms)));
+        let context = builder.cluster(words.storage.clone()).open(move |graph| {
+            let lines = lines.clone();
+            graph
+                .source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8())
+                .sink("out", Collection::new().sink());
+            Ok(())
+        });
+        let error = context.expect("it opens").start().expect_err("it is refused");
+        assert!(error.to_string().contains(how), "{error}");
+    }
+}
