@@ -39,6 +39,7 @@ struct WordCount {
     output: String,
     producer: Producer,
     written: u64,
+    checkpoint_interval: Duration,
 }
 
 impl WordCount {
@@ -47,7 +48,7 @@ impl WordCount {
         let (application, input, output) = (unique_name("words"), unique_name("in"), unique_name("out"));
         [&input, &output].into_iter().for_each(|topic| broker.create_topic(topic, 2, &[]).expect("a topic"));
         let producer = Producer::new(broker.bootstrap_servers()).expect("a producer");
-        WordCount { application, input, output, producer, written: 0 }
+        WordCount { application, input, output, producer, written: 0, checkpoint_interval: milliseconds(200) }
     }
 
     /// Writes lines with one new word and one that they share.
@@ -63,7 +64,7 @@ impl WordCount {
         let builder = StreamingContext::builder(&self.application)
             .directory(machine)
             .batch_interval(milliseconds(50))
-            .checkpoint_interval(milliseconds(200));
+            .checkpoint_interval(self.checkpoint_interval);
         builder.one_task(cluster.into_storage()?.of_task(&self.application, 0)).open(|graph| {
             graph
                 .source("lines", KafkaSource::subscribe(brokers, [self.input.as_str()]).utf8())
@@ -152,6 +153,8 @@ fn state_outlives_its_machine_in_a_shared_directory() {
 fn cl1_the_process_that_was_replaced_stops_and_the_successor_goes_on() {
     let (place, mut words) = (tempfile::tempdir().expect("a directory"), WordCount::new());
     let shared = place.path().join("checkpoints").display().to_string();
+    // A living owner deletes plans after two checkpoints. A process would fetch again then, but `one_task` has one attempt.
+    words.checkpoint_interval = LIMIT;
     words.write(100);
     let replaced = words.start(&place.path().join("one"), cluster().checkpoints(&shared));
     words.check();
