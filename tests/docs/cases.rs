@@ -11,6 +11,8 @@ const FAMILIES: &str = "ABCDEFGHIJKLMNPQRT";
 const EVENT_TIME: &str = "ET";
 /// Hard cases of a cluster.
 const CLUSTER: &str = "CL";
+/// Hard cases of machine learning and graphs.
+const LEARNING: &str = "ML";
 /// Types that look like case numbers.
 const TYPES: [&str; 6] = ["F32", "F64", "I8", "I16", "I32", "I64"];
 
@@ -31,7 +33,7 @@ fn is_hard_case(number: &str) -> bool {
 
 /// Whether it is one of the families with two letters, whose entries name all their tests.
 fn has_long_name(number: &str) -> bool {
-    [EVENT_TIME, CLUSTER].iter().any(|family| number.starts_with(family))
+    [EVENT_TIME, CLUSTER, LEARNING].iter().any(|family| number.starts_with(family))
 }
 
 /// Returns the cases that a text cites. `H5` and `ET5` count anywhere, other families only as in "case I1", "cases D5, E7" and
@@ -74,7 +76,7 @@ fn cases_of_test(name: &str) -> impl Iterator<Item = String> {
 }
 
 fn is_case_page(document: &Document) -> bool {
-    ["cases.md", "cases-operators.md", "cases-event-time.md", "cases-cluster.md"]
+    ["cases.md", "cases-operators.md", "cases-event-time.md", "cases-cluster.md", "cases-ml.md"]
         .iter()
         .any(|name| document.path.ends_with(name))
 }

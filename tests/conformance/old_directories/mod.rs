@@ -111,6 +111,8 @@ fn every_stateful_operator_is_resumed() {
     }
     // These change how the state of `map_with_state` is stored.
     found.extend(["initial_state", "state_snapshots", "timeout"].map(str::to_owned));
+    // It is newer than all fixtures.
+    found.remove("global_state");
     // They have no state, and do nothing without a cluster.
     found.remove("shuffle");
     found.remove("gather");
@@ -125,5 +127,8 @@ fn named_operators(file: &Path) -> BTreeSet<String> {
     let named = signatures.filter(|signature| signature.contains("name: &str"));
     let names = named.filter_map(|signature| signature.split(['(', '<']).next());
     // Every fixture has a source and a sink, and `named` keeps no state.
-    names.filter(|name| !["source", "named"].contains(name) && !name.starts_with("sink")).map(str::to_owned).collect()
+    names
+        .filter(|name| *name != "named" && !name.starts_with("source") && !name.starts_with("sink"))
+        .map(str::to_owned)
+        .collect()
 }

@@ -46,6 +46,8 @@ pub(crate) struct SinkInfo {
     pub(crate) has_returned: bool,
     /// Chained digest of the output up to the last computed batch.
     pub(crate) chain: u64,
+    /// Another machine may compute other output from the same plans (ML8).
+    is_machine_dependent: bool,
     /// Records computed since the last commit command.
     pub(crate) uncommitted_records: u64,
 }
@@ -56,6 +58,7 @@ impl SinkInfo {
         entry: SinkEntry,
         manifest: &Manifest,
         introduced: &[String],
+        machine_dependent: &[Arc<str>],
         at_work: &AtWork,
     ) -> Result<(SinkInfo, NamedSink)> {
         let about = entry
@@ -75,6 +78,7 @@ impl SinkInfo {
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
             has_returned: kept.is_some_and(|kept| kept.absent),
             chain: kept.map_or(0, |kept| kept.digest),
+            is_machine_dependent: machine_dependent.contains(&entry.name),
             uncommitted_records: 0,
         };
         let SinkEntry { name, sink, .. } = entry;
@@ -108,7 +112,7 @@ impl Outputs {
         let mut sinks = Vec::with_capacity(entries.len());
         let mut named = Vec::with_capacity(entries.len());
         for entry in entries {
-            let (info, sink) = SinkInfo::of(entry, manifest, introduced, at_work)?;
+            let (info, sink) = SinkInfo::of(entry, manifest, introduced, &parts.machine_dependent, at_work)?;
             sinks.push(info);
             named.push(sink);
         }
@@ -159,6 +163,9 @@ impl Outputs {
             let Some(cursor) = sink.cursor.as_ref().filter(|cursor| cursor.batch == batch) else { continue };
             if accepted {
                 sink.chain = cursor.digest;
+            } else if sink.is_machine_dependent && sink.chain != cursor.digest {
+                tracing::warn!(sink = %sink.name, %batch, "replayed output differs from committed output, which stays as it is: the sink follows a model whose results depend on the CPU");
+                sink.chain = cursor.digest;
             } else {
                 stored.check_digest(&sink.name, cursor, sink.chain)?;
             }
@@ -195,9 +202,12 @@ impl Outputs {
         self.committer.ask(|answer| Order::Append { sink, records, cursor, answer })?
     }
 
-    /// Returns a digest of the output of all sinks, up to the last computed batch.
+    /// Returns a digest of the output up to the last computed batch, which is the same on every machine.
     pub(crate) fn digest(&self) -> u64 {
-        self.sinks.iter().fold(0, |digest, sink| digest.wrapping_add(sink.chain))
+        self.sinks
+            .iter()
+            .filter(|sink| !sink.is_machine_dependent)
+            .fold(0, |digest, sink| digest.wrapping_add(sink.chain))
     }
 
     /// Returns the cursors to commit, by sink. `cursor` has what they have in common.

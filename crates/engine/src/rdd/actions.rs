@@ -61,7 +61,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     }
 
     /// Like [`run`](Rdd::run), but only on the first `partitions` partitions.
-    fn run_some<R: Send + 'static>(
+    pub(crate) fn run_some<R: Send + 'static>(
         &self,
         partitions: usize,
         run: impl Fn(&Rdd<'static, T>, usize, &Task) -> Result<R> + Send + Sync + 'static,

@@ -1,7 +1,12 @@
 //! What operators of other crates need in addition to the operators here: the graph of a stream, and a name with its own
 //! entry in the fingerprint.
 
+use std::sync::Arc;
+
+use super::scope::Scope;
 use super::{DStream, Graph};
+use millpond_connector::files::FileStore;
+use millpond_connector::source::Source;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Returns the graph that the stream belongs to. A function that receives only a stream can use it to read data
@@ -43,18 +48,51 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// }
     /// ```
     pub fn named(mut self, name: &str, description: &str) -> DStream<'g, T> {
-        if description.len() > MAX_DESCRIPTION_BYTES {
-            self.graph.fail(format!(
-                "the description of `{name}` has {} bytes, the limit is {MAX_DESCRIPTION_BYTES}: describe it by a hash",
-                description.len()
-            ));
-        }
+        self.graph.check_description(name, description);
         let name = self.graph.name(name, "operator", description, &self.upstream);
         self.upstream = vec![name.clone()];
         self.label = name;
         // What must directly follow a source or a stateful operator refers to its label.
         (self.source, self.operator) = (None, None);
         self
+    }
+}
+
+impl<'g> Graph<'g> {
+    /// Adds a source of which every task of a cluster reads all records, for example a topic with rules. The stream is as after
+    /// [`per_task`](DStream::per_task). Without a cluster, this is [`source`](Self::source).
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(graph: &Graph<'_>, rules: impl millpond::source::Source<Item = String>) {
+    /// graph.source_for_every_task("rules", rules).print();
+    /// # }
+    /// ```
+    pub fn source_for_every_task<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
+        self.add_stream(name, source).in_scope(Scope::Own)
+    }
+
+    /// Returns the store for the checkpoints of a cluster, or `None` without a cluster. An operator can keep files there that
+    /// all tasks need. The engine deletes only its own files.
+    ///
+    /// ```
+    /// # fn f(graph: &millpond::Graph<'_>) {
+    /// if let Some(store) = graph.checkpoint_store() {
+    ///     println!("shared files are in {}", store.root().display());
+    /// }
+    /// # }
+    /// ```
+    pub fn checkpoint_store(&self) -> Option<Arc<dyn FileStore>> {
+        self.storage().map(|storage| storage.checkpoints.clone())
+    }
+
+    pub(super) fn check_description(&self, name: &str, description: &str) {
+        if description.len() > MAX_DESCRIPTION_BYTES {
+            self.fail(format!(
+                "the description of `{name}` has {} bytes, the limit is {MAX_DESCRIPTION_BYTES}: describe it by a hash",
+                description.len()
+            ));
+        }
     }
 }
 

@@ -19,6 +19,9 @@ use millpond_connector::sink::{IntoSink, Sink};
 /// Maximum number of accumulators per pipeline.
 const MAX_ACCUMULATORS: usize = 1000;
 
+/// The slide of a part that streams of any slide can read.
+pub(super) const ANY_SLIDE: u64 = 0;
+
 /// The graph of a pipeline, passed to the function that describes it. `open` calls that function on every start,
 /// because closures are never stored.
 ///
@@ -56,7 +59,7 @@ struct Described {
     slides: RefCell<HashMap<Arc<str>, u64>>,
     /// The data sets read so far, each with a hash of its content (H17).
     data_sets: Identities,
-    /// Set if the application is divided into several tasks.
+    /// Set if the application runs in a cluster.
     cluster: Option<TaskStorage>,
     /// The operators whose keys are not in the tasks of their shards, and where they are instead.
     placements: RefCell<HashMap<String, &'static str>>,
@@ -89,6 +92,8 @@ pub(crate) struct GraphParts {
     pub(crate) shuffles: Vec<String>,
     /// The operators whose keys are divided among the tasks of a cluster by their shards.
     pub(crate) sharded: Vec<String>,
+    /// Parts whose results can differ between machines. `finish` adds all parts downstream.
+    pub(crate) machine_dependent: Vec<Arc<str>>,
     /// An output that has effects outside of sinks, which a follower would repeat.
     pub(crate) with_effects: Option<Arc<str>>,
     pub(crate) epoch: super::Epoch,
@@ -132,7 +137,7 @@ impl Graph<'_> {
             slides: RefCell::default(),
             placements: RefCell::default(),
             data_sets: Identities::default(),
-            cluster: storage.filter(|storage| storage.task.count > 1).cloned(),
+            cluster: storage.cloned(),
         };
         Graph { described: Rc::new(described), brand: PhantomData }
     }
@@ -149,6 +154,11 @@ impl Graph<'_> {
         }
         for (name, placement) in self.described.placements.take() {
             parts.fingerprint.place(&name, placement);
+        }
+        for part in &parts.named {
+            if part.upstream.iter().any(|name| parts.machine_dependent.contains(name)) {
+                parts.machine_dependent.push(part.name.clone());
+            }
         }
         if parts.outputs.is_empty() {
             return Err(Error::configuration(
@@ -212,6 +222,11 @@ impl Graph<'_> {
 
     /// Returns the storage of the task that this graph is for, if there are several tasks.
     pub(crate) fn cluster(&self) -> Option<&TaskStorage> {
+        self.storage().filter(|storage| storage.task.count > 1)
+    }
+
+    /// Returns the storage of the task in any cluster, also one with a single task.
+    pub(super) fn storage(&self) -> Option<&TaskStorage> {
         self.described.cluster.as_ref()
     }
 
@@ -233,8 +248,9 @@ impl Graph<'_> {
     pub(crate) fn slide_ms_of(&self, label: &str, upstream: &[Arc<str>]) -> u64 {
         let slides = self.described.slides.borrow();
         let slide = |name: &Arc<str>| slides.get(name).copied().unwrap_or(self.described.interval_ms);
-        let Some(first) = upstream.first() else { return self.described.interval_ms };
-        if let Some(other) = upstream.iter().find(|name| slide(name) != slide(first)) {
+        let mut upstream = upstream.iter().filter(|name| slide(name) != ANY_SLIDE);
+        let Some(first) = upstream.next() else { return self.described.interval_ms };
+        if let Some(other) = upstream.find(|name| slide(name) != slide(first)) {
             let shown = |name| format!("`{name}` has a slide of {:?}", Duration::from_millis(slide(name)));
             self.fail(format!(
                 "`{label}` brings streams of different slides together: {}, {}. Give them the same, with a window where one has none",

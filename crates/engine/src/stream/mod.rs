@@ -8,6 +8,7 @@ mod epoch;
 pub mod event;
 mod extend;
 mod fingerprint;
+mod global;
 mod graph;
 mod join;
 mod keyed;
@@ -36,6 +37,7 @@ use millpond_connector::error::Result;
 use millpond_connector::source::Division;
 
 pub use epoch::Epoch;
+pub use global::{BatchRecords, GlobalState};
 pub use graph::Graph;
 pub use map_with_state::State;
 pub use parts::PartInfo;

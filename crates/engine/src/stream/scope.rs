@@ -69,6 +69,28 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         if self.scope == Scope::Gathered { self } else { self.in_scope(Scope::Own) }
     }
 
+    /// Declares that an operator of your own needs all records of the application. In a cluster, `open` then fails unless
+    /// [`gather`](Self::gather) or [`per_task`](Self::per_task) precedes it. The error names `operator` and shows the line to add.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// fn largest(numbers: DStream<'_, u64>) -> DStream<'_, u64> {
+    ///     numbers.needs_all_records("largest").coalesce(1).map_partitions(|numbers| numbers.max().into_iter())
+    /// }
+    /// ```
+    pub fn needs_all_records(self, operator: &str) -> DStream<'g, T> {
+        let Some(tasks) = self.graph.tasks() else { return self };
+        if !matches!(self.scope, Scope::Gathered | Scope::Own) {
+            self.graph.fail(format!(
+                "`{operator}` needs all records in one place, but each of the {tasks} tasks of this cluster has some of those in `{}`. \
+                 Add a line before it: .gather(\"all\")",
+                self.label
+            ));
+        }
+        // Operators below would otherwise ask for a shuffle, which does not help.
+        self.per_task()
+    }
+
     /// Sets which records a task has.
     pub(super) fn in_scope(mut self, scope: Scope) -> Self {
         self.scope = scope;

@@ -31,11 +31,11 @@ pub use millpond_state::conformance::snapshot_store;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 /// Small random numbers that can be reproduced from their seed.
-struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
     /// Uses the seed from `MILLPOND_SEED`, or a random one. Prints the seed in both cases.
-    fn new(what: &str) -> Self {
+    pub(crate) fn new(what: &str) -> Self {
         let given = std::env::var("MILLPOND_SEED").ok().and_then(|seed| seed.parse().ok());
         let seed = given.unwrap_or_else(|| RandomState::new().build_hasher().finish());
         println!("{what}: MILLPOND_SEED={seed}");
@@ -43,7 +43,7 @@ impl Random {
     }
 
     /// Returns a random number below `bound` (SplitMix64).
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

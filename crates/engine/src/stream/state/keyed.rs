@@ -177,7 +177,7 @@ pub(crate) struct KeyedState<K, S> {
     pub(crate) initial: Initial<K, S>,
     /// Memos of the batch's output and of its snapshots, if snapshots are used.
     pub(crate) snapshots: OnceLock<(usize, usize)>,
-    pub(super) access: Arc<Access>,
+    pub(crate) access: Arc<Access>,
     pub(super) open: RwLock<Option<Opened<S>>>,
 }
 
@@ -324,11 +324,14 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     }
 
     fn give_initial(&self, states: GivenStates) -> Result<()> {
+        if self.kind == crate::stream::global::KIND {
+            return Err(Error::configuration("a global state has its initial value as an argument"));
+        }
         self.initial.give(states)
     }
 
     fn keyed(&self) -> Option<&dyn Any> {
-        Some(self)
+        (self.kind != crate::stream::global::KIND).then_some(self)
     }
 
     fn types(&self) -> &'static str {

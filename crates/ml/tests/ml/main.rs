@@ -1,0 +1,4 @@
+//! All tests of the crate, a module per topic. Those with `reference` in their name need the packages of `scripts/python`.
+
+mod data;
+mod models;
