@@ -13,7 +13,7 @@ use millpond_connector::source::OwnedRecord;
 use millpond_connector::{BatchTime, Result};
 use millpond_local::{Receiver, ReceiverHandle, ReceiverSource};
 use ureq::Agent;
-use ureq::tls::{TlsConfig, TlsProvider};
+use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 
 use self::events::{Event, Parser};
 
@@ -128,7 +128,8 @@ impl Ended {
 }
 
 fn receive(options: &HttpSource, failures: &AtomicU32, handle: &ReceiverHandle<OwnedRecord>) -> Ended {
-    let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).build();
+    // The default roots are not compiled in, and using them panics.
+    let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier).build();
     let config = Agent::config_builder()
         .http_status_as_error(false)
         .timeout_connect(Some(ANSWER_LIMIT))
