@@ -79,6 +79,11 @@ chaos-cluster: setup-test ## processes that share an application are killed, pau
 	$(LINT) $(CARGO) build --workspace --all-features --bin shared_processes
 	"$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
 
+.PHONY: chaos-tables
+chaos-tables: setup-test ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
+	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \
+		$(LINT) $(CARGO) test --workspace --all-features --test tables -- kills:: --include-ignored --nocapture
+
 disk-sweep: setup-test ## every call to the disk of a short life fails once; SEED=1, ARGS="--every 10 --workers 4"
 	$(LINT) $(CARGO) build --workspace --all-features --bin disk_sweep
 	"$${CARGO_TARGET_DIR:-target}/debug/disk_sweep" $(if $(SEED),--seed $(SEED)) $(ARGS)

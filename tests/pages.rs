@@ -42,6 +42,9 @@ struct Postgres;
 #[doc = include_str!("../docs/connectors/object-stores.md")]
 struct Objects;
 
+#[doc = include_str!("../docs/connectors/tables.md")]
+struct Tables;
+
 #[doc = include_str!("../docs/operators/output.md")]
 struct OfOutput;
 

@@ -46,6 +46,10 @@ pub const POSTGRES_SINK: &[Point] = &[point("transaction-begun", 2)];
 /// Passed only by the object sink, which also passes those of the file sink.
 pub const OBJECT_SINK: &[Point] = &[point("shipment-noted", 2), point("object-written", 2)];
 
+/// Passed only by the table sinks. `crates/objects/tests/tables` kills them there.
+pub const TABLE_SINK: &[Point] =
+    &[point("table-files-written", 2), point("table-compacted", 1), point("table-checkpoint-written", 1)];
+
 /// Passed during recovery, once per start: its five steps, and a point between them.
 pub const RECOVERY: &[Point] = &[
     point("recovery-checkpoint-found", 1),

@@ -9,12 +9,13 @@ use super::examples::{public_function, type_of};
 use super::{code, column, files, root};
 
 /// Types with a table of their own, and the crate that defines their methods.
-const TYPES: [(&str, &str); 8] = [
+const TYPES: &[(&str, &str)] = &[
     ("Builder", "engine"),
     ("Watermarks", "engine"),
     ("KafkaSource", "kafka"),
     ("KafkaSink", "kafka"),
     ("FileSource", "local"),
+    ("TableSink", "objects"),
     ("ReceiverSource", "local"),
     ("PostgresSink", "postgres"),
     ("Cluster", "millpond"),

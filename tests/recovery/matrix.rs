@@ -68,6 +68,7 @@ fn every_failpoint_that_there_is_is_killed_at() {
         points::SINK,
         points::FILE_SINK,
         points::OBJECT_SINK,
+        points::TABLE_SINK,
         points::KAFKA_SINK,
         points::CLUSTER,
         points::RECOVERY,

@@ -67,6 +67,7 @@ pub use run::Chaos;
 pub use servers::{
     AzureServer, FlumeAgent, GcsServer, HdfsCluster, KinesisServer, Link, MosquittoBroker, PostgresServer, S3Server,
 };
+pub use servers::{IcebergCatalog, TableReaders};
 pub use soak::soak;
 pub use tally::Tally;
 

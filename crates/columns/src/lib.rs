@@ -136,7 +136,16 @@ impl Columns {
     /// # Errors
     /// [`ErrorKind::Program`] if Arrow refuses the columns.
     pub fn builder(&self) -> Result<ColumnsBuilder> {
-        let builder = serde_arrow::ArrayBuilder::from_arrow(&self.fields).map_err(failed)?;
+        self.builder_as(&self.fields)
+    }
+
+    /// Returns a builder for other types than those of the [schema](Columns::schema), such as wider numbers, or dates in
+    /// place of text. There is a field for each column. [`push`](ColumnsBuilder::push) refuses a value that does not fit.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Program`] if Arrow refuses the fields.
+    pub fn builder_as(&self, fields: &[FieldRef]) -> Result<ColumnsBuilder> {
+        let builder = serde_arrow::ArrayBuilder::from_arrow(fields).map_err(failed)?;
         Ok(ColumnsBuilder { columns: self.clone(), builder })
     }
 }

@@ -23,7 +23,14 @@ pub use millpond_engine::{
 };
 #[cfg(feature = "kafka")]
 pub use millpond_kafka as kafka;
-#[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs"))]
+#[cfg(any(
+    feature = "s3",
+    feature = "gcs",
+    feature = "azure",
+    feature = "hdfs",
+    feature = "delta",
+    feature = "iceberg"
+))]
 pub use millpond_objects as objects;
 #[cfg(feature = "postgres")]
 pub use millpond_postgres as postgres;
@@ -93,7 +100,18 @@ pub mod prelude {
     };
     #[cfg(feature = "kafka")]
     pub use millpond_kafka::{KafkaSink, KafkaSource, KafkaTopic};
-    #[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs"))]
+    #[cfg(feature = "delta")]
+    pub use millpond_objects::DeltaSink;
+    #[cfg(feature = "iceberg")]
+    pub use millpond_objects::IcebergSink;
+    #[cfg(any(
+        feature = "s3",
+        feature = "gcs",
+        feature = "azure",
+        feature = "hdfs",
+        feature = "delta",
+        feature = "iceberg"
+    ))]
     pub use millpond_objects::{ObjectFiles, ObjectSink};
     #[cfg(feature = "postgres")]
     pub use millpond_postgres::PostgresSink;

@@ -32,6 +32,7 @@ const PUT_TRIES: u32 = 5;
 /// | `gs://bucket/prefix` | Google Cloud Storage. Credentials come from `GOOGLE_APPLICATION_CREDENTIALS` and the like, or the account of the machine |
 /// | `az://container/prefix`, `abfss://container@account.dfs.core.windows.net/prefix` | Azure. Account and credentials come from the environment (`AZURE_STORAGE_ACCOUNT_NAME`, `AZURE_STORAGE_ACCOUNT_KEY` ...), or the identity of the machine |
 /// | `hdfs://namenode:8020/path` | HDFS, with the settings in `HADOOP_CONF_DIR` |
+/// | `file:///path` | a directory, for tables. Needs the feature `delta` or `iceberg` |
 ///
 /// ```
 /// use millpond::objects::ObjectFiles;
@@ -111,6 +112,47 @@ impl ObjectFiles {
         if let Ok(opened) = self.opened() {
             opened.requests.cancel();
         }
+    }
+
+    /// Fails after [`cancel`](Self::cancel), which by itself ends only requests that take long.
+    #[cfg(feature = "tables")]
+    pub(crate) fn check_cancelled(&self) -> Result<()> {
+        match self.opened()?.requests.is_cancelled() {
+            true => Err(Error::new(ErrorKind::Stopped, "the pipeline stops")),
+            false => Ok(()),
+        }
+    }
+
+    /// Reads a whole object; `None` if it does not exist.
+    pub(crate) fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>> {
+        let Some(mut reader) = self.open(path.as_ref(), 0..SIZE_LIMIT_BYTES as u64)? else { return Ok(None) };
+        let (what, mut bytes) = (format!("cannot read {}", self.name(path.as_ref())), Vec::new());
+        if reader.version()?.size > SIZE_LIMIT_BYTES as u64 {
+            return Err(Error::configuration(format!("{what}: it is larger than {SIZE_LIMIT_BYTES} bytes")));
+        }
+        reader.read_to_end(&mut bytes).map_err(|error| Error::new(ErrorKind::Retry, what).with_source(error))?;
+        Ok(Some(bytes))
+    }
+
+    /// Writes an object, also if it exists.
+    #[cfg(feature = "delta")]
+    pub(crate) fn overwrite(&self, path: &str, content: String) -> Result<()> {
+        let (opened, name) = (self.opened()?, self.name(Path::new(path)));
+        let key = opened.key(&name, &self.folder.join(path))?;
+        opened.requests.run(&format!("cannot write {name}"), opened.location.store.put(&key, content.into())).map(drop)
+    }
+
+    /// Returns the paths of the objects in a folder whose names sort after `name`, in any order.
+    #[cfg(feature = "delta")]
+    pub(crate) fn paths_after(&self, folder: &str, name: &str) -> Result<Vec<String>> {
+        let (opened, below) = (self.opened()?, self.folder.join(folder));
+        let (prefix, offset) = (opened.key(&self.url, &below)?, opened.key(&self.url, &below.join(name))?);
+        let (what, mut paths) = (format!("cannot list {}", self.name(Path::new(folder))), Vec::new());
+        let mut listing = opened.location.store.list_with_offset(Some(&prefix), &offset);
+        while let Some(meta) = opened.requests.run(&what, async { listing.next().await.transpose() })? {
+            paths.extend(meta.location.as_ref().strip_prefix(prefix.as_ref()).map(|rest| format!("{folder}{rest}")));
+        }
+        Ok(paths)
     }
 
     fn name(&self, path: &Path) -> String {

@@ -1,17 +1,52 @@
-//! What objects contain: the output as it is on the local disk, or Parquet made from it.
+//! What objects contain: the output as it is on the local disk, or Parquet made from it, alone or in a table.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::Path;
-#[cfg(feature = "parquet")]
 use std::sync::Arc;
 
 use millpond_connector::Result;
 use millpond_connector::files::{FileStore, FileWriter};
+use millpond_connector::sink::{Cursor, Records, SinkStart};
 #[cfg(feature = "parquet")]
 use millpond_connector::{Error, ErrorKind};
 use millpond_local::FileFormat;
 
 use crate::files::ObjectFiles;
+use crate::outbox::Outbox;
+
+/// A table, which takes each shipment as a commit instead of an object.
+pub(crate) trait Table: fmt::Debug + Send + Sync {
+    /// Returns format and place, for messages.
+    fn name(&self) -> &str;
+
+    /// Returns the description of the columns, with which staged files begin.
+    fn description(&self) -> Result<Arc<[u8]>>;
+
+    /// Returns the files below the table's location, over a client of their own.
+    fn files(&self) -> Result<ObjectFiles>;
+
+    /// Refuses records that could not be appended later.
+    fn check(&self, records: &Records) -> Result<()>;
+
+    /// Creates the table or adds columns, and shuts out earlier processes of the task.
+    fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()>;
+
+    /// Commits the staged files of whole batches, unless an earlier attempt has.
+    fn append(&self, batches_ms: RangeInclusive<u64>, staged: &mut dyn Iterator<Item = Result<Vec<u8>>>) -> Result<()>;
+
+    /// Ends all work until the next fence.
+    fn cancel(&self);
+}
+
+/// Where the rows of a table wait. A fence checks that the table is not ahead of it.
+#[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "there are no tables"))]
+pub(crate) struct Stage<'a> {
+    /// Reads the cursor of the last staged batch.
+    pub(crate) cursor: &'a dyn Fn() -> Result<Option<Cursor>>,
+    /// `None` if rows wait in the store.
+    pub(crate) outbox: Option<&'a Outbox>,
+}
 
 /// The content of objects.
 #[derive(Clone, Debug)]
@@ -21,9 +56,19 @@ pub(crate) enum Format {
     /// With the description of the columns, or why there is none.
     #[cfg(feature = "parquet")]
     Parquet(Result<Arc<[u8]>, Arc<Error>>),
+    #[cfg(feature = "tables")]
+    Table(Arc<dyn Table>),
 }
 
 impl Format {
+    pub(crate) fn table(&self) -> Option<&dyn Table> {
+        match self {
+            #[cfg(feature = "tables")]
+            Format::Table(table) => Some(&**table),
+            _ => None,
+        }
+    }
+
     /// Returns the name for messages.
     pub(crate) fn name(&self) -> &'static str {
         match self {
@@ -31,6 +76,8 @@ impl Format {
             Format::Json => "JSON",
             #[cfg(feature = "parquet")]
             Format::Parquet(_) => "Parquet",
+            #[cfg(feature = "tables")]
+            Format::Table(_) => "table",
         }
     }
 
@@ -41,6 +88,8 @@ impl Format {
             Format::Json => "ndjson",
             #[cfg(feature = "parquet")]
             Format::Parquet(_) => "parquet",
+            #[cfg(feature = "tables")]
+            Format::Table(_) => "rows",
         }
     }
 
@@ -52,6 +101,8 @@ impl Format {
         match self {
             Format::Text => Ok(FileFormat::Text),
             Format::Json => Ok(FileFormat::Json),
+            #[cfg(feature = "tables")]
+            Format::Table(table) => table.description().map(FileFormat::Framed),
             #[cfg(feature = "parquet")]
             Format::Parquet(Ok(columns)) => Ok(FileFormat::Framed(Arc::clone(columns))),
             #[cfg(feature = "parquet")]
@@ -67,6 +118,8 @@ impl Format {
         match self {
             #[cfg(feature = "parquet")]
             Format::Parquet(_) => crate::parquet::columns_of(file),
+            #[cfg(feature = "tables")]
+            Format::Table(_) => crate::parquet::columns_of(file),
             _ => {
                 let _ = file;
                 Ok(Vec::new())

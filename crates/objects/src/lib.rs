@@ -1,16 +1,20 @@
 //! Files in object stores and on HDFS for Millpond. [`ObjectFiles`] gives the file source the objects below a prefix.
-//! [`ObjectSink`] writes objects of a sensible size, and each result exactly once.
+//! [`ObjectSink`] writes objects of a sensible size, and each result exactly once. `DeltaSink` and `IcebergSink` append to tables.
 //!
-//! Use the `millpond` crate with one of the features `s3`, `gcs`, `azure` and `hdfs`, which re-exports this one as
+//! Use the `millpond` crate with one of the features `s3`, `gcs`, `azure`, `hdfs`, `delta` and `iceberg`, which re-exports this one as
 //! `millpond::objects`. No type of the client libraries appears in a public signature.
 
 #[cfg(feature = "s3")]
 #[doc(hidden)]
 pub mod aws;
 mod commits;
+#[cfg(feature = "delta")]
+mod delta;
 mod failpoint;
 mod files;
 mod format;
+#[cfg(feature = "iceberg")]
+mod iceberg;
 mod location;
 mod outbox;
 #[cfg(feature = "parquet")]
@@ -20,8 +24,16 @@ mod profile;
 mod requests;
 mod shipper;
 mod sink;
+#[cfg(feature = "tables")]
+mod table;
 
+#[cfg(feature = "delta")]
+pub use delta::{Delta, DeltaSink};
 pub use files::ObjectFiles;
+#[cfg(feature = "iceberg")]
+pub use iceberg::{Iceberg, IcebergSink};
 #[cfg(feature = "parquet")]
 pub use parquet::Parquet;
 pub use sink::ObjectSink;
+#[cfg(feature = "tables")]
+pub use table::{shape::ColumnType, sink::TableSink};

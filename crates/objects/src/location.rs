@@ -25,12 +25,33 @@ fn split(url: &str) -> Option<(&str, &str, &str)> {
     (!place.is_empty()).then_some((scheme, place, path))
 }
 
+/// Returns an absolute path without `..`, which a key cannot have. The end of the path need not exist.
+#[cfg(feature = "tables")]
+fn resolve(path: &std::path::Path) -> std::io::Result<std::path::PathBuf> {
+    let path = std::path::absolute(path)?;
+    path.canonicalize().or_else(|error| match (path.parent(), path.file_name()) {
+        (Some(parent), Some(name)) if error.kind() == std::io::ErrorKind::NotFound => Ok(resolve(parent)?.join(name)),
+        _ => Err(error),
+    })
+}
+
 impl Location {
     /// Connects to nothing yet.
+    #[cfg_attr(
+        not(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs")),
+        allow(unused, reason = "every store is refused")
+    )]
     pub(crate) fn open(url: &str, settings: &[(String, String)]) -> Result<Self> {
         let wrong = |what: &str| Error::new(ErrorKind::Configuration, format!("{url}: {what}"));
+        #[cfg(feature = "tables")]
+        if let Some(path) = url.strip_prefix("file://") {
+            let path = resolve(path.as_ref()).map_err(|error| wrong("cannot use the path").with_source(error))?;
+            let prefix = Path::from_absolute_path(path).map_err(|error| failed(url, error.into()))?;
+            let store = object_store::local::LocalFileSystem::new().with_fsync(true);
+            return Ok(Location { store: Arc::new(store), prefix });
+        }
         let (scheme, place, path) = split(url)
-            .ok_or_else(|| wrong("this is no URL such as s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or hdfs://namenode:8020/path"))?;
+            .ok_or_else(|| wrong("this is no URL such as s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, hdfs://namenode:8020/path or, for tables, file:///path"))?;
         let prefix = Path::parse(path.trim_matches('/')).map_err(|error| failed(url, error.into()))?;
         let invalid = |error: object_store::Error| wrong("a setting is invalid").with_source(error);
         let store: Arc<dyn ObjectStore> = match scheme {

@@ -18,6 +18,9 @@ const NOTE: &str = "shipment.json";
 
 /// Name of the file that says that commits are in the store.
 const MOVED: &str = "in-store";
+/// Name of the file that counts the fences of a table.
+#[cfg(feature = "tables")]
+const FENCES: &str = "fences";
 
 /// The output directory of a file sink.
 pub(crate) struct Outbox(pub(crate) PathBuf);
@@ -61,8 +64,10 @@ impl Outbox {
     /// Returns the committed files, the oldest first.
     pub(crate) fn waiting(&self) -> Result<Vec<Waiting>> {
         let mut found = Vec::new();
+        // A listing can miss a batch that arrives meanwhile, and yet show a later one. The second listing has both.
+        let newest = self.entries(&self.0)?.into_iter().filter(|name| name.starts_with("batch-")).max();
         for batch in self.entries(&self.0)? {
-            if !batch.starts_with("batch-") {
+            if !batch.starts_with("batch-") || Some(&batch) > newest.as_ref() {
                 continue;
             }
             let directory = self.0.join(&batch);
@@ -99,16 +104,38 @@ impl Outbox {
 
     /// Notes a shipment durably, with the names of its files.
     pub(crate) fn note(&self, shipment: &Shipment) -> Result<()> {
-        let (new, path) = (self.0.join("shipment.new"), self.0.join(NOTE));
         let bytes = serde_json::to_vec(shipment)
             .map_err(|error| Error::new(ErrorKind::Program, "cannot encode a note").with_source(error))?;
+        self.replace(NOTE, &bytes)?;
+        // The file sink has moved the files from there, and leaves the last moves unsynced.
+        sync_directory(&self.0.join(OWN))
+    }
+
+    /// Returns how often this directory may have fenced its table. A table that counts more was fenced by another one.
+    #[cfg(feature = "tables")]
+    pub(crate) fn fences(&self) -> Result<u64> {
+        let path = self.0.join(FENCES);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+            text => text.map_err(|error| failed("read", &path, error))?,
+        };
+        text.parse().map_err(|_| Error::new(ErrorKind::Restore, format!("{} is damaged", path.display())))
+    }
+
+    #[cfg(feature = "tables")]
+    pub(crate) fn set_fences(&self, count: u64) -> Result<()> {
+        self.replace(FENCES, count.to_string().as_bytes())
+    }
+
+    /// Writes a file durably, and as a whole.
+    fn replace(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        let path = self.0.join(name);
+        let new = path.with_extension("new");
         fs::write(&new, bytes).map_err(|error| failed("write", &new, error))?;
         let file = fs::File::open(&new).map_err(|error| failed("open", &new, error))?;
         sync_file(&file, &new)?;
         rename(&new, &path)?;
-        // The file sink has moved the files here, and leaves the last moves unsynced.
-        sync_directory(&self.0)?;
-        sync_directory(&self.0.join(OWN))
+        sync_directory(&self.0)
     }
 
     /// Whether a shipment was completed, because files are deleted only afterwards.

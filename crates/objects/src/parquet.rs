@@ -20,9 +20,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Records become columns when they have about this size.
-const COLUMNS_BYTES: usize = 8 << 20;
+pub(crate) const COLUMNS_BYTES: usize = 8 << 20;
 
-/// Encodes records for [`ObjectSink::parquet`](crate::ObjectSink::parquet).
+/// Encodes records for [`ObjectSink::parquet`](crate::ObjectSink::parquet), and for tables.
 pub struct Parquet<T>(pub(crate) PhantomData<fn(&T)>);
 
 impl<T> Clone for Parquet<T> {
@@ -49,7 +49,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet
 }
 
 /// Returns the values in a file that was written as `FileFormat::Framed`. Ends at a value that is cut off.
-fn frames(mut file: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn frames(mut file: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = file.split_first_chunk()?;
         let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -104,10 +104,7 @@ pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &m
             None => {
                 let Some(object) = object.take() else { break };
                 let columns = Columns::from_description(description)?;
-                // Lists and maps get the names that other programs expect.
-                let properties =
-                    WriterProperties::builder().set_compression(Compression::SNAPPY).set_coerce_types(true);
-                let writer = ArrowWriter::try_new(Output(object), columns.schema(), Some(properties.build()));
+                let writer = ArrowWriter::try_new(Output(object), columns.schema(), Some(properties()));
                 table.insert((columns.builder()?, writer.map_err(failed)?))
             }
         };
@@ -127,6 +124,11 @@ pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &m
         writer.close().map_err(failed)?;
     }
     Ok(total)
+}
+
+pub(crate) fn properties() -> WriterProperties {
+    // Lists and maps get the names that other programs expect.
+    WriterProperties::builder().set_compression(Compression::SNAPPY).set_coerce_types(true).build()
 }
 
 fn failed(error: parquet::errors::ParquetError) -> Error {

@@ -54,6 +54,11 @@ impl Requests {
         self.is_cancelled.store(true, Ordering::Relaxed);
     }
 
+    #[cfg(feature = "tables")]
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+
     /// The runtime, for clients that need one when they are built.
     pub(crate) fn enter(&self) -> Option<tokio::runtime::EnterGuard<'_>> {
         self.runtime.as_ref().map(Runtime::enter)

@@ -32,6 +32,7 @@ pub(crate) struct Shipper {
     orders: Option<Sender<Sender<Result<()>>>>,
     thread: Option<JoinHandle<()>>,
     files: ObjectFiles,
+    format: Format,
     shared: Arc<Shared>,
 }
 
@@ -74,7 +75,7 @@ impl Shipper {
         let mut work = Work {
             outbox,
             files: files.clone(),
-            format,
+            format: format.clone(),
             schedule,
             shared: Arc::clone(&shared),
             since: None,
@@ -83,7 +84,7 @@ impl Shipper {
         let thread = std::thread::Builder::new().name("millpond-objects".into()).spawn(move || work.run(&received));
         let cannot =
             |error| Error::new(ErrorKind::Retry, "cannot start the thread that writes objects").with_source(error);
-        Ok(Shipper { orders: Some(orders), thread: Some(thread.map_err(cannot)?), files, shared })
+        Ok(Shipper { orders: Some(orders), thread: Some(thread.map_err(cannot)?), files, format, shared })
     }
 
     /// Writes everything that is committed, and waits for it.
@@ -115,7 +116,7 @@ impl Shipper {
             return Err(Error::new(ErrorKind::Restart, "the thread that writes objects has ended"));
         }
         let state = self.shared.state();
-        if let Some((kind @ (ErrorKind::Program | ErrorKind::Restore), reason)) = &state.error {
+        if let Some((kind @ (ErrorKind::Program | ErrorKind::Restore | ErrorKind::TakenOver), reason)) = &state.error {
             // Another attempt does not help, and nothing reaches the store.
             return Err(Error::new(*kind, reason.clone()));
         }
@@ -136,7 +137,10 @@ impl Shipper {
 impl Drop for Shipper {
     fn drop(&mut self) {
         self.orders = None;
-        self.files.cancel();
+        match self.format.table() {
+            Some(table) => table.cancel(),
+            None => self.files.cancel(),
+        }
         // It is the only one that may touch the directory.
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -215,10 +219,14 @@ impl Work {
 
     /// Chooses the files of the next object: as many as fit together, and at least one.
     fn next(&self, waiting: Vec<Waiting>) -> Result<Shipment> {
-        let (mut files, mut bytes, mut kind) = (Vec::new(), 0, None);
+        let (mut files, mut bytes, mut kind) = (Vec::<PathBuf>::new(), 0, None);
         for Waiting { file, bytes: more } in waiting {
             let found = self.format.kind(&self.outbox.0.join(&file))?;
-            if !files.is_empty() && (bytes + more > self.schedule.object_limit_bytes || kind.as_ref() != Some(&found)) {
+            // A table gets whole batches.
+            let must_follow =
+                self.format.table().is_some() && files.last().and_then(|last| last.parent()) == file.parent();
+            let is_full = bytes + more > self.schedule.object_limit_bytes && !must_follow;
+            if !files.is_empty() && (is_full || kind.as_ref() != Some(&found)) {
                 break;
             }
             kind = Some(found);
@@ -233,11 +241,15 @@ impl Work {
     /// Writes an object that is noted, unless an earlier attempt has.
     fn write(&self, shipment: &Shipment) -> Result<()> {
         if !self.outbox.is_shipped(shipment)? {
-            let mut writer = self.files.create(Path::new(&shipment.object))?;
             let mut files = shipment.files.iter().map(|file| self.outbox.read(file));
-            let size = self.format.write(&mut files, &mut *writer)?;
-            if writer.finish()? == Finished::Exists {
-                self.check(shipment, size)?;
+            if let Some(table) = self.format.table() {
+                table.append(batch_ms(shipment.files.first())?..=batch_ms(shipment.files.last())?, &mut files)?;
+            } else {
+                let mut writer = self.files.create(Path::new(&shipment.object))?;
+                let size = self.format.write(&mut files, &mut *writer)?;
+                if writer.finish()? == Finished::Exists {
+                    self.check(shipment, size)?;
+                }
             }
             fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
             tracing::debug!(object = shipment.object, "written");
@@ -264,6 +276,13 @@ impl Work {
 /// Turns `batch-1715000414000/part-00000` into `1715000414000-00000`, which sorts by time.
 fn name_of(file: &Path) -> String {
     file.to_string_lossy().trim_start_matches("batch-").replace("/part-", "-")
+}
+
+/// Returns the time of the batch that a file belongs to.
+fn batch_ms(file: Option<&PathBuf>) -> Result<u64> {
+    let name = file.map(|file| name_of(file)).unwrap_or_default();
+    let time = name.split('-').next().and_then(|time| time.parse().ok());
+    time.ok_or_else(|| Error::new(ErrorKind::Restore, format!("staged output `{name}` belongs to no batch")))
 }
 
 /// Refuses a directory that is older than its output: it would write the newest batches again, in other objects.

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 
 use crate::commits::Commits;
 use crate::files::ObjectFiles;
-use crate::format::Format;
+use crate::format::{Format, Stage};
 use crate::outbox::Outbox;
 #[cfg(feature = "parquet")]
 use crate::parquet::Parquet;
@@ -84,7 +84,20 @@ impl From<String> for ObjectFiles {
     }
 }
 
+#[cfg(feature = "tables")]
+impl From<&Path> for ObjectFiles {
+    fn from(directory: &Path) -> Self {
+        ObjectFiles::at(format!("file://{}", directory.display()))
+    }
+}
+
 impl ObjectSink {
+    /// Stages encoded rows for a table. The table has the files: those of the sink only carry its name.
+    #[cfg(feature = "tables")]
+    pub(crate) fn table(table: Arc<dyn crate::format::Table>) -> Self {
+        ObjectSink::new(ObjectFiles::at(table.name()), Text, Format::Table(table))
+    }
+
     /// Writes text: one line per record. A pair becomes key, tab, value. Nothing is escaped. `files` is a URL, or
     /// [`ObjectFiles`] with settings.
     pub fn text(files: impl Into<ObjectFiles>) -> Self {
@@ -166,6 +179,10 @@ impl<E> ObjectSink<E> {
 
     /// Notes that this pipeline owns the prefix, or finds another owner.
     fn own(&self, start: &SinkStart) -> Result<()> {
+        if self.format.table().is_some() {
+            // A table may have many writers.
+            return Ok(());
+        }
         let deployment: String = start.deployment.iter().map(|byte| format!("{byte:02x}")).collect();
         let of_directory = format!("{deployment} {} {}\n", start.application, start.name);
         // The tasks of a cluster share the prefix. Their cursors show to which deployments they belong.
@@ -222,7 +239,10 @@ where
     }
 
     fn describe(&self) -> String {
-        format!("{} objects in {}", self.format.name(), self.files.root().display())
+        match self.format.table() {
+            Some(table) => table.name().to_owned(),
+            None => format!("{} objects in {}", self.format.name(), self.files.root().display()),
+        }
     }
 
     fn join(&mut self, task: &Task) {
@@ -233,11 +253,19 @@ where
         let (outbox, format) = (Outbox(start.directory.clone()), self.format.staged()?);
         if self.task.is_some() || outbox.has_moved() {
             let task = self.task.as_ref().map_or(0, |task| task.number);
-            let commits = self.commits.get_or_insert_with(|| {
-                // Its requests end with the sink, but not those of a source.
-                self.files = self.files.separate();
-                Commits::new(&self.files, self.format.clone(), self.schedule, task)
-            });
+            let commits = match &mut self.commits {
+                Some(commits) => commits,
+                None => {
+                    // Its requests end with the sink, but not those of a source.
+                    self.files = self.files.separate();
+                    let application = self.task.as_ref().map_or(&start.application, |task| &task.application);
+                    let files = match self.format.table() {
+                        Some(table) => table.files()?.below(&format!("_millpond/{application}/{}", start.name)),
+                        None => self.files.clone(),
+                    };
+                    self.commits.insert(Commits::new(&files, self.format.clone(), self.schedule, task))
+                }
+            };
             let cursor = commits.read_cursor()?;
             // An application that moves into a cluster still has its cursor on the local disk.
             if cursor.is_some() || !outbox.was_used() {
@@ -292,6 +320,9 @@ where
     }
 
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
+        if let Some(table) = self.format.table() {
+            table.check(&records)?;
+        }
         if let Some(commits) = &mut self.commits {
             return commits.write(batch, &records);
         }
@@ -334,7 +365,9 @@ where
         if let Some(Err(error)) = self.commits.take().map(|commits| commits.close(CLOSE_LIMIT)) {
             tracing::warn!(%error, "committed output is in no object yet; the next owner of the task writes it");
         }
-        let Some(mut started) = self.started.take() else { return };
+        let Some(mut started) = self.started.take() else {
+            return self.format.table().into_iter().for_each(|table| table.cancel());
+        };
         if let Some(shipper) = started.shipper.take()
             && let Err(error) = shipper.flush(CLOSE_LIMIT)
         {
@@ -354,7 +387,12 @@ impl<E> ObjectSink<E> {
             self.own(start)?;
             let outbox = Outbox(start.directory.clone());
             outbox.set_target(&format!("{} as {}", self.files.root().display(), self.format.extension()))?;
-            check_age(&outbox, &self.files, cursor.as_ref().map(|cursor| cursor.batch))?;
+            match self.format.table() {
+                Some(table) => {
+                    table.fence(start, 0, &Stage { cursor: &|| Ok(cursor.clone()), outbox: Some(&outbox) })?
+                }
+                None => check_age(&outbox, &self.files, cursor.as_ref().map(|cursor| cursor.batch))?,
+            }
             let shipper = Shipper::start(outbox, &self.files, self.format.clone(), self.schedule)?;
             self.started()?.shipper = Some(shipper);
         }

@@ -1,6 +1,5 @@
 //! An entry of the log of commits (docs/formats.md, "In a cluster"). The newest one says everything that a successor needs.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use millpond_connector::files::FileStore;
@@ -11,8 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::files::ObjectFiles;
 
 pub(super) const VERSION: u32 = 1;
-/// No object is larger.
-const READ_LIMIT_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
@@ -69,7 +66,7 @@ impl Entry {
     /// Returns `None` if the entry does not exist.
     pub(super) fn read(log: &ObjectFiles, number: u64) -> Result<Option<Entry>> {
         let path = Entry::path(number);
-        let Some(bytes) = read(log, &path)? else { return Ok(None) };
+        let Some(bytes) = log.read(&path)? else { return Ok(None) };
         let invalid = || {
             let name = log.root().join(&path);
             let what = format!("{} is damaged, or was written by a newer version of Millpond", name.display());
@@ -87,14 +84,4 @@ impl Entry {
     pub(super) fn waiting_bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }
-}
-
-/// Reads a whole object; `None` if it does not exist.
-pub(super) fn read(files: &ObjectFiles, path: &Path) -> Result<Option<Vec<u8>>> {
-    let Some(mut reader) = files.open(path, 0..READ_LIMIT_BYTES)? else { return Ok(None) };
-    let mut bytes = Vec::new();
-    reader.read_to_end(&mut bytes).map_err(|error| {
-        Error::new(ErrorKind::Retry, format!("cannot read {}", files.root().join(path).display())).with_source(error)
-    })?;
-    Ok(Some(bytes))
 }

@@ -19,7 +19,7 @@ use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use self::entry::{Entry, Part, VERSION};
 use crate::files::ObjectFiles;
-use crate::format::Format;
+use crate::format::{Format, Stage};
 use crate::requests::LIMIT;
 use crate::shipper::Schedule;
 
@@ -113,6 +113,10 @@ impl Commits {
     /// Shuts out earlier processes, and returns the final cursor. `inherited` counts if the store has none.
     pub(crate) fn fence(&mut self, start: &SinkStart, inherited: Option<Cursor>) -> Result<Option<Cursor>> {
         (self.newest, self.upkeep, self.staged) = (None, None, Staged::default());
+        if let Some(table) = self.target.format.table() {
+            let cursor = || Ok(self.read_cursor()?.or_else(|| inherited.clone()));
+            table.fence(start, self.target.task, &Stage { cursor: &cursor, outbox: None })?;
+        }
         for _ in 0..ATTEMPTS {
             let before = self.read_newest()?.unwrap_or_default();
             self.check_successor(start, &before)?;
@@ -275,7 +279,10 @@ impl Commits {
         let mut bytes = 0;
         let fits = |part: &&Part| {
             bytes += part.bytes;
-            part.fence == parts[0].fence && (bytes == part.bytes || bytes <= self.schedule.object_limit_bytes)
+            // A table gets whole commits.
+            let must_follow = part.index > 0 && self.target.format.table().is_some();
+            part.fence == parts[0].fence
+                && (must_follow || bytes == part.bytes || bytes <= self.schedule.object_limit_bytes)
         };
         parts.iter().take_while(fits).count()
     }

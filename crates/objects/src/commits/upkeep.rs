@@ -8,7 +8,7 @@ use millpond_connector::files::{FileStore, Finished};
 use millpond_connector::{Error, ErrorKind, Result};
 
 use super::Target;
-use super::entry::{Entry, Part, read};
+use super::entry::{Entry, Part};
 
 /// Writes the shipment of an entry, and deletes `garbage` and the commits before the entry. Returns the entry.
 pub(super) fn run(target: &Target, entry: Entry, garbage: &[PathBuf]) -> Result<Entry> {
@@ -30,12 +30,17 @@ fn ship(Target { files, log, format, task }: &Target, parts: &[Part]) -> Result<
     let name =
         format!("batches-{from}-to-{:013}-{:05}-task-{task}.{}", last.batches_ms.1, last.index, format.extension());
     let content = |part: &Part| {
-        read(log, &part.path())?.filter(|bytes| bytes.len() as u64 == part.bytes).ok_or_else(|| {
+        log.read(part.path())?.filter(|bytes| bytes.len() as u64 == part.bytes).ok_or_else(|| {
             let path = log.root().join(part.path());
             let what = format!("{} has committed output, but is missing or damaged. Restore it", path.display());
             Error::new(ErrorKind::Restore, what)
         })
     };
+    if let Some(table) = format.table() {
+        table.append(first.batches_ms.0..=last.batches_ms.1, &mut parts.iter().map(content))?;
+        fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
+        return Ok(());
+    }
     let mut writer = files.create(Path::new(&name))?;
     let size = format.write(&mut parts.iter().map(content), &mut *writer)?;
     if writer.finish()? == Finished::Exists

@@ -1,0 +1,169 @@
+//! [`DeltaSink`]: appends to a table of Delta Lake, by its protocol (`PROTOCOL.md` of delta-io/delta).
+//!
+//! - `actions` is what commits consist of, and `paths` how files are named
+//! - `snapshot` reads and extends the log, and `checkpoint` has its summaries
+//! - `protocol` decides whether a table can be written
+//! - `upkeep` compacts, writes checkpoints and deletes old files, on a thread of its own
+
+mod actions;
+mod checkpoint;
+mod paths;
+mod protocol;
+mod snapshot;
+mod upkeep;
+
+use std::time::Duration;
+
+use millpond_connector::sink::{EncodedSink, ValueOnly};
+use millpond_connector::{Error, Result};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use self::snapshot::Snapshot;
+use self::upkeep::Upkeep;
+use crate::table::scalar::Partition;
+use crate::table::shape::Shape;
+use crate::table::{Commit, Definition, Layout, Log, Marks, now_ms, schema};
+use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
+
+/// Appends a stream to a Delta table, exactly once. [`TableSink`] has the settings.
+///
+/// In the background, the sink writes checkpoints, joins its small files, and deletes replaced ones after seven days.
+///
+/// ```
+/// use millpond::prelude::*;
+///
+/// # let place = tempfile::tempdir().unwrap();
+/// let table = place.path().join("orders");
+/// let (pusher, source) = millpond::source::channel::<(String, i64)>();
+/// let context = StreamingContext::builder("shop").directory(place.path().join("pond")).open(|graph| {
+///     let sink = DeltaSink::to(table.as_path()).columns(["shop", "cents"]).partition_by(["shop"]);
+///     graph.source("orders", source).sink("lake", sink);
+///     Ok(())
+/// })?;
+/// let running = context.start()?;
+/// pusher.push_blocking(("north".into(), 1250))?;
+/// running.stop_gracefully()?;
+/// assert!(table.join("shop=north").is_dir());
+/// # Ok::<(), millpond::Error>(())
+/// ```
+pub type DeltaSink<T> = TableSink<T, Delta>;
+
+/// The format of a [`DeltaSink`].
+#[derive(Clone, Debug)]
+pub struct Delta {
+    files: ObjectFiles,
+    compaction_files: usize,
+}
+
+impl<T> TableSink<T, Delta> {
+    /// Writes to the table at a URL, at [`ObjectFiles`] with settings, or at a [`Path`](std::path::Path). Does not connect.
+    pub fn to(table: impl Into<ObjectFiles>) -> Self {
+        TableSink::new(Delta { files: table.into(), compaction_files: 10 })
+    }
+
+    /// Number of small files of similar size in a partition at which they are joined. Default: 10. Below 2, nothing is joined.
+    ///
+    /// ```
+    /// let sink = millpond::objects::DeltaSink::<u64>::to("s3://shop/numbers").compaction_files(50);
+    /// ```
+    pub fn compaction_files(mut self, files: usize) -> Self {
+        self.format.compaction_files = files;
+        self
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for TableSink<T, Delta> {
+    type Sink = ObjectSink;
+    type Encoder = Parquet<T>;
+
+    fn into_parts(self) -> (ObjectSink, Parquet<T>) {
+        let Delta { files, compaction_files } = self.format.clone();
+        let (definition, commit_interval) = (self.definition.clone(), self.commit_interval);
+        let name = format!("Delta table {}", millpond_connector::files::FileStore::root(&files).display());
+        let open = move |_: &Shape| -> Result<Box<dyn Log>> {
+            let (snapshot, definition) = (Snapshot::new(files.separate(), false), definition.clone());
+            Ok(Box::new(DeltaLog { snapshot, definition, compaction_files, commit_interval, upkeep: None }))
+        };
+        self.build(name, Box::new(open))
+    }
+}
+
+struct DeltaLog {
+    snapshot: Snapshot,
+    definition: Definition,
+    compaction_files: usize,
+    commit_interval: Duration,
+    upkeep: Option<Upkeep>,
+}
+
+impl DeltaLog {
+    /// Returns the layout, and the actions that create the table or add columns.
+    fn plan(&self, shape: &Shape) -> Result<(Layout, Vec<Value>)> {
+        let is_new = self.snapshot.version.is_none();
+        let (protocol, mut metadata) = match is_new {
+            true => protocol::create(&self.definition)?,
+            false => (self.snapshot.protocol.clone(), self.snapshot.metadata.clone()),
+        };
+        let before = protocol::check(&protocol, &metadata)?;
+        let mut after = before.clone();
+        let fields = schema::merge(&mut protocol::Words, &mut after, &shape.fields, "")?;
+        let names = schema::elements(&metadata["partitionColumns"]).iter().filter_map(Value::as_str);
+        let names: Vec<String> = names.map(str::to_owned).collect();
+        let partition_by = schema::partition_columns(&fields, &names, &self.definition.partition_by)?;
+        let stored: Vec<usize> = (0..fields.len()).filter(|at| !partition_by.contains(at)).collect();
+        if stored.is_empty() {
+            return Err(Error::configuration("the records need a column that is no partition column"));
+        }
+        let mut changes = Vec::from_iter(is_new.then(|| json!({"protocol": protocol})));
+        if after != before {
+            metadata["schemaString"] = after.to_string().into();
+            changes.push(json!({"metaData": metadata}));
+        }
+        Ok((Layout { fields, partition_by, stored }, changes))
+    }
+}
+
+impl Log for DeltaLog {
+    fn files(&self) -> &ObjectFiles {
+        &self.snapshot.files
+    }
+
+    fn refresh(&mut self) -> Result<()> {
+        self.snapshot.refresh()
+    }
+
+    fn marks(&self, writer: &str) -> Marks {
+        self.snapshot.marks(writer)
+    }
+
+    fn layout(&self, shape: &Shape) -> Result<Layout> {
+        Ok(self.plan(shape)?.0)
+    }
+
+    fn new_path(&self, layout: &Layout, partition: &Partition) -> Result<String> {
+        paths::data_file(&self.snapshot.metadata, layout, partition)
+    }
+
+    fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
+        let (layout, changes) = self.plan(commit.shape)?;
+        let mut all = vec![actions::commit_info("STREAMING UPDATE", true)];
+        all.extend(changes);
+        let txn = |(id, version)| json!({"txn": {"appId": id, "version": version, "lastUpdated": now_ms()}});
+        all.extend(commit.marks.named(commit.writer).map(txn));
+        for file in commit.files {
+            all.push(actions::add(file, &actions::partition_values(&layout, &file.partition).collect(), true));
+        }
+        let is_committed = self.snapshot.commit(&all)?;
+        if let Some(upkeep) = &self.upkeep {
+            upkeep.wake();
+        }
+        Ok(is_committed)
+    }
+
+    fn start_upkeep(&mut self, writer: &str, fence: u64) -> Result<()> {
+        self.upkeep = Some(Upkeep::start(self.files(), writer, fence, self.compaction_files, self.commit_interval)?);
+        Ok(())
+    }
+}

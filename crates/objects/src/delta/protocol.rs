@@ -1,0 +1,172 @@
+//! Which tables this sink can write, and what their properties mean.
+
+use arrow_schema::DataType;
+use millpond_connector::{Error, Result};
+use serde_json::{Value, json};
+
+use crate::table::schema::{self, Dialect, Slot, elements};
+use crate::table::{Definition, now_ms, random, unsupported};
+
+pub(super) const DAY_MS: i64 = 24 * 3600 * 1000;
+pub(super) const FILE_RETENTION: (&str, i64) = ("delta.deletedFileRetentionDuration", 7 * DAY_MS);
+pub(super) const LOG_RETENTION: (&str, i64) = ("delta.logRetentionDuration", 30 * DAY_MS);
+
+/// Features that ask nothing of a writer that appends, unless a property or a column uses them.
+const HARMLESS: [&str; 8] = [
+    "appendOnly",
+    "changeDataFeed",
+    "checkConstraints",
+    "generatedColumns",
+    "identityColumns",
+    "invariants",
+    "timestampNtz",
+    "vacuumProtocolCheck",
+];
+/// Beginnings of keys, in the properties of a table or a column, and the features that they turn on.
+const REFUSED: [(&str, &str); 7] = [
+    ("delta.columnMapping.mode", "columnMapping"),
+    ("delta.enableDeletionVectors", "deletionVectors"),
+    ("delta.constraints.", "checkConstraints"),
+    ("delta.generationExpression", "generatedColumns"),
+    ("delta.identity.", "identityColumns"),
+    ("delta.invariants", "invariants"),
+    // Other programs would drop the marks of a writer that has been idle.
+    ("delta.setTransactionRetentionDuration", "delta.setTransactionRetentionDuration"),
+];
+/// Delta's properties that need no newer protocol than that of a new table.
+const SETTABLE: [&str; 5] = [
+    "delta.appendOnly",
+    "delta.checkpointInterval",
+    "delta.enableExpiredLogCleanup",
+    FILE_RETENTION.0,
+    LOG_RETENTION.0,
+];
+
+/// Returns protocol and metadata of a new table without columns.
+pub(super) fn create(definition: &Definition) -> Result<(Value, Value)> {
+    if let Some(key) =
+        definition.properties.keys().find(|key| key.starts_with("delta.") && !SETTABLE.contains(&&key[..]))
+    {
+        return Err(Error::configuration(format!(
+            "this sink cannot create a table with `{key}`, only with {SETTABLE:?}"
+        )));
+    }
+    let id = format!("{:032x}", random()?);
+    let metadata = json!({
+        "id": format!("{}-{}-4{}-8{}-{}", &id[..8], &id[8..12], &id[13..16], &id[17..20], &id[20..]),
+        "format": {"provider": "parquet", "options": {}},
+        "schemaString": schema::empty().to_string(),
+        "partitionColumns": definition.partition_by,
+        "configuration": definition.properties,
+        "createdTime": now_ms(),
+    });
+    Ok((json!({"minReaderVersion": 1, "minWriterVersion": 2}), metadata))
+}
+
+/// Refuses a table with unsupported features. Returns its schema.
+pub(super) fn check(protocol: &Value, metadata: &Value) -> Result<Value> {
+    let (reader, writer) = (&protocol["minReaderVersion"], &protocol["minWriterVersion"]);
+    if !matches!((reader.as_u64(), writer.as_u64()), (Some(1..=3), Some(1..=7))) {
+        return Err(unsupported(&format!("reader version {reader} with writer version {writer}")));
+    }
+    let schema: Value = serde_json::from_str(metadata["schemaString"].as_str().unwrap_or_default())
+        .map_err(|error| Error::configuration("the schema of the table is malformed").with_source(error))?;
+    let listed = ["readerFeatures", "writerFeatures"].into_iter().flat_map(|list| elements(&protocol[list]));
+    let mut refused: Vec<&str> = listed.filter_map(Value::as_str).filter(|name| !HARMLESS.contains(name)).collect();
+    find_refused(&metadata["configuration"], &mut refused);
+    find_refused(&schema, &mut refused);
+    refused.sort_unstable();
+    refused.dedup();
+    if !refused.is_empty() {
+        return Err(unsupported(&format!("`{}`", refused.join("` and `"))));
+    }
+    retention_ms(metadata, FILE_RETENTION)?;
+    retention_ms(metadata, LOG_RETENTION)?;
+    Ok(schema)
+}
+
+fn find_refused(value: &Value, found: &mut Vec<&str>) {
+    elements(value).iter().for_each(|element| find_refused(element, found));
+    for (key, value) in value.as_object().into_iter().flatten() {
+        let is_on = value != "none" && value != "false";
+        found.extend(REFUSED.iter().filter(|(start, _)| is_on && key.starts_with(start)).map(|(_, name)| name));
+        find_refused(value, found);
+    }
+}
+
+/// Returns a property such as `interval 7 days`, or its default.
+pub(super) fn retention_ms(metadata: &Value, (key, default_ms): (&str, i64)) -> Result<i64> {
+    let Some(text) = metadata["configuration"][key].as_str() else { return Ok(default_ms) };
+    interval_ms(&text.to_lowercase())
+        .ok_or_else(|| Error::configuration(format!("`{key}` is `{text}`: set it to a time such as `interval 7 days`")))
+}
+
+fn interval_ms(text: &str) -> Option<i64> {
+    let words: Vec<&str> = text.split_whitespace().skip_while(|word| *word == "interval").collect();
+    let part_ms = |part: &[&str]| {
+        let unit_ms = match part.get(1)?.trim_end_matches('s') {
+            "millisecond" => 1,
+            "second" => 1000,
+            "minute" => 60_000,
+            "hour" => 3_600_000,
+            "day" => DAY_MS,
+            "week" => 7 * DAY_MS,
+            _ => return None,
+        };
+        Some(i64::from(part[0].parse::<u32>().ok()?) * unit_ms)
+    };
+    words.chunks(2).map(part_ms).reduce(|sum, part| sum?.checked_add(part?))?
+}
+
+/// How Delta writes schemas.
+pub(super) struct Words;
+
+fn nullable_key(slot: Slot) -> &'static str {
+    match slot {
+        Slot::Field => "nullable",
+        Slot::Element => "containsNull",
+        Slot::Key | Slot::Value => "valueContainsNull",
+    }
+}
+
+impl Dialect for Words {
+    fn name(&self, data: &DataType) -> Option<&'static str> {
+        Some(match data {
+            DataType::Int8 => "byte",
+            DataType::Int16 => "short",
+            DataType::Int32 => "integer",
+            DataType::Timestamp(..) => "timestamp",
+            DataType::List(_) => "array",
+            _ => return None,
+        })
+    }
+
+    fn key(&self, slot: Slot) -> &'static str {
+        match slot {
+            Slot::Field => "type",
+            Slot::Element => "elementType",
+            Slot::Key => "keyType",
+            Slot::Value => "valueType",
+        }
+    }
+
+    fn add(&mut self, holder: &mut Value, slot: Slot) -> Result<()> {
+        if let Some(name) = holder["name"].as_str() {
+            if name.contains([' ', ',', ';', '{', '}', '(', ')', '\n', '\t', '=']) {
+                let what = format!("Delta allows no spaces and none of ,;{{}}()= in column `{name}`: rename it");
+                return Err(Error::configuration(what));
+            }
+            holder["metadata"] = json!({});
+        }
+        holder[nullable_key(slot)] = true.into();
+        Ok(())
+    }
+
+    fn is_required(&self, holder: &Value, slot: Slot) -> bool {
+        holder[nullable_key(slot)] == false
+    }
+
+    fn id(&self, _: &Value, _: Slot) -> Option<i64> {
+        None
+    }
+}

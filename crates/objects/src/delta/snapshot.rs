@@ -1,0 +1,146 @@
+//! [`Snapshot`]: the newest version of a table, read from a checkpoint and the commits after it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use millpond_connector::files::{FileStore, Finished};
+use millpond_connector::{Error, ErrorKind, Result};
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{checkpoint, paths};
+use crate::files::ObjectFiles;
+use crate::table::{Marks, unsupported};
+
+/// Actions are kept as JSON, because a checkpoint must repeat those of other programs.
+pub(super) struct Snapshot {
+    pub(super) files: ObjectFiles,
+    /// Whether `added` and `removed` are filled. A writer that only appends does not need them.
+    has_files: bool,
+    /// `None` if there is no table.
+    pub(super) version: Option<u64>,
+    /// Hash of the commit of this version.
+    hash: Option<u64>,
+    pub(super) checkpoint_version: u64,
+    pub(super) protocol: Value,
+    pub(super) metadata: Value,
+    pub(super) transactions: BTreeMap<String, Value>,
+    /// By decoded path.
+    pub(super) added: BTreeMap<String, Value>,
+    pub(super) removed: BTreeMap<String, Value>,
+}
+
+impl Snapshot {
+    pub(super) fn new(files: ObjectFiles, has_files: bool) -> Self {
+        Snapshot {
+            files,
+            has_files,
+            version: None,
+            hash: None,
+            checkpoint_version: 0,
+            protocol: Value::Null,
+            metadata: Value::Null,
+            transactions: BTreeMap::new(),
+            added: BTreeMap::new(),
+            removed: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn marks(&self, writer: &str) -> Marks {
+        Marks::read(writer, |id| self.transactions.get(id)?["version"].as_u64())
+    }
+
+    fn next_version(&self) -> u64 {
+        self.version.map_or(0, |version| version + 1)
+    }
+
+    /// Writes the next version, without applying it. Returns false if it exists.
+    pub(super) fn commit(&self, actions: &[Value]) -> Result<bool> {
+        self.files.check_cancelled()?;
+        let lines: String = actions.iter().map(|action| format!("{action}\n")).collect();
+        let path = paths::commit(self.next_version());
+        Ok(self.files.write_once(Path::new(&path), lines.as_bytes())? == Finished::Created)
+    }
+
+    pub(super) fn refresh(&mut self) -> Result<()> {
+        if let (Some(version), Some(hash)) = (self.version, self.hash) {
+            // The next version is also missing if a cleanup has deleted it, or the table was replaced. Then this one is gone too.
+            let known = self.read_commits().and_then(|()| self.hash_of(version));
+            if matches!(known, Ok(Some(known)) if known == hash) {
+                return Ok(());
+            }
+            self.hash = None;
+            known?;
+        }
+        let mut loaded = Snapshot::new(self.files.clone(), self.has_files);
+        loaded.load()?;
+        *self = loaded;
+        Ok(())
+    }
+
+    fn hash_of(&self, version: u64) -> Result<Option<u64>> {
+        Ok(self.files.read(paths::commit(version))?.map(|content| xxh3_64(&content)))
+    }
+
+    fn load(&mut self) -> Result<()> {
+        let hint = self.files.read(paths::LAST_CHECKPOINT)?;
+        let hint = hint.and_then(|hint| serde_json::from_slice::<Value>(&hint).ok()?["version"].as_u64());
+        let list = |version: u64| self.files.paths_after(paths::LOG, &format!("{version:020}"));
+        let mut listed = list(hint.unwrap_or(0))?;
+        if hint.is_some() && checkpoint::newest(&listed).is_none() {
+            listed = list(0)?;
+        }
+        if let Some((version, parts)) = checkpoint::newest(&listed) {
+            for part in parts {
+                checkpoint::read(&self.files.clone(), part, self.has_files, &mut |kind, action| {
+                    self.apply(kind, action)
+                })?;
+            }
+            (self.version, self.checkpoint_version, self.hash) = (Some(version), version, self.hash_of(version)?);
+        }
+        self.read_commits()?;
+        let unread = listed.iter().filter_map(|path| paths::version_of(path));
+        let unread: Vec<&str> =
+            unread.filter(|(version, _)| Some(*version) > self.version).map(|(_, rest)| rest).collect();
+        if unread.iter().any(|rest| rest.starts_with("checkpoint.") && rest.contains('-')) {
+            return Err(unsupported("`v2Checkpoint`"));
+        }
+        if unread.contains(&"json") {
+            // Not `Restore`: a cleanup can have deleted it since the listing.
+            let what = format!("{} is missing. If this lasts, restore it", paths::commit(self.next_version()));
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
+        Ok(())
+    }
+
+    fn read_commits(&mut self) -> Result<()> {
+        loop {
+            self.files.check_cancelled()?;
+            let path = paths::commit(self.next_version());
+            let Some(content) = self.files.read(&path)? else { return Ok(()) };
+            for line in serde_json::Deserializer::from_slice(&content).into_iter::<Value>() {
+                let Ok(Value::Object(line)) = line else {
+                    return Err(Error::new(ErrorKind::Restore, format!("{path} is damaged. Restore it")));
+                };
+                line.into_iter().for_each(|(kind, action)| self.apply(&kind, action));
+            }
+            (self.version, self.hash) = (Some(self.next_version()), Some(xxh3_64(&content)));
+        }
+    }
+
+    fn apply(&mut self, kind: &str, action: Value) {
+        let text = |key: &str| action[key].as_str().unwrap_or_default();
+        let (into, out_of) = match kind {
+            _ if !action.is_object() => return,
+            "protocol" => return self.protocol = action,
+            "metaData" => return self.metadata = action,
+            "txn" => return drop(self.transactions.insert(text("appId").to_owned(), action)),
+            "add" if self.has_files => (&mut self.added, &mut self.removed),
+            "remove" if self.has_files => (&mut self.removed, &mut self.added),
+            _ => return,
+        };
+        let path = paths::decode(text("path"));
+        out_of.remove(&path);
+        into.insert(path, action);
+    }
+}

@@ -1,0 +1,179 @@
+//! A client for one table of a REST catalog (`rest-catalog-open-api.yaml` of apache/iceberg).
+
+use std::fmt;
+use std::time::Duration;
+
+use millpond_connector::{Error, ErrorKind, Result};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use ureq::http::{Request, Response};
+use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
+use ureq::{Agent, Body};
+
+use super::metadata::Metadata;
+
+/// Maximum time of a request.
+const LIMIT: Duration = Duration::from_secs(60);
+/// Maximum size of an answer. That to a commit lists all snapshots.
+const ANSWER_LIMIT_BYTES: u64 = 256 << 20;
+const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// The format of an [`IcebergSink`](crate::IcebergSink).
+#[derive(Clone, Default)]
+pub struct Iceberg {
+    pub(super) url: String,
+    pub(super) table: String,
+    pub(super) warehouse: Option<String>,
+    pub(super) headers: Vec<(String, String)>,
+    /// URL, client id, secret and scope.
+    pub(super) oauth: Option<[String; 4]>,
+    pub(super) storage: Vec<(String, String)>,
+}
+
+impl fmt::Debug for Iceberg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The other settings may contain credentials.
+        f.debug_struct("Iceberg").field("table", &self.table).finish_non_exhaustive()
+    }
+}
+
+pub(super) struct Catalog {
+    settings: Iceberg,
+    agent: Agent,
+    token: Option<String>,
+    /// What all URLs begin with.
+    base: String,
+    namespace: Vec<String>,
+    name: String,
+}
+
+struct Answer {
+    status: u16,
+    body: Vec<u8>,
+}
+
+impl Answer {
+    fn of(response: Result<Response<Body>, ureq::Error>) -> Result<Self> {
+        let failed = |error| match error {
+            ureq::Error::BadUri(_) | ureq::Error::Http(_) => malformed(),
+            error => Error::new(ErrorKind::Retry, "the catalog does not answer").with_source(error),
+        };
+        let mut response = response.map_err(failed)?;
+        let body = response.body_mut().with_config().limit(ANSWER_LIMIT_BYTES).read_to_vec().map_err(failed)?;
+        Ok(Answer { status: response.status().as_u16(), body })
+    }
+
+    /// Fails unless the request to do `what` has succeeded.
+    fn check(&self, what: &str) -> Result<()> {
+        let kind = match self.status {
+            200..300 => return Ok(()),
+            408 | 409 | 429 | 500.. => ErrorKind::Retry,
+            _ => ErrorKind::Configuration,
+        };
+        let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        let start = String::from_utf8_lossy(&self.body[..self.body.len().min(300)]);
+        let reason = body["error"]["message"].as_str().unwrap_or(&start);
+        Err(Error::new(kind, format!("the catalog refuses to {what}, with status {}: {reason}", self.status)))
+    }
+
+    fn json(&self, what: &str) -> Result<Value> {
+        self.check(what)?;
+        let body = serde_json::from_slice(&self.body).ok().filter(Value::is_object);
+        body.ok_or_else(|| {
+            Error::configuration(format!("cannot {what}: the answer is no JSON. Check the catalog's URL"))
+        })
+    }
+}
+
+fn malformed() -> Error {
+    Error::configuration("a URL or a header for the catalog is malformed")
+}
+
+impl Catalog {
+    pub(super) fn connect(settings: &Iceberg) -> Result<Self> {
+        let mut namespace: Vec<String> = settings.table.split('.').map(str::to_owned).collect();
+        if namespace.len() < 2 || namespace.iter().any(String::is_empty) {
+            return Err(Error::configuration("name the table with its namespace, such as `shop.orders`"));
+        }
+        let name = namespace.pop().unwrap_or_default();
+        let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier);
+        let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(LIMIT));
+        // A redirect would turn a commit into a GET, whose success means nothing.
+        let agent = config.max_redirects(0).tls_config(tls.build()).build().into();
+        let base = format!("{}/v1", settings.url.trim_end_matches('/'));
+        let mut catalog = Catalog { settings: settings.clone(), agent, token: None, base, namespace, name };
+        let query = settings.warehouse.iter().map(|name| format!("?warehouse={}", utf8_percent_encode(name, IN_URL)));
+        let config = catalog.send(&format!("config{}", String::from_iter(query)), None)?.json("send its settings")?;
+        let prefix = config["overrides"]["prefix"].as_str().or(config["defaults"]["prefix"].as_str());
+        if let Some(prefix) = prefix.filter(|prefix| !prefix.is_empty()) {
+            catalog.base += &format!("/{prefix}");
+        }
+        Ok(catalog)
+    }
+
+    fn tables(&self) -> String {
+        format!("namespaces/{}/tables", utf8_percent_encode(&self.namespace.join("\u{1f}"), IN_URL))
+    }
+
+    fn table(&self) -> String {
+        format!("{}/{}", self.tables(), utf8_percent_encode(&self.name, IN_URL))
+    }
+
+    /// Returns `None` if the table does not exist.
+    pub(super) fn load(&mut self) -> Result<Option<Metadata>> {
+        let answer = self.send(&format!("{}?snapshots=refs", self.table()), None)?;
+        if answer.status == 404 {
+            return Ok(None);
+        }
+        Ok(Some(Metadata(answer.json("load the table")?["metadata"].take())))
+    }
+
+    /// Creates the table and its namespaces, unless another task is faster.
+    pub(super) fn create(&mut self, mut table: Value) -> Result<Metadata> {
+        for depth in 1..=self.namespace.len() {
+            // It may exist, and the right to create one may be missing. If that matters, the next request fails.
+            self.send("namespaces", Some(&json!({"namespace": self.namespace[..depth]})))?;
+        }
+        table["name"] = self.name.as_str().into();
+        let answer = self.send(&self.tables(), Some(&table))?;
+        match self.load()? {
+            Some(metadata) => Ok(metadata),
+            None => Ok(Metadata(answer.json("create the table")?["metadata"].take())),
+        }
+    }
+
+    /// Returns false if a requirement does not hold. After an error the outcome is unknown.
+    pub(super) fn commit(&mut self, change: &Value) -> Result<bool> {
+        let answer = self.send(&self.table(), Some(change))?;
+        if answer.status == 409 { Ok(false) } else { answer.check("commit").map(|()| true) }
+    }
+
+    fn send(&mut self, path: &str, body: Option<&Value>) -> Result<Answer> {
+        let answer = self.send_once(path, body)?;
+        let has_expired = matches!(answer.status, 401 | 419) && self.token.take().is_some();
+        if has_expired { self.send_once(path, body) } else { Ok(answer) }
+    }
+
+    fn send_once(&mut self, path: &str, body: Option<&Value>) -> Result<Answer> {
+        if let (Some([url, id, secret, scope]), None) = (&self.settings.oauth, &self.token) {
+            let form =
+                [("grant_type", "client_credentials"), ("client_id", id), ("client_secret", secret), ("scope", scope)];
+            let answer = Answer::of(self.agent.post(url).send_form(form))?.json("issue a token")?;
+            self.token = answer["access_token"].as_str().map(str::to_owned);
+        }
+        let mut request = Request::builder().uri(format!("{}/{path}", self.base));
+        for (name, value) in &self.settings.headers {
+            request = request.header(name, value);
+        }
+        if let Some(token) = &self.token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        Answer::of(match body {
+            None => self.agent.run(request.body(()).map_err(|_| malformed())?),
+            Some(body) => {
+                let request = request.method("POST").header("content-type", "application/json");
+                self.agent.run(request.body(body.to_string()).map_err(|_| malformed())?)
+            }
+        })
+    }
+}

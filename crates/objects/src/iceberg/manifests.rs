@@ -1,0 +1,354 @@
+//! The files of a new snapshot: a manifest of its data files, and the list of all manifests.
+//!
+//! The numbers of the fields are those of the specification. The two schemas at the end name them.
+
+use std::path::Path;
+
+use arrow_schema::DataType;
+use millpond_connector::files::FileStore;
+use millpond_connector::{Error, ErrorKind, Result};
+use serde_json::{Value, json};
+
+use super::avro::Datum::{self, Array, Bool, Bytes, Null, Number};
+use super::avro::{self, Record};
+use super::metadata::{Metadata, Plan, id_of, url_of};
+use crate::files::ObjectFiles;
+use crate::table::data::DataFile;
+use crate::table::scalar::{Scalar, Statistics};
+use crate::table::schema::elements;
+use crate::table::{now_ms, random, unsupported};
+
+/// Default of `commit.manifest.min-count-to-merge`.
+const MERGE_MANIFESTS: u64 = 100;
+/// Manifests of fewer files are merged.
+const SMALL_FILES: i64 = 500;
+/// How the paths of this sink's manifests begin. Those of other programs can have fields that a merge would drop.
+const OWN: &str = "metadata/millpond-";
+
+const STATUS: i64 = 0;
+const EXISTING: i64 = 0;
+const ADDED: i64 = 1;
+const SEQUENCE: i64 = 3;
+const FILE_SEQUENCE: i64 = 4;
+const DATA_FILE: i64 = 2;
+const PARTITION: i64 = 102;
+const ROWS: i64 = 103;
+const MANIFEST_PATH: i64 = 500;
+const SPEC_ID: i64 = 502;
+const ADDED_FILES: i64 = 504;
+const EXISTING_FILES: i64 = 505;
+const MANIFEST_SEQUENCE: i64 = 515;
+
+pub(super) struct NewSnapshot<'a> {
+    files: &'a ObjectFiles,
+    metadata: &'a Metadata,
+    plan: &'a Plan,
+    id: i64,
+    sequence: i64,
+    written: Vec<String>,
+}
+
+impl<'a> NewSnapshot<'a> {
+    /// Writes the files of a snapshot that appends `data`. Returns the snapshot, and their paths.
+    pub(super) fn write(
+        files: &'a ObjectFiles,
+        metadata: &'a Metadata,
+        plan: &'a Plan,
+        data: &[DataFile],
+    ) -> Result<(Value, Vec<String>)> {
+        let (id, parent) = ((random()? >> 65) as i64, metadata.snapshot());
+        let sequence = metadata.0["last-sequence-number"].as_i64().unwrap_or(0).saturating_add(1);
+        let mut new = NewSnapshot { files, metadata, plan, id, sequence, written: Vec::new() };
+        let mut manifests = match parent {
+            Value::Null => Vec::new(),
+            _ => new.read(parent["manifest-list"].as_str().unwrap_or_default())?,
+        };
+        for manifest in &mut manifests {
+            // A list from before an upgrade to version 2 has neither content nor sequence numbers.
+            for id in MANIFEST_SEQUENCE..=517 {
+                manifest.entry(id).or_insert(Number(0));
+            }
+        }
+        if !data.is_empty() {
+            let mut entries: Vec<Record> = data.iter().map(|file| new.entry(file)).collect();
+            entries.extend(new.take_small(&mut manifests)?);
+            manifests.insert(0, new.write_manifest(&entries)?);
+        }
+        let header = [
+            ("snapshot-id", id.to_string()),
+            ("parent-snapshot-id", parent["snapshot-id"].to_string()),
+            ("sequence-number", sequence.to_string()),
+            ("format-version", "2".into()),
+        ];
+        let (list, _) = new.put(format!("metadata/snap-{id}-millpond.avro"), &list_schema(), &header, &manifests)?;
+        let mut snapshot = json!({
+            "snapshot-id": id,
+            "sequence-number": sequence,
+            // Catalogs refuse a history that goes back in time.
+            "timestamp-ms": now_ms().max(metadata.0["last-updated-ms"].as_i64().unwrap_or(0)),
+            "manifest-list": list,
+            "summary": summary(parent, data),
+            "schema-id": plan.schema["schema-id"],
+        });
+        if !parent.is_null() {
+            snapshot["parent-snapshot-id"] = parent["snapshot-id"].clone();
+        }
+        Ok((snapshot, new.written))
+    }
+
+    fn location_of(&self, path: &str) -> String {
+        format!("{}/{path}", self.metadata.location())
+    }
+
+    fn read(&self, location: &str) -> Result<Vec<Record>> {
+        let url = url_of(location);
+        let path = url.strip_prefix(&url_of(&self.location_of("")));
+        let path = path.ok_or_else(|| unsupported(&format!("metadata outside of its location ({location})")))?;
+        // Its snapshot can have expired since the table was loaded.
+        let missing = || Error::new(ErrorKind::Retry, format!("{location} is missing. If this lasts, restore it"));
+        avro::read(&self.files.read(path)?.ok_or_else(missing)?).ok_or_else(|| {
+            let what = format!("{location} is damaged, or compressed otherwise than with Deflate or Snappy");
+            Error::new(ErrorKind::Restore, what)
+        })
+    }
+
+    /// Returns location and size of the new file.
+    fn put(
+        &mut self,
+        path: String,
+        schema: &Value,
+        header: &[(&str, String)],
+        records: &[Record],
+    ) -> Result<(String, i64)> {
+        let content = avro::write(schema, header, records, random()?);
+        let content = content.ok_or_else(|| unsupported("manifests without the fields of format version 2"))?;
+        // If it exists, the client has repeated this request.
+        let _ = self.files.write_once(Path::new(&path), &content)?;
+        let location = self.location_of(&path);
+        self.written.push(path);
+        Ok((location, content.len() as i64))
+    }
+
+    /// Returns the ids and types of the partition fields.
+    fn partition_fields(&self) -> impl Iterator<Item = (i64, &'a DataType)> + use<'a> {
+        let (fields, layout) = (elements(&self.metadata.partition_spec()["fields"]), &self.plan.layout);
+        let types = layout.partition_by.iter().map(|at| layout.fields[*at].data_type());
+        fields.iter().map(|field| field["field-id"].as_i64().unwrap_or(0)).zip(types)
+    }
+
+    fn entry(&self, file: &DataFile) -> Record {
+        let map = |key: i64, value: &dyn Fn(&Statistics) -> Option<Datum>| {
+            let pair = |column: &Statistics| Some([(key, Number(id_of(&column.field))), (key + 1, value(column)?)]);
+            Array(file.statistics.iter().filter_map(pair).map(|pair| Datum::Record(pair.into())).collect())
+        };
+        let bound =
+            |column: &Statistics, at: usize| Some(binary(&datum(&column.bounds()?[at]), column.field.data_type()));
+        let values = file.partition.iter().map(|value| value.as_ref().map_or(Null, datum));
+        let data_file = Record::from([
+            (134, Number(0)),
+            (100, Bytes(self.location_of(&file.path).into())),
+            (101, Bytes("PARQUET".into())),
+            (PARTITION, Datum::Record(self.partition_fields().map(|(id, _)| id).zip(values).collect())),
+            (ROWS, Number(file.rows)),
+            (104, Number(file.bytes)),
+            (109, map(119, &|_| Some(Number(file.rows)))),
+            (110, map(121, &|column| Some(Number(column.nulls)))),
+            (125, map(126, &|column| bound(column, 0))),
+            (128, map(129, &|column| bound(column, 1))),
+        ]);
+        // The sequence numbers are written, not inherited, so that a merge keeps them as they are.
+        let numbers = [(STATUS, ADDED), (1, self.id), (SEQUENCE, self.sequence), (FILE_SEQUENCE, self.sequence)];
+        numbers
+            .into_iter()
+            .map(|(id, number)| (id, Number(number)))
+            .chain([(DATA_FILE, Datum::Record(data_file))])
+            .collect()
+    }
+
+    /// Removes this sink's small manifests if there are many, and returns their entries. Otherwise each commit adds one for ever.
+    fn take_small(&self, manifests: &mut Vec<Record>) -> Result<Vec<Record>> {
+        let own = self.location_of(OWN);
+        let small = |manifest: &Record| {
+            let Some(Bytes(path)) = manifest.get(&MANIFEST_PATH) else { return None };
+            let is_small = path.starts_with(own.as_bytes())
+                && self.metadata.partition_spec()["spec-id"] == number(manifest, SPEC_ID)
+                && number(manifest, ADDED_FILES).saturating_add(number(manifest, EXISTING_FILES)) < SMALL_FILES;
+            is_small.then(|| String::from_utf8_lossy(path).into_owned())
+        };
+        let (paths, mut entries) = (Vec::from_iter(manifests.iter().filter_map(small)), Vec::new());
+        let due = self.metadata.number("commit.manifest.min-count-to-merge").unwrap_or(MERGE_MANIFESTS);
+        if paths.len() as u64 >= due && self.metadata.0["properties"]["commit.manifest-merge.enabled"] != "false" {
+            manifests.retain(|manifest| small(manifest).is_none());
+            for path in paths {
+                entries.extend(self.read(&path)?);
+            }
+        }
+        entries.iter_mut().for_each(|entry| drop(entry.insert(STATUS, Number(EXISTING))));
+        Ok(entries)
+    }
+
+    /// Returns the manifest's record for the list.
+    fn write_manifest(&mut self, entries: &[Record]) -> Result<Record> {
+        let spec = self.metadata.partition_spec();
+        let header = [
+            ("schema", self.plan.schema.to_string()),
+            ("schema-id", self.plan.schema["schema-id"].to_string()),
+            ("partition-spec", spec["fields"].to_string()),
+            ("partition-spec-id", spec["spec-id"].to_string()),
+            ("format-version", "2".into()),
+            ("content", "data".into()),
+        ];
+        let schema = manifest_schema(self.partition_fields());
+        let (location, bytes) = self.put(format!("{OWN}{:032x}.avro", random()?), &schema, &header, entries)?;
+        let with = |status| entries.iter().filter(move |entry| number(entry, STATUS) == status);
+        let rows =
+            |status| with(status).map(|entry| number(inner(entry, DATA_FILE), ROWS)).fold(0, i64::saturating_add);
+        let numbers = [
+            (501, bytes),
+            (SPEC_ID, spec["spec-id"].as_i64().unwrap_or(0)),
+            (517, 0),
+            (MANIFEST_SEQUENCE, self.sequence),
+            (516, entries.iter().map(|entry| number(entry, SEQUENCE)).min().unwrap_or(self.sequence)),
+            (503, self.id),
+            (ADDED_FILES, with(ADDED).count() as i64),
+            (EXISTING_FILES, with(EXISTING).count() as i64),
+            (506, 0),
+            (512, rows(ADDED)),
+            (513, rows(EXISTING)),
+            (514, 0),
+        ];
+        let partitions = self.partition_fields().map(|(id, data)| {
+            let values = entries.iter().filter_map(|entry| inner(inner(entry, DATA_FILE), PARTITION).get(&id));
+            let (nulls, values): (Vec<&Datum>, _) = values.partition(|value| **value == Null);
+            let [min, max] =
+                [values.iter().min(), values.iter().max()].map(|end| end.map_or(Null, |end| binary(end, data)));
+            Datum::Record([(509, Bool(!nulls.is_empty())), (518, Bool(false)), (510, min), (511, max)].into())
+        });
+        let others = [(MANIFEST_PATH, Bytes(location.into())), (507, Array(partitions.collect()))];
+        Ok(numbers.into_iter().map(|(id, number)| (id, Number(number))).chain(others).collect())
+    }
+}
+
+fn number(record: &Record, id: i64) -> i64 {
+    if let Some(Number(number)) = record.get(&id) { *number } else { 0 }
+}
+
+fn inner(record: &Record, id: i64) -> &Record {
+    static EMPTY: Record = Record::new();
+    if let Some(Datum::Record(inner)) = record.get(&id) { inner } else { &EMPTY }
+}
+
+fn datum(value: &Scalar<'_>) -> Datum {
+    match value {
+        Scalar::Bool(value) => Bool(*value),
+        Scalar::Int(value) | Scalar::Date(value) => Number((*value).into()),
+        Scalar::Long(value) | Scalar::Timestamp(value) => Number(*value),
+        Scalar::Text(text) => Bytes(text.as_bytes().to_vec()),
+    }
+}
+
+/// Encodes a value as a bound.
+fn binary(value: &Datum, data: &DataType) -> Datum {
+    match value {
+        Bool(value) => Bytes(vec![u8::from(*value)]),
+        Number(number) => Bytes(number.to_le_bytes().into_iter().take(data.primitive_width().unwrap_or(8)).collect()),
+        other => other.clone(),
+    }
+}
+
+fn summary(parent: &Value, data: &[DataFile]) -> Value {
+    let mut summary = json!({"operation": "append", "engine-name": "Millpond"});
+    let sum = |of: fn(&DataFile) -> i64| data.iter().map(of).sum::<i64>();
+    let added =
+        [("data-files", sum(|_| 1)), ("records", sum(|file| file.rows)), ("files-size", sum(|file| file.bytes))];
+    for (name, added) in
+        added.into_iter().chain(["delete-files", "position-deletes", "equality-deletes"].map(|name| (name, 0)))
+    {
+        if added > 0 {
+            summary[format!("added-{name}")] = added.to_string().into();
+        }
+        let total = format!("total-{name}");
+        let before = parent["summary"][&total].as_str().and_then(|text| text.parse::<i64>().ok());
+        if let Some(before) = before.or(parent.is_null().then_some(0)) {
+            summary[total] = before.saturating_add(added).to_string().into();
+        }
+    }
+    summary
+}
+
+fn field(id: i64, name: &str, of: impl Into<Value>) -> Value {
+    json!({"field-id": id, "name": name, "type": of.into()})
+}
+
+fn optional(id: i64, name: &str, of: impl Into<Value>) -> Value {
+    json!({"field-id": id, "name": name, "type": ["null", of.into()], "default": null})
+}
+
+fn record(name: &str, fields: &[Value]) -> Value {
+    json!({"type": "record", "name": name, "fields": fields})
+}
+
+fn manifest_schema<'a>(partition: impl Iterator<Item = (i64, &'a DataType)>) -> Value {
+    let map = |id, name, key: i64, of: &str| {
+        let pair = record(&format!("k{key}_v{}", key + 1), &[field(key, "key", "int"), field(key + 1, "value", of)]);
+        optional(id, name, json!({"type": "array", "logicalType": "map", "items": pair}))
+    };
+    let partition = partition.map(|(id, data)| {
+        let of = match data {
+            DataType::Boolean => json!("boolean"),
+            DataType::Int32 => json!("int"),
+            DataType::Int64 => json!("long"),
+            DataType::Date32 => json!({"type": "int", "logicalType": "date"}),
+            _ => json!("string"),
+        };
+        // Avro does not allow all names of columns.
+        optional(id, &format!("partition_{id}"), of)
+    });
+    let data_file = [
+        field(134, "content", "int"),
+        field(100, "file_path", "string"),
+        field(101, "file_format", "string"),
+        field(PARTITION, "partition", record("r102", &Vec::from_iter(partition))),
+        field(ROWS, "record_count", "long"),
+        field(104, "file_size_in_bytes", "long"),
+        map(109, "value_counts", 119, "long"),
+        map(110, "null_value_counts", 121, "long"),
+        map(125, "lower_bounds", 126, "bytes"),
+        map(128, "upper_bounds", 129, "bytes"),
+    ];
+    let entry = [
+        field(STATUS, "status", "int"),
+        optional(1, "snapshot_id", "long"),
+        optional(SEQUENCE, "sequence_number", "long"),
+        optional(FILE_SEQUENCE, "file_sequence_number", "long"),
+        field(DATA_FILE, "data_file", record("r2", &data_file)),
+    ];
+    record("manifest_entry", &entry)
+}
+
+fn list_schema() -> Value {
+    let partition = [
+        field(509, "contains_null", "boolean"),
+        optional(518, "contains_nan", "boolean"),
+        optional(510, "lower_bound", "bytes"),
+        optional(511, "upper_bound", "bytes"),
+    ];
+    let manifest = [
+        field(MANIFEST_PATH, "manifest_path", "string"),
+        field(501, "manifest_length", "long"),
+        field(SPEC_ID, "partition_spec_id", "int"),
+        field(517, "content", "int"),
+        field(MANIFEST_SEQUENCE, "sequence_number", "long"),
+        field(516, "min_sequence_number", "long"),
+        field(503, "added_snapshot_id", "long"),
+        field(ADDED_FILES, "added_files_count", "int"),
+        field(EXISTING_FILES, "existing_files_count", "int"),
+        field(506, "deleted_files_count", "int"),
+        field(512, "added_rows_count", "long"),
+        field(513, "existing_rows_count", "long"),
+        field(514, "deleted_rows_count", "long"),
+        optional(507, "partitions", json!({"type": "array", "element-id": 508, "items": record("r508", &partition)})),
+        optional(519, "key_metadata", "bytes"),
+    ];
+    record("manifest_file", &manifest)
+}

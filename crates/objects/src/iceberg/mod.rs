@@ -1,0 +1,176 @@
+//! [`IcebergSink`]: appends to a table of Apache Iceberg, in format version 2, through a REST catalog.
+//!
+//! The marks of a writer are properties of the table, because snapshots expire. Each commit sets them together with a new
+//! snapshot, on the condition that no other snapshot came first. A fence is therefore a snapshot without new files.
+//!
+//! - `catalog` sends the requests
+//! - `metadata` reads what the catalog says about a table
+//! - `manifests` lists data files, in the format of `avro`
+
+mod avro;
+mod catalog;
+mod manifests;
+mod metadata;
+
+use std::path::Path;
+
+use millpond_connector::files::FileStore;
+use millpond_connector::sink::{EncodedSink, ValueOnly};
+use millpond_connector::{Error, ErrorKind, Result};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use self::catalog::Catalog;
+pub use self::catalog::Iceberg;
+use self::manifests::NewSnapshot;
+use self::metadata::Metadata;
+use crate::table::scalar::Partition;
+use crate::table::shape::Shape;
+use crate::table::{Commit, Definition, Layout, Log, Marks, random};
+use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
+
+/// Appends a stream to an Iceberg table in a REST catalog, exactly once. [`TableSink`] has the settings.
+///
+/// ```
+/// use millpond::prelude::*;
+///
+/// fn write(orders: DStream<(String, i64)>) {
+///     let sink = IcebergSink::to("http://localhost:8181", "shop.orders")
+///         .warehouse("lake")
+///         .header("authorization", "Bearer TOKEN")
+///         .storage_setting("aws_region", "eu-central-1");
+///     orders.sink("lake", sink.columns(["shop", "cents"]).partition_by(["shop"]));
+/// }
+/// ```
+pub type IcebergSink<T> = TableSink<T, Iceberg>;
+
+impl<T> TableSink<T, Iceberg> {
+    /// Writes to the table `NAMESPACE.NAME` of the catalog at a URL, which ends before `/v1`. Does not connect.
+    pub fn to(catalog: impl Into<String>, table: impl Into<String>) -> Self {
+        TableSink::new(Iceberg { url: catalog.into(), table: table.into(), ..Iceberg::default() })
+    }
+
+    /// Chooses one of the catalog's warehouses. Default: the catalog decides.
+    pub fn warehouse(mut self, name: impl Into<String>) -> Self {
+        self.format.warehouse = Some(name.into());
+        self
+    }
+
+    /// Adds a header to each request to the catalog, such as `authorization`.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.format.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Gets tokens for the catalog by OAuth 2 with client credentials, and a new one when the catalog refuses the last one.
+    ///
+    /// ```
+    /// let sink = millpond::objects::IcebergSink::<u64>::to("https://catalog.example", "shop.numbers")
+    ///     .oauth("https://login.example/token", "shop", "SECRET", "catalog");
+    /// ```
+    pub fn oauth(mut self, token_url: &str, client_id: &str, client_secret: &str, scope: &str) -> Self {
+        self.format.oauth = Some([token_url, client_id, client_secret, scope].map(str::to_owned));
+        self
+    }
+
+    /// Sets an option of the client that writes the table's files, as [`ObjectFiles::setting`] does. Default: the environment.
+    pub fn storage_setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.format.storage.push((key.into(), value.into()));
+        self
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for TableSink<T, Iceberg> {
+    type Sink = ObjectSink;
+    type Encoder = Parquet<T>;
+
+    fn into_parts(self) -> (ObjectSink, Parquet<T>) {
+        let (settings, definition) = (self.format.clone(), self.definition.clone());
+        self.build(
+            format!("Iceberg table {}", settings.table),
+            Box::new(move |shape| open(&settings, &definition, shape)),
+        )
+    }
+}
+
+struct IcebergLog {
+    catalog: Catalog,
+    definition: Definition,
+    metadata: Metadata,
+    files: ObjectFiles,
+}
+
+/// Creates the table if it is missing, because only the catalog knows its location.
+fn open(settings: &Iceberg, definition: &Definition, shape: &Shape) -> Result<Box<dyn Log>> {
+    let mut catalog = Catalog::connect(settings)?;
+    let metadata = match catalog.load()? {
+        Some(metadata) => metadata,
+        None => catalog.create(metadata::new_table(definition, shape)?)?,
+    };
+    let files = ObjectFiles::at(metadata::url_of(metadata.location()));
+    let files = settings.storage.iter().fold(files, |files, (key, value)| files.setting(key, value));
+    Ok(Box::new(IcebergLog { catalog, definition: definition.clone(), metadata, files }))
+}
+
+impl Log for IcebergLog {
+    fn files(&self) -> &ObjectFiles {
+        &self.files
+    }
+
+    fn refresh(&mut self) -> Result<()> {
+        self.files.check_cancelled()?;
+        let found = self.catalog.load()?.filter(|found| found.location() == self.metadata.location());
+        let what = "the table was dropped, renamed or moved. Restore it, or start again to write to a new one";
+        self.metadata = found.ok_or_else(|| Error::new(ErrorKind::Restore, what))?;
+        Ok(())
+    }
+
+    fn marks(&self, writer: &str) -> Marks {
+        Marks::read(writer, |key| self.metadata.number(key))
+    }
+
+    fn layout(&self, shape: &Shape) -> Result<Layout> {
+        Ok(self.metadata.plan(&self.definition, shape)?.layout)
+    }
+
+    fn new_path(&self, _: &Layout, _: &Partition) -> Result<String> {
+        Ok(format!("data/millpond-{:032x}.parquet", random()?))
+    }
+
+    fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
+        let (table, plan) = (&self.metadata.0, self.metadata.plan(&self.definition, commit.shape)?);
+        let (snapshot, written) = NewSnapshot::write(&self.files, &self.metadata, &plan, commit.files)?;
+        let requirements = json!([
+            {"type": "assert-table-uuid", "uuid": table["table-uuid"]},
+            {"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": snapshot["parent-snapshot-id"]},
+            {"type": "assert-current-schema-id", "current-schema-id": table["current-schema-id"]},
+            {"type": "assert-last-assigned-field-id", "last-assigned-field-id": table["last-column-id"]},
+            {"type": "assert-default-spec-id", "default-spec-id": table["default-spec-id"]},
+        ]);
+        let mut updates = Vec::new();
+        if table["last-column-id"] != plan.last_id {
+            updates.push(json!({"action": "add-schema", "schema": plan.schema, "last-column-id": plan.last_id}));
+            updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
+        }
+        // The branch keeps its settings for retention.
+        let mut branch = Value::from(table["refs"]["main"].as_object().cloned().unwrap_or_default());
+        for (key, value) in [("action", "set-snapshot-ref"), ("ref-name", "main"), ("type", "branch")] {
+            branch[key] = value.into();
+        }
+        branch["snapshot-id"] = snapshot["snapshot-id"].clone();
+        let marks = Value::from_iter(commit.marks.named(commit.writer).map(|(key, value)| (key, value.to_string())));
+        updates.push(json!({"action": "add-snapshot", "snapshot": snapshot}));
+        updates.extend([branch, json!({"action": "set-properties", "updates": marks})]);
+        if self.catalog.commit(&json!({"requirements": requirements, "updates": updates}))? {
+            return Ok(true);
+        }
+        // A proxy that repeats a request turns a success into a conflict, so only the marks show that the files are unused.
+        let before = self.marks(commit.writer);
+        self.refresh()?;
+        if self.marks(commit.writer) == before {
+            written.iter().try_for_each(|path| self.files.delete(Path::new(path)))?;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,126 @@
+//! The Parquet files of a table.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
+use millpond_connector::error::BoxError;
+use millpond_connector::files::FileStore;
+use millpond_connector::{Error, ErrorKind, Result};
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
+
+use super::scalar::{Partition, Statistics, split};
+use super::shape::Shape;
+use super::{Layout, Log};
+use crate::files::ObjectFiles;
+use crate::parquet::{COLUMNS_BYTES, frames, properties};
+
+/// Size of the columns in memory at which they become files, although their commit has more rows.
+const BUFFER_LIMIT_BYTES: usize = 256 << 20;
+/// Number of leading columns with statistics, as in Delta.
+const STATISTICS_LIMIT: usize = 32;
+
+/// A file that is written, but not committed.
+pub(crate) struct DataFile {
+    /// Relative to the table.
+    pub(crate) path: String,
+    pub(crate) partition: Partition,
+    pub(crate) bytes: i64,
+    pub(crate) rows: i64,
+    pub(crate) statistics: Vec<Statistics>,
+}
+
+/// A Parquet file that is built in memory.
+pub(crate) struct NewFile {
+    writer: ArrowWriter<Vec<u8>>,
+    rows: i64,
+    statistics: Vec<Statistics>,
+}
+
+impl NewFile {
+    pub(crate) fn new(schema: SchemaRef) -> Result<Self> {
+        let statistics = schema.fields().iter().take(STATISTICS_LIMIT).map(Statistics::new).collect();
+        // Readers take the types from the table.
+        let options = ArrowWriterOptions::new().with_properties(properties()).with_skip_arrow_metadata(true);
+        let writer = ArrowWriter::try_new_with_options(Vec::new(), schema, options).map_err(failed)?;
+        Ok(NewFile { writer, rows: 0, statistics })
+    }
+
+    pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
+        self.rows += rows.num_rows() as i64;
+        self.statistics.iter_mut().zip(rows.columns()).for_each(|(statistics, column)| statistics.add(column));
+        self.writer.write(rows).map_err(failed)
+    }
+
+    /// Stores the file, unless it exists: the client repeats a request whose answer is lost.
+    pub(crate) fn finish(self, files: &ObjectFiles, path: String, partition: Partition) -> Result<DataFile> {
+        let NewFile { writer, rows, mut statistics } = self;
+        let content = writer.into_inner().map_err(failed)?;
+        files.check_cancelled()?;
+        let _ = files.write_once(Path::new(&path), &content)?;
+        statistics.retain(|statistics| !statistics.field.data_type().is_nested());
+        Ok(DataFile { path, partition, bytes: content.len() as i64, rows, statistics })
+    }
+}
+
+/// Rows by partition. Files are written one after the other, so that many partitions do not need many Parquet writers.
+struct Buffer<'a> {
+    log: &'a dyn Log,
+    layout: &'a Layout,
+    partitions: BTreeMap<Partition, Vec<RecordBatch>>,
+    bytes: usize,
+    written: Vec<DataFile>,
+}
+
+impl Buffer<'_> {
+    fn add(&mut self, rows: &RecordBatch) -> Result<()> {
+        self.log.files().check_cancelled()?;
+        for (partition, rows) in split(rows, self.layout)? {
+            self.bytes += rows.get_array_memory_size();
+            self.partitions.entry(partition).or_default().push(rows);
+        }
+        if self.bytes >= BUFFER_LIMIT_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        self.bytes = 0;
+        for (partition, batches) in std::mem::take(&mut self.partitions) {
+            let mut file = NewFile::new(batches[0].schema())?;
+            batches.into_iter().try_for_each(|rows| file.write(&rows))?;
+            let path = self.log.new_path(self.layout, &partition)?;
+            self.written.push(file.finish(self.log.files(), path, partition)?);
+        }
+        Ok(())
+    }
+}
+
+/// Writes the records of staged files that have the same shape.
+pub(super) fn write(
+    log: &dyn Log,
+    shape: &Shape,
+    layout: &Layout,
+    staged: &mut dyn Iterator<Item = Result<Vec<u8>>>,
+) -> Result<Vec<DataFile>> {
+    let mut buffer = Buffer { log, layout, partitions: BTreeMap::new(), bytes: 0, written: Vec::new() };
+    let (mut rows, mut bytes) = (shape.rows(&layout.fields)?, 0);
+    for file in staged {
+        for record in frames(&file?).skip(1) {
+            rows.push(record)?;
+            // A small number takes one byte in a record, and eight in a column.
+            bytes += record.len() + 8 * layout.fields.len();
+            if bytes >= COLUMNS_BYTES {
+                buffer.add(&rows.finish()?)?;
+                bytes = 0;
+            }
+        }
+    }
+    buffer.add(&rows.finish()?)?;
+    buffer.flush()?;
+    Ok(buffer.written)
+}
+
+pub(crate) fn failed(error: impl Into<BoxError>) -> Error {
+    Error::new(ErrorKind::Program, "cannot write a file of the table").with_source(error)
+}

@@ -1,0 +1,138 @@
+//! What the sinks for Delta and Iceberg share.
+//!
+//! They are object sinks whose shipments become commits of a table. Each commit carries the [`Marks`] of its writer, so that a
+//! repeated shipment is recognized, and a replaced process is refused.
+//!
+//! - `sink` is what programs configure
+//! - `writer` fences, and appends each shipment once
+//! - `shape` turns staged records into columns
+//! - `schema` matches these columns with those of a table
+//! - `data` writes Parquet files, and `scalar` finds their partitions and statistics
+
+pub(crate) mod data;
+pub(crate) mod scalar;
+pub(crate) mod schema;
+pub(crate) mod shape;
+pub(crate) mod sink;
+pub(crate) mod writer;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use arrow_schema::Fields;
+use millpond_connector::{Error, ErrorKind, Result};
+
+use self::data::DataFile;
+use self::scalar::Partition;
+use self::shape::Shape;
+use crate::files::ObjectFiles;
+
+/// Maximum number of attempts to commit while other writers win the race.
+const ATTEMPTS: u32 = 100;
+/// Files that are older are not committed, because a cleanup could mistake them for those of a dead process.
+pub(crate) const UNCOMMITTED_LIMIT_MS: i64 = 3_600_000;
+
+/// What a table records about one writer (docs/formats.md, "Tables").
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Marks {
+    /// Time of the last batch whose rows are in the table; 0 if there is none.
+    pub(crate) batch_ms: u64,
+    /// The highest epoch of the task so far.
+    pub(crate) epoch: u64,
+    /// Number of fences so far. Only the process that has made the last one may commit.
+    pub(crate) fence: u64,
+}
+
+impl Marks {
+    pub(crate) fn read(writer: &str, get: impl Fn(&str) -> Option<u64>) -> Self {
+        let [batch_ms, epoch, fence] = Marks::default().named(writer).map(|(name, _)| get(&name).unwrap_or(0));
+        Marks { batch_ms, epoch, fence }
+    }
+
+    pub(crate) fn named(self, writer: &str) -> [(String, u64); 3] {
+        [("", self.batch_ms), ("/epoch", self.epoch), ("/fence", self.fence)]
+            .map(|(suffix, value)| (format!("{writer}{suffix}"), value))
+    }
+}
+
+/// What the program says about its table.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Definition {
+    pub(crate) partition_by: Vec<String>,
+    pub(crate) properties: BTreeMap<String, String>,
+}
+
+/// How records are written to a table.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Layout {
+    /// The columns of the records, with the types of the table.
+    pub(crate) fields: Fields,
+    /// Positions of the partition columns.
+    pub(crate) partition_by: Vec<usize>,
+    /// Positions of the columns that files contain.
+    pub(crate) stored: Vec<usize>,
+}
+
+/// One commit of a writer.
+pub(crate) struct Commit<'a> {
+    pub(crate) writer: &'a str,
+    pub(crate) marks: Marks,
+    /// The commit adds the columns that the table lacks.
+    pub(crate) shape: &'a Shape,
+    pub(crate) files: &'a [DataFile],
+}
+
+/// A table format. All methods refer to the version that was read last.
+pub(crate) trait Log: Send {
+    /// Returns the files below the table's location.
+    fn files(&self) -> &ObjectFiles;
+
+    /// Reads the newest version.
+    fn refresh(&mut self) -> Result<()>;
+
+    fn marks(&self, writer: &str) -> Marks;
+
+    /// Fails if the table has unsupported features, or cannot take these records. Sends no request.
+    fn layout(&self, shape: &Shape) -> Result<Layout>;
+
+    /// Returns a path for a new data file.
+    fn new_path(&self, layout: &Layout, partition: &Partition) -> Result<String>;
+
+    /// Writes the next version. Returns false if there is one already, which can be this one if an answer was lost.
+    fn commit(&mut self, commit: &Commit<'_>) -> Result<bool>;
+
+    /// Starts the background work that one writer does for all. It ends with the log, or with the writer's fence.
+    fn start_upkeep(&mut self, _writer: &str, _fence: u64) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Repeats an attempt to commit until it returns a result. Random pauses separate the writers that race.
+pub(crate) fn race<T>(files: &ObjectFiles, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    for lost in 0..ATTEMPTS {
+        if let Some(result) = attempt()? {
+            return Ok(result);
+        }
+        files.check_cancelled()?;
+        std::thread::sleep(Duration::from_millis(random()? as u64 % (4 << lost.min(8))));
+    }
+    Err(Error::new(ErrorKind::Retry, format!("other writers have won the race for a commit {ATTEMPTS} times")))
+}
+
+pub(crate) fn random() -> Result<u128> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| Error::new(ErrorKind::Retry, format!("cannot get random bytes: {error}")))?;
+    Ok(u128::from_le_bytes(bytes))
+}
+
+#[expect(clippy::disallowed_methods, reason = "other programs and the store compare it with their clocks")]
+pub(crate) fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+}
+
+pub(crate) fn unsupported(feature: &str) -> Error {
+    Error::configuration(format!(
+        "the table uses {feature}, which this sink does not support. Write to a table without it"
+    ))
+}

@@ -1,0 +1,116 @@
+//! Single values of columns: partitions, and the bounds by which readers skip files.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{Date32Type, Int8Type, Int16Type, Int32Type, Int64Type, TimestampMicrosecondType};
+use arrow_array::{Array, RecordBatch, UInt32Array};
+use arrow_schema::{DataType, FieldRef};
+use millpond_connector::Result;
+
+use super::Layout;
+use super::data::failed;
+
+/// Longer texts are not recorded as bounds, because every reader loads all bounds.
+const BOUND_LIMIT_BYTES: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scalar<'a> {
+    Bool(bool),
+    Int(i32),
+    Long(i64),
+    /// Days since 1970.
+    Date(i32),
+    /// Microseconds since 1970.
+    Timestamp(i64),
+    Text(Cow<'a, str>),
+}
+
+/// The values of the partition columns.
+pub(crate) type Partition = Vec<Option<Scalar<'static>>>;
+
+impl Scalar<'_> {
+    fn into_owned(self) -> Scalar<'static> {
+        match self {
+            Scalar::Bool(value) => Scalar::Bool(value),
+            Scalar::Int(value) => Scalar::Int(value),
+            Scalar::Long(value) => Scalar::Long(value),
+            Scalar::Date(value) => Scalar::Date(value),
+            Scalar::Timestamp(value) => Scalar::Timestamp(value),
+            Scalar::Text(text) => Scalar::Text(text.into_owned().into()),
+        }
+    }
+}
+
+/// Returns the values of a column; none if it has another type than a [`Scalar`].
+fn scalars<'a>(column: &'a dyn Array) -> Vec<Option<Scalar<'a>>> {
+    fn all<'a, T>(
+        values: impl IntoIterator<Item = Option<T>>,
+        of: impl Fn(T) -> Scalar<'a>,
+    ) -> Vec<Option<Scalar<'a>>> {
+        values.into_iter().map(|value| value.map(&of)).collect()
+    }
+    match column.data_type() {
+        DataType::Boolean => all(column.as_boolean(), Scalar::Bool),
+        DataType::Int8 => all(column.as_primitive::<Int8Type>(), |value| Scalar::Int(value.into())),
+        DataType::Int16 => all(column.as_primitive::<Int16Type>(), |value| Scalar::Int(value.into())),
+        DataType::Int32 => all(column.as_primitive::<Int32Type>(), Scalar::Int),
+        DataType::Int64 => all(column.as_primitive::<Int64Type>(), Scalar::Long),
+        DataType::Date32 => all(column.as_primitive::<Date32Type>(), Scalar::Date),
+        DataType::Timestamp(..) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::Timestamp),
+        DataType::Utf8 => all(column.as_string::<i32>(), |text: &'a str| Scalar::Text(text.into())),
+        _ => Vec::new(),
+    }
+}
+
+/// Divides rows by their partition, and keeps the columns that files contain.
+pub(super) fn split(rows: &RecordBatch, layout: &Layout) -> Result<Vec<(Partition, RecordBatch)>> {
+    let stored = rows.project(&layout.stored).map_err(failed)?;
+    if layout.partition_by.is_empty() && rows.num_rows() > 0 {
+        return Ok(vec![(Vec::new(), stored)]);
+    }
+    let columns: Vec<_> = layout.partition_by.iter().map(|at| scalars(rows.column(*at))).collect();
+    let (mut groups, mut key) = (BTreeMap::<Vec<_>, Vec<u32>>::new(), Vec::new());
+    for row in 0..rows.num_rows() {
+        key.clear();
+        key.extend(columns.iter().map(|column| &column[row]));
+        match groups.get_mut(&key) {
+            Some(group) => group.push(row as u32),
+            None => drop(groups.insert(key.clone(), vec![row as u32])),
+        }
+    }
+    let mut parts = Vec::new();
+    for (key, group) in groups {
+        let partition = key.into_iter().map(|value| value.clone().map(Scalar::into_owned)).collect();
+        let rows = arrow_select::take::take_record_batch(&stored, &UInt32Array::from(group)).map_err(failed)?;
+        parts.push((partition, rows));
+    }
+    Ok(parts)
+}
+
+/// What is known about a column of a file.
+pub(crate) struct Statistics {
+    pub(crate) field: FieldRef,
+    pub(crate) nulls: i64,
+    bounds: Option<[Scalar<'static>; 2]>,
+}
+
+impl Statistics {
+    pub(super) fn new(field: &FieldRef) -> Self {
+        Statistics { field: field.clone(), nulls: 0, bounds: None }
+    }
+
+    pub(super) fn add(&mut self, column: &dyn Array) {
+        self.nulls += column.null_count() as i64;
+        let values = scalars(column);
+        let all = || values.iter().flatten().chain(self.bounds.iter().flatten());
+        self.bounds = all().min().zip(all().max()).map(|(min, max)| [min, max].map(|bound| bound.clone().into_owned()));
+    }
+
+    /// Returns the smallest and the largest value.
+    pub(crate) fn bounds(&self) -> Option<&[Scalar<'static>; 2]> {
+        let is_long = |bound: &Scalar<'_>| matches!(bound, Scalar::Text(text) if text.len() > BOUND_LIMIT_BYTES);
+        self.bounds.as_ref().filter(|bounds| !bounds.iter().any(is_long))
+    }
+}

@@ -1,0 +1,154 @@
+//! Matches the columns of records with the schema of a table, and adds those that it lacks.
+//!
+//! Delta and Iceberg both write schemas as JSON, with other words. The JSON is changed in place, which keeps comments and
+//! whatever else other programs have put there.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field, Fields};
+use millpond_connector::{Error, Result};
+use serde_json::{Value, json};
+
+/// Where a schema has a type.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Slot {
+    Field,
+    Element,
+    Key,
+    Value,
+}
+
+/// The words of a table format. `holder` is the JSON object with the slot: a field, a list or a map.
+pub(crate) trait Dialect {
+    /// Returns the name of a type that the formats call differently.
+    fn name(&self, data: &DataType) -> Option<&'static str>;
+
+    /// Returns the key of the slot's type.
+    fn key(&self, slot: Slot) -> &'static str;
+
+    /// Adds what a new slot has besides its type. All new slots but keys may be null, so that a later program can leave them out.
+    fn add(&mut self, holder: &mut Value, slot: Slot) -> Result<()>;
+
+    fn is_required(&self, holder: &Value, slot: Slot) -> bool;
+
+    /// Returns the number by which Parquet files name the slot.
+    fn id(&self, holder: &Value, slot: Slot) -> Option<i64>;
+}
+
+pub(crate) fn empty() -> Value {
+    json!({"type": "struct", "fields": []})
+}
+
+/// Returns the elements of a JSON array; none if it is something else.
+pub(crate) fn elements(array: &Value) -> &[Value] {
+    array.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Adds missing fields to `schema`, and returns `wanted` as they are written. `path` precedes their names in messages.
+pub(crate) fn merge(dialect: &mut dyn Dialect, schema: &mut Value, wanted: &Fields, path: &str) -> Result<Fields> {
+    let fields = schema.get_mut("fields").and_then(Value::as_array_mut);
+    let fields = fields.ok_or_else(|| Error::configuration("the schema of the table is malformed"))?;
+    let name_of = |field: &Value| field["name"].as_str().unwrap_or_default().to_owned();
+    let mut written = Vec::new();
+    for field in wanted {
+        let name = field.name();
+        let found = fields.iter().position(|other| name_of(other).to_lowercase() == name.to_lowercase());
+        let at = found.unwrap_or_else(|| {
+            fields.push(json!({"name": name}));
+            fields.len() - 1
+        });
+        let other = name_of(&fields[at]);
+        if other != *name || name.is_empty() {
+            let what = format!("columns `{path}{name}` and `{path}{other}` differ only in case: rename the field");
+            return Err(Error::configuration(what));
+        }
+        written.push(merge_slot(dialect, &mut fields[at], Slot::Field, field, path)?);
+    }
+    let required = fields.iter().filter(|field| dialect.is_required(field, Slot::Field));
+    match required.map(name_of).find(|name| wanted.find(name).is_none()) {
+        Some(name) => Err(Error::configuration(format!("the table requires column `{path}{name}`: add the field"))),
+        None => Ok(written.into()),
+    }
+}
+
+fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted: &Field, path: &str) -> Result<Field> {
+    let (key, name, own) = (dialect.key(slot), format!("{path}{}", wanted.name()), wanted.data_type());
+    let own_name = type_name(dialect, own);
+    if holder[key].is_null() {
+        holder[key] = match own {
+            DataType::Struct(_) => empty(),
+            _ if own.is_nested() => json!({"type": own_name}),
+            _ => json!(own_name),
+        };
+        dialect.add(holder, slot)?;
+    }
+    let is_required = slot == Slot::Key || dialect.is_required(holder, slot);
+    if is_required && wanted.is_nullable() {
+        return Err(Error::configuration(format!("the table requires column `{name}`: its field cannot be an Option")));
+    }
+    let id = dialect.id(holder, slot).map(|id| ("PARQUET:field_id".to_owned(), id.to_string()));
+    let (found, path) = (&mut holder[key], format!("{name}."));
+    let found_name = found["type"].as_str().or(found.as_str()).unwrap_or_default().replace(' ', "");
+    let differs = || {
+        Error::configuration(format!(
+            "column `{name}` is {found_name} in the table, and {own_name} in the records: change the field, or give it a new name"
+        ))
+    };
+    let data = match own {
+        _ if own.is_integer() => [DataType::Int64, DataType::Int32, DataType::Int16, DataType::Int8]
+            .into_iter()
+            .find(|wide| wide.primitive_width() >= own.primitive_width() && type_name(dialect, wide) == found_name)
+            .ok_or_else(differs)?,
+        _ if found_name != own_name || own.is_nested() != found.is_object() => return Err(differs()),
+        DataType::Struct(fields) => DataType::Struct(merge(dialect, found, fields, &path)?),
+        DataType::List(element) => DataType::List(Arc::new(merge_slot(dialect, found, Slot::Element, element, &path)?)),
+        DataType::Map(entries, _) => {
+            let DataType::Struct(pair) = entries.data_type() else { return Err(differs()) };
+            let slots = [Slot::Key, Slot::Value].into_iter().zip(pair);
+            let pair = slots.map(|(slot, field)| merge_slot(dialect, found, slot, field, &path));
+            DataType::Map(Arc::new(Field::new_struct("key_value", pair.collect::<Result<Fields>>()?, false)), false)
+        }
+        _ => own.clone(),
+    };
+    Ok(Field::new(wanted.name(), data, !is_required).with_metadata(HashMap::from_iter(id)))
+}
+
+fn type_name(dialect: &dyn Dialect, data: &DataType) -> String {
+    let name = match data {
+        DataType::Boolean => "boolean",
+        DataType::Int64 => "long",
+        DataType::Float32 => "float",
+        DataType::Float64 => "double",
+        DataType::Utf8 => "string",
+        DataType::Binary => "binary",
+        DataType::Date32 => "date",
+        DataType::Decimal128(precision, scale) => return format!("decimal({precision},{scale})"),
+        DataType::Struct(_) => "struct",
+        DataType::Map(..) => "map",
+        _ => return dialect.name(data).map_or_else(|| data.to_string(), str::to_owned),
+    };
+    name.to_owned()
+}
+
+/// Returns the positions of a table's partition columns. `wanted` are those of the program, if it names any.
+pub(crate) fn partition_columns(fields: &Fields, of_table: &[String], wanted: &[String]) -> Result<Vec<usize>> {
+    if !wanted.is_empty() && wanted != of_table {
+        let what = format!("the table is partitioned by {of_table:?}, not by {wanted:?}: change `partition_by`");
+        return Err(Error::configuration(what));
+    }
+    let mut positions = Vec::new();
+    for name in of_table {
+        let refused = |why| Error::configuration(format!("cannot partition by `{name}`: {why}"));
+        let (at, field) = fields.find(name).ok_or_else(|| refused("the records have no such column"))?;
+        let data = field.data_type();
+        if !data.is_integer() && !matches!(data, DataType::Utf8 | DataType::Boolean | DataType::Date32) {
+            return Err(refused("choose text, a whole number, a bool or a date"));
+        }
+        if positions.contains(&at) {
+            return Err(refused("it is named twice"));
+        }
+        positions.push(at);
+    }
+    Ok(positions)
+}

@@ -1,0 +1,109 @@
+//! [`TableSink`]: the settings that the sinks for Delta and Iceberg share.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millpond_columns::Columns;
+use serde::de::DeserializeOwned;
+
+use super::Definition;
+use super::shape::{ColumnType, ColumnTypes, Shape};
+use super::writer::{Open, Writer};
+use crate::{ObjectSink, Parquet};
+
+/// Appends records of type `T` to a table, exactly once. You create it as a `DeltaSink` or an `IcebergSink`.
+///
+/// Each batch is staged as [`ObjectSink`] does. After a minute, or at 128 MiB, the staged batches become one commit of the table.
+/// The start creates the table, or adds the columns that it lacks. It fails with
+/// [`ErrorKind::Configuration`](millpond_connector::ErrorKind::Configuration) if the table cannot take the records.
+///
+/// ```
+/// use millpond::objects::ColumnType;
+/// use millpond::prelude::*;
+///
+/// fn write(visits: DStream<(String, String, u64)>) {
+///     let sink = DeltaSink::to("s3://shop/visits")
+///         .columns(["day", "page", "visits"])
+///         .column_type("day", ColumnType::Date)
+///         .partition_by(["day"])
+///         .property("delta.appendOnly", "true")
+///         .commit_interval(Duration::from_secs(10))
+///         .commit_limit_bytes(64 << 20);
+///     visits.sink("visits", sink);
+/// }
+/// ```
+#[derive(Debug)]
+pub struct TableSink<T, F> {
+    pub(crate) format: F,
+    pub(crate) definition: Definition,
+    pub(crate) commit_interval: Duration,
+    commit_limit_bytes: u64,
+    names: Vec<String>,
+    types: ColumnTypes,
+    encoder: Parquet<T>,
+}
+
+impl<T, F> TableSink<T, F> {
+    pub(crate) fn new(format: F) -> Self {
+        TableSink {
+            format,
+            definition: Definition::default(),
+            commit_interval: Duration::from_secs(60),
+            commit_limit_bytes: 128 << 20,
+            names: Vec::new(),
+            types: ColumnTypes::new(),
+            encoder: Parquet(PhantomData),
+        }
+    }
+
+    /// Names the columns of records that are tuples or single values. Default: `_1`, `_2` ..., or `value`.
+    pub fn columns<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
+        self.names = names.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Stores a column as a timestamp, a date or a decimal. A value that cannot be converted fails its batch.
+    pub fn column_type(mut self, name: impl Into<String>, to: ColumnType) -> Self {
+        self.types.insert(name.into(), to);
+        self
+    }
+
+    /// Partitions a new table by these columns: text, whole numbers, bools or dates. An existing table must have the same ones.
+    /// Default: those of the existing table, or none.
+    pub fn partition_by<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
+        self.definition.partition_by = names.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Sets a property of a new table. An existing table keeps its properties.
+    pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.definition.properties.insert(key.into(), value.into());
+        self
+    }
+
+    /// Time after which staged rows are committed to the table, however few. Default: one minute.
+    ///
+    /// With zero, each batch waits until its rows are in the table.
+    pub fn commit_interval(mut self, interval: Duration) -> Self {
+        self.commit_interval = interval;
+        self
+    }
+
+    /// Size at which staged rows are committed to the table, before compression. A batch is never divided. Default: 128 MiB; at
+    /// most 512 MiB.
+    pub fn commit_limit_bytes(mut self, bytes: u64) -> Self {
+        self.commit_limit_bytes = bytes;
+        self
+    }
+
+    /// Returns the object sink that stages for the table `name`, and its encoder.
+    pub(crate) fn build(self, name: String, open: Open) -> (ObjectSink, Parquet<T>)
+    where
+        T: DeserializeOwned,
+    {
+        let shape = Columns::of::<T>(&self.names).and_then(|columns| Shape::new(columns, &self.types));
+        let sink = ObjectSink::table(Arc::new(Writer::new(name, shape, open)));
+        (sink.object_interval(self.commit_interval).object_limit_bytes(self.commit_limit_bytes), self.encoder)
+    }
+}

@@ -1,0 +1,206 @@
+//! Fences a table, and appends each shipment to it once.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use millpond_connector::sink::{Records, SinkStart};
+use millpond_connector::{Error, ErrorKind, Result};
+
+use super::data::{self, DataFile};
+use super::shape::Shape;
+use super::{Commit, Layout, Log, Marks, UNCOMMITTED_LIMIT_MS, now_ms, race};
+use crate::files::ObjectFiles;
+use crate::format::{Stage, Table};
+
+/// Connects to a table, with a client of its own.
+pub(crate) type Open = Box<dyn Fn(&Shape) -> Result<Box<dyn Log>> + Send + Sync>;
+
+pub(crate) struct Writer {
+    name: String,
+    shape: Result<Shape, Arc<Error>>,
+    open: Open,
+    fenced: Mutex<Option<Fenced>>,
+    /// The client of `fenced`, which can be cancelled while that is locked.
+    client: Mutex<Option<ObjectFiles>>,
+}
+
+struct Fenced {
+    log: Box<dyn Log>,
+    writer: String,
+    marks: Marks,
+    /// Kept after a failed commit, so that each attempt does not leave another copy in the store.
+    written: Option<Written>,
+}
+
+struct Written {
+    last_ms: u64,
+    began_ms: i64,
+    shape: Shape,
+    layout: Layout,
+    files: Vec<DataFile>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Writer {
+    pub(crate) fn new(name: String, shape: Result<Shape>, open: Open) -> Self {
+        Writer { name, shape: shape.map_err(Arc::new), open, fenced: Mutex::default(), client: Mutex::default() }
+    }
+
+    fn shape(&self) -> Result<&Shape> {
+        self.shape.as_ref().map_err(|reason| {
+            Error::configuration("these records cannot be rows of a table").with_source(Arc::clone(reason))
+        })
+    }
+
+    fn take_over(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<Fenced> {
+        let (shape, writer) = (self.shape()?, format!("millpond/{}/{}", start.application, start.name));
+        let mut log = (self.open)(shape)?;
+        let marks = race(&log.files().clone(), || {
+            log.refresh()?;
+            log.layout(shape)?;
+            let before = log.marks(&writer);
+            start.check_epoch(before.epoch)?;
+            // Read after the table: the last owner may still commit, and it stages before it appends.
+            let staged_ms = (stage.cursor)()?.map_or(0, |cursor| cursor.batch.as_ms());
+            let known_fences = stage.outbox.map_or(Ok(u64::MAX), |outbox| outbox.fences())?;
+            if before.batch_ms > staged_ms || before.fence > known_fences {
+                return Err(newer(&writer));
+            }
+            let marks = Marks { epoch: before.epoch.max(start.epoch), fence: before.fence + 1, ..before };
+            if let Some(outbox) = stage.outbox.filter(|_| marks.fence > known_fences) {
+                outbox.set_fences(marks.fence)?;
+            }
+            Ok(log.commit(&Commit { writer: &writer, marks, shape, files: &[] })?.then_some(marks))
+        })?;
+        if task == 0 {
+            log.start_upkeep(&writer, marks.fence)?;
+        }
+        Ok(Fenced { log, writer, marks, written: None })
+    }
+}
+
+impl fmt::Debug for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl Table for Writer {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn description(&self) -> Result<Arc<[u8]>> {
+        Ok(self.shape()?.description())
+    }
+
+    fn files(&self) -> Result<ObjectFiles> {
+        Ok((self.open)(self.shape()?).map_err(|error| error.context(&self.name))?.files().clone())
+    }
+
+    fn check(&self, records: &Records) -> Result<()> {
+        self.shape()?.check(records).map_err(|error| error.context(&self.name))
+    }
+
+    fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()> {
+        self.cancel();
+        let fenced = self.take_over(start, task, stage).map_err(|error| error.context(&self.name))?;
+        *lock(&self.client) = Some(fenced.log.files().clone());
+        *lock(&self.fenced) = Some(fenced);
+        Ok(())
+    }
+
+    fn append(&self, batches_ms: RangeInclusive<u64>, staged: &mut dyn Iterator<Item = Result<Vec<u8>>>) -> Result<()> {
+        let mut fenced = lock(&self.fenced);
+        let fenced = fenced.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "the table sink has stopped"))?;
+        fenced.append(&batches_ms, staged).map_err(|error| error.context(&self.name))
+    }
+
+    fn cancel(&self) {
+        if let Some(client) = lock(&self.client).take() {
+            client.cancel();
+        }
+        *lock(&self.fenced) = None;
+    }
+}
+
+impl Fenced {
+    fn append(
+        &mut self,
+        batches_ms: &RangeInclusive<u64>,
+        staged: &mut dyn Iterator<Item = Result<Vec<u8>>>,
+    ) -> Result<()> {
+        if self.has(batches_ms)? {
+            return Ok(());
+        }
+        let last_ms = *batches_ms.end();
+        let written = match self.written.take() {
+            Some(written) if written.last_ms == last_ms && self.accepts(&written)? => written,
+            _ => {
+                let Some(first) = staged.next().transpose()? else { return Ok(()) };
+                let (shape, began_ms) = (Shape::of_staged(&first)?, now_ms());
+                let layout = self.layout(&shape)?;
+                let files = data::write(&*self.log, &shape, &layout, &mut std::iter::once(Ok(first)).chain(staged))?;
+                Written { last_ms, began_ms, shape, layout, files }
+            }
+        };
+        fail::fail_point!(crate::failpoint::TABLE_FILES_WRITTEN);
+        let committed = race(&self.log.files().clone(), || {
+            if self.has(batches_ms)? {
+                return Ok(Some(()));
+            }
+            if !self.accepts(&written)? {
+                return Err(Error::new(ErrorKind::Retry, "new files are out of date, and are written again"));
+            }
+            let marks = Marks { batch_ms: last_ms, ..self.marks };
+            let commit = Commit { writer: &self.writer, marks, shape: &written.shape, files: &written.files };
+            Ok(self.log.commit(&commit)?.then_some(()))
+        });
+        self.written = committed.is_err().then_some(written);
+        committed
+    }
+
+    /// Reads the commits that this writer has missed, and returns whether the table has these batches.
+    fn has(&mut self, batches_ms: &RangeInclusive<u64>) -> Result<bool> {
+        self.log.refresh()?;
+        let (writer, found) = (&self.writer, self.log.marks(&self.writer));
+        if found.epoch > self.marks.epoch || found.fence > self.marks.fence {
+            let what = format!("another process has taken over `{writer}` with epoch {}, and continues", found.epoch);
+            return Err(Error::new(ErrorKind::TakenOver, what));
+        }
+        if found.fence < self.marks.fence {
+            let what = format!(
+                "the table has lost the commits of `{writer}`: it was deleted or replaced. Restore it, or start again to continue \
+                 without the earlier rows"
+            );
+            return Err(Error::new(ErrorKind::Restore, what));
+        }
+        if found.batch_ms != *batches_ms.end() && found.batch_ms >= *batches_ms.start() {
+            return Err(newer(writer));
+        }
+        Ok(found.batch_ms == *batches_ms.end())
+    }
+
+    fn accepts(&self, written: &Written) -> Result<bool> {
+        let is_recent = now_ms() - written.began_ms < UNCOMMITTED_LIMIT_MS;
+        Ok(is_recent && self.layout(&written.shape)? == written.layout)
+    }
+
+    fn layout(&self, shape: &Shape) -> Result<Layout> {
+        self.log.layout(shape).map_err(|reason| {
+            Error::new(ErrorKind::Restore, "the table was changed, and cannot take the staged rows").with_source(reason)
+        })
+    }
+}
+
+fn newer(writer: &str) -> Error {
+    let what = format!(
+        "the table has commits of `{writer}` that this pipeline has not made: its directory is new, or an older copy. Restore the \
+         newest copy, or give the sink another name to append anyway"
+    );
+    Error::new(ErrorKind::Restore, what)
+}

@@ -1,0 +1,85 @@
+//! What only Iceberg has: a catalog, and manifests.
+
+use millpond::ErrorKind;
+use millpond::prelude::*;
+use millpond::sink::EncodedSink;
+use millpond_chaos::{IcebergCatalog, Link, S3Server};
+
+use crate::support::{Machine, Table, assert_says, order, sink};
+
+#[test]
+fn an_iceberg_table_with_an_unsupported_feature_is_refused_by_name() {
+    for (create, name) in [
+        ("create(properties={'format-version': '1'})", "format version 1"),
+        ("create().update_spec().add_field('id', 'bucket[4]').commit()", "bucket[4]"),
+    ] {
+        let table = Table::iceberg();
+        table.python(create);
+        assert_says(Machine::new().refusal(sink!(table)), name);
+    }
+}
+
+#[test]
+fn manifests_are_merged_and_deleted_rows_stay_deleted() {
+    let (table, machine) = (Table::iceberg(), Machine::new());
+    let mut started = machine.start(sink!(table, property("commit.manifest.min-count-to-merge", "3"))).unwrap();
+    started.commit_each(0..4);
+    let entries = "t = table(); [manifest] = t.current_snapshot().manifests(t.io)
+print(sorted((e.sequence_number, int(e.status)) for e in manifest.fetch_manifest_entry(t.io)))
+print(t.current_snapshot().summary['total-records'], len(list(t.scan('id = 2').plan_files())))";
+    assert_eq!(table.python(entries), "[(2, 0), (3, 0), (4, 0), (5, 1)]\n4 1");
+    table.python("table().delete('id = 2')");
+    started.commit_each(4..8);
+    assert_eq!(table.ids(), [0, 1, 3, 4, 5, 6, 7]);
+}
+
+#[test]
+fn lost_requests_lost_answers_and_expired_tokens_double_nothing_on_s3() {
+    let (table, machine, s3) = (Table::iceberg(), Machine::new(), S3Server::shared());
+    let (Table::Iceberg { name, .. }, bucket) = (&table, s3.create_bucket().unwrap()) else { unreachable!() };
+    table.python(&format!(
+        "s = create().schema(); catalog().drop_table(NAME); catalog().create_table(NAME, s, 's3://{bucket}/t')"
+    ));
+    let link = Link::to(IcebergCatalog::shared().port()).unwrap();
+    let url = format!("http://127.0.0.1:{}", link.port());
+    let sink = IcebergSink::to(&url, name).oauth(&format!("{url}/v1/oauth/tokens"), "me", "secret", "catalog");
+    let sink = s3.settings().into_iter().fold(sink, |sink, (key, value)| sink.storage_setting(key, value));
+    let mut started = machine.start(sink.commit_interval(Duration::ZERO).into_parts()).unwrap();
+    for (id, lose) in [(0, Link::lose_answer as fn(&Link, &[u8])), (2, Link::lose_message)] {
+        lose(&link, b"add-snapshot");
+        // The thread that ships can have tried, and failed, before the commit asks it.
+        let outcome = started.commit(&[order(id)]).map_err(|error| error.kind());
+        assert!(link.has_lost() && matches!(outcome, Ok(()) | Err(ErrorKind::Retry)), "{outcome:?}");
+        started.commit_each(id + 1..id + 2);
+    }
+    link.answer(
+        b"Bearer client-credentials-token",
+        "HTTP/1.1 401 Expired\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+    );
+    started.commit_each(4..5);
+    assert!(link.has_lost());
+    let [endpoint, _, region, user, secret] = s3.settings().map(|(_, value)| value);
+    let read = format!(
+        "t = table(); t.io = type(t.io)({{'s3.endpoint': '{endpoint}', 's3.region': '{region}', 's3.access-key-id': '{user}', \
+         's3.secret-access-key': '{secret}'}}); print(sorted(t.scan().to_arrow()['id'].to_pylist()))"
+    );
+    assert_eq!(table.python(&read), "[0, 1, 2, 3, 4]");
+    assert_eq!(s3.list(&bucket, "t/data/").unwrap().len(), 5, "a second attempt uses the files of the first");
+}
+
+#[test]
+fn a_wrong_catalog_and_a_damaged_manifest_list_are_errors() {
+    let url = IcebergCatalog::shared().url();
+    for (url, name, says) in [
+        (url.clone(), "orders", "with its namespace"),
+        (url.replace("http", "https"), "shop.orders", "the catalog does not answer"),
+        (format!("{url}/wrong"), "shop.orders", "the catalog refuses to send its settings"),
+        ("no url".into(), "shop.orders", "is malformed"),
+    ] {
+        assert_says(Machine::new().refusal(IcebergSink::to(url, name).into_parts()), says);
+    }
+    let (table, machine) = (Table::iceberg(), Machine::new());
+    machine.start(sink!(table)).unwrap().commit_each(0..1);
+    table.python("path = table().current_snapshot().manifest_list[7:]; os.truncate(path, os.path.getsize(path) - 20)");
+    assert_says(machine.refusal(sink!(table)), "millpond.avro is damaged");
+}

@@ -1,0 +1,70 @@
+"""What the tests ask of other programs. `DELTA` is the directory of a table, or `CATALOG` and `NAME` name one."""
+
+import glob, json, os, time
+import deltalake, pyarrow
+
+
+def catalog():
+    from pyiceberg.catalog.rest import RestCatalog
+
+    return RestCatalog("test", uri=CATALOG)
+
+
+def table():
+    return deltalake.DeltaTable(DELTA) if DELTA else catalog().load_table(NAME)
+
+
+def read(condition="true"):
+    """Readers skip files by the statistics of the columns in the condition."""
+    if not DELTA:
+        return table().scan(condition).to_arrow()
+    query = deltalake.QueryBuilder().register("t", table()).execute(f"select * from t where {condition}")
+    return pyarrow.table(query.read_all())
+
+
+def duck(condition="true"):
+    import duckdb, duckdb_extension_delta
+
+    duckdb.load_extension(glob.glob(duckdb_extension_delta.__path__[0] + "/extensions/*/delta.duckdb_extension")[0])
+    return duckdb.sql(f"from delta_scan('{DELTA}') where {condition}").to_arrow_table()
+
+
+def show(rows):
+    def plain(value):
+        return value.timestamp() if hasattr(value, "timestamp") else str(value)
+
+    print(json.dumps(sorted(rows.to_pylist(), key=lambda row: row["id"]), default=plain))
+
+
+def orders(reader=read):
+    exists = glob.glob(DELTA + "/_delta_log/*.json") if DELTA else catalog().table_exists(NAME)
+    for row in reader().to_pylist() if exists else []:
+        print(row["id"], row["shop"])
+
+
+def actions(kind):
+    lines = [json.loads(line) for path in sorted(glob.glob(DELTA + "/_delta_log/*.json")) for line in open(path)]
+    return [line[kind] for line in lines if kind in line]
+
+
+def data_files():
+    return glob.glob(DELTA + "/**/millpond-*.parquet", recursive=True)
+
+
+def age(paths, days):
+    for path in paths:
+        os.utime(path, (time.time() - days * 86400,) * 2)
+
+
+def create(id_type=pyarrow.int64(), properties={}, more=[]):
+    schema = pyarrow.schema([pyarrow.field("id", id_type, nullable=False), ("shop", pyarrow.string()), *more])
+    if DELTA:
+        return deltalake.DeltaTable.create(DELTA, schema, configuration=properties)
+    catalog().create_namespace_if_not_exists("shop")
+    return catalog().create_table(NAME, schema, properties=properties)
+
+
+def append(id):
+    rows = pyarrow.Table.from_pylist([{"id": id, "shop": f"shop-{id % 2}"}], pyarrow.schema(
+        table().schema().to_arrow() if DELTA else table().schema().as_arrow()))
+    deltalake.write_deltalake(DELTA, rows, mode="append") if DELTA else table().append(rows)
