@@ -73,6 +73,8 @@ pub struct Console {
     subject: Subject,
     access: Access,
     mounted: Vec<(String, Arc<Handler>)>,
+    /// Markup for the header.
+    links: String,
 }
 
 #[derive(Clone)]
@@ -127,7 +129,7 @@ struct Shown {
 impl Console {
     /// Creates the console of an application.
     pub fn new(application: Arc<dyn Application>, access: Access) -> Self {
-        Console { subject: Subject::Application(application), access, mounted: Vec::new() }
+        Console { subject: Subject::Application(application), access, mounted: Vec::new(), links: String::new() }
     }
 
     /// Creates the console of a process in a cluster. Its page shows the whole application, `/cluster` has the same as JSON, and the
@@ -140,7 +142,7 @@ impl Console {
     /// # }
     /// ```
     pub fn of_cluster(member: Arc<dyn ClusterMember>, access: Access) -> Self {
-        Console { subject: Subject::Cluster(member), access, mounted: Vec::new() }
+        Console { subject: Subject::Cluster(member), access, mounted: Vec::new(), links: String::new() }
     }
 
     /// Adds a page or an answer at `path` and below it. The handler receives requests of any method that have passed the
@@ -151,6 +153,19 @@ impl Console {
     pub fn mount(&mut self, path: &str, handler: impl Fn(&Request) -> Response + Send + Sync + 'static) {
         assert!(path.starts_with('/'), "the path `{path}` does not begin with a slash");
         self.mounted.push((path.trim_end_matches('/').to_owned(), Arc::new(handler)));
+    }
+
+    /// Adds a link to a mounted page to the header.
+    ///
+    /// ```
+    /// # fn f(console: &mut millpond_console::Console) {
+    /// console.link("Version", "/version");
+    /// # }
+    /// ```
+    pub fn link(&mut self, title: &str, path: &str) {
+        let escaped = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
+        // Relative, because a proxy may serve the console below a prefix.
+        self.links += &format!("<a href=\"./{}\">{}</a>", escaped(path.trim_start_matches('/')), escaped(title));
     }
 
     /// Answers a request.
@@ -194,8 +209,8 @@ impl Console {
         match (&self.subject, path) {
             // Without a server that keeps the connection, the browser asks again after `retry`.
             (_, "/events") => Response::new(200, "text/event-stream", format!("retry: 500\n\n{}", self.event())),
-            (Subject::Application(_), "/") => page::response(page::APPLICATION),
-            (Subject::Cluster(_), "/") => page::response(page::CLUSTER),
+            (Subject::Application(_), "/") => page::response(&page::APPLICATION.replace("<!--links-->", &self.links)),
+            (Subject::Cluster(_), "/") => page::response(&page::CLUSTER.replace("<!--links-->", &self.links)),
             (Subject::Application(_), "/status") | (Subject::Cluster(_), "/cluster") => {
                 Response::new(200, "application/json", self.json())
             }
@@ -301,6 +316,13 @@ mod tests {
         assert_eq!(get(&console, "/events"), (200, format!("retry: 500\n\ndata: {body}\n\n")));
         assert_eq!(get(&console, "/metrics"), (200, "millpond_batches_total 3\n".into()));
         assert_eq!(get(&console, "/nothing").0, 404);
+    }
+
+    #[test]
+    fn links_are_relative_and_escaped() {
+        let mut console = console(Status::default());
+        console.link("<Q&A>", "/q\"a");
+        assert!(get(&console, "/").1.contains(r#"<a href="./q&quot;a">&lt;Q&amp;A></a>"#));
     }
 
     #[test]

@@ -22,6 +22,24 @@ macro_rules! page {
 pub(crate) const APPLICATION: &str = page!("page/body.html", "page/script.js");
 pub(crate) const CLUSTER: &str = page!("page/cluster.html", "page/cluster.js");
 
+impl Response {
+    /// Creates a page with the console's style and content security policy. The browser runs `script` and no other. The script can
+    /// fetch from the console only. `style` attributes have no effect.
+    ///
+    /// Neither argument is escaped, so do not put records into them: let the script fetch the data.
+    ///
+    /// ```
+    /// let page = millpond_console::Response::page("<main></main>", "document.title = 'Results';");
+    /// assert!(page.header("content-security-policy").is_some());
+    /// ```
+    pub fn page(body: &str, script: &str) -> Response {
+        let (head, style) = (include_str!("page/head.html"), include_str!("page/style.css"));
+        response(&format!(
+            "{head}<style nonce=\"{{nonce}}\">{style}</style>\n{body}<script nonce=\"{{nonce}}\">{script}</script>\n</html>\n"
+        ))
+    }
+}
+
 /// Returns a page. Its policy lets the browser run this style and this script, which it knows by a random number, and
 /// nothing else: text that finds its way into the page unescaped stays text.
 pub(crate) fn response(page: &str) -> Response {

@@ -10,28 +10,28 @@ use clap::Parser;
 use millpond::console::{Request, Response};
 use millpond::prelude::*;
 use millpond::{Error, Result};
-use millpond_gallery::runner::{Io, input_start_ms};
+use millpond_gallery::runner::{Io, Page, input_start_ms};
 use millpond_gallery::*;
 use serde_json::Value;
 
 type Pipeline = fn(&Graph, &Io);
 type Api = fn(&Running, &str) -> Result<Option<Value>>;
 
-const SERVICES: [(&str, Pipeline, Option<Api>); 8] = [
-    ("fraud_flags", fraud_flags::pipeline, None),
-    ("shop_sessions", shop_sessions::pipeline, None),
-    ("sensor_anomalies", sensor_anomalies::pipeline, None),
-    ("trending_hashtags", trending_hashtags::pipeline, None),
-    ("log_alerts", log_alerts::pipeline, None),
-    ("order_book", order_book::pipeline, Some(order_book::api)),
-    ("model_features", model_features::pipeline, None),
-    ("leaderboard", leaderboard::pipeline, Some(leaderboard::api)),
+const SERVICES: &[(&str, Pipeline, Option<Api>, Option<Page>)] = &[
+    ("fraud_flags", fraud_flags::pipeline, None, None),
+    ("shop_sessions", shop_sessions::pipeline, None, None),
+    ("sensor_anomalies", sensor_anomalies::pipeline, None, None),
+    ("trending_hashtags", trending_hashtags::pipeline, None, None),
+    ("log_alerts", log_alerts::pipeline, None, None),
+    ("order_book", order_book::pipeline, Some(order_book::api), None),
+    ("model_features", model_features::pipeline, None, None),
+    ("leaderboard", leaderboard::pipeline, Some(leaderboard::api), None),
 ];
 
 /// Runs a service of the gallery
 #[derive(Parser)]
 struct Options {
-    #[arg(value_parser = SERVICES.map(|(name, ..)| name))]
+    #[arg(value_parser = SERVICES.iter().map(|(name, ..)| *name).collect::<Vec<_>>())]
     service: String,
     /// Each service keeps its state and output in a subdirectory of this one
     #[arg(long, default_value = "target/gallery")]
@@ -66,8 +66,8 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<()> {
-    let service = SERVICES.into_iter().find(|(name, ..)| *name == options.service);
-    let (name, pipeline, api) = service.expect("clap accepts only these names");
+    let service = SERVICES.iter().find(|(name, ..)| *name == options.service);
+    let (name, pipeline, api, page) = *service.expect("clap accepts only these names");
     let directory = options.directory.join(name);
     let io = options.io(&directory)?;
     let mut builder = StreamingContext::builder(name)
@@ -83,6 +83,14 @@ fn run(options: &Options) -> Result<()> {
         let live = live.clone();
         builder = builder.console_mount("/api", move |request| respond(api, live.get(), request));
     }
+    if let Some(page) = page {
+        let live = live.clone();
+        let data = move |running: &Running, _: &str| (page.data)(running).map(Some);
+        builder = builder
+            .console_mount("/results/data", move |request| respond(data, live.get(), request))
+            .console_mount("/results", move |_| page.response())
+            .console_link(page.title, "/results");
+    }
     let context = builder.open(|graph| {
         pipeline(graph, &io);
         Ok(())
@@ -96,7 +104,11 @@ fn run(options: &Options) -> Result<()> {
     })
 }
 
-fn respond(api: Api, running: Option<&Running>, request: &Request) -> Response {
+fn respond(
+    api: impl Fn(&Running, &str) -> Result<Option<Value>>,
+    running: Option<&Running>,
+    request: &Request,
+) -> Response {
     match running.map(|running| api(running, request.path())) {
         Some(Ok(Some(answer))) => Response::json(&answer),
         Some(Ok(None)) => Response::text(404, "not found"),

@@ -1,7 +1,8 @@
-//! Connects a service to its input and output. `generator` replaces a broker, `main` is the command line, and `tail`
-//! prints results.
+//! Connects a service to its input and output. `generator` replaces a broker, `main` is the command line, `page` draws
+//! results, and `tail` prints them.
 
 mod generator;
+mod page;
 
 use std::path::PathBuf;
 
@@ -11,6 +12,7 @@ pub use generator::input_start_ms;
 use millpond::prelude::*;
 use millpond::sink::{Encoded, IntoSink, KeyedJson, Sink};
 use millpond::source::{PartitionedSource, Source};
+pub use page::Page;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -23,6 +23,7 @@ mod scope;
 mod shuffle;
 mod source;
 mod state;
+mod table;
 mod update;
 mod upstream;
 mod window;
@@ -42,6 +43,7 @@ pub use graph::Graph;
 pub use map_with_state::State;
 pub use parts::PartInfo;
 pub use remember::Slices;
+pub use table::{Table, TableRow};
 pub use update::Values;
 
 pub(crate) use fingerprint::Fingerprint;

@@ -11,6 +11,7 @@ use millpond_console::{Access, Console, Request, Response, Server};
 
 use self::problems::Problems;
 use self::watched::Watched;
+use super::Builder;
 use super::directory::CONSOLE;
 use super::running::Running;
 use super::settings::Settings;
@@ -29,6 +30,8 @@ pub(crate) struct ConsoleSettings {
     pub(super) address: Option<String>,
     pub(super) access: Access,
     pub(super) mounts: Vec<(String, Mount)>,
+    /// Titles and paths.
+    links: Vec<(String, String)>,
     /// A task of a cluster has no server of its own.
     is_of_task: bool,
 }
@@ -42,7 +45,8 @@ impl fmt::Debug for ConsoleSettings {
 impl ConsoleSettings {
     /// Returns the settings for a task of a cluster.
     pub(super) fn of_task(&self) -> Self {
-        ConsoleSettings { is_of_task: true, ..self.clone() }
+        // The page of the cluster has the links.
+        ConsoleSettings { is_of_task: true, links: Vec::new(), ..self.clone() }
     }
 
     /// Creates the console, and starts its server if the program or the environment sets an address. The server ends
@@ -67,6 +71,7 @@ impl ConsoleSettings {
         for (path, handler) in self.mounts.clone() {
             console.mount(&path, move |request| handler(request));
         }
+        self.links.iter().for_each(|(title, path)| console.link(title, path));
         console
     }
 
@@ -98,6 +103,21 @@ fn serve(address: &str, console: Console, settings: &Settings) -> Result<Server>
         tracing::debug!(%error, "`millpond top` will not find the console by the directory");
     }
     Ok(server)
+}
+
+impl Builder {
+    /// Adds a link to the console's header. `path` is that of a [mounted](Builder::console_mount) page.
+    ///
+    /// ```
+    /// # use millpond::{StreamingContext, console::Response};
+    /// let builder = StreamingContext::builder("word-count")
+    ///     .console_mount("/about", |_| Response::page("<header><h1>Counts words</h1></header>", ""))
+    ///     .console_link("About", "/about");
+    /// ```
+    pub fn console_link(mut self, title: &str, path: &str) -> Self {
+        self.console.links.push((title.to_owned(), path.to_owned()));
+        self
+    }
 }
 
 impl Running {
