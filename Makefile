@@ -64,6 +64,11 @@ example-axum: setup-test ## the service of examples/axum, which shows the consol
 examples: setup-test ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features
 
+.PHONY: bench-graph
+bench-graph: setup-test ## graph algorithms beside networkx
+	program=$$($(CARGO) test --release -p millpond-graph --features millpond/rocksdb --test graph --no-run --message-format json-render-diagnostics | \
+		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python crates/graph/reference/speed.py "$$program"
+
 # With the RocksDB that users get.
 bench: setup-test ## a benchmark; ARGS="keyed-count --against previous.json"
 	MILLPOND_NATIVE=$${MILLPOND_NATIVE:-source} $(CARGO) run --release -p millpond-benches -- $(ARGS)

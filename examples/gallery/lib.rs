@@ -1,7 +1,8 @@
-//! Eight services, one per folder: `mod.rs` is the pipeline, `input.rs` generates its input, and `tests.rs` tests it.
+//! Services, one per folder: `mod.rs` is the pipeline, `input.rs` generates its input, and `tests.rs` tests it.
 //! `runner` has what they share.
 
 pub mod fraud_flags;
+pub mod fraud_rings;
 pub mod leaderboard;
 pub mod log_alerts;
 pub mod model_features;

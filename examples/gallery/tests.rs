@@ -2,6 +2,8 @@
 
 #[path = "fraud_flags/tests.rs"]
 mod fraud_flags;
+#[path = "fraud_rings/tests.rs"]
+mod fraud_rings;
 #[path = "leaderboard/tests.rs"]
 mod leaderboard;
 #[path = "log_alerts/tests.rs"]
@@ -18,7 +20,7 @@ mod shop_sessions;
 mod trending_hashtags;
 
 use millpond::Graph;
-use millpond_gallery::runner::Io;
+use millpond_gallery::runner::{Io, Page};
 use millpond_testkit::TestPond;
 use serde_json::Value;
 
@@ -41,4 +43,11 @@ fn process_and_crash(pond: &mut TestPond, source: &str, records: impl IntoIterat
     pond.crash().start().unwrap();
     pond.stop_gracefully().unwrap();
     pond.start().unwrap();
+}
+
+/// Returns what a service's page would draw. The restart makes sure that served state shows the newest batch.
+fn page_data(pond: &mut TestPond, page: Page) -> Value {
+    pond.stop_gracefully().unwrap();
+    pond.start().unwrap();
+    (page.data)(pond.running().unwrap()).unwrap()
 }

@@ -34,6 +34,7 @@ fn results(sink: &Path) -> Vec<(String, Value)> {
 fn the_services_find_results_in_generated_input_and_start_again_after_sigkill() {
     for (service, sink) in [
         ("fraud_flags", "flags"),
+        ("fraud_rings", "rings"),
         ("shop_sessions", "abandoned-carts"),
         ("sensor_anomalies", "anomalies"),
         ("trending_hashtags", "trends"),

@@ -19,9 +19,10 @@ type Api = fn(&Running, &str) -> Result<Option<Value>>;
 
 const SERVICES: &[(&str, Pipeline, Option<Api>, Option<Page>)] = &[
     ("fraud_flags", fraud_flags::pipeline, None, None),
+    ("fraud_rings", fraud_rings::pipeline, None, Some(fraud_rings::PAGE)),
     ("shop_sessions", shop_sessions::pipeline, None, None),
-    ("sensor_anomalies", sensor_anomalies::pipeline, None, None),
-    ("trending_hashtags", trending_hashtags::pipeline, None, None),
+    ("sensor_anomalies", sensor_anomalies::pipeline, None, Some(sensor_anomalies::PAGE)),
+    ("trending_hashtags", trending_hashtags::pipeline, None, Some(trending_hashtags::PAGE)),
     ("log_alerts", log_alerts::pipeline, None, None),
     ("order_book", order_book::pipeline, Some(order_book::api), None),
     ("model_features", model_features::pipeline, None, None),

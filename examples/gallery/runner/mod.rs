@@ -13,6 +13,7 @@ use millpond::prelude::*;
 use millpond::sink::{Encoded, IntoSink, KeyedJson, Sink};
 use millpond::source::{PartitionedSource, Source};
 pub use page::Page;
+pub(crate) use page::{keep_newest, newest};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -1,7 +1,9 @@
 //! A page in the console that draws the results of a service. `page.js` has the drawing functions.
 
+use std::collections::VecDeque;
+
 use millpond::console::Response;
-use millpond::{Result, Running};
+use millpond::{DStream, Result, Running};
 use serde_json::Value;
 
 /// What a service contributes to its page.
@@ -26,4 +28,23 @@ impl Page {
         );
         Response::page(&body, &[include_str!("page.js"), self.script, "refresh();"].join("\n"))
     }
+}
+
+/// Keeps the newest `count` records of a stream as the state `name`, so that a page has them at once after a restart.
+pub(crate) fn keep_newest(records: DStream<'_, Value>, name: &str, count: usize) {
+    // As text, because the state's codec cannot read a `Value` back.
+    let texts = records.map(|record| ((), record.to_string()));
+    let kept = texts.fold_state(name, VecDeque::new(), move |mut kept, text| {
+        kept.push_back(text);
+        kept.drain(..kept.len().saturating_sub(count));
+        kept
+    });
+    // Only streams with an output are computed.
+    kept.served().for_each_rdd(|kept, _| Ok(kept.count().map(drop)?));
+}
+
+/// Returns the records of [`keep_newest`] as an array, oldest first.
+pub(crate) fn newest(running: &Running, name: &str) -> Result<Value> {
+    let texts = running.state::<(), VecDeque<String>>(name)?.get(&())?.unwrap_or_default();
+    Ok(texts.iter().map(|text| text.parse().unwrap_or(Value::Null)).collect())
 }

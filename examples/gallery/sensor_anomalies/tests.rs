@@ -1,12 +1,12 @@
-//! Tests outliers and the timer for silent sensors.
+//! Tests outliers, the two models, and the timer for silent sensors.
 
-use millpond_gallery::sensor_anomalies::pipeline;
+use millpond_gallery::sensor_anomalies::{PAGE, pipeline};
 use serde_json::{Value, json};
 
-use crate::{NOTHING, process_and_crash, start};
+use crate::{NOTHING, page_data, process_and_crash, start};
 
 fn reading(sensor: &str, celsius: f32, second: u64) -> Value {
-    json!({ "sensor": sensor, "celsius": celsius, "at_ms": second * 1000 })
+    json!({ "sensor": sensor, "celsius": celsius, "watts": 100, "at_ms": second * 1000 })
 }
 
 #[test]
@@ -29,4 +29,24 @@ fn a_sensor_is_reported_once_30_seconds_after_its_last_reading() {
     assert_eq!(pond.output("anomalies"), [("a", json!({ "kind": "silent", "since_ms": 10_000 }))]);
     process_and_crash(&mut pond, "readings", [reading("b", 20.0, 70), reading("b", 20.0, 90)]);
     assert_eq!(pond.new_output("anomalies"), NOTHING);
+}
+
+#[test]
+fn a_surge_of_power_at_a_normal_temperature_is_unusual() {
+    let mut pond = start(pipeline);
+    process_and_crash(&mut pond, "readings", (1..=55).map(|n| reading("a", -20.0, n)));
+    process_and_crash(&mut pond, "readings", [json!({ "sensor": "a", "celsius": -20, "watts": 290, "at_ms": 56_000 })]);
+    let expected = [("a", json!({ "kind": "unusual", "celsius": -20.0, "watts": 290, "at_ms": 56_000 }))];
+    assert_eq!(pond.output("anomalies"), expected);
+    let data = page_data(&mut pond, PAGE);
+    assert_eq!((data["readings"].as_array().unwrap().len(), &data["anomalies"]), (56, &json!(expected)));
+}
+
+#[test]
+fn slow_warming_is_drift_and_no_outlier() {
+    let mut pond = start(pipeline);
+    let warming = |n| reading("a", -20.0 + n as f32 / 16.0, n);
+    process_and_crash(&mut pond, "readings", (0..25).map(warming));
+    process_and_crash(&mut pond, "readings", (25..50).map(warming));
+    assert_eq!(pond.output("anomalies"), [("a", json!({ "kind": "drift", "direction": "up", "at_ms": 41_000 }))]);
 }

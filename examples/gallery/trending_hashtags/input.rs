@@ -11,5 +11,6 @@ pub(super) fn post(tick: Tick) -> Option<Value> {
     let tag = if tick.random("popular", 3) == 0 { popular } else { tick.pick("tag", &TAGS) };
     let (language, words) = tick.pick("language", &[("en", "Look at this"), ("es", "Mira esto")]);
     let at_ms = tick.at_ms - tick.random("delay", 1000);
-    Some(json!({ "language": language, "text": format!("{words}: #{tag}!"), "at_ms": at_ms }))
+    let author = format!("user-{}", tick.random("author", 900));
+    Some(json!({ "author": author, "language": language, "text": format!("{words}: #{tag}!"), "at_ms": at_ms }))
 }

@@ -6,44 +6,58 @@ use std::collections::BTreeSet;
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;
-use serde::{Deserialize, Serialize};
+use millpond_ml::sketch::{Distinct, HeavyHitters, Sketch};
+use serde::Deserialize;
+use serde_json::json;
 
-use crate::runner::Io;
+use crate::runner::{Io, Page, keep_newest, newest};
 
 const LENGTH: Duration = Duration::from_secs(60);
 const SLIDE: Duration = Duration::from_secs(10);
 const PLACES: usize = 3;
 
+/// Draws the recent rankings.
+pub const PAGE: Page = Page {
+    title: "Trending hashtags",
+    script: include_str!("page.js"),
+    data: |running| newest(running, "recent-trends"),
+};
+
 #[derive(Deserialize)]
 struct Post {
+    author: String,
     language: String,
     text: String,
     at_ms: u64,
 }
 
-/// Hashtags with their numbers of posts, most frequent first.
-type Ranking = Vec<(String, u64)>;
+/// The hashtags and the authors of a window. Its size is bounded, however many there are.
+type Summary = (HeavyHitters, Distinct);
 
-#[derive(Serialize)]
-struct Trends {
-    until_ms: u64,
-    top: Ranking,
-}
-
+// ANCHOR: pipeline
 /// Reads `posts`. Writes `trends`.
 pub fn pipeline(graph: &Graph, io: &Io) {
-    graph
+    let trends = graph
         .source("posts", io.source::<Post>("posts", input::post))
         .event_time("post-time", |post| post.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)))
-        .flat_map(|post| hashtags(&post.text).into_iter().map(move |tag| ((post.language.clone(), tag), 1_u64)))
+        .map(|post| (post.language, (hashtags(&post.text), post.author)))
+        .filter(|(_, (tags, _))| !tags.is_empty())
         .sliding(LENGTH, SLIDE)
-        .reduce("counts", |a, b| a + b)
-        .map(|(((language, tag), _), posts)| (language, vec![(tag, posts)]))
-        // All counts of a window have the same time, so a window of one slide collects exactly these.
-        .tumbling(SLIDE)
-        .reduce("rankings", merge)
-        .map(|((language, window), top)| (language, Trends { until_ms: window.end_ms, top }))
-        .sink("trends", io.sink("trends"));
+        .fold("sketches", Summary::default(), add, Sketch::merge)
+        .into_stream()
+        .map(|((language, window), (tags, authors))| {
+            let top: Vec<_> = tags.top(PLACES).into_iter().map(|tag| (tag.item, tag.at_least)).collect();
+            (language, json!({ "until_ms": window.end_ms, "top": top, "authors": authors.estimate() }))
+        });
+    keep_newest(trends.clone().map(|trends| json!(trends)), "recent-trends", 200);
+    trends.sink("trends", io.sink("trends"));
+}
+// ANCHOR_END: pipeline
+
+fn add((mut counts, mut authors): Summary, (tags, author): (BTreeSet<String>, String)) -> Summary {
+    tags.into_iter().for_each(|tag| counts.add(tag));
+    authors.add(&author);
+    (counts, authors)
 }
 
 /// Returns the distinct hashtags in lower case. A `HashSet` would iterate in a different order in a replay.
@@ -51,12 +65,4 @@ fn hashtags(text: &str) -> BTreeSet<String> {
     let tags = text.split_whitespace().filter_map(|word| word.strip_prefix('#'));
     let tags = tags.filter_map(|tag| tag.split(|c: char| c.is_ascii_punctuation() && c != '_').next());
     tags.filter(|tag| !tag.is_empty()).map(str::to_lowercase).collect()
-}
-
-/// Breaks ties by name, so the order of merging does not matter.
-fn merge(mut ranking: Ranking, other: Ranking) -> Ranking {
-    ranking.extend(other);
-    ranking.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
-    ranking.truncate(PLACES);
-    ranking
 }
