@@ -121,7 +121,8 @@ impl DeltaLog {
             metadata["schemaString"] = after.to_string().into();
             changes.push(json!({"metaData": metadata}));
         }
-        Ok((Layout { fields, partition_by, stored }, changes))
+        let non_empty = partition_by.iter().copied().filter(|at| !fields[*at].is_nullable()).collect();
+        Ok((Layout { fields, partition_by, stored, non_empty }, changes))
     }
 }
 

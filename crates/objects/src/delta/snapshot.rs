@@ -85,20 +85,37 @@ impl Snapshot {
     fn load(&mut self) -> Result<()> {
         let hint = self.files.read(paths::LAST_CHECKPOINT)?;
         let hint = hint.and_then(|hint| serde_json::from_slice::<Value>(&hint).ok()?["version"].as_u64());
-        let list = |version: u64| self.files.paths_after(paths::LOG, &format!("{version:020}"));
+        let files = self.files.clone();
+        let list = |version: u64| files.paths_after(paths::LOG, &format!("{version:020}"));
         let mut listed = list(hint.unwrap_or(0))?;
         if hint.is_some() && checkpoint::newest(&listed).is_none() {
             listed = list(0)?;
         }
-        if let Some((version, parts)) = checkpoint::newest(&listed) {
-            for part in parts {
-                checkpoint::read(&self.files.clone(), part, self.has_files, &mut |kind, action| {
-                    self.apply(kind, action)
-                })?;
+        let mut unreadable = None;
+        while let Some((version, parts)) = checkpoint::newest(&listed) {
+            let has_files = self.has_files;
+            let read = |part| checkpoint::read(&files, part, has_files, &mut |kind, action| self.apply(kind, action));
+            match parts.into_iter().try_for_each(read) {
+                Err(error) if error.kind() == ErrorKind::Restore => {
+                    // An earlier checkpoint and the commits since then say the same.
+                    (*self, listed) = (Snapshot::new(files.clone(), has_files), list(0)?);
+                    listed.retain(|path| {
+                        paths::version_of(path).is_some_and(|(at, rest)| at < version || rest == "json")
+                    });
+                    unreadable.get_or_insert((version, error));
+                }
+                outcome => {
+                    outcome?;
+                    (self.version, self.checkpoint_version, self.hash) =
+                        (Some(version), version, self.hash_of(version)?);
+                    break;
+                }
             }
-            (self.version, self.checkpoint_version, self.hash) = (Some(version), version, self.hash_of(version)?);
         }
         self.read_commits()?;
+        if let Some((_, error)) = unreadable.filter(|(version, _)| Some(*version) > self.version) {
+            return Err(error);
+        }
         let unread = listed.iter().filter_map(|path| paths::version_of(path));
         let unread: Vec<&str> =
             unread.filter(|(version, _)| Some(*version) > self.version).map(|(_, rest)| rest).collect();

@@ -17,7 +17,7 @@ use super::protocol::{self, DAY_MS, FILE_RETENTION, LOG_RETENTION, retention_ms}
 use super::snapshot::Snapshot;
 use super::{actions, paths};
 use crate::files::ObjectFiles;
-use crate::table::data::NewFile;
+use crate::table::data::{NewFile, check_exists};
 use crate::table::{UNCOMMITTED_LIMIT_MS, now_ms, race};
 
 /// Smaller files are joined.
@@ -140,6 +140,9 @@ impl Work {
             return outcome;
         }
         fail::fail_point!(crate::failpoint::TABLE_COMPACTED);
+        for (_, add) in &joined {
+            check_exists(&files, &paths::decode(add["add"]["path"].as_str().unwrap_or_default()))?;
+        }
         race(&files, || {
             self.refresh()?;
             let added = &self.snapshot.added;
@@ -204,6 +207,7 @@ impl Work {
         self.refresh()?;
         let Snapshot { files, metadata, added, removed, .. } = &self.snapshot;
         let delete = |path: &String| files.check_cancelled().and_then(|()| files.delete(Path::new(path)));
+        let mut outcome = Ok(());
         // By name, which is unique, because other programs may spell the directory differently.
         let live: BTreeSet<&str> = added.keys().map(|path| paths::file_name(path)).collect();
         let removed: BTreeMap<_, _> = removed.iter().map(|(path, remove)| (paths::file_name(path), remove)).collect();
@@ -215,11 +219,12 @@ impl Work {
                 None => *age_ms > kept_ms.max(DAY_MS),
             };
             if has_expired && name.starts_with(&prefix) && !live.contains(name) {
-                delete(path)?;
+                // One protected file must not keep all others.
+                outcome = outcome.and(delete(path));
             }
         }
         if metadata["configuration"]["delta.enableExpiredLogCleanup"].as_str().is_some_and(|on| on != "true") {
-            return Ok(());
+            return outcome;
         }
         // At least a day: a paused writer could otherwise commit a deleted version again.
         let kept_ms = retention_ms(metadata, LOG_RETENTION)?.max(DAY_MS);
@@ -228,7 +233,7 @@ impl Work {
         let first_kept = checkpoint::newest(&expired).map_or(0, |(version, _)| version);
         // Oldest first, which `Snapshot::refresh` relies on.
         let is_before = |path: &&String| paths::version_of(path).is_some_and(|(version, _)| version < first_kept);
-        expired.iter().filter(is_before).try_for_each(delete)
+        expired.iter().filter(is_before).try_for_each(delete).and(outcome)
     }
 }
 

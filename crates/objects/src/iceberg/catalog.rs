@@ -123,7 +123,9 @@ impl Catalog {
     pub(super) fn load(&mut self) -> Result<Option<Metadata>> {
         let answer = self.send(&format!("{}?snapshots=refs", self.table()), None)?;
         if answer.status == 404 {
-            return Ok(None);
+            let is_catalog = serde_json::from_slice::<Value>(&answer.body).is_ok_and(|body| body["error"].is_object());
+            let gateway = Error::new(ErrorKind::Retry, "a server in front of the catalog answers with status 404");
+            return if is_catalog { Ok(None) } else { Err(gateway) };
         }
         Ok(Some(Metadata(answer.json("load the table")?["metadata"].take())))
     }

@@ -63,7 +63,7 @@ impl Metadata {
             names.push(name.ok_or_else(|| unsupported("a nested partition column"))?.to_owned());
         }
         let partition_by = schema::partition_columns(&fields, &names, &definition.partition_by)?;
-        let layout = Layout { stored: (0..fields.len()).collect(), fields, partition_by };
+        let layout = Layout { stored: (0..fields.len()).collect(), fields, partition_by, non_empty: Vec::new() };
         Ok(Plan { layout, schema, last_id: words.last_id })
     }
 }

@@ -162,12 +162,19 @@ impl Log for IcebergLog {
         let marks = Value::from_iter(commit.marks.named(commit.writer).map(|(key, value)| (key, value.to_string())));
         updates.push(json!({"action": "add-snapshot", "snapshot": snapshot}));
         updates.extend([branch, json!({"action": "set-properties", "updates": marks})]);
-        if self.catalog.commit(&json!({"requirements": requirements, "updates": updates}))? {
-            return Ok(true);
-        }
+        let sequence = table["last-sequence-number"].clone();
+        let refusal = match self.catalog.commit(&json!({"requirements": requirements, "updates": updates})) {
+            Ok(false) => None,
+            Err(error) if error.kind() == ErrorKind::Configuration => Some(error),
+            outcome => return outcome,
+        };
         // A proxy that repeats a request turns a success into a conflict, so only the marks show that the files are unused.
         let before = self.marks(commit.writer);
         self.refresh()?;
+        // A commit to another branch takes the sequence number, and some catalogs call that a bad request.
+        if let Some(refusal) = refusal.filter(|_| self.metadata.0["last-sequence-number"] == sequence) {
+            return Err(refusal);
+        }
         if self.marks(commit.writer) == before {
             written.iter().try_for_each(|path| self.files.delete(Path::new(path)))?;
         }

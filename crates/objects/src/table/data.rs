@@ -121,6 +121,12 @@ pub(super) fn write(
     Ok(buffer.written)
 }
 
+/// Fails if a cleanup with a short retention has deleted a file that is about to be committed.
+pub(crate) fn check_exists(files: &ObjectFiles, path: &str) -> Result<()> {
+    let gone = || Error::new(ErrorKind::Retry, format!("another program has deleted {path} before its commit"));
+    files.open(Path::new(path), 0..0)?.map(drop).ok_or_else(gone)
+}
+
 pub(crate) fn failed(error: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::Program, "cannot write a file of the table").with_source(error)
 }

@@ -71,6 +71,8 @@ pub(crate) struct Layout {
     pub(crate) partition_by: Vec<usize>,
     /// Positions of the columns that files contain.
     pub(crate) stored: Vec<usize>,
+    /// Positions of the required columns in which an empty text would become null.
+    pub(crate) non_empty: Vec<usize>,
 }
 
 /// One commit of a writer.

@@ -65,14 +65,22 @@ impl Shape {
     }
 
     /// Refuses a value that does not fit its column. After its batch is committed, it would block all later rows.
-    pub(crate) fn check(&self, records: &Records) -> Result<()> {
-        if self.columns.schema().fields() == &self.fields {
+    pub(crate) fn check(&self, records: &Records, non_empty: &[usize]) -> Result<()> {
+        if self.columns.schema().fields() == &self.fields && non_empty.is_empty() {
             return Ok(());
         }
         let mut rows = self.rows(&self.fields)?;
         let pushed = records.iter().try_for_each(|record| rows.push(record.value().unwrap_or_default()));
         let checked = pushed.and_then(|()| rows.finish());
-        checked.map(drop).map_err(|error| error.context("a value does not fit its column"))
+        let rows = checked.map_err(|error| error.context("a value does not fit its column"))?;
+        for at in non_empty {
+            if rows.column(*at).as_string_opt::<i32>().into_iter().flatten().any(|text| text == Some("")) {
+                let what =
+                    format!("the required partition column `{}` cannot hold an empty text", self.fields[*at].name());
+                return Err(Error::new(ErrorKind::Program, what));
+            }
+        }
+        Ok(())
     }
 
     /// Returns a builder for `fields`, which are those of this shape or wider ones.

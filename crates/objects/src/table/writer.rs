@@ -23,6 +23,8 @@ pub(crate) struct Writer {
     fenced: Mutex<Option<Fenced>>,
     /// The client of `fenced`, which can be cancelled while that is locked.
     client: Mutex<Option<ObjectFiles>>,
+    /// [`Layout::non_empty`] at the last fence.
+    non_empty: Mutex<Vec<usize>>,
 }
 
 struct Fenced {
@@ -47,7 +49,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Writer {
     pub(crate) fn new(name: String, shape: Result<Shape>, open: Open) -> Self {
-        Writer { name, shape: shape.map_err(Arc::new), open, fenced: Mutex::default(), client: Mutex::default() }
+        Writer {
+            name,
+            shape: shape.map_err(Arc::new),
+            open,
+            fenced: Mutex::default(),
+            client: Mutex::default(),
+            non_empty: Mutex::default(),
+        }
     }
 
     fn shape(&self) -> Result<&Shape> {
@@ -61,11 +70,15 @@ impl Writer {
         let mut log = (self.open)(shape)?;
         let marks = race(&log.files().clone(), || {
             log.refresh()?;
-            log.layout(shape)?;
+            *lock(&self.non_empty) = log.layout(shape)?.non_empty;
             let before = log.marks(&writer);
             start.check_epoch(before.epoch)?;
             // Read after the table: the last owner may still commit, and it stages before it appends.
             let staged_ms = (stage.cursor)()?.map_or(0, |cursor| cursor.batch.as_ms());
+            // Nothing is staged before the first fence.
+            if staged_ms > 0 && before.fence == 0 {
+                return Err(lost(&writer));
+            }
             let known_fences = stage.outbox.map_or(Ok(u64::MAX), |outbox| outbox.fences())?;
             if before.batch_ms > staged_ms || before.fence > known_fences {
                 return Err(newer(&writer));
@@ -103,7 +116,7 @@ impl Table for Writer {
     }
 
     fn check(&self, records: &Records) -> Result<()> {
-        self.shape()?.check(records).map_err(|error| error.context(&self.name))
+        self.shape()?.check(records, &lock(&self.non_empty)).map_err(|error| error.context(&self.name))
     }
 
     fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()> {
@@ -149,6 +162,7 @@ impl Fenced {
             }
         };
         fail::fail_point!(crate::failpoint::TABLE_FILES_WRITTEN);
+        written.files.iter().try_for_each(|file| data::check_exists(self.log.files(), &file.path))?;
         let committed = race(&self.log.files().clone(), || {
             if self.has(batches_ms)? {
                 return Ok(Some(()));
@@ -173,11 +187,7 @@ impl Fenced {
             return Err(Error::new(ErrorKind::TakenOver, what));
         }
         if found.fence < self.marks.fence {
-            let what = format!(
-                "the table has lost the commits of `{writer}`: it was deleted or replaced. Restore it, or start again to continue \
-                 without the earlier rows"
-            );
-            return Err(Error::new(ErrorKind::Restore, what));
+            return Err(lost(writer));
         }
         if found.batch_ms != *batches_ms.end() && found.batch_ms >= *batches_ms.start() {
             return Err(newer(writer));
@@ -201,6 +211,14 @@ fn newer(writer: &str) -> Error {
     let what = format!(
         "the table has commits of `{writer}` that this pipeline has not made: its directory is new, or an older copy. Restore the \
          newest copy, or give the sink another name to append anyway"
+    );
+    Error::new(ErrorKind::Restore, what)
+}
+
+fn lost(writer: &str) -> Error {
+    let what = format!(
+        "the table has lost the commits of `{writer}`: it was deleted, or is another one. Restore it or correct its address. To \
+         begin a new table, give the sink another name"
     );
     Error::new(ErrorKind::Restore, what)
 }

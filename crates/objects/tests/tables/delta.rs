@@ -125,3 +125,23 @@ fn a_delta_commit_whose_answer_is_lost_is_there_once() {
     started.commit_each(1..2);
     assert_eq!(table.ids(), [0, 1]);
 }
+
+#[test]
+fn an_unreadable_checkpoint_is_skipped_if_the_log_is_whole() {
+    let (table, machine) = (Table::delta(), Machine::new());
+    machine.start(sink!(table)).unwrap().commit_each(0..1);
+    table.python("table().create_checkpoint(); os.truncate(*glob.glob(DELTA + '/_delta_log/*.parquet'), 100)");
+    machine.start(sink!(table)).unwrap().commit_each(1..2);
+    assert_eq!(table.python("print(len(actions('add')), len(actions('metaData')))"), "2 1");
+    table.python("os.remove(DELTA + '/_delta_log/%020d.json' % 0)");
+    assert_says(machine.refusal(sink!(table)), "checkpoint.parquet is damaged");
+}
+
+#[test]
+fn an_empty_text_does_not_become_null_in_a_required_partition_column() {
+    let (table, machine) = (Table::delta(), Machine::new());
+    let schema = "pyarrow.schema([('id', 'int64'), ('shop', 'string', False)])";
+    table.python(&format!("deltalake.DeltaTable.create(DELTA, {schema}, partition_by='shop')"));
+    let outcome = machine.start(sink!(table)).unwrap().commit(&[Order { id: 0, shop: String::new() }]);
+    assert_says(outcome.unwrap_err(), "cannot hold an empty text");
+}

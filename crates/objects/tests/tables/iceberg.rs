@@ -58,13 +58,17 @@ fn lost_requests_lost_answers_and_expired_tokens_double_nothing_on_s3() {
     );
     started.commit_each(4..5);
     assert!(link.has_lost());
+    link.answer(b"snapshots=refs", "HTTP/1.1 404 No route\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    let outcome = started.commit(&[order(5)]).map_err(|error| error.kind());
+    assert!(link.has_lost() && matches!(outcome, Ok(()) | Err(ErrorKind::Retry)), "{outcome:?}");
+    started.commit(&[]).unwrap();
     let [endpoint, _, region, user, secret] = s3.settings().map(|(_, value)| value);
     let read = format!(
         "t = table(); t.io = type(t.io)({{'s3.endpoint': '{endpoint}', 's3.region': '{region}', 's3.access-key-id': '{user}', \
          's3.secret-access-key': '{secret}'}}); print(sorted(t.scan().to_arrow()['id'].to_pylist()))"
     );
-    assert_eq!(table.python(&read), "[0, 1, 2, 3, 4]");
-    assert_eq!(s3.list(&bucket, "t/data/").unwrap().len(), 5, "a second attempt uses the files of the first");
+    assert_eq!(table.python(&read), "[0, 1, 2, 3, 4, 5]");
+    assert_eq!(s3.list(&bucket, "t/data/").unwrap().len(), 6, "a second attempt uses the files of the first");
 }
 
 #[test]

@@ -207,3 +207,23 @@ fn a_process_that_is_replaced_just_before_its_commit_adds_nothing() -> Result<()
     }
     Ok(())
 }
+
+#[test]
+fn files_that_a_full_vacuum_deletes_before_their_commit_are_written_again() -> Result<()> {
+    for (point, commits) in [("table-files-written=stop@3", 2), ("table-compacted=stop@1", 3)] {
+        let (mut world, mut lineage) = Orders::start(Table::delta(), None);
+        let mut process = lineage.start(point)?;
+        for fed in 1..=3 {
+            world.feed()?;
+            world.table.wait_for(&format!("len(actions('add')) == 2 * {}", commits.min(fed)));
+        }
+        process.wait_frozen(LIMIT)?;
+        let vacuum = "age(data_files(), 1)
+print(len(table().vacuum(0, dry_run=False, enforce_retention_duration=False, full=True)))";
+        assert_eq!(world.table.python(vacuum), "2");
+        process.thaw()?;
+        world.table.wait_for("actions('remove')");
+        assert_eq!(world.table.ids(), Vec::from_iter(0..60));
+    }
+    Ok(())
+}

@@ -16,8 +16,8 @@ use tempfile::TempDir;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Order {
-    id: u64,
-    shop: String,
+    pub(crate) id: u64,
+    pub(crate) shop: String,
 }
 
 pub(crate) fn order(id: u64) -> Order {

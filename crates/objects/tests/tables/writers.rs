@@ -122,10 +122,13 @@ fn a_table_that_is_deleted_under_the_sink_stops_it_and_staged_rows_are_kept() {
         let machine = Machine::new();
         let mut started = machine.start(sink!(table)).unwrap();
         started.commit_each(0..1);
-        table.python("os.rename(DELTA, DELTA + '-old') if DELTA else catalog().drop_table(NAME)");
+        table.python("os.rename(DELTA, DELTA + '-old') if DELTA else catalog().rename_table(NAME, NAME + '-old')");
         assert_eq!(started.commit(&[order(1)]).unwrap_err().kind(), ErrorKind::Restore);
         drop(started);
+        assert_says(machine.refusal(sink!(table)), "has lost the commits");
+        table.python("DELTA or catalog().drop_table(NAME)");
+        table.python("os.rename(DELTA + '-old', DELTA) if DELTA else catalog().rename_table(NAME + '-old', NAME)");
         machine.start(sink!(table)).unwrap().commit_each(2..3);
-        assert_eq!(table.ids(), [1, 2]);
+        assert_eq!(table.ids(), [0, 1, 2]);
     }
 }
