@@ -35,4 +35,4 @@ pub use engine::{
 pub use exec::{Accumulator, Speculation};
 pub use millpond_state::StateBackend;
 pub use rdd::Rdd;
-pub use stream::{DStream, Epoch, Graph, PartInfo, State, Values};
+pub use stream::{DStream, Difference, Epoch, Graph, MaterializedTable, PartInfo, State, Values};

@@ -13,6 +13,7 @@ pub mod partitioned;
 mod planned;
 mod record;
 mod relay;
+mod table;
 
 pub use crate::chunk::{chunk, chunk_len};
 pub use crate::plan::{BlockId, PartitionPosition, Plan, PlanRequest};
@@ -23,6 +24,7 @@ pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
 pub use relay::{Relay, RelayWriter};
+pub use table::{RowEdit, TableChange, TableEdit};
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -87,7 +87,7 @@ pub(crate) enum Computed {
 /// The parts of the graph and the settings that the compute thread needs.
 pub(crate) struct BatchRunner {
     outputs: Vec<Box<dyn Output>>,
-    /// Window maintenance, run after the outputs.
+    /// Maintenance of windows and tables, run after the outputs.
     upkeep: Vec<Box<dyn Output>>,
     executor: Arc<Executor>,
     zero: BatchTime,
@@ -281,8 +281,8 @@ impl BatchRunner {
             }
             outcome
         })?;
-        self.upkeep.iter().try_for_each(|window| {
-            caught(|| window.run(&run, outputs)).map_err(|error| error.context(format!("window `{}`", window.name())))
+        self.upkeep.iter().try_for_each(|part| {
+            caught(|| part.run(&run, outputs)).map_err(|error| error.context(format!("operator `{}`", part.name())))
         })
     }
 

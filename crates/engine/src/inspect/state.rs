@@ -6,7 +6,7 @@ use millpond_state::{OperatorRecord, StateReader};
 use serde::Serialize;
 
 use super::place::Place;
-use crate::stream::{ReadState, ScanStored, TIMED, WINDOW};
+use crate::stream::{ReadState, ScanStored, TABLE, TIMED, WINDOW};
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
@@ -37,8 +37,10 @@ pub struct SavedEntry<'a> {
 
 impl<'a> SavedEntry<'a> {
     fn new(kind: &str, key: StoredValue<'a>, stored: StoredValue<'a>) -> Self {
-        // A state with a timeout is stored with its times, and the value of a window with the number of its panes.
+        // A state with a timeout is stored with its times, a row with its generation, and the value of a window with the
+        // number of its panes.
         let (value, updated_ms) = match kind {
+            TABLE => (stored.field("row"), None),
             WINDOW => (stored.field("value"), None),
             _ if kind.ends_with(TIMED) => (stored.field("state"), stored.field("updated_ms")),
             _ => (None, None),

@@ -99,8 +99,8 @@ pub(crate) struct GraphParts {
     pub(crate) epoch: super::Epoch,
     /// In registration order.
     pub(crate) outputs: Vec<Box<dyn Output>>,
-    /// Per-batch window maintenance. It runs after the outputs, whether or not an output read the window, and each
-    /// window comes before its upstream windows.
+    /// Per-batch maintenance of windows and tables. It runs after the outputs, whether or not an output read them,
+    /// and each comes before those upstream of it.
     pub(crate) upkeep: Vec<Box<dyn Output>>,
     /// Names of the windows, whose state depends on the batch interval.
     pub(crate) windows: Vec<Arc<str>>,

@@ -3,6 +3,7 @@
 //! Every operator on a stream is an operator on each of its `Rdd`s. An operator consumes its input stream. To use a
 //! stream twice, clone it: its batches are still computed once (H14).
 
+mod as_table;
 mod checkpoint;
 mod epoch;
 pub mod event;
@@ -37,6 +38,7 @@ use crate::rdd::Rdd;
 use millpond_connector::error::Result;
 use millpond_connector::source::Division;
 
+pub use as_table::{Difference, MaterializedTable};
 pub use epoch::Epoch;
 pub use global::{BatchRecords, GlobalState};
 pub use graph::Graph;
@@ -46,6 +48,7 @@ pub use remember::Slices;
 pub use table::{Table, TableRow};
 pub use update::Values;
 
+pub(crate) use as_table::TABLE;
 pub(crate) use fingerprint::Fingerprint;
 pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntry};
 pub(crate) use output::{BatchOutputs, Output, OutputTarget};

@@ -1,0 +1,75 @@
+//! [`TableChange`]: what `as_table` needs to know about the records of a change data capture source.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{BoxError, Result};
+
+/// A record that describes a change of a table. Streams of such records have the operator `as_table`.
+///
+/// Each row has the *generation* of the change that wrote it. A source starts a higher generation when the table is truncated or
+/// copied again, and then removes the rows of the earlier ones.
+///
+/// ```
+/// use millpond_connector::BoxError;
+/// use millpond_connector::source::{RowEdit, TableChange, TableEdit};
+/// use serde::de::DeserializeOwned;
+///
+/// /// A record of a compacted topic: a key as JSON, and a row unless it was deleted.
+/// struct Compacted<R>(String, Option<R>);
+///
+/// impl<R: Send + 'static> TableChange for Compacted<R> {
+///     type Row = R;
+///
+///     fn into_edit<K: DeserializeOwned>(self) -> Result<Option<TableEdit<K, R>>, BoxError> {
+///         let edit = self.1.map_or(RowEdit::Remove, RowEdit::Put);
+///         Ok(Some(TableEdit::Row { key: serde_json::from_str(&self.0)?, generation: 0, edit }))
+///     }
+/// }
+/// ```
+pub trait TableChange: Send + 'static {
+    /// The type of the table's rows.
+    type Row;
+
+    /// Returns the effect on the table, with the primary key decoded as `K`. Returns `None` if there is no effect.
+    ///
+    /// # Errors
+    /// The primary key is not a `K`.
+    fn into_edit<K: DeserializeOwned>(self) -> Result<Option<TableEdit<K, Self::Row>>, BoxError>;
+
+    /// Returns a row after a [`RowEdit::Patch`].
+    ///
+    /// # Errors
+    /// The result is not a valid row, or the source has no patches, which is the default.
+    fn patch(row: &Self::Row, patch: &[u8]) -> Result<Self::Row, BoxError> {
+        let _ = (row, patch);
+        Err("the source has made a patch, and does not implement TableChange::patch".into())
+    }
+}
+
+/// The effect of a [`TableChange`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum TableEdit<K, R> {
+    /// Changes one row.
+    Row {
+        /// The primary key.
+        key: K,
+        /// The generation of the row after the change. It must not decrease within a stream.
+        generation: u64,
+        /// What happens to the row.
+        edit: RowEdit<R>,
+    },
+    /// Removes all rows of generations below this one.
+    RemoveOlder(u64),
+}
+
+/// What happens to one row.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RowEdit<R> {
+    /// Inserts or replaces the row.
+    Put(R),
+    /// Changes a part of the row with [`TableChange::patch`]. Has no effect if the row does not exist.
+    Patch(Vec<u8>),
+    /// Removes the row if it exists.
+    Remove,
+}

@@ -1,0 +1,63 @@
+//! Turns the changes of a table into edits, and brings each to the task that has its row.
+
+use millpond_state::{KeyBytes, hash};
+
+use crate::rdd::{Key, Value};
+use crate::stream::DStream;
+use crate::stream::scope::Scope;
+use crate::stream::shuffle::{Boxed, encode_to_shard};
+use millpond_connector::cluster::{SHARDS, Shuffle, task_of_shard};
+use millpond_connector::codec;
+use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::source::{RowEdit, TableChange, TableEdit};
+
+const NOT_THE_KEY: &str = "the function of as_table must return the primary key of the table, because a delete carries nothing \
+                           else. For several columns, return a tuple in the order of the key";
+
+/// Converts changes, and checks that `key_of` returns the primary key.
+pub(super) fn of_changes<C: TableChange<Row: Value>, K: Key>(
+    changes: DStream<'_, C>,
+    key_of: impl Fn(&C::Row) -> K + Send + Sync + 'static,
+) -> DStream<'_, TableEdit<K, C::Row>> {
+    let key_of = std::sync::Arc::new(key_of);
+    changes.apply("as_table", move |changes, label, _| {
+        let key_of = key_of.clone();
+        Ok(changes.narrow(label, move |chunk, out| {
+            let wrong_key = || Error::new(ErrorKind::Program, NOT_THE_KEY);
+            let mut edits = Vec::with_capacity(chunk.len());
+            for change in chunk {
+                let edit = change.into_edit::<K>().map_err(|error| wrong_key().with_source(error))?;
+                if let Some(TableEdit::Row { key, edit: RowEdit::Put(row), .. }) = &edit
+                    && KeyBytes::encode(key)?.as_bytes() != KeyBytes::encode(&key_of(row))?.as_bytes()
+                {
+                    return Err(wrong_key());
+                }
+                edits.extend(edit);
+            }
+            out(edits)
+        }))
+    })
+}
+
+/// Like `shuffle`, but an edit without a key goes to every task.
+pub(super) fn to_tasks<'g, K: Key, R: Value>(
+    edits: DStream<'g, TableEdit<K, R>>,
+    name: &str,
+) -> DStream<'g, TableEdit<K, R>> {
+    let graph = edits.graph();
+    let Some(storage) = graph.cluster() else { return edits.in_scope(Scope::WholeKeys) };
+    let Shuffle { sink, source } = storage.log.shuffle(name);
+    let mut first_shards: Vec<u8> = (0..=u8::MAX).collect();
+    first_shards.dedup_by_key(|shard| task_of_shard(*shard, storage.task.count));
+    edits.sink_encoded(
+        &format!("{name}.out"),
+        Boxed(sink),
+        |edit| serde_json::to_value(edit),
+        move |edit, _, out| match edit {
+            TableEdit::Row { key, .. } => encode_to_shard(hash::shard_of(hash::hash_of(key)?, SHARDS) as u8, edit, out),
+            TableEdit::RemoveOlder(_) => first_shards.iter().try_for_each(|shard| encode_to_shard(*shard, edit, out)),
+        },
+    );
+    graph.add_shuffle(name);
+    graph.add_stream(name, source).try_map(|record| codec::decode(&record.value)).in_scope(Scope::WholeKeys)
+}

@@ -1,0 +1,193 @@
+//! [`MaterializedTable`]: the newest version of each row of a change stream, as keyed state that any number of streams can read.
+//!
+//! - `edits` turns changes into edits, and brings them to the task of their key
+//! - `batch` collects the edits of a batch, and writes them to the state after all outputs
+//! - `readers` computes differences and joins from the state and the collected edits
+
+mod batch;
+mod edits;
+mod readers;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use self::batch::{Stored, TableOperator};
+use self::readers::{Differences, Joined};
+use super::DStream;
+use super::scope::Scope;
+use super::state::{Stateful, WindowValues};
+use crate::rdd::{Key, Rdd, Value, shuffle};
+use millpond_connector::source::TableChange;
+
+/// The kind of the operator in checkpoints.
+pub(crate) const TABLE: &str = "as_table";
+
+/// The newest version of each row, by primary key. [`DStream::as_table`] creates it.
+pub struct MaterializedTable<'g, K, R: Value> {
+    /// An empty stream with the table's place in the graph.
+    place: DStream<'g, ()>,
+    operator: Arc<TableOperator<K, R>>,
+}
+
+/// A row before and after a batch. The two always differ.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference<R> {
+    /// `None` if the row was inserted.
+    pub before: Option<R>,
+    /// `None` if the row was removed.
+    pub after: Option<R>,
+}
+
+impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
+    /// Keeps the newest version of each row as keyed state.
+    ///
+    /// `key` must return the primary key, because a delete carries nothing else. For several columns, return a tuple in the
+    /// order of the key. Any other result stops the pipeline with an error.
+    ///
+    /// The state is named after the source: `orders.table` for `orders`. [`named`](Self::named) sets another prefix. In a
+    /// cluster, the changes pass through a [`shuffle`](Self::shuffle) named `orders.table.edits`.
+    ///
+    /// ```
+    /// # use millpond::{prelude::*, source::TableChange};
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct Order {
+    ///     id: i64,
+    ///     cents: i64,
+    /// }
+    ///
+    /// # fn f<'g>(orders: DStream<'g, impl TableChange<Row = Order>>, parcels: DStream<'g, (i64, String)>) {
+    /// let orders = orders.as_table(|row| row.id);
+    /// parcels.join_table(&orders).map(|(_id, (parcel, order))| (parcel, order.cents)).print();
+    /// # }
+    /// ```
+    pub fn as_table<K: Key>(
+        self,
+        key: impl Fn(&C::Row) -> K + Send + Sync + 'static,
+    ) -> MaterializedTable<'g, K, C::Row> {
+        let (graph, name) = (self.graph.clone(), format!("{}.table", self.upstream.join(".")));
+        let edits = edits::to_tasks(edits::of_changes(self, key), &format!("{name}.edits"));
+        edits.needs_whole_keys(&name);
+        let name = graph.name(&name, TABLE, "", &edits.upstream);
+        let state = Stateful::<Stored<C::Row>>::new::<K>(name.clone(), TABLE);
+        graph.add_operator(state.clone());
+        graph.add_readable(WindowValues::readable(&state, |_: &K, stored| Some(stored.row.clone())));
+        let operator = Arc::new(TableOperator {
+            name: name.clone(),
+            edits: edits.node(),
+            patch: C::patch,
+            state: state.clone(),
+            memo: graph.next_memo(),
+        });
+        // Windows and tables that read this one are added later, so their upkeep runs before the state changes.
+        graph.with_parts(|parts| parts.upkeep.insert(0, Box::new(operator.clone())));
+        let upstream = edits.as_upstream().operator(name.clone());
+        let mut place = DStream::new(graph, name, upstream, |run| Ok(Rdd::nothing(run.env.clone())));
+        place.operator = Some(state);
+        MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator }
+    }
+}
+
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Returns the rows that each batch has changed, once per key and in no particular order.
+    ///
+    /// A row is left out if its encoded bytes are the same after the batch as before. A second copy of the table therefore
+    /// yields only what the first one lacked. An empty batch yields nothing.
+    ///
+    /// ```
+    /// # fn f(prices: millpond::MaterializedTable<'_, String, i64>) {
+    /// let raised = prices.differences().filter(|(_, price)| price.before.is_some() && price.after > price.before);
+    /// # raised.print();
+    /// # }
+    /// ```
+    pub fn differences(&self) -> DStream<'g, (K, Difference<R>)> {
+        let (operator, label) = (self.operator.clone(), format!("{}.differences", self.place.label));
+        let stream = DStream::new(self.place.graph(), label.into(), self.place.as_upstream(), move |run| {
+            Ok(Rdd::new(run.env.clone(), Differences(operator.batch(run)?)))
+        });
+        stream.in_scope(Scope::WholeKeys)
+    }
+
+    /// Sets the schema version of the row type, like [`DStream::schema`].
+    ///
+    /// ```
+    /// # fn f(prices: millpond::MaterializedTable<'_, String, i64>) {
+    /// let prices = prices.schema(2, |stored: i32| i64::from(stored));
+    /// # }
+    /// ```
+    pub fn schema<Old: Value>(self, version: u32, migrate: impl Fn(Old) -> R + Send + Sync + Clone + 'static) -> Self {
+        let migrate = move |old: Stored<Old>| Stored { row: migrate(old.row), generation: old.generation };
+        MaterializedTable { place: self.place.schema(version, migrate), ..self }
+    }
+
+    /// Lets your service read rows without waiting for a batch, like [`DStream::served`].
+    ///
+    /// ```
+    /// # fn f(prices: millpond::MaterializedTable<'_, String, i64>) {
+    /// let prices = prices.served();
+    /// # }
+    /// ```
+    pub fn served(self) -> Self {
+        MaterializedTable { place: self.place.served(), ..self }
+    }
+
+    /// Keeps the rows out of the console and the command line, like [`DStream::hidden`].
+    ///
+    /// ```
+    /// # fn f(addresses: millpond::MaterializedTable<'_, i64, String>) {
+    /// let addresses = addresses.hidden();
+    /// # }
+    /// ```
+    pub fn hidden(self) -> Self {
+        MaterializedTable { place: self.place.hidden(), ..self }
+    }
+}
+
+impl<K, R: Value> std::fmt::Debug for MaterializedTable<'_, K, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "MaterializedTable({})", self.place.label)
+    }
+}
+
+impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
+    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f<'g>(sales: DStream<'g, (String, i64)>, prices: millpond::MaterializedTable<'g, String, i64>) {
+    /// sales.join_table(&prices).map_values(|(pieces, price)| pieces * price).print();
+    /// # }
+    /// ```
+    pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, R))> {
+        let joined = self.left_join_table(table).flat_map(|(key, (value, row))| Some((key, (value, row?))));
+        joined.in_scope(Scope::WholeKeys)
+    }
+
+    /// Pairs each record with the row of its key, as it is after the changes of the same batch.
+    ///
+    /// A record does not wait for its row, and a later change of the row yields no output. Records of a key keep their order.
+    /// In a cluster, [`shuffle`](Self::shuffle) the stream first; otherwise opening the context fails.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f<'g>(sales: DStream<'g, (String, i64)>, prices: millpond::MaterializedTable<'g, String, i64>) {
+    /// let without_price = sales.left_join_table(&prices).filter(|(_, (_, price))| price.is_none());
+    /// # without_price.print();
+    /// # }
+    /// ```
+    pub fn left_join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, Option<R>))> {
+        let label: Arc<str> = format!("{}.join_table", self.label).into();
+        self.needs_the_same_tasks(&table.place, &label);
+        let mut upstream = self.as_upstream();
+        // A table has rows at any time, so the slide is always that of the stream.
+        if self.slide_ms == table.place.slide_ms {
+            upstream = upstream.and(table.place.as_upstream());
+        }
+        let (node, operator) = (self.node(), table.operator.clone());
+        let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
+            let records = shuffle(node.rdd(run)?, &label);
+            Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label: label.clone() }))
+        });
+        stream.in_scope(Scope::WholeKeys)
+    }
+}

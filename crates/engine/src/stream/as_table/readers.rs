@@ -1,0 +1,103 @@
+//! What reads a table in a batch: its differences, and joins. Both see the state before the batch and the batch's edits.
+
+use std::sync::Arc;
+
+use super::Difference;
+use super::batch::TableBatch;
+use crate::exec::{Stage, Task};
+use crate::rdd::{Compute, Key, KeyedExchange, Out, Value, in_chunks};
+use crate::stream::state::look_up;
+use millpond_connector::codec;
+use millpond_connector::error::Result;
+use millpond_connector::source::chunk_len;
+
+pub(super) struct Differences<K, R>(pub(super) Arc<TableBatch<K, R>>);
+
+impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
+    fn partitions(&self) -> usize {
+        self.0.tasks()
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        vec![self.0.clone()]
+    }
+
+    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, Difference<R>)>) -> Result<()> {
+        task.enter(&self.0.name);
+        let (edited, mut state) = self.0.lock(partition);
+        let mut chunk = Vec::new();
+        let mut emit = |key: &[u8], before: Option<&R>, after: Option<&R>| -> Result<()> {
+            chunk.push((codec::decode(key)?, Difference { before: before.cloned(), after: after.cloned() }));
+            if chunk.len() == chunk_len::<(K, Difference<R>)>() {
+                out(std::mem::take(&mut chunk))?;
+                task.enter(&self.0.name);
+            }
+            Ok(())
+        };
+        let mut bytes = Vec::new();
+        for (slot, (key, after)) in edited.look_up(&mut state)?.into_iter().zip(&edited.rows) {
+            let [before, after] = [state.get(slot), after.as_ref()].map(|stored| stored.map(|stored| &stored.row));
+            bytes.clear();
+            codec::encode(&before, &mut bytes)?;
+            let middle = bytes.len();
+            codec::encode(&after, &mut bytes)?;
+            if bytes[..middle] != bytes[middle..] {
+                emit(key.as_bytes(), before, after)?;
+            }
+        }
+        let oldest = self.0.oldest();
+        if oldest > 0 {
+            state.visit_all(|visited| match visited.get() {
+                Some(stored) if stored.generation < oldest && !edited.contains(visited.key()) => {
+                    emit(visited.key(), Some(&stored.row), None)
+                }
+                _ => Ok(()),
+            })?;
+        }
+        if chunk.is_empty() { Ok(()) } else { out(chunk) }
+    }
+
+    fn retryable(&self) -> bool {
+        true
+    }
+
+    fn repeatable(&self) -> bool {
+        false
+    }
+}
+
+pub(super) struct Joined<K, V, R> {
+    pub(super) table: Arc<TableBatch<K, R>>,
+    pub(super) records: Arc<KeyedExchange<K, V>>,
+    pub(super) label: Arc<str>,
+}
+
+impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joined<K, V, R> {
+    fn partitions(&self) -> usize {
+        self.records.readers()
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        vec![self.table.clone(), self.records.clone()]
+    }
+
+    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, (V, Option<R>))>) -> Result<()> {
+        let buckets = self.records.take(partition, task)?;
+        task.enter(&self.label);
+        let (edited, mut state) = self.table.lock(partition);
+        let (slots, oldest) = (look_up(&mut state, &buckets)?, self.table.oldest());
+        let joined = buckets.into_iter().flatten().zip(slots).map(|(record, slot)| {
+            let stored = edited.newest(&state, slot).filter(|stored| stored.generation >= oldest);
+            (record.key, (record.value, stored.map(|stored| stored.row.clone())))
+        });
+        in_chunks(joined, &mut |chunk| out(chunk).map(|()| task.enter(&self.label)))
+    }
+
+    fn retryable(&self) -> bool {
+        self.records.repeatable()
+    }
+
+    fn repeatable(&self) -> bool {
+        false
+    }
+}
