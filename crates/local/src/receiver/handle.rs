@@ -233,6 +233,20 @@ impl<T> ReceiverHandle<T> {
         }
     }
 
+    /// Stops the receiver and the context with an error that a restart of the receiver cannot cure. Returns immediately.
+    ///
+    /// ```
+    /// # fn f(handle: millpond::source::ReceiverHandle<String>) {
+    /// handle.fail(millpond::Error::configuration("the server has no queue `orders`: create it"));
+    /// # }
+    /// ```
+    pub fn fail(&self, error: Error) {
+        if !self.is_stopped() {
+            self.outside.events.fatal(error);
+            self.lifecycle.stop(Some(self.incarnation));
+        }
+    }
+
     fn report(&self, message: impl fmt::Display) {
         let message = format!("receiver of source `{}`: {message}", self.outside.source);
         self.outside.events.error(Error::new(ErrorKind::Retry, message));

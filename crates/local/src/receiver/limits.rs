@@ -8,6 +8,8 @@ pub(crate) struct Limits {
     pub(crate) group_bytes: usize,
     pub(crate) blocks_waiting: usize,
     pub(crate) max_rate: Option<u64>,
+    /// Returns whether a position of the receiver is inside a transaction.
+    pub(crate) is_unfinished: fn(&[u8]) -> bool,
 }
 
 impl Default for Limits {
@@ -18,6 +20,7 @@ impl Default for Limits {
             group_bytes: 8 << 20,
             blocks_waiting: 10,
             max_rate: None,
+            is_unfinished: |_| false,
         }
     }
 }

@@ -268,6 +268,13 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         self
     }
 
+    /// Keeps transactions of several groups in one batch, for connectors. A group whose position `is_unfinished` waits in the log
+    /// until one follows whose position is not. Has no effect with [`through`](Self::through).
+    #[doc(hidden)]
+    pub fn whole_transactions(self, is_unfinished: fn(&[u8]) -> bool) -> Self {
+        self.limit(|limits| limits.is_unfinished = is_unfinished)
+    }
+
     /// Changes the receiver. Only valid before the start.
     pub(super) fn change_receiver(mut self, change: impl FnOnce(&mut R)) -> Self {
         if let Some(receiver) = &mut self.receiver {

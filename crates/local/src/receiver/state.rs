@@ -89,7 +89,7 @@ impl State {
             return Err(Error::new(ErrorKind::Program, "a source was started twice"));
         }
         self.tracker.recover(start.positions.as_deref());
-        blocks.into_iter().for_each(|(id, block)| self.tracker.add(id, block, None));
+        blocks.into_iter().for_each(|(id, block)| self.track(id, block, None));
         let positions = self.tracker.durable_positions()?;
         match self.producers {
             Producers::Many => self.sequences.are_logged(sequences::numbers(&positions)?),
@@ -280,7 +280,19 @@ impl State {
         }
         self.failing = None;
         self.sequences.are_logged(block.numbers.clone());
-        self.tracker.add(id, Waiting { records: block.records, bytes, position }, Some(payload));
+        self.track(id, Waiting { records: block.records, bytes, position }, Some(payload));
+    }
+
+    /// Lets a durable block wait for its batch.
+    fn track(&mut self, id: BlockId, block: Waiting, payload: Option<Arc<[u8]>>) {
+        let positions = super::positions::decode(&block.position).unwrap_or_default();
+        if positions.iter().any(|(_, position)| (self.limits.is_unfinished)(position)) {
+            // The rest of the transaction needs room in the budget. The batch reads this block from the log.
+            self.give_back(payload.map_or(0, |payload| payload.len() as u64));
+            self.tracker.add_unfinished(id, block);
+        } else {
+            self.tracker.add(id, block, payload);
+        }
     }
 
     /// Forgets a block that a relay has stored. Batches read it from there.

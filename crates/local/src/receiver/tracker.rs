@@ -1,6 +1,6 @@
 //! Tracks the blocks of a source from the log to the batch: waiting, planned, released.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::plan::encode;
@@ -29,6 +29,8 @@ pub(crate) struct Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     waiting: BTreeMap<BlockId, Waiting>,
+    /// The waiting blocks with which a batch must not end.
+    unfinished: BTreeSet<BlockId>,
     memory: HashMap<BlockId, Arc<[u8]>>,
     planned: PlannedBatches,
     /// Positions after the newest planned block.
@@ -49,6 +51,12 @@ impl Tracker {
         self.waiting.insert(id, block);
     }
 
+    /// Adds a durable block that belongs into the same batch as the next one.
+    pub(crate) fn add_unfinished(&mut self, id: BlockId, block: Waiting) {
+        self.unfinished.insert(id);
+        self.add(id, block, None);
+    }
+
     /// Returns the number of records in waiting blocks.
     pub(crate) fn waiting_records(&self) -> u64 {
         self.waiting.values().map(|block| block.records).sum()
@@ -63,13 +71,17 @@ impl Tracker {
         let mut plan = Plan::default();
         let mut partitions: Vec<Vec<u64>> = Vec::new();
         let mut partition_bytes = 0;
-        while let Some(first) = self.waiting.first_entry() {
+        let mut may_end = false;
+        while self.is_waiting()
+            && let Some(first) = self.waiting.first_entry()
+        {
             let records = first.get().records;
             let full = request.max_records.is_some_and(|max| plan.records + records > max);
-            if plan.blocks.len() == BATCH_BLOCKS || (full && !plan.blocks.is_empty()) {
+            if may_end && (full || plan.blocks.len() >= BATCH_BLOCKS) {
                 break;
             }
             let (id, block) = first.remove_entry();
+            may_end = !self.unfinished.remove(&id);
             plan.blocks.push(id);
             plan.records += records;
             match partitions.last_mut() {
@@ -104,8 +116,9 @@ impl Tracker {
         self.memory.get(&block).cloned()
     }
 
+    /// Returns whether a batch could take blocks.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        self.waiting.len() > self.unfinished.len()
     }
 
     /// Returns the position of a partition after the newest durable block; `None` if it has none.
