@@ -39,6 +39,9 @@ struct Receivers;
 #[doc = include_str!("../docs/connectors/postgres.md")]
 struct Postgres;
 
+#[doc = include_str!("../docs/connectors/postgres-changes.md")]
+struct PostgresChanges;
+
 #[doc = include_str!("../docs/connectors/object-stores.md")]
 struct Objects;
 

@@ -18,6 +18,7 @@ const TYPES: &[(&str, &str)] = &[
     ("TableSink", "objects"),
     ("ReceiverSource", "local"),
     ("PostgresSink", "postgres"),
+    ("PostgresSource", "postgres"),
     ("Cluster", "millpond"),
 ];
 

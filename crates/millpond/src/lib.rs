@@ -17,9 +17,9 @@ pub use millpond_connector::{
     seconds,
 };
 pub use millpond_engine::{
-    Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Epoch, Graph,
-    InCluster, MemberStatus, MissedSlides, Progress, Rdd, Running, RunningCluster, Speculation, State, StateBackend,
-    StreamingContext, TaskMove, TaskStatus, Values, listen, rate, rdd, stream,
+    Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Difference,
+    Epoch, Graph, InCluster, MaterializedTable, MemberStatus, MissedSlides, Progress, Rdd, Running, RunningCluster,
+    Speculation, State, StateBackend, StreamingContext, TaskMove, TaskStatus, Values, listen, rate, rdd, stream,
 };
 #[cfg(feature = "kafka")]
 pub use millpond_kafka as kafka;
@@ -114,6 +114,6 @@ pub mod prelude {
     ))]
     pub use millpond_objects::{ObjectFiles, ObjectSink};
     #[cfg(feature = "postgres")]
-    pub use millpond_postgres::PostgresSink;
+    pub use millpond_postgres::{PostgresSink, PostgresSource};
     pub use std::time::Duration;
 }

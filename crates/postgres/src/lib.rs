@@ -1,5 +1,5 @@
 //! PostgreSQL for Millpond. [`PostgresSink`] writes a stream to a table, and commits each batch's rows and its cursor in
-//! one transaction.
+//! one transaction. [`PostgresSource`] reads the rows of a table and all their changes.
 //!
 //! Use the `millpond` crate with the feature `postgres`, which re-exports this one as `millpond::postgres`. No type of
 //! the client library appears in a public signature.
@@ -12,9 +12,11 @@ mod options;
 mod rows;
 mod session;
 mod sink;
+mod source;
 mod table;
 #[cfg(feature = "tls")]
 mod tls;
 
 pub use rows::Rows;
 pub use sink::PostgresSink;
+pub use source::{Change, ChangeKind, Columns, PostgresReceiver, PostgresSource};

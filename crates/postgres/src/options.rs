@@ -1,4 +1,4 @@
-//! The settings of a sink, and how it connects.
+//! The settings of a sink, and how sinks and sources connect.
 
 use std::error::Error as _;
 use std::path::PathBuf;
@@ -29,13 +29,26 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(crate) fn new(connection: impl Into<String>, table: impl Into<String>) -> Self {
+        Options {
+            connection: connection.into(),
+            table: table.into(),
+            columns: Vec::new(),
+            upsert: None,
+            cursor_table: "millpond_cursors".into(),
+            server_timeout: Duration::from_secs(5 * 60),
+            statement_timeout: Duration::from_secs(60),
+            root_certificate: None,
+        }
+    }
+
     /// Returns the settings of a connection to a server that can write.
     pub(crate) fn config(&self, application: &str) -> Result<Config> {
         // The message of the parser can quote a part of the string, which may be the password.
         let invalid = |error: tokio_postgres::Error| {
             let reason = error.source().map(ToString::to_string).unwrap_or_default();
             let what = if reason.contains("unknown option") {
-                "it has an option that the client does not know. Instead of `sslrootcert`, call root_certificate() on the sink"
+                "it has an option that the client does not know. Instead of `sslrootcert`, call root_certificate()"
             } else {
                 "it is neither a URL (postgres://user@host/database) nor a list (host=localhost dbname=shop)"
             };

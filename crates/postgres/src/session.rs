@@ -1,4 +1,4 @@
-//! A connection with a limit for every wait. It belongs to the thread that commits, and its client runs only while that
+//! A connection with a limit for every wait. It belongs to one thread, and its client runs only while that
 //! thread waits for it.
 
 use std::cell::Cell;

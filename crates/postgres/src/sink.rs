@@ -48,17 +48,7 @@ impl PostgresSink {
     /// dbname=shop user=pond`). With several hosts, the sink uses the one that can write. Without a password, the sink
     /// uses the environment variable `PGPASSWORD`.
     pub fn to(connection: impl Into<String>, table: impl Into<String>) -> Self {
-        let options = Options {
-            connection: connection.into(),
-            table: table.into(),
-            columns: Vec::new(),
-            upsert: None,
-            cursor_table: "millpond_cursors".into(),
-            server_timeout: Duration::from_secs(5 * 60),
-            statement_timeout: Duration::from_secs(60),
-            root_certificate: None,
-        };
-        PostgresSink { options, joined: None }
+        PostgresSink { options: Options::new(connection, table), joined: None }
     }
 
     /// Replaces the row with the same values in the columns `key`, if there is one. The table needs a primary key or a unique

@@ -7,6 +7,10 @@ use postgres_openssl::MakeTlsConnector;
 use crate::options::Options;
 
 pub(crate) fn connector(options: &Options) -> Result<MakeTlsConnector> {
+    openssl_connector(options).map(MakeTlsConnector::new)
+}
+
+pub(crate) fn openssl_connector(options: &Options) -> Result<SslConnector> {
     let cannot = |what: String| {
         move |error: openssl::error::ErrorStack| Error::new(ErrorKind::Configuration, what).with_source(error)
     };
@@ -18,5 +22,5 @@ pub(crate) fn connector(options: &Options) -> Result<MakeTlsConnector> {
         }
         None => builder.set_verify(SslVerifyMode::NONE),
     }
-    Ok(MakeTlsConnector::new(builder.build()))
+    Ok(builder.build())
 }

@@ -1,0 +1,258 @@
+//! What the source asks the server about its table: whether it can be captured, its columns and its rows.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use futures_util::TryStreamExt;
+use millpond_connector::{Error, Result};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio_postgres::{Row, SimpleQueryMessage};
+
+use super::record::{Column, Layout, Value};
+use super::{PostgresSource, login, retry};
+use crate::session::Session;
+
+/// The rows of one query end at this size, unless there is only one.
+const READ_LIMIT_BYTES: usize = 2 << 20;
+/// Pause between two looks at a condition on the server.
+const POLL: Duration = Duration::from_millis(20);
+
+/// The connection for queries, with the names of slot and publication.
+pub(super) struct Server<'a> {
+    pub(super) source: &'a PostgresSource,
+    pub(super) session: Session,
+    pub(super) slot: String,
+    pub(super) publication: String,
+}
+
+pub(super) struct Table {
+    pub(super) id: u32,
+    /// Quoted for SQL.
+    name: String,
+    /// The columns of the primary key, each with the SQL that gives a text its type and collation.
+    pub(super) key: Vec<(String, String)>,
+    /// Changes with the table, its key, its publication and the skipped columns. The log does not show these.
+    pub(super) identity: String,
+}
+
+/// The encoded keys and rows that a query has read, in key order.
+pub(super) struct Read {
+    pub(super) columns: Vec<Column>,
+    pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Whether further rows may match.
+    pub(super) has_more: bool,
+}
+
+impl<'a> Server<'a> {
+    pub(super) fn open(source: &'a PostgresSource) -> Result<Self> {
+        let session = login::session(&source.options)?;
+        let sql =
+            "SELECT current_database()::text, current_setting('wal_level'), current_setting('server_version_num')::int";
+        let row = session.run("cannot read the server's settings", session.client().query_typed_one(sql, &[]))?;
+        if row.get::<_, &str>(1) != "logical" || row.get::<_, i32>(2) < 140_000 {
+            return Err(Error::configuration(
+                "change data capture needs PostgreSQL 14 or later with wal_level = logical: set it, and restart the server",
+            ));
+        }
+        let valid = |name: &str| -> String {
+            name.chars()
+                .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' })
+                .take(63)
+                .collect()
+        };
+        let default = || valid(&format!("millpond_{}_{}", row.get::<_, &str>(0), source.options.table));
+        let slot = source.slot.clone().unwrap_or_else(default);
+        if slot.is_empty() || slot != valid(&slot) {
+            let what =
+                format!("the slot name {slot:?} is invalid: use up to 63 lowercase letters, digits and underscores");
+            return Err(Error::configuration(what));
+        }
+        Ok(Server { source, session, publication: source.publication.clone().unwrap_or_else(|| slot.clone()), slot })
+    }
+
+    pub(super) fn query(&self, what: &str, sql: &str) -> Result<Vec<Row>> {
+        self.session.run(what, self.session.client().query_typed(sql, &[]))
+    }
+
+    pub(super) fn query_one(&self, what: &str, sql: &str) -> Result<Row> {
+        self.session.run(what, self.session.client().query_typed_one(sql, &[]))
+    }
+
+    /// Blocks until a condition holds, up to the statement timeout.
+    pub(super) fn wait_for(&self, what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
+        let (began, limit) = (Instant::now(), self.source.options.statement_timeout);
+        while !holds()? {
+            if began.elapsed() > limit {
+                return Err(retry(format!("the source has waited {limit:?} (statement_timeout) for {what}")));
+            }
+            std::thread::sleep(POLL);
+        }
+        Ok(())
+    }
+
+    /// Blocks until queries see these transactions. A commit is in the log before it is visible: much earlier, if it waits for
+    /// a synchronous standby.
+    pub(super) fn wait_until_visible(&self, xids: &[u32]) -> Result<()> {
+        self.wait_for("a committed transaction to become visible. Is a synchronous standby down?", || {
+            let sql = "SELECT pg_snapshot_xmax(s)::text::int8, array(SELECT pg_snapshot_xip(s)::text::int8) FROM \
+                       pg_current_snapshot() s";
+            let row = self.query_one("cannot take a snapshot", sql)?;
+            let (next, running) = (row.get::<_, i64>(0) as u32, row.get::<_, Vec<i64>>(1));
+            // The log has only the low 32 bits of an id, which wrap around.
+            Ok(xids
+                .iter()
+                .all(|xid| (xid.wrapping_sub(next) as i32) < 0 && running.iter().all(|id| *id as u32 != *xid)))
+        })
+    }
+
+    fn refusal(&self, why: &str) -> Error {
+        Error::configuration(format!("table {} {why}", self.source.options.table))
+    }
+
+    /// Describes the table, and creates its publication if that is missing.
+    pub(super) fn table(&self) -> Result<Table> {
+        let what = format!("cannot describe table {}", self.source.options.table);
+        let sql = format!(
+            "SELECT c.oid, c.oid::regclass::text, relkind = 'r' AND relpersistence = 'p', indimmediate, relreplident IN ('d', 'f') OR \
+             indisreplident FROM pg_class c LEFT JOIN pg_index ON indrelid = c.oid AND indisprimary WHERE c.oid = to_regclass({})",
+            escape_literal(&self.source.options.table)
+        );
+        let row = self.query(&what, &sql)?.pop().ok_or_else(|| self.refusal("does not exist"))?;
+        // Before the publication exists: it would make the server refuse updates of a table without a usable key.
+        match (row.get(2), row.get(3), row.get(4)) {
+            (false, _, _) => Err("is partitioned, unlogged or a view. Capture ordinary tables, such as each partition"),
+            (_, None, _) => Err("has no primary key, which the copy and deletes need. Add one"),
+            (_, Some(false), _) => Err("has a deferrable primary key, which cannot identify a row in the log"),
+            (_, _, Some(false)) => Err("does not log its primary key. Set its REPLICA IDENTITY to DEFAULT or FULL"),
+            _ => Ok(()),
+        }
+        .map_err(|why| self.refusal(why))?;
+        let (id, name): (u32, String) = (row.get(0), row.get(1));
+        let sql = format!(
+            "SELECT attname::text, '::' || format_type(atttypid, -1) || coalesce(' COLLATE ' || nullif(attcollation, \
+             0)::regcollation::text, ''), concat_ws(' ', attname, atttypid, attcollation) FROM pg_constraint, unnest(conkey) WITH \
+             ORDINALITY k(number, place), pg_attribute WHERE conrelid = {id} AND contype = 'p' AND attrelid = {id} AND attnum = number \
+             ORDER BY place"
+        );
+        let key = self.query(&what, &sql)?;
+        let identity = key.iter().map(|row| row.get(2)).collect::<Vec<&str>>().join(",");
+        let table = Table { id, name, key: key.iter().map(|row| (row.get(0), row.get(1))).collect(), identity };
+        self.present_layout(&table)?;
+        let skipped = self.source.skipped_columns.join(" ");
+        Ok(Table { identity: format!("{id},{},{},{skipped}", self.publish(&table)?, table.identity), ..table })
+    }
+
+    /// Ensures that all changes of the table are published. Returns the version of the catalog entries that publish them.
+    fn publish(&self, Table { id, name, .. }: &Table) -> Result<String> {
+        let publication = &self.publication;
+        // JSON, because version 14 lacks the columns for filters.
+        let sql = format!(
+            "SELECT concat_ws(' ', p.oid, p.xmin, r.oid), \
+             pubinsert AND pubupdate AND pubdelete AND pubtruncate AND to_jsonb(r) ->> 'prqual' IS NULL \
+             AND to_jsonb(r) ->> 'prattrs' IS NULL AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) WHERE relid = {id}) \
+             FROM pg_publication p LEFT JOIN pg_publication_rel r ON prpubid = p.oid AND prrelid = {id} WHERE pubname = {}",
+            escape_literal(publication)
+        );
+        let what = format!("cannot read publication {publication}");
+        let row = match self.query(&what, &sql)?.pop() {
+            Some(row) => row,
+            None => {
+                let create = format!("CREATE PUBLICATION {} FOR TABLE ONLY {name}", escape_identifier(publication));
+                let created =
+                    self.session.execute(&format!("cannot run `{create}`. Ask the table's owner to run it"), &create);
+                // Another source, or the session of a killed process, may have created it meanwhile.
+                self.query_one(&what, &sql).map_err(|error| created.err().unwrap_or(error))?
+            }
+        };
+        match row.get(1) {
+            true => Ok(row.get(0)),
+            false => Err(self.refusal(&format!(
+                "is not in publication {publication} with all its rows, columns and kinds of changes. Correct the publication, or drop it"
+            ))),
+        }
+    }
+
+    /// Returns `None` if a column of the key is missing or skipped.
+    pub(super) fn layout(&self, table: &Table, columns: Vec<Column>) -> Option<Layout> {
+        let kept: Vec<usize> =
+            (0..columns.len()).filter(|at| !self.source.skipped_columns.contains(&columns[*at].name)).collect();
+        let key = table.key.iter().map(|(name, _)| kept.iter().copied().find(|at| columns[*at].name == *name));
+        Some(Layout { key: key.collect::<Option<_>>()?, kept, columns })
+    }
+
+    /// Returns the columns that the log has of a row that is written now.
+    pub(super) fn present_layout(&self, table: &Table) -> Result<Layout> {
+        let sql = format!(
+            "SELECT attname::text, atttypid, atttypmod FROM pg_attribute WHERE attrelid = {} AND attnum > 0 AND NOT attisdropped AND \
+             attgenerated = '' ORDER BY attnum",
+            table.id
+        );
+        let rows = self.query("cannot read the columns of the table", &sql)?;
+        let columns: Vec<Column> =
+            rows.iter().map(|row| Column { name: row.get(0), type_id: row.get(1), modifier: row.get(2) }).collect();
+        // A misspelt name would let personal data through.
+        if let Some(name) =
+            self.source.skipped_columns.iter().find(|name| columns.iter().all(|column| column.name != **name))
+        {
+            return Err(self.refusal(&format!("has no column {name}, which skip_columns() names")));
+        }
+        self.layout(table, columns).ok_or_else(|| self.refusal("has a generated or skipped column in its primary key"))
+    }
+
+    /// Reads the first rows that fulfil a condition.
+    pub(super) fn read(&self, table: &Table, condition: &str, limit_rows: usize) -> Result<Read> {
+        let (what, name) = (format!("cannot read table {}", table.name), &table.name);
+        // The lock keeps the columns as they are between the two queries.
+        self.session.execute(&what, &format!("BEGIN; LOCK ONLY {name} IN ACCESS SHARE MODE"))?;
+        let layout = self.present_layout(table)?;
+        let mut list = vec!["NULL".to_owned(); layout.columns.len()];
+        layout.kept.iter().for_each(|at| list[*at] = escape_identifier(&layout.columns[*at].name));
+        let (list, key) = (list.join(", "), table.key_list());
+        let sql = format!("SELECT {list} FROM ONLY {name} WHERE {condition} ORDER BY {key} LIMIT {limit_rows}; COMMIT");
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        self.session.run(&what, async {
+            let mut messages = pin!(self.session.client().simple_query_raw(&sql).await?);
+            while let Some(message) = messages.try_next().await? {
+                let SimpleQueryMessage::Row(row) = message else { continue };
+                let values = (0..row.len()).map(|at| Ok(row.try_get(at)?.map_or(Value::Null, Value::Text)));
+                let values = values.collect::<Result<Vec<_>, tokio_postgres::Error>>()?;
+                let (key, row) = (layout.encode(&layout.key, &values), layout.encode(&layout.kept, &values));
+                bytes += key.len() + row.len();
+                if bytes <= READ_LIMIT_BYTES || rows.is_empty() {
+                    rows.push((key, row));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Read { has_more: rows.len() == limit_rows || bytes > READ_LIMIT_BYTES, rows, columns: layout.columns })
+    }
+
+    /// Describes the difference between two lists of columns.
+    pub(super) fn schema_change(&self, old: &[Column], new: &[Column]) -> Result<String> {
+        let mut parts = Vec::new();
+        for (verb, these, others) in [("lost", old, new), ("gained", new, old)] {
+            for Column { name, type_id, modifier } in these.iter().filter(|column| !others.contains(column)) {
+                let row =
+                    self.query_one("cannot name a type", &format!("SELECT format_type({type_id}, {modifier})"))?;
+                parts.push(format!("{verb} column {name} {}", row.get::<_, &str>(0)));
+            }
+        }
+        let parts = if parts.is_empty() { "another order of columns".to_owned() } else { parts.join(", ") };
+        Ok(format!("the schema of table {} has changed: it has {parts}", self.source.options.table))
+    }
+}
+
+impl Table {
+    fn key_list(&self) -> String {
+        self.key.iter().map(|(name, _)| escape_identifier(name)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the SQL that compares the key of a row with these values. No values stand for a key below all others.
+    pub(super) fn compare(&self, operator: &str, values: &[String]) -> String {
+        if values.is_empty() {
+            return (operator == ">").to_string();
+        }
+        let values = values.iter().zip(&self.key).map(|(value, (_, cast))| escape_literal(value) + cast);
+        format!("({}) {operator} ({})", self.key_list(), values.collect::<Vec<_>>().join(", "))
+    }
+}

@@ -1,0 +1,135 @@
+//! Copies the rows that existed before the slot, in ranges of the primary key, while the log is being read.
+//!
+//! Each range is read between two marks in the log; the mark that ends one range begins the next. What happens to a change
+//! depends on its key:
+//!
+//! - Up to the highest copied key, the change is passed on.
+//! - In the current range, it is applied to the rows that were read. At the second mark they are exactly the rows of that position.
+//! - Above, it is dropped, because a later range will see its result.
+//!
+//! So each row enters the stream once. The server compares the keys, because only it knows their types and collations.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+
+use millpond_connector::Result;
+use millpond_connector::source::OwnedRecord;
+use postgres_protocol::escape::escape_identifier;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::catalog::{Server, Table};
+use super::record::{Column, Header, Kind, complete, key_texts};
+
+/// A range that inserts have grown beyond this size is read again. A range must fit into one group of the log.
+const RANGE_LIMIT_BYTES: usize = 7 << 20;
+/// More than a row needs in the log besides its key and values.
+const ROW_OVERHEAD_BYTES: usize = 48;
+/// Ranges start small and double, because the size of the rows is unknown.
+const FIRST_RANGE_ROWS: usize = 128;
+
+/// Rows that wait for their second mark.
+pub(super) struct Range {
+    pub(super) columns: Vec<Column>,
+    /// By encoded key.
+    pub(super) rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The highest key; `None` in the last range, which has no bound.
+    pub(super) end: Option<Vec<String>>,
+    bytes: usize,
+}
+
+impl Range {
+    fn put(&mut self, key: Vec<u8>, row: Vec<u8>) {
+        self.bytes += ROW_OVERHEAD_BYTES + key.len() + row.len();
+        self.rows.insert(key, row);
+    }
+
+    /// Applies a change, even if the query has seen it already. All later changes of the row follow, so the result is the same.
+    fn apply(&mut self, record: OwnedRecord) -> Result<()> {
+        let (header, row) = Header::split(record.value.as_deref().unwrap_or_default())?;
+        let key = record.key.unwrap_or_default();
+        let before = self.rows.remove(&key);
+        self.bytes -= before.as_ref().map_or(0, |row| ROW_OVERHEAD_BYTES + key.len() + row.len());
+        match (header.kind, before) {
+            (Kind::Delete, _) => {}
+            (Kind::Update, Some(before)) => self.put(key, complete(row, &before)?),
+            _ => self.put(key, row.to_vec()),
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct Copy<'a> {
+    server: &'a Server<'a>,
+    table: &'a Table,
+    /// The content of the newest mark. Other sources and earlier connections write marks too.
+    mark: Option<String>,
+    /// `None` before the first mark, and if the range has to be read again.
+    pub(super) range: Option<Range>,
+    range_rows: usize,
+}
+
+impl<'a> Copy<'a> {
+    pub(super) fn new(server: &'a Server<'a>, table: &'a Table) -> Self {
+        Copy { server, table, mark: None, range: None, range_rows: FIRST_RANGE_ROWS }
+    }
+
+    pub(super) fn write_mark(&mut self) -> Result<()> {
+        let mark = format!("{} {:016x}", self.server.slot, RandomState::new().hash_one(std::process::id()));
+        let sql = format!("SELECT pg_logical_emit_message(true, 'millpond', '{}'::text)", self.mark.insert(mark));
+        self.server.session.execute("cannot write a mark into the log", &sql)
+    }
+
+    pub(super) fn is_mark(&self, content: &[u8]) -> bool {
+        self.mark.as_ref().is_some_and(|mark| mark.as_bytes() == content)
+    }
+
+    /// Reads the range above the `copied` key, and writes its second mark.
+    pub(super) fn read_range(&mut self, copied: &[String]) -> Result<()> {
+        let limit_rows = self.range_rows.min(self.server.source.range_rows);
+        let read = self.server.read(self.table, &self.table.compare(">", copied), limit_rows)?;
+        let is_cut = read.has_more && read.rows.len() < limit_rows;
+        self.range_rows = if is_cut { read.rows.len() } else { limit_rows * 2 };
+        let end = read.rows.last().filter(|_| read.has_more).map(|(key, _)| key_texts(key)).transpose()?;
+        let range = self.range.insert(Range { columns: read.columns, rows: BTreeMap::new(), end, bytes: 0 });
+        read.rows.into_iter().for_each(|(key, row)| range.put(key, row));
+        self.write_mark()
+    }
+
+    /// Sorts changes of rows by the rule above, and returns those that are passed on. `xids` are their transactions.
+    pub(super) fn sort(
+        &mut self,
+        changes: Vec<OwnedRecord>,
+        xids: &[u32],
+        copied: &[String],
+    ) -> Result<Vec<OwnedRecord>> {
+        self.server.wait_until_visible(xids)?;
+        let mut keys = vec![Vec::new(); self.table.key.len()];
+        for change in &changes {
+            let texts = key_texts(change.key.as_deref().unwrap_or_default())?;
+            keys.iter_mut().zip(texts).for_each(|(column, text)| column.push(text));
+        }
+        let columns = self.table.key.iter().zip(1..);
+        let columns = columns.map(|((name, cast), n)| format!("unnest(${n}){cast} AS {}", escape_identifier(name)));
+        let end = self.range.as_ref().and_then(|range| range.end.as_ref());
+        let sql = format!(
+            "SELECT {}, {} FROM (SELECT {}, generate_series(1, {}) AS millpond_place) keys ORDER BY millpond_place",
+            self.table.compare("<=", copied),
+            end.map_or("true".into(), |end| self.table.compare("<=", end)),
+            columns.collect::<Vec<_>>().join(", "),
+            changes.len()
+        );
+        let parameters: Vec<_> = keys.iter().map(|column| (column as &(dyn ToSql + Sync), Type::TEXT_ARRAY)).collect();
+        let session = &self.server.session;
+        let places = session.run("cannot compare keys", session.client().query_typed(&sql, &parameters))?;
+        let mut passed = Vec::new();
+        for (change, place) in changes.into_iter().zip(places) {
+            match (place.get(0), place.get(1), &mut self.range) {
+                (true, _, _) => passed.push(change),
+                (false, true, Some(range)) => range.apply(change)?,
+                _ => {}
+            }
+        }
+        self.range.take_if(|range| range.bytes > RANGE_LIMIT_BYTES);
+        Ok(passed)
+    }
+}

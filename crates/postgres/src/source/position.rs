@@ -1,0 +1,95 @@
+//! [`Position`]: everything that the source needs to continue. It is stored with each group of records (docs/formats.md).
+
+use std::fmt;
+
+use millpond_connector::bytes::Reader;
+use millpond_connector::{Result, codec};
+use serde::{Deserialize, Serialize};
+
+use super::pgoutput::malformed;
+use super::record::Column;
+
+const VERSION: u8 = 1;
+
+/// A position in Postgres's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Lsn(pub(super) u64);
+
+impl Lsn {
+    pub(super) fn parse(text: &str) -> Result<Lsn> {
+        let half = |half| u32::from_str_radix(half, 16).map(u64::from).map_err(|_| malformed());
+        let (high, low) = text.split_once('/').ok_or_else(malformed)?;
+        Ok(Lsn(half(high)? << 32 | half(low)?))
+    }
+}
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:X}/{:X}", self.0 >> 32, self.0 as u32)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The system identifier, which a primary shares with its standbys.
+    pub(super) system: String,
+    pub(super) timeline: u32,
+    pub(super) slot: String,
+    /// The [`identity`](super::catalog::Table::identity) of the table. Empty if the log has a change without the primary key.
+    pub(super) table: String,
+    /// All transactions that committed before it are stored. Zero while the slot is being created.
+    pub(super) lsn: Lsn,
+    /// The commit position of a transaction that is stored in part, and the number of its stored changes.
+    pub(super) partial: Option<(Lsn, u64)>,
+    /// Rises with each copy and each `TRUNCATE`.
+    pub(super) generation: u64,
+    /// During a copy, the highest key that is copied; empty before the first range.
+    pub(super) copied: Option<Vec<String>>,
+    /// The columns of the newest record.
+    pub(super) columns: Vec<Column>,
+}
+
+impl Position {
+    /// `is_unfinished` keeps the group in one batch with the next.
+    pub(super) fn encode(&self, is_unfinished: bool) -> Result<Vec<u8>> {
+        let mut bytes = vec![VERSION, is_unfinished.into()];
+        codec::encode(self, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Position> {
+        let mut bytes = Reader::new("the position of a Postgres source", bytes);
+        match bytes.fixed()? {
+            [VERSION, _] => codec::decode(bytes.rest()),
+            [other, _] => Err(bytes.broken(&format!("version {other}, this program reads version {VERSION}"))),
+        }
+    }
+
+    pub(super) fn is_unfinished(bytes: &[u8]) -> bool {
+        bytes.starts_with(&[VERSION, 1])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_keeps_its_bytes() {
+        let position = Position {
+            system: "s".into(),
+            timeline: 2,
+            slot: "l".into(),
+            table: "t".into(),
+            lsn: Lsn(3),
+            partial: Some((Lsn(4), 5)),
+            generation: 6,
+            copied: Some(vec!["k".into()]),
+            columns: vec![Column { name: "id".into(), type_id: 20, modifier: -1 }],
+        };
+        let bytes = b"\x01\x01\x01s\x02\x01l\x01t\x03\x01\x04\x05\x06\x01\x01\x01k\x01\x02id\x14\x01";
+        assert_eq!(position.encode(true).unwrap(), bytes);
+        assert_eq!(Position::decode(bytes).unwrap(), position);
+        assert!((0..bytes.len()).all(|length| Position::decode(&bytes[..length]).is_err()));
+    }
+}

@@ -1,0 +1,201 @@
+//! Decides where reading continues: at the stored position if the slot still has everything after it, otherwise with a new copy.
+//!
+//! The source acknowledges only stored positions. A slot that is ahead of the stored position therefore has another reader.
+
+use millpond_connector::source::DataLoss;
+use millpond_connector::{Error, ErrorKind, Result};
+use postgres_protocol::escape::escape_identifier;
+
+use super::catalog::{Server, Table};
+use super::pgoutput::malformed;
+use super::position::{Lsn, Position};
+use super::record::{Header, Kind};
+use super::wire::Wire;
+use super::{Handle, retry};
+
+pub(super) struct Slot {
+    confirmed: Lsn,
+    /// The column `wal_status`.
+    pub(super) status: String,
+}
+
+/// The answer to `IDENTIFY_SYSTEM`.
+struct System {
+    id: String,
+    timeline: u32,
+    end: Lsn,
+}
+
+/// Starts replication, and returns the position from which it runs. The position is stored.
+pub(super) fn resume(server: &Server<'_>, table: &Table, wire: &mut Wire, handle: &Handle) -> Result<Position> {
+    let mut position = Position::default();
+    if let Some(stored) = handle.last_position() {
+        // In a cluster, this write fails if another process has taken over. That one's slot must not be touched.
+        handle.store_batch_with_position(&[], &stored)?;
+        position = Position::decode(&stored)?;
+    }
+    let [id, timeline, end] = wire.command("IDENTIFY_SYSTEM")?;
+    let system = System { id, timeline: timeline.parse().map_err(|_| malformed())?, end: Lsn::parse(&end)? };
+    let (name, slot) = (&server.slot, server.find_slot()?);
+    // This pipeline reads a slot only after it has stored the slot's position.
+    let is_taken = position.lsn == Lsn(0) && server.is_slot_streaming()?;
+    if slot.is_some() && (is_taken || position.slot != *name || position.system != system.id) {
+        return Err(Error::configuration(format!(
+            "replication slot {name} exists, and this pipeline has not created it. Choose another name with slot(), or drop it if it \
+             is unused: SELECT pg_drop_replication_slot('{name}')"
+        )));
+    }
+    let mut gap = String::new();
+    if position.lsn != Lsn(0)
+        && let Some(cause) = cause_of_gap(server, table, wire, &position, &system, slot.as_ref())?
+    {
+        let (table, from, to) = (&server.source.options.table, position.lsn, system.end);
+        gap = format!(
+            "{cause}. The changes of table {table} from log position {from} to the server's position {to} are lost"
+        );
+        if let Some((commit, changes)) = position.partial {
+            gap += &format!(", except the first {changes} of the transaction at {commit}");
+        }
+        if server.source.on_data_loss == DataLoss::Stop {
+            let what = format!("{gap}. To copy the table again, start with on_data_loss(DataLoss::Skip)");
+            return Err(Error::new(ErrorKind::Restore, what));
+        }
+        tracing::error!("{gap}");
+        handle.report_error(format_args!("{gap}. The table is copied again"));
+    }
+    (position.system, position.timeline, position.slot) = (system.id, system.timeline, name.clone());
+    server.release_slot()?;
+    if position.lsn == Lsn(0) || !gap.is_empty() {
+        begin_copy(server, table, handle, &mut position, &gap)?;
+    }
+    let publication = escape_identifier(&server.publication).replace('\'', "''");
+    let options = format!("proto_version '1', publication_names '{publication}', messages 'true'");
+    let [] = wire.command(&format!("START_REPLICATION SLOT \"{name}\" LOGICAL {} ({options})", position.lsn))?;
+    // The server would skip to the slot's position without a word. From here on, no other reader can move it.
+    match server.find_slot()? {
+        Some(slot) if slot.confirmed <= position.lsn => Ok(position),
+        _ => Err(retry(format!("replication slot {name} has moved while the source connected"))),
+    }
+}
+
+/// Returns why the slot cannot continue at the position, if it cannot.
+fn cause_of_gap(
+    server: &Server<'_>,
+    table: &Table,
+    wire: &mut Wire,
+    position: &Position,
+    system: &System,
+    slot: Option<&Slot>,
+) -> Result<Option<String>> {
+    let name = &server.slot;
+    let newest = position.partial.map_or(position.lsn, |(commit, _)| Lsn(commit.0 + 1));
+    if position.system != system.id {
+        return Ok(Some(format!("the server is database system {}, and was {}", system.id, position.system)));
+    }
+    if position.timeline != system.timeline {
+        let failover = format!("there was a failover from timeline {} to {}", position.timeline, system.timeline);
+        match end_of_timeline(wire, position.timeline, system.timeline)? {
+            None => return Ok(Some(format!("{failover}, which does not descend from it"))),
+            Some(end) if end < newest => {
+                return Ok(Some(format!(
+                    "{failover} at {end}, and the new server lacks what the pipeline has read since"
+                )));
+            }
+            Some(end) if slot.is_none_or(|slot| slot.confirmed > position.lsn) => {
+                return Ok(Some(format!("{failover} at {end}, and replication slot {name} has not survived it")));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(match slot {
+        None => Some(format!("replication slot {name} is gone")),
+        Some(slot) if slot.confirmed > position.lsn => {
+            let what = format!(
+                "replication slot {name} is at {}, ahead of this pipeline at {}: another reader uses it, or the directory was restored \
+                 from a backup. To copy the table again, drop the slot or choose another with slot()",
+                slot.confirmed, position.lsn
+            );
+            return Err(Error::new(ErrorKind::Restore, what));
+        }
+        Some(slot) if slot.status == "lost" => Some(format!(
+            "replication slot {name} fell behind, and the server has removed its log (max_slot_wal_keep_size)"
+        )),
+        Some(_) if system.end < newest => Some("the server was restored to an earlier state".into()),
+        Some(_) if position.table != table.identity => Some(
+            "the table, its primary key, its skipped columns, its replica identity or its publication was replaced"
+                .into(),
+        ),
+        Some(_) => None,
+    })
+}
+
+/// Returns the position at which the history of the `current` timeline leaves an earlier one.
+fn end_of_timeline(wire: &mut Wire, timeline: u32, current: u32) -> Result<Option<Lsn>> {
+    if current < timeline {
+        return Ok(None);
+    }
+    let [_file, history] = wire.command(&format!("TIMELINE_HISTORY {current}"))?;
+    let end = history.lines().find_map(|line| line.strip_prefix(&format!("{timeline}\t"))?.split('\t').next());
+    end.map(Lsn::parse).transpose()
+}
+
+/// Announces a copy, and replaces the slot. A process that is killed in between leaves a position of zero.
+fn begin_copy(server: &Server<'_>, table: &Table, handle: &Handle, position: &mut Position, gap: &str) -> Result<()> {
+    let mut announcement = None;
+    if position.generation == 0 || !gap.is_empty() {
+        let now = server.query_one("cannot read the time", "SELECT (extract(epoch FROM now()) * 1000)::int8")?;
+        let time_ms = now.get::<_, i64>(0) as u64;
+        // The time keeps generations rising even if the state of a table outlives the position of its source.
+        position.generation = time_ms.max(position.generation + 1);
+        let header = Header { kind: Kind::CopyStarted, lsn: position.lsn, time_ms, generation: position.generation };
+        announcement = Some(header.record(Vec::new(), gap.as_bytes()));
+    }
+    if position.columns.is_empty() {
+        position.columns = server.present_layout(table)?.columns;
+    }
+    (position.lsn, position.partial, position.copied) = (Lsn(0), None, Some(Vec::new()));
+    position.table.clone_from(&table.identity);
+    handle.store_batch_with_position(announcement.as_slice(), &position.encode(false)?)?;
+    position.lsn = server.replace_slot()?;
+    handle.store_batch_with_position(&[], &position.encode(false)?)
+}
+
+impl Server<'_> {
+    fn select_of_slot(&self, what: &str, list: &str) -> Result<Option<tokio_postgres::Row>> {
+        let sql = format!("SELECT {list} FROM pg_replication_slots WHERE slot_name = '{}'", self.slot);
+        Ok(self.query(&format!("cannot {what} replication slot {}", self.slot), &sql)?.pop())
+    }
+
+    pub(super) fn find_slot(&self) -> Result<Option<Slot>> {
+        let row =
+            self.select_of_slot("read", "coalesce(confirmed_flush_lsn, '0/0')::text, coalesce(wal_status, '')")?;
+        row.map(|row| Ok(Slot { confirmed: Lsn::parse(row.get(0))?, status: row.get(1) })).transpose()
+    }
+
+    fn is_slot_streaming(&self) -> Result<bool> {
+        let row = self.select_of_slot("read", "EXISTS (SELECT FROM pg_stat_replication WHERE pid = active_pid)")?;
+        Ok(row.is_some_and(|row| row.get(0)))
+    }
+
+    /// Ends the session of an earlier process. If its machine has vanished, it would hold the slot until a timeout.
+    fn release_slot(&self) -> Result<()> {
+        self.wait_for("an earlier session to release the replication slot", || {
+            let row = self.select_of_slot("release", "pg_terminate_backend(active_pid) IS NULL")?;
+            Ok(row.is_none_or(|row| row.get(0)))
+        })
+    }
+
+    /// Returns the position of the new slot. Queries see every transaction before it.
+    fn replace_slot(&self) -> Result<Lsn> {
+        self.select_of_slot("drop", "pg_drop_replication_slot(slot_name)")?;
+        let what = format!("cannot create replication slot {}, which waits for all open transactions", self.slot);
+        let create = format!("SELECT lsn::text FROM pg_create_logical_replication_slot('{}', 'pgoutput')", self.slot);
+        let lsn = Lsn::parse(self.query_one(&what, &create)?.get(0))?;
+        let now: String = self.query_one(&what, "SELECT pg_current_xact_id()::text")?.get(0);
+        let have_ended = format!("SELECT pg_snapshot_xmin(pg_current_snapshot()) > '{now}'");
+        self.wait_for("the transactions that are older than the slot", || {
+            Ok(self.query_one(&what, &have_ended)?.get(0))
+        })?;
+        Ok(lsn)
+    }
+}

@@ -1,0 +1,248 @@
+//! Converts values from Postgres's text format. The Rust type decides how, so domains and types of extensions work too.
+
+use std::borrow::Cow;
+
+use serde::de::value::{MapAccessDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor};
+use serde::{Deserializer, forward_to_deserialize_any};
+use serde_json::{Error, Result, Value as Json};
+use tokio_postgres::types::{Kind, Type};
+
+use super::record::{Field, Value};
+
+/// Converts a row, with its omitted values from `before`. Returns `None` if `R` needs one that `before` lacks.
+pub(super) fn row<R: DeserializeOwned>(mut fields: Vec<Field<'_>>, before: &Json) -> Result<Option<R>> {
+    // The conversion ends at an omitted value, and must have checked the others by then.
+    fields.sort_by_key(|field| field.value == Value::Omitted);
+    let mut row = Row { fields: &fields, before, is_incomplete: false };
+    match R::deserialize(MapAccessDeserializer::new(&mut row)) {
+        Err(_) if row.is_incomplete => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Converts a primary key: its value if it has one column, otherwise a tuple.
+pub(super) fn key<K: DeserializeOwned>(fields: Vec<Field<'_>>) -> Result<K> {
+    match fields[..] {
+        [field] => K::deserialize(field),
+        _ => K::deserialize(SeqDeserializer::new(fields.into_iter())),
+    }
+}
+
+struct Row<'a> {
+    fields: &'a [Field<'a>],
+    before: &'a Json,
+    is_incomplete: bool,
+}
+
+impl<'de> MapAccess<'de> for Row<'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        self.fields.first().map(|field| seed.deserialize(field.name.into_deserializer())).transpose()
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        let field = *self.fields.split_off_first().ok_or_else(|| Error::custom("the row has no more columns"))?;
+        let value = match (field.value, self.before.get(field.name)) {
+            (Value::Omitted, Some(before)) => seed.deserialize(before),
+            (Value::Omitted, None) => seed.deserialize(field).inspect_err(|_| self.is_incomplete = true),
+            _ => seed.deserialize(field),
+        };
+        value.map_err(|error| Error::custom(format_args!("column {}: {error}", field.name)))
+    }
+}
+
+impl<'a> Field<'a> {
+    fn text(&self) -> Result<&'a str> {
+        match self.value {
+            Value::Text(text) => Ok(text),
+            Value::Null => Err(Error::custom("it is NULL, so its field must be an Option")),
+            Value::Omitted => Err(Error::custom("Postgres has omitted it")),
+        }
+    }
+
+    pub(super) fn is(&self, types: &[Type]) -> bool {
+        types.iter().any(|candidate| candidate.oid() == self.type_id)
+    }
+
+    fn is_json(&self) -> bool {
+        self.is(&[Type::JSON, Type::JSONB])
+    }
+
+    fn json(&self) -> Result<Json> {
+        serde_json::from_str(self.text()?)
+    }
+
+    /// Returns the text, with timestamps as in RFC 3339.
+    fn string(&self) -> Result<Cow<'a, str>> {
+        let text = self.text()?;
+        let is_timestamp = self.is(&[Type::TIMESTAMP, Type::TIMESTAMPTZ]);
+        Ok(if is_timestamp { text.replacen(' ', "T", 1).replace("+00", "Z").into() } else { text.into() })
+    }
+
+    fn bytes(&self) -> Result<Vec<u8>> {
+        let digits = self.text()?.strip_prefix("\\x");
+        let byte = |digits: &str, at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+        let bytes = digits.and_then(|digits| (0..digits.len()).step_by(2).map(|at| byte(digits, at)).collect());
+        bytes.ok_or_else(|| Error::custom("it is not a bytea"))
+    }
+}
+
+/// Divides an array such as `{1,NULL,"a b"}` into its elements. Inner arrays stay as they are.
+fn elements(array: &str) -> Option<Vec<Option<String>>> {
+    // Bounds other than the default come first: `[0:1]={1,2}`.
+    let array = if array.starts_with('[') { array.split_once('=')?.1 } else { array };
+    let inner = array.strip_prefix('{')?.strip_suffix('}')?;
+    let (mut elements, mut element) = (Vec::new(), String::new());
+    let (mut depth, mut in_quotes, mut was_quoted) = (0_u32, false, false);
+    let mut characters = inner.chars().chain((!inner.is_empty()).then_some(','));
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => element.extend((depth > 0).then_some('\\').into_iter().chain(characters.next())),
+            '"' => {
+                (in_quotes, was_quoted) = (!in_quotes, true);
+                element.extend((depth > 0).then_some('"'));
+            }
+            ',' if !in_quotes && depth == 0 => {
+                elements.push(Some(std::mem::take(&mut element)).filter(|text| was_quoted || text != "NULL"));
+                was_quoted = false;
+            }
+            '{' | '}' if !in_quotes => {
+                depth = if character == '{' { depth + 1 } else { depth.checked_sub(1)? };
+                element.push(character);
+            }
+            _ => element.push(character),
+        }
+    }
+    element.is_empty().then_some(elements)
+}
+
+macro_rules! numbers {
+    ($($method:ident $visit:ident $type:ty),*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            let invalid = |error| Error::custom(format_args!("it does not fit {}: {error}", stringify!($type)));
+            visitor.$visit(self.text()?.parse::<$type>().map_err(invalid)?)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Field<'_> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match Type::from_oid(self.type_id).unwrap_or(Type::TEXT) {
+            _ if self.value == Value::Null => visitor.visit_unit(),
+            Type::BOOL => self.deserialize_bool(visitor),
+            Type::INT2 | Type::INT4 | Type::INT8 => self.deserialize_i64(visitor),
+            Type::FLOAT4 | Type::FLOAT8 => self.deserialize_f64(visitor),
+            Type::JSON | Type::JSONB => self.json()?.deserialize_any(visitor),
+            other if matches!(other.kind(), Kind::Array(_)) => self.deserialize_seq(visitor),
+            _ => self.deserialize_str(visitor),
+        }
+    }
+
+    numbers! {
+        deserialize_i8 visit_i8 i8, deserialize_i16 visit_i16 i16, deserialize_i32 visit_i32 i32, deserialize_i64 visit_i64 i64,
+        deserialize_u8 visit_u8 u8, deserialize_u16 visit_u16 u16, deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64,
+        deserialize_i128 visit_i128 i128, deserialize_u128 visit_u128 u128, deserialize_f32 visit_f32 f32, deserialize_f64 visit_f64 f64
+    }
+
+    forward_to_deserialize_any! { char unit unit_struct identifier }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.text()? {
+            "t" | "true" => visitor.visit_bool(true),
+            "f" | "false" => visitor.visit_bool(false),
+            _ => Err(Error::custom("it is not a boolean")),
+        }
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_str(&self.string()?)
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_byte_buf(self.bytes()?)
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_bytes(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.value == Value::Null { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let text = self.text()?;
+        if text.starts_with("\\x") {
+            return SeqDeserializer::new(self.bytes()?.into_iter()).deserialize_any(visitor);
+        }
+        if self.is_json() || text.ends_with(']') {
+            return self.json()?.deserialize_seq(visitor);
+        }
+        let elements = elements(text).ok_or_else(|| Error::custom("it is not an array"))?;
+        let is_nested = text.ends_with("}}");
+        let type_id = match Type::from_oid(self.type_id).as_ref().map(Type::kind) {
+            Some(Kind::Array(element)) if !is_nested => element.oid(),
+            _ => self.type_id,
+        };
+        let values = elements.iter().map(|element| element.as_deref().map_or(Value::Null, Value::Text));
+        SeqDeserializer::new(values.map(|value| Field { name: self.name, type_id, value })).deserialize_any(visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.json()?.deserialize_map(visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.json()?.deserialize_struct(name, fields, visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        match self.is_json() {
+            true => self.json()?.deserialize_enum(name, variants, visitor),
+            false => visitor.visit_enum(self.text()?.into_deserializer()),
+        }
+    }
+
+    /// A column without a field may be omitted.
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_unit()
+    }
+}
+
+impl IntoDeserializer<'_, Error> for Field<'_> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}

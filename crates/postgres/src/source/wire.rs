@@ -1,0 +1,141 @@
+//! A replication connection. `tokio-postgres` has none, so this exchanges the protocol's messages over a blocking socket.
+
+use std::io::{self, Read, Write};
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes, BytesMut};
+use millpond_connector::{Error, Result};
+use postgres_protocol::message::frontend;
+use tokio_postgres::error::SqlState;
+
+use super::pgoutput::Input;
+use super::position::Lsn;
+use super::retry;
+use crate::error::kind_of;
+
+/// Maximum time of one read, so that the reader can store, acknowledge and stop in between.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(20);
+const READ_BYTES: usize = 256 << 10;
+/// Pause after a small read. The server sends each change on its own, and waking up for each would slow both sides.
+const GATHER: Duration = Duration::from_micros(500);
+/// The server's own limit for a message.
+const MESSAGE_LIMIT_BYTES: usize = 1 << 30;
+
+pub(super) trait Socket: Read + Write {}
+
+impl<S: Read + Write> Socket for S {}
+
+pub(super) struct Wire {
+    socket: Box<dyn Socket>,
+    received: BytesMut,
+    scratch: Vec<u8>,
+    is_trickling: bool,
+    /// Time spent in reads since the last byte. Backpressure does not count.
+    silence: Duration,
+    silence_limit: Duration,
+}
+
+pub(super) fn lost(error: io::Error) -> Error {
+    retry("the replication connection has failed").with_source(error)
+}
+
+impl Wire {
+    /// `socket` must have the [`READ_TIMEOUT`].
+    pub(super) fn new(socket: Box<dyn Socket>, silence_limit: Duration) -> Self {
+        let (received, scratch) = (BytesMut::new(), vec![0; READ_BYTES]);
+        Wire { socket, received, scratch, is_trickling: false, silence: Duration::ZERO, silence_limit }
+    }
+
+    pub(super) fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
+        let mut message = BytesMut::new();
+        write(&mut message).and_then(|()| self.socket.write_all(&message)).map_err(lost)
+    }
+
+    /// Receives what has arrived, or waits for the [`READ_TIMEOUT`].
+    pub(super) fn fill(&mut self) -> Result<()> {
+        use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
+        if self.is_trickling {
+            std::thread::sleep(GATHER);
+        }
+        let began = Instant::now();
+        match self.socket.read(&mut self.scratch) {
+            Ok(0) => return Err(retry("the server has closed the replication connection")),
+            Ok(bytes) => {
+                self.received.extend_from_slice(&self.scratch[..bytes]);
+                // With TLS, a read returns one message even if more have arrived. Only a read that has waited is a sign.
+                self.is_trickling = bytes < 4096 && began.elapsed() > GATHER / 10;
+                self.silence = Duration::ZERO;
+            }
+            Err(error) if matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => {
+                self.silence += began.elapsed()
+            }
+            Err(error) => return Err(lost(error)),
+        }
+        if self.silence > self.silence_limit {
+            return Err(retry(format!("the replication connection has been silent for {:?}", self.silence_limit)));
+        }
+        Ok(())
+    }
+
+    /// Returns tag and body of the next message that has arrived. An error of the server is returned as an error.
+    pub(super) fn take(&mut self) -> Result<Option<(u8, Bytes)>> {
+        let Some(&[tag, length @ ..]) = self.received.first_chunk::<5>() else { return Ok(None) };
+        let length = u32::from_be_bytes(length) as usize;
+        if !(4..=MESSAGE_LIMIT_BYTES).contains(&length) {
+            return Err(retry(format!("the server has announced a message of {length} bytes")));
+        }
+        if self.received.len() <= length {
+            return Ok(None);
+        }
+        self.received.advance(5);
+        let body = self.received.split_to(length - 4).freeze();
+        if tag == b'E' { Err(server_error(&body)) } else { Ok(Some((tag, body))) }
+    }
+
+    /// Blocks until the next message.
+    pub(super) fn next(&mut self) -> Result<(u8, Bytes)> {
+        loop {
+            match self.take()? {
+                Some(message) => return Ok(message),
+                None => self.fill()?,
+            }
+        }
+    }
+
+    /// Runs a command until it completes or begins to stream. Returns the first `N` values of its last row; NULL is empty.
+    pub(super) fn command<const N: usize>(&mut self, text: &str) -> Result<[String; N]> {
+        self.send(|out| frontend::query(text, out))?;
+        let mut row = [const { String::new() }; N];
+        loop {
+            match self.next()? {
+                (b'Z' | b'W', _) => return Ok(row),
+                (b'D', body) => {
+                    let mut input = Input(&body);
+                    for value in row.iter_mut().take(input.u16()?.into()) {
+                        let length = Some(input.u32()?).filter(|length| *length != u32::MAX).unwrap_or(0);
+                        *value = String::from_utf8_lossy(input.bytes(length as usize)?).into_owned();
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Allows the server to discard its log up to `stored`. Asks for a reply, which shows that the server is alive.
+    pub(super) fn acknowledge(&mut self, stored: Lsn) -> Result<()> {
+        let lsn = stored.0.to_be_bytes();
+        let status = [&b"r"[..], &lsn, &lsn, &lsn, &[0; 8], &[1]].concat();
+        self.send(|out| frontend::CopyData::new(&status[..]).map(|data| data.write(out)))
+    }
+}
+
+fn server_error(body: &[u8]) -> Error {
+    let body = String::from_utf8_lossy(body);
+    let field = |tag: char| body.split('\0').find_map(|field| field.strip_prefix(tag));
+    let text = ['M', 'D', 'H'].into_iter().filter_map(field).collect::<Vec<_>>().join("; ");
+    match field('C').filter(|code| code.len() == 5 && code.is_ascii()).map(SqlState::from_code) {
+        // The next connection finds out that slot or publication are missing, and names the gap.
+        Some(code) if code != SqlState::UNDEFINED_OBJECT => Error::new(kind_of(&code), text),
+        _ => retry(text),
+    }
+}

@@ -1,0 +1,15 @@
+//! Change data capture against real servers. `psql` writes the tables and judges the results.
+//!
+//! - `support` has the database and the pipeline that most tests share
+//! - `changes`, `copy` and `types` check the records, and `gaps` and `access` what can go wrong
+//! - `tables` checks joins, also in a cluster
+//! - `killed` runs the chaos suite
+
+mod access;
+mod changes;
+mod copy;
+mod gaps;
+mod killed;
+mod support;
+mod tables;
+mod types;
