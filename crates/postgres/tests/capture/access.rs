@@ -57,7 +57,12 @@ fn a_role_with_few_privileges_logs_in_with_each_method() {
     shop.sql("ALTER SYSTEM SET ssl = on");
     shop.server.restart().unwrap();
     let source = |options: &str| {
-        let connection = format!("port={} dbname={} password=secret {options}", shop.server.port(), shop.database);
+        // Hashing the password in a debug build can exceed the default timeout on a busy machine.
+        let connection = format!(
+            "port={} dbname={} password=secret connect_timeout=100 {options}",
+            shop.server.port(),
+            shop.database
+        );
         PostgresSource::table(connection, "orders").slot(&shop.database).publication("Every 'table'")
     };
     assert_says(&shop.refusal(source("user=reader")), "Ask the table's owner to run it");
