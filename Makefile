@@ -84,6 +84,12 @@ bench-graph: setup-test ## graph algorithms beside networkx
 bench: setup-test ## a benchmark; ARGS="keyed-count --against previous.json"
 	MILLPOND_NATIVE=$${MILLPOND_NATIVE:-source} $(CARGO) run --release -p millpond-benches -- $(ARGS)
 
+.PHONY: bench-ml
+bench-ml: setup-test ## machine learning beside River and Spark
+	program=$$(MILLPOND_NATIVE=none $(CARGO) test --release -p millpond-ml --test ml --no-run --message-format json-render-diagnostics | \
+		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && \
+		for script in crates/ml/reference/speed*.py; do scripts/python --spark "$$script" "$$program" || exit; done
+
 # The dev profile and the features of the workspace: it is there when the tests have run.
 chaos: setup-test ## faults at random; KILLS=100, MINUTES=10, SEED=1, FAULT=list, VICTIM=list, ARGS="--soak-minutes 30"
 	$(LINT) $(CARGO) build --workspace --all-features --bin millpond-fault-injection

@@ -9,6 +9,12 @@ struct Guide;
 #[doc = include_str!("../docs/cluster.md")]
 struct Clusters;
 
+#[doc = include_str!("../docs/ml/README.md")]
+struct Models;
+
+#[doc = include_str!("../docs/ml/offline.md")]
+struct OfflineModels;
+
 #[doc = include_str!("../docs/settings.md")]
 struct Settings;
 

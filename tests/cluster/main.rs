@@ -4,6 +4,7 @@
 
 mod co_partitioned;
 mod killed;
+mod models;
 mod sinks;
 mod support;
 mod tasks;

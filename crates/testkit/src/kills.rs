@@ -118,6 +118,7 @@ impl KillTest {
             .checkpoint_interval(seconds(4))
             // The log reaches back to the oldest checkpoint.
             .retained_checkpoints(1_000_000)
+            .graceful_stop_timeout(LIMIT)
             .threads(threads)
             .clock(clock.clone());
         let context = builder.open(|graph| {

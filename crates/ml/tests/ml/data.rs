@@ -28,9 +28,3 @@ pub(crate) fn expected(topic: &str) -> serde_json::Value {
     let text = std::fs::read(format!("{CRATE}/tests/expected/{topic}.json")).expect("the expected results");
     serde_json::from_slice(&text).expect("JSON")
 }
-
-#[test]
-fn the_reference_data_is_installed() {
-    assert_eq!(rows("river/datasets/phishing.csv.gz").len(), 1251);
-    let _ = expected;
-}

@@ -99,7 +99,7 @@ pub(crate) fn seen<'g>(values: DStream<'g, f64>, total: &millpond_ml::Model<'g, 
     values.with_model(total, |total, _| total.sum)
 }
 
-fn live(pond: &TestPond) -> f64 {
+pub(crate) fn live(pond: &TestPond) -> f64 {
     pond.running().unwrap().state::<(), Total>("total").unwrap().get(&()).unwrap().unwrap().sum
 }
 

@@ -1,0 +1,261 @@
+//! Models that were trained offline, and are replaced while the service runs.
+//!
+//! A new model is a record, so a plan fixes the first batch that uses it (ML14). `state` has these records and applies them.
+//! `shared` stores the files of a cluster.
+
+mod shared;
+mod state;
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use millpond::source::{FedRecord, Pusher, Relay, channel};
+use millpond::stream::GlobalState;
+use millpond::{Error, ErrorKind, Graph, Result};
+
+use crate::Model;
+use shared::SharedFiles;
+use state::{MAX_FILE_BYTES, Update, version_of};
+
+pub use state::Deployment;
+
+/// A model that can be read from a file, for [`Deploy`].
+pub trait Deployable: Send + Sync + Sized + 'static {
+    /// Whether results can differ between CPUs (ML8). Replayed output downstream is then not required to be equal.
+    const IS_MACHINE_DEPENDENT: bool = false;
+
+    /// Reads a model, and checks that it can be evaluated.
+    ///
+    /// # Errors
+    /// The file is malformed or not supported.
+    fn parse(file: &[u8]) -> Result<Self>;
+
+    /// Checks that this model fits a program that was written for `initial`. By default, every model fits.
+    ///
+    /// # Errors
+    /// It has other inputs or outputs.
+    fn check_replaces(&self, initial: &Self) -> Result<()> {
+        let _ = initial;
+        Ok(())
+    }
+}
+
+/// A deployed model with its version. It dereferences to the model.
+#[derive(Debug)]
+pub struct Versioned<M> {
+    model: M,
+    version: String,
+}
+
+impl<M> Versioned<M> {
+    /// Returns the XXH3 hash of the model's file, as 16 hexadecimal digits.
+    pub fn version(&self) -> &str {
+        &self.version
+    }
+}
+
+impl<M> Deref for Versioned<M> {
+    type Target = M;
+
+    fn deref(&self) -> &M {
+        &self.model
+    }
+}
+
+/// Replaces a model while the service runs. Create it before `open`. Clones can be used from any thread.
+///
+/// ```no_run
+/// use millpond::{prelude::*, source::Relay};
+/// use millpond_ml::{Deploy, Deployment, Trees, prelude::*};
+///
+/// # fn f(payments: DStream<'_, [f64; 4]>, running: Running, topic: impl Relay) -> Result<(), millpond::BoxError> {
+/// # let graph = payments.graph();
+/// // Only a cluster needs `through`. `topic` is KafkaTopic::on("kafka:9092", "fraud-models").
+/// let deploy = Deploy::<Trees>::new("fraud", std::fs::read("fraud-v1.txt")?)?.through(topic);
+///
+/// // In `open`:
+/// let model = deploy.model(&graph)?;
+/// payments.with_model(&model, |trees, payment| (trees.score(&payment), trees.version().to_owned())).print();
+///
+/// // Later:
+/// deploy.replace(std::fs::read("fraud-v2.txt")?)?;
+/// if let Some(deployed) = running.state::<(), Deployment>("fraud")?.get(&())? {
+///     println!("{:?} since {:?}", deployed.version(), deployed.first_batch());
+/// }
+///
+/// // In a test:
+/// # let mut pond = millpond_testkit::TestPond::new(|_| Ok(()));
+/// pond.feed("fraud.files", deploy.test_records(std::fs::read("fraud-v2.txt")?)?).tick();
+/// # Ok(())
+/// # }
+/// ```
+pub struct Deploy<M> {
+    name: Arc<str>,
+    initial: Arc<Versioned<M>>,
+    topic: Option<Arc<dyn Relay>>,
+    /// Leads to the context that was opened last.
+    route: Arc<Mutex<Option<Route>>>,
+    /// Keeps the pieces of two files from interleaving.
+    sending: Arc<Mutex<()>>,
+}
+
+#[derive(Clone)]
+enum Route {
+    Log(Pusher<Update>),
+    Cluster(SharedFiles, Arc<dyn Relay>),
+}
+
+impl<M: Deployable> Deploy<M> {
+    /// Reads the model that is used until the first [`replace`](Self::replace). `name` is that of its state.
+    ///
+    /// # Errors
+    /// The file is not a valid model.
+    pub fn new(name: &str, file: impl AsRef<[u8]>) -> Result<Self> {
+        let model = M::parse(file.as_ref()).map_err(|error| error.context(format!("model `{name}`")))?;
+        let initial = Arc::new(Versioned { model, version: version_of(file.as_ref()) });
+        Ok(Deploy { name: name.into(), initial, topic: None, route: Arc::default(), sending: Arc::default() })
+    }
+
+    /// Sets the topic that announces new models to all tasks of a cluster. Without a cluster, it is not used.
+    #[must_use]
+    pub fn through(self, topic: impl Relay) -> Self {
+        Deploy { topic: Some(Arc::new(topic)), ..self }
+    }
+
+    /// Adds the model to a graph, with the source `NAME.files`, or `NAME.topic` in a cluster. Every task has a copy.
+    ///
+    /// # Errors
+    /// The graph belongs to a cluster, and [`through`](Self::through) was not called.
+    pub fn model<'g>(&self, graph: &Graph<'g>) -> Result<Model<'g, Versioned<M>, Deployment>> {
+        let (route, state) = add_state(graph, &self.name, &self.initial.version, self.topic.clone())?;
+        *lock(&self.route) = Some(route);
+        let (deploy, parsed) = (self.clone(), Mutex::new(self.initial.clone()));
+        let load = move |deployment: &Arc<Deployment>| {
+            let Some((version, file)) = deployment.file() else { return Ok(deploy.initial.clone()) };
+            let mut parsed = lock(&parsed);
+            if parsed.version != version {
+                let advice =
+                    "this program cannot use the stored model. Go back to the previous program, or choose a new name";
+                *parsed = Arc::new(deploy.parse(file).map_err(|error| error.context(advice))?);
+            }
+            Ok(parsed.clone())
+        };
+        let state = if M::IS_MACHINE_DEPENDENT { state.machine_dependent() } else { state };
+        Ok(Model { state, load: Arc::new(load) })
+    }
+
+    /// Checks a model, and blocks until it is durable. Returns its [version](Versioned::version).
+    ///
+    /// The batch whose plan contains the model is the first to use it, for all its records and also in a replay.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Configuration`] if the file is invalid, does not fit the initial model, or has more than 30 MiB. Nothing has
+    /// changed then. After other errors, such as a stopped context, the model may be deployed or not: call again.
+    pub fn replace(&self, file: impl AsRef<[u8]>) -> Result<String> {
+        let (file, name) = (file.as_ref(), &self.name);
+        let version = self.parse(file)?.version;
+        let route = lock(&self.route).clone();
+        let _sending = lock(&self.sending);
+        let sent = match route {
+            Some(Route::Log(pusher)) => Update::pieces(file).try_for_each(|piece| pusher.push_blocking(piece)),
+            Some(Route::Cluster(files, topic)) => {
+                files.add(file).and_then(|stored| topic.shared_writer().write(&[stored.to_json()], &[]))
+            }
+            None => Err(Error::new(ErrorKind::Stopped, "it is in no context yet. Call model(graph) in open")),
+        };
+        sent.map(|()| version).map_err(|error| error.context(format!("cannot replace model `{name}`")))
+    }
+
+    /// Returns the records that [`replace`](Self::replace) sends. A `TestPond` replaces all sources, so feed them to `NAME.files`.
+    ///
+    /// # Errors
+    /// `replace` would refuse the file.
+    pub fn test_records(&self, file: impl AsRef<[u8]>) -> Result<Vec<FedRecord>> {
+        self.parse(file.as_ref())?;
+        let record = |piece: Update| FedRecord { value: Some(piece.to_json()), ..FedRecord::default() };
+        Ok(Update::pieces(file.as_ref()).map(record).collect())
+    }
+
+    /// Reads a replacement.
+    fn parse(&self, file: &[u8]) -> Result<Versioned<M>> {
+        let refused = || Error::configuration(format!("the file for model `{}` is refused", self.name));
+        if !(1..=MAX_FILE_BYTES).contains(&file.len()) {
+            return Err(
+                refused().with_source(format!("it has {} bytes, and must have 1 to {MAX_FILE_BYTES}", file.len()))
+            );
+        }
+        let model = M::parse(file).and_then(|model| model.check_replaces(&self.initial.model).map(|()| model));
+        Ok(Versioned { model: model.map_err(|error| refused().with_source(error))?, version: version_of(file) })
+    }
+}
+
+/// Adds the source of new models and the state that they change.
+fn add_state<'g>(
+    graph: &Graph<'g>,
+    name: &Arc<str>,
+    initial_version: &str,
+    topic: Option<Arc<dyn Relay>>,
+) -> Result<(Route, GlobalState<'g, Deployment>)> {
+    let (name, label) = (name.clone(), name.clone());
+    let files = graph.checkpoint_store().map(|store| SharedFiles::new(store, &name));
+    let (route, updates) = match (files.clone(), topic) {
+        (None, _) => {
+            let (pusher, source) = channel();
+            (Route::Log(pusher), graph.source(&format!("{name}.files"), source))
+        }
+        (Some(files), Some(topic)) => {
+            let records = graph.source_for_every_task(&format!("{name}.topic"), topic.source());
+            let updates = records.filter_map(move |record| {
+                let skip = |error: &serde_json::Error| {
+                    tracing::warn!(model = %label, offset = record.offset, %error, "a record in the topic announces no model, and is skipped");
+                };
+                serde_json::from_slice(record.value.as_deref()?).inspect_err(skip).ok().map(Update::Stored)
+            });
+            (Route::Cluster(files, topic), updates)
+        }
+        (Some(_), None) => {
+            return Err(Error::configuration(format!(
+                "new versions of model `{name}` must reach every task of the cluster. Add a Kafka topic to its Deploy: \
+                 .through(KafkaTopic::on(brokers, \"{name}-models\"))"
+            )));
+        }
+    };
+    let description = format!("deployed model, initially {initial_version}");
+    let state =
+        updates.global_state(&name.clone(), &description, Deployment::default(), move |before, updates, time| {
+            let updates = updates.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?;
+            let mut changed: Option<Deployment> = None;
+            for update in updates.into_iter().flatten() {
+                changed.get_or_insert_with(|| Deployment::clone(before)).apply(update, files.as_ref(), time)?;
+            }
+            if let Some(new) = changed.as_ref().filter(|new| new.version() != before.version()) {
+                tracing::info!(model = %name, version = new.version(), %time, "first batch with a new model");
+            }
+            Ok(changed)
+        });
+    Ok((route, state.updated()))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<M> Clone for Deploy<M> {
+    fn clone(&self) -> Self {
+        let Deploy { name, initial, topic, route, sending } = self;
+        Deploy {
+            name: name.clone(),
+            initial: initial.clone(),
+            topic: topic.clone(),
+            route: route.clone(),
+            sending: sending.clone(),
+        }
+    }
+}
+
+impl<M> fmt::Debug for Deploy<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Deploy({})", self.name)
+    }
+}

@@ -1,0 +1,192 @@
+//! A regression that needs no scaling: AdaGrad on features that it standardizes itself.
+
+use millpond::Result;
+use serde::{Deserialize, Serialize};
+
+use super::{LinearModel, Link};
+use crate::vectors::{all_finite, require};
+use crate::{Features, Labeled, Learner, Next, Pass, Random};
+
+/// Maximum size of a standardized value. Without it, a feature that is rarely set would take huge steps.
+const MAX_DEVIATIONS: f64 = 8.0;
+
+/// Trains a [`LinearModel`] with one step per record. Features and labels can have any unit and offset.
+///
+/// Each partition continues from the model, and the results are averaged. Clip values that can be wrong by orders of magnitude:
+/// the largest one ever seen sets the scale of its feature.
+///
+/// ```
+/// use millpond::BatchTime;
+/// use millpond_ml::{Labeled, Learner, Regression, conformance};
+///
+/// let areas = (0..5000).map(|n| f64::from(30 + n * 37 % 100));
+/// let flats: Vec<_> = areas.map(|area| Labeled { features: [area], label: 200.0 + 12.0 * area }).collect();
+/// let learner = Regression::linear(1);
+/// let initial = Learner::<Labeled<[f64; 1]>>::initial(&learner)?;
+/// let rents = conformance::train(&learner, initial, BatchTime::from_ms(1000), &[&flats])?;
+/// assert_eq!((rents.weights()[0].round(), rents.intercept().round()), (12.0, 200.0));
+/// assert_eq!(rents.predict(&[50.0]).map(f64::round), Some(800.0));
+///
+/// let clicks = Regression::logistic(10).step_size(0.1).memory_records(10_000);
+/// # Ok::<(), millpond::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Regression {
+    link: Link,
+    features: usize,
+    step_size: f64,
+    memory_records: u64,
+}
+
+impl Regression {
+    /// Creates a learner that minimizes the squared error.
+    pub fn linear(features: usize) -> Self {
+        Regression { link: Link::Linear, features, step_size: 0.3, memory_records: 1_000_000 }
+    }
+
+    /// Creates a classifier for the labels 0 and 1.
+    pub fn logistic(features: usize) -> Self {
+        Regression { link: Link::Logistic, ..Self::linear(features) }
+    }
+
+    /// Maximum change of a standardized weight per record. Default: 0.3.
+    pub fn step_size(self, step_size: f64) -> Self {
+        Regression { step_size, ..self }
+    }
+
+    /// Number of records per partition after which the steps stop shrinking. Default: 1,000,000. With fewer, the model follows
+    /// changes faster, and has more noise.
+    pub fn memory_records(self, memory_records: u64) -> Self {
+        Regression { memory_records, ..self }
+    }
+}
+
+/// The weights of [`Regression`] with the statistics that scale them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct AdaptiveWeights {
+    features: Vec<Column>,
+    /// Its weight is the intercept.
+    label: Column,
+    steps: f64,
+}
+
+impl AdaptiveWeights {
+    pub(super) fn is_finite(&self) -> bool {
+        let mut columns = self.features.iter().chain([&self.label]);
+        columns.all(|c| all_finite(&[c.mean, c.variance, c.max_deviation, c.weight, c.squared_gradients]))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Column {
+    mean: f64,
+    variance: f64,
+    max_deviation: f64,
+    /// Applies to the standardized value.
+    weight: f64,
+    squared_gradients: f64,
+}
+
+impl Column {
+    #[inline]
+    fn scale(&self) -> f64 {
+        let scale = self.variance.sqrt().max(self.max_deviation / MAX_DEVIATIONS);
+        if scale > 0.0 { scale } else { 1.0 }
+    }
+
+    /// Adds a value with this share of all, and returns it standardized.
+    #[inline]
+    fn observe(&mut self, value: f64, share: f64) -> f64 {
+        let gap = value - self.mean;
+        self.mean += share * gap;
+        self.variance = (1.0 - share) * (self.variance + share * gap * gap);
+        self.max_deviation = self.max_deviation.max((value - self.mean).abs());
+        (value - self.mean) / self.scale()
+    }
+
+    #[inline]
+    fn step(&mut self, gradient: f64, step_size: f64, retained: f64) {
+        // The constant keeps the sum above zero, and away from subnormal numbers, which are slow.
+        self.squared_gradients = self.squared_gradients * retained + (gradient * gradient + 1e-16);
+        self.weight -= step_size * gradient / self.squared_gradients.sqrt();
+    }
+
+    /// Averages two columns, of which `other` has this share.
+    fn mix(&mut self, other: &Column, share: f64) {
+        let gap = other.mean - self.mean;
+        self.mean += share * gap;
+        self.variance = (1.0 - share) * (self.variance + share * gap * gap) + share * other.variance;
+        self.max_deviation = self.max_deviation.max(other.max_deviation);
+        self.weight += share * (other.weight - self.weight);
+        self.squared_gradients += share * (other.squared_gradients - self.squared_gradients);
+    }
+}
+
+impl<X: Features> Learner<Labeled<X>> for Regression {
+    type Model = LinearModel;
+    /// The partition's own weights, its number of records, and a buffer for standardized features.
+    type Partial = (AdaptiveWeights, f64, Vec<f64>);
+
+    fn describe(&self) -> String {
+        let Regression { link, features, step_size, memory_records } = self;
+        format!("adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}")
+    }
+
+    fn initial(&self) -> Result<LinearModel> {
+        require(self.step_size > 0.0 && self.step_size.is_finite(), "step_size must be positive and finite")?;
+        require(self.memory_records >= 2, "memory_records must be at least 2")?;
+        LinearModel::zero(self.link, self.features)
+    }
+
+    fn accepts(&self, model: &LinearModel, record: &Labeled<X>) -> bool {
+        model.accepts(record)
+    }
+
+    fn begin(&self, model: &LinearModel, _: Random) -> Self::Partial {
+        let mut own = model.adaptive.clone().unwrap_or_default();
+        own.features.resize(model.weights.len(), Column::default());
+        (own, 0.0, vec![0.0; model.weights.len()])
+    }
+
+    #[inline]
+    fn add(&self, model: &LinearModel, (own, records, standardized): &mut Self::Partial, record: &Labeled<X>) {
+        let memory = self.memory_records as f64;
+        *records += 1.0;
+        own.steps = (own.steps + 1.0).min(memory);
+        let (share, retained) = (1.0 / own.steps, 1.0 - 1.0 / memory);
+        let mut sum = own.label.weight;
+        for ((column, standardized), value) in own.features.iter_mut().zip(&mut *standardized).zip(record.features()) {
+            *standardized = column.observe(*value, share);
+            sum += column.weight * *standardized;
+        }
+        let label = if model.link == Link::Linear { own.label.observe(record.label, share) } else { record.label };
+        let error = model.link.predict(sum) - label;
+        own.label.step(error, self.step_size, retained);
+        for (column, standardized) in own.features.iter_mut().zip(&*standardized) {
+            column.step(error * standardized, self.step_size, retained);
+        }
+    }
+
+    fn merge(&self, (first, records, _): &mut Self::Partial, (second, more, _): Self::Partial) {
+        *records += more;
+        let share = more / *records;
+        first.features.iter_mut().zip(&second.features).for_each(|(first, second)| first.mix(second, share));
+        first.label.mix(&second.label, share);
+        first.steps += share * (second.steps - first.steps);
+    }
+
+    fn apply(&self, model: &mut LinearModel, (learned, ..): Self::Partial, _: Pass) -> Next {
+        let label = &learned.label;
+        model.intercept = label.mean + label.scale() * label.weight;
+        for (weight, column) in model.weights.iter_mut().zip(&learned.features) {
+            *weight = label.scale() * column.weight / column.scale();
+            model.intercept -= *weight * column.mean;
+        }
+        model.adaptive = Some(learned);
+        Next::Done
+    }
+
+    fn is_finite(&self, model: &LinearModel) -> bool {
+        model.is_finite()
+    }
+}
