@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use millpond::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::vectors::{all_finite, require};
+use crate::vectors::{all_finite, all_in_range, require};
 use crate::{Learner, Next, Pass, Random};
 
 const MAX_WINDOW_BATCHES: usize = 100_000;
@@ -160,7 +160,7 @@ impl Learner<(bool, f64)> for SignificanceTest {
     }
 
     fn accepts(&self, _: &Groups, (_, value): &(bool, f64)) -> bool {
-        value.is_finite()
+        all_in_range(&[*value])
     }
 
     fn begin(&self, _: &Groups, _: Random) -> Groups {

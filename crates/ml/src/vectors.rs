@@ -5,10 +5,15 @@ use millpond::{Error, Result};
 /// Maximum number of weights or coordinates in a model. Its state then stays below 64 MiB.
 pub(crate) const MAX_NUMBERS: usize = 1 << 20;
 
+/// Returns whether all numbers are within ±10¹⁰⁰. The square of a larger one could overflow, and cost its whole batch (ML6).
 #[inline]
-pub(crate) fn all_finite(numbers: &[f64]) -> bool {
+pub(crate) fn all_in_range(numbers: &[f64]) -> bool {
     // Without an early exit, the loop is vectorized.
-    numbers.iter().fold(true, |all, number| all & number.is_finite())
+    numbers.iter().fold(true, |all, number| all & (number.abs() <= 1e100))
+}
+
+pub(crate) fn all_finite(numbers: &[f64]) -> bool {
+    numbers.iter().all(|number| number.is_finite())
 }
 
 #[inline]

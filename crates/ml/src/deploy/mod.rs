@@ -8,6 +8,7 @@ mod state;
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond::source::{FedRecord, Pusher, Relay, channel};
@@ -15,7 +16,7 @@ use millpond::stream::GlobalState;
 use millpond::{Error, ErrorKind, Graph, Result};
 
 use crate::Model;
-use shared::SharedFiles;
+use shared::{SharedFiles, Stored};
 use state::{MAX_FILE_BYTES, Update, version_of};
 
 pub use state::Deployment;
@@ -98,6 +99,8 @@ pub struct Deploy<M> {
     route: Arc<Mutex<Option<Route>>>,
     /// Keeps the pieces of two files from interleaving.
     sending: Arc<Mutex<()>>,
+    /// See [`SharedFiles`].
+    applied: Arc<AtomicU64>,
 }
 
 #[derive(Clone)]
@@ -114,7 +117,14 @@ impl<M: Deployable> Deploy<M> {
     pub fn new(name: &str, file: impl AsRef<[u8]>) -> Result<Self> {
         let model = M::parse(file.as_ref()).map_err(|error| error.context(format!("model `{name}`")))?;
         let initial = Arc::new(Versioned { model, version: version_of(file.as_ref()) });
-        Ok(Deploy { name: name.into(), initial, topic: None, route: Arc::default(), sending: Arc::default() })
+        Ok(Deploy {
+            name: name.into(),
+            initial,
+            topic: None,
+            route: Arc::default(),
+            sending: Arc::default(),
+            applied: Arc::default(),
+        })
     }
 
     /// Sets the topic that announces new models to all tasks of a cluster. Without a cluster, it is not used.
@@ -128,7 +138,8 @@ impl<M: Deployable> Deploy<M> {
     /// # Errors
     /// The graph belongs to a cluster, and [`through`](Self::through) was not called.
     pub fn model<'g>(&self, graph: &Graph<'g>) -> Result<Model<'g, Versioned<M>, Deployment>> {
-        let (route, state) = add_state(graph, &self.name, &self.initial.version, self.topic.clone())?;
+        let files = graph.checkpoint_store().map(|store| SharedFiles::new(store, &self.name, self.applied.clone()));
+        let (route, state) = add_state(graph, &self.name, &self.initial.version, files, self.topic.clone())?;
         *lock(&self.route) = Some(route);
         let (deploy, parsed) = (self.clone(), Mutex::new(self.initial.clone()));
         let load = move |deployment: &Arc<Deployment>| {
@@ -195,10 +206,10 @@ fn add_state<'g>(
     graph: &Graph<'g>,
     name: &Arc<str>,
     initial_version: &str,
+    files: Option<SharedFiles>,
     topic: Option<Arc<dyn Relay>>,
 ) -> Result<(Route, GlobalState<'g, Deployment>)> {
     let (name, label) = (name.clone(), name.clone());
-    let files = graph.checkpoint_store().map(|store| SharedFiles::new(store, &name));
     let (route, updates) = match (files.clone(), topic) {
         (None, _) => {
             let (pusher, source) = channel();
@@ -210,7 +221,8 @@ fn add_state<'g>(
                 let skip = |error: &serde_json::Error| {
                     tracing::warn!(model = %label, offset = record.offset, %error, "a record in the topic announces no model, and is skipped");
                 };
-                serde_json::from_slice(record.value.as_deref()?).inspect_err(skip).ok().map(Update::Stored)
+                let stored: Stored = serde_json::from_slice(record.value.as_deref()?).inspect_err(skip).ok()?;
+                (*stored.model == *label).then_some(Update::Stored(stored))
             });
             (Route::Cluster(files, topic), updates)
         }
@@ -224,11 +236,14 @@ fn add_state<'g>(
     let description = format!("deployed model, initially {initial_version}");
     let state =
         updates.global_state(&name.clone(), &description, Deployment::default(), move |before, updates, time| {
-            let updates = updates.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?;
+            let mut updates = updates.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?.concat();
+            // Files that the same batch replaces are not read, since they may be deleted. Pieces keep their order.
+            updates.sort_by_key(|update| std::cmp::Reverse(update.number()));
             let mut changed: Option<Deployment> = None;
-            for update in updates.into_iter().flatten() {
+            for update in updates {
                 changed.get_or_insert_with(|| Deployment::clone(before)).apply(update, files.as_ref(), time)?;
             }
+            files.iter().for_each(|files| files.note_applied(changed.as_ref().unwrap_or(before).number));
             if let Some(new) = changed.as_ref().filter(|new| new.version() != before.version()) {
                 tracing::info!(model = %name, version = new.version(), %time, "first batch with a new model");
             }
@@ -243,13 +258,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl<M> Clone for Deploy<M> {
     fn clone(&self) -> Self {
-        let Deploy { name, initial, topic, route, sending } = self;
+        let Deploy { name, initial, topic, route, sending, applied } = self;
         Deploy {
             name: name.clone(),
             initial: initial.clone(),
             topic: topic.clone(),
             route: route.clone(),
             sending: sending.clone(),
+            applied: applied.clone(),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use millpond::files::{FileStore, Finished};
 use millpond::{Error, ErrorKind, Result};
@@ -16,6 +17,7 @@ const ATTEMPTS: u64 = 100;
 /// A record in the model's topic. It is written after its file.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Stored {
+    pub(super) model: String,
     pub(super) number: u64,
     pub(super) version: String,
     bytes: u64,
@@ -23,19 +25,26 @@ pub(super) struct Stored {
 
 impl Stored {
     pub(super) fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("it has only numbers and a string")
+        serde_json::to_vec(self).expect("it has only numbers and strings")
     }
 }
 
 #[derive(Clone)]
 pub(super) struct SharedFiles {
     store: Arc<dyn FileStore>,
+    model: String,
     prefix: String,
+    /// The highest number that a task of this process has applied. Its file may have been deleted.
+    applied: Arc<AtomicU64>,
 }
 
 impl SharedFiles {
-    pub(super) fn new(store: Arc<dyn FileStore>, model: &str) -> Self {
-        SharedFiles { store, prefix: format!("model-{model}-") }
+    pub(super) fn new(store: Arc<dyn FileStore>, model: &str, applied: Arc<AtomicU64>) -> Self {
+        SharedFiles { store, model: model.into(), prefix: format!("model-{model}-"), applied }
+    }
+
+    pub(super) fn note_applied(&self, number: u64) {
+        self.applied.fetch_max(number, Ordering::Relaxed);
     }
 
     fn path(&self, number: u64) -> PathBuf {
@@ -47,9 +56,15 @@ impl SharedFiles {
         let number_of = |path: &Path| path.to_str()?.strip_prefix(&self.prefix)?.parse::<u32>().ok();
         let listed = self.store.list(&mut |path| number_of(path).is_none())?;
         let newest = listed.iter().filter_map(|file| number_of(&file.path)).max().map_or(0, u64::from);
+        let newest = newest.max(self.applied.load(Ordering::Relaxed));
         for number in newest + 1..=newest + ATTEMPTS {
             if self.store.write_once(&self.path(number), file)? == Finished::Created {
-                return Ok(Stored { number, version: version_of(file), bytes: file.len() as u64 });
+                return Ok(Stored {
+                    model: self.model.clone(),
+                    number,
+                    version: version_of(file),
+                    bytes: file.len() as u64,
+                });
             }
         }
         Err(Error::new(ErrorKind::Retry, format!("other processes have deployed {ATTEMPTS} models meanwhile")))

@@ -40,6 +40,11 @@ impl Update {
         })
     }
 
+    /// Returns the number of a stored file.
+    pub(super) fn number(&self) -> Option<u64> {
+        if let Update::Stored(stored) = self { Some(stored.number) } else { None }
+    }
+
     pub(super) fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("it has only numbers and strings")
     }
@@ -51,7 +56,7 @@ pub struct Deployment {
     version: Option<String>,
     first_batch_ms: Option<u64>,
     /// The highest number of a file of the cluster so far.
-    number: u64,
+    pub(super) number: u64,
     file: Bytes,
     /// The pieces of the next file. Those of an interrupted replacement stay until the next one begins.
     arriving: Bytes,
@@ -91,6 +96,15 @@ impl Deployment {
                 let file = Bytes(Arc::new(files.read(&stored)?));
                 self.number = stored.number;
                 self.set(stored.version, file, time);
+            }
+            (Update::Stored(Stored { model, number, version, .. }), _) if self.version() != Some(&version) => {
+                tracing::warn!(
+                    model,
+                    number,
+                    version,
+                    in_use = self.number,
+                    "a model is skipped, because its number is not above the one in use"
+                );
             }
             (Update::Stored(_), _) => {}
         }

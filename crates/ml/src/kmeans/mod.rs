@@ -7,7 +7,7 @@ use std::time::Duration;
 use millpond::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::vectors::{MAX_NUMBERS, add_scaled, all_finite, hash, require, squared_distance};
+use crate::vectors::{MAX_NUMBERS, add_scaled, all_finite, all_in_range, hash, require, squared_distance};
 use crate::{Features, Learner, Next, Pass, Random};
 use seeding::Sample;
 
@@ -15,8 +15,10 @@ use seeding::Sample;
 const LEAST_POINTS: usize = 20;
 /// Maximum number of points per cluster from which they are computed.
 const SAMPLE_POINTS: usize = 100;
-/// Squared distances of larger coordinates could overflow.
-const MAX_COORDINATE: f64 = 1e100;
+/// Maximum of `k * k * features` for k-means++, which takes about 1,000 times as many steps on one thread.
+const MAX_SEEDING: usize = 1 << 22;
+/// What a pause leaves of the largest weight. With nothing left, the next point would make all other clusters die.
+const WEIGHT_AFTER_PAUSE: f64 = 0.1;
 
 /// How k-means forgets old points.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -25,7 +27,8 @@ pub enum Decay {
     /// All points count equally.
     #[default]
     None,
-    /// Weights halve in this much batch time, whatever the batch interval is (ML13).
+    /// Weights halve in this much batch time, whatever the batch interval is (ML13). During a pause, they stop
+    /// falling when the largest is 0.1, so the clusters survive it.
     HalfLife(Duration),
     /// Weights halve in this many batches, including empty ones: Spark's `setHalfLife(h, "batches")`.
     HalfLifeBatches(f64),
@@ -104,7 +107,10 @@ impl KMeans {
         let factor = |half_life: f64| libm::exp(libm::log(0.5) / half_life);
         match self.decay {
             Decay::None => 1.0,
-            Decay::HalfLife(half_life) => libm::exp2(-elapsed.div_duration_f64(half_life)),
+            Decay::HalfLife(half_life) => {
+                let largest = clusters.weights.iter().copied().fold(WEIGHT_AFTER_PAUSE, f64::max);
+                libm::exp2(-elapsed.div_duration_f64(half_life)).max(WEIGHT_AFTER_PAUSE / largest)
+            }
             Decay::HalfLifeBatches(batches) => factor(batches),
             Decay::HalfLifePoints(points) => libm::pow(factor(points), pass.records as f64),
             Decay::Factor(factor) => factor,
@@ -168,7 +174,7 @@ fn nearest(centers: &[Vec<f64>], point: &[f64]) -> Option<usize> {
 
 #[inline]
 fn is_point(point: &[f64], features: usize) -> bool {
-    point.len() == features && point.iter().fold(true, |all, x| all & (x.abs() <= MAX_COORDINATE))
+    point.len() == features && all_in_range(point)
 }
 
 /// The partial result of [`KMeans`].
@@ -210,7 +216,13 @@ impl<T: Features> Learner<T> for KMeans {
         require(has_decay, format!("the decay is {decay:?}: a half-life must be positive, and a factor 0 to 1"))?;
         let mut random = Random::new(self.seed);
         let (centers, weights) = match self.start.clone() {
-            Start::FromData => Default::default(),
+            Start::FromData => {
+                let advice = format!(
+                    "k-means++ is too slow if k * k * features is above {MAX_SEEDING}: call centers() or random_centers()"
+                );
+                require(k.saturating_mul(k * features) <= MAX_SEEDING, advice)?;
+                Default::default()
+            }
             Start::Random { weight } => {
                 ((0..k).map(|_| (0..features).map(|_| random.normal()).collect()).collect(), vec![weight; k])
             }

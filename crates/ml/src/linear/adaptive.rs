@@ -4,7 +4,7 @@ use millpond::Result;
 use serde::{Deserialize, Serialize};
 
 use super::{LinearModel, Link};
-use crate::vectors::{all_finite, require};
+use crate::vectors::{all_finite, hash, require};
 use crate::{Features, Labeled, Learner, Next, Pass, Random};
 
 /// Maximum size of a standardized value. Without it, a feature that is rarely set would take huge steps.
@@ -12,8 +12,8 @@ const MAX_DEVIATIONS: f64 = 8.0;
 
 /// Trains a [`LinearModel`] with one step per record. Features and labels can have any unit and offset.
 ///
-/// Each partition continues from the model, and the results are averaged. Clip values that can be wrong by orders of magnitude:
-/// the largest one ever seen sets the scale of its feature.
+/// Each partition continues from the model, and the results are averaged. Clip features and labels that can be wrong by orders of magnitude:
+/// the largest one ever seen sets the scale.
 ///
 /// ```
 /// use millpond::BatchTime;
@@ -27,6 +27,7 @@ const MAX_DEVIATIONS: f64 = 8.0;
 /// assert_eq!((rents.weights()[0].round(), rents.intercept().round()), (12.0, 200.0));
 /// assert_eq!(rents.predict(&[50.0]).map(f64::round), Some(800.0));
 ///
+/// let continued = Regression::linear(1).initial_model(rents);
 /// let clicks = Regression::logistic(10).step_size(0.1).memory_records(10_000);
 /// # Ok::<(), millpond::Error>(())
 /// ```
@@ -36,17 +37,23 @@ pub struct Regression {
     features: usize,
     step_size: f64,
     memory_records: u64,
+    initial: Option<LinearModel>,
 }
 
 impl Regression {
     /// Creates a learner that minimizes the squared error.
     pub fn linear(features: usize) -> Self {
-        Regression { link: Link::Linear, features, step_size: 0.3, memory_records: 1_000_000 }
+        Regression { link: Link::Linear, features, step_size: 0.3, memory_records: 1_000_000, initial: None }
     }
 
     /// Creates a classifier for the labels 0 and 1.
     pub fn logistic(features: usize) -> Self {
         Regression { link: Link::Logistic, ..Self::linear(features) }
+    }
+
+    /// Starts from a model that a `Regression` of the same kind and size has trained. Default: zeros.
+    pub fn initial_model(self, model: LinearModel) -> Self {
+        Regression { initial: Some(model), ..self }
     }
 
     /// Maximum change of a standardized weight per record. Default: 0.3.
@@ -128,14 +135,20 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
     type Partial = (AdaptiveWeights, f64, Vec<f64>);
 
     fn describe(&self) -> String {
-        let Regression { link, features, step_size, memory_records } = self;
-        format!("adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}")
+        let Regression { link, features, step_size, memory_records, initial } = self;
+        let weights = initial.as_ref().map_or_else(|| "0".to_owned(), |model| hash(&model.weights));
+        format!(
+            "adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}, weights {weights}"
+        )
     }
 
     fn initial(&self) -> Result<LinearModel> {
         require(self.step_size > 0.0 && self.step_size.is_finite(), "step_size must be positive and finite")?;
         require(self.memory_records >= 2, "memory_records must be at least 2")?;
-        LinearModel::zero(self.link, self.features)
+        let Some(model) = &self.initial else { return LinearModel::zero(self.link, self.features) };
+        let fits = (model.link, model.weights.len()) == (self.link, self.features) && model.adaptive.is_some();
+        require(fits && model.is_finite(), "initial_model needs the model of a Regression of the same kind and size")?;
+        Ok(model.clone())
     }
 
     fn accepts(&self, model: &LinearModel, record: &Labeled<X>) -> bool {

@@ -6,7 +6,7 @@ mod descent;
 use millpond::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::vectors::{MAX_NUMBERS, all_finite, dot, require, sigmoid};
+use crate::vectors::{MAX_NUMBERS, all_finite, all_in_range, dot, require, sigmoid};
 use crate::{Features, Labeled};
 
 pub use adaptive::{AdaptiveWeights, Regression};
@@ -66,10 +66,10 @@ impl LinearModel {
     #[inline]
     fn accepts(&self, record: &Labeled<impl Features>) -> bool {
         let has_label = match self.link {
-            Link::Linear => record.label.is_finite(),
+            Link::Linear => all_in_range(&[record.label]),
             Link::Logistic => record.label == 0.0 || record.label == 1.0,
         };
-        has_label && record.features().len() == self.weights.len() && all_finite(record.features())
+        has_label && record.features().len() == self.weights.len() && all_in_range(record.features())
     }
 
     fn is_finite(&self) -> bool {

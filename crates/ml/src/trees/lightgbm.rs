@@ -42,7 +42,7 @@ impl<'a> Section<'a> {
 }
 
 pub(super) fn parse(text: &str) -> Result<Trees, String> {
-    let (text, _) = text.split_once("\nend of trees").ok_or("the file is truncated")?;
+    let (text, rest) = text.split_once("\nend of trees").ok_or("the file is truncated")?;
     let mut sections = text.split("\nTree=").map(Section::new);
     let header = sections.next().ok_or("the file is empty")?;
     let outputs = header.number("num_tree_per_iteration")?.max(1);
@@ -60,6 +60,7 @@ pub(super) fn parse(text: &str) -> Result<Trees, String> {
     }
     let divisor = if header.0.contains_key("average_output") { (trees.len() / outputs) as f64 } else { 1.0 };
     let transform = transform(&header.words("objective"))?;
+    let categories = rest.lines().next_back().and_then(|line| line.strip_prefix("pandas_categorical:"));
     Ok(Trees {
         library: Library::LightGbm,
         trees,
@@ -68,6 +69,7 @@ pub(super) fn parse(text: &str) -> Result<Trees, String> {
         transform,
         feature_count,
         feature_names,
+        categories: categories.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default(),
     })
 }
 

@@ -9,7 +9,7 @@ use std::fmt;
 use millpond::{Error, Result};
 
 use crate::Deployable;
-use crate::vectors::sigmoid;
+use crate::vectors::{require, sigmoid};
 use tree::Tree;
 
 /// A model that LightGBM or XGBoost has trained. Every row reaches the same leaves as there.
@@ -41,6 +41,8 @@ pub struct Trees {
     transform: Transform,
     feature_count: usize,
     feature_names: Vec<String>,
+    /// The values of each categorical column in the order of their codes, if LightGBM was trained on a data frame.
+    categories: Vec<Vec<serde_json::Value>>,
 }
 
 /// Decides how numbers are rounded (ML9).
@@ -163,6 +165,16 @@ impl Deployable for Trees {
     }
 
     fn check_replaces(&self, initial: &Self) -> Result<()> {
+        let keeps_codes = self.categories.iter().zip(&initial.categories).all(|(new, old)| new.starts_with(old));
+        require(
+            keeps_codes,
+            "its categories have other codes than those of the initial model. Add new categories at the end",
+        )?;
+        let is_probability = |trees: &Trees| matches!(trees.transform, Transform::Sigmoid { .. } | Transform::Softmax);
+        require(
+            is_probability(self) == is_probability(initial),
+            "either it or the initial model predicts probabilities, but not both",
+        )?;
         let shape = |trees: &Trees| (trees.feature_count, trees.base.len());
         let has_same_names = self.feature_names.iter().zip(&initial.feature_names).all(|(new, old)| new == old);
         if shape(self) == shape(initial) && has_same_names {

@@ -29,7 +29,16 @@ pub(super) fn parse(text: &str) -> Result<Trees, String> {
     let transform = transform(learner["objective"]["name"].as_str().unwrap_or_default())?;
     let base = base(&parameters["base_score"], transform, outputs).ok_or("`base_score` is invalid")?;
     let feature_names = list(&learner["feature_names"]).iter().filter_map(Value::as_str).map(String::from).collect();
-    Ok(Trees { library: Library::XgBoost, trees, base, divisor: 1.0, transform, feature_count, feature_names })
+    Ok(Trees {
+        library: Library::XgBoost,
+        trees,
+        base,
+        divisor: 1.0,
+        transform,
+        feature_count,
+        feature_names,
+        categories: Vec::new(),
+    })
 }
 
 fn transform(objective: &str) -> Result<Transform, String> {

@@ -168,20 +168,25 @@ fn ml14_every_task_gets_the_newest_announced_model() {
     // A process has died between its file and its record.
     let _ = application.storage.checkpoints.write_once("model-model-000001".as_ref(), stump(9).as_bytes()).unwrap();
     topic.push("no model");
+    topic.push(r#"{"model":"other","number":7,"version":"0123456789abcdef","bytes":9}"#);
     assert_eq!(application.round(), [1.0; 3]);
     deploy.replace(stump(2)).unwrap();
     let version = deploy.replace(stump(3)).unwrap();
-    let overtaken = topic.0.lock().unwrap()[1].clone();
+    let overtaken = topic.0.lock().unwrap()[2].clone();
     topic.push(overtaken);
     wait_until(&|| all_have(&running, &version));
     assert_eq!(application.round()[3..], [3.0; 3]);
     running.stop().unwrap();
 
-    let (_, running) = start("b");
+    let (deploy, running) = start("b");
     assert_eq!(application.round()[3..], [3.0; 6]);
-    topic.push(r#"{"number":4,"version":"0123456789abcdef","bytes":9}"#);
+    // The numbers continue although the newest file is gone.
+    application.storage.checkpoints.delete("model-model-000003".as_ref()).unwrap();
+    let version = deploy.replace(stump(4)).unwrap();
+    wait_until(&|| all_have(&running, &version));
+    topic.push(r#"{"model":"model","number":5,"version":"0123456789abcdef","bytes":9}"#);
     let ended = std::thread::spawn(move || running.await_termination());
     wait_until(&|| ended.is_finished());
     let error = ended.join().unwrap().unwrap_err().to_string();
-    assert!(error.contains("model-model-000004 is missing"), "{error}");
+    assert!(error.contains("model-model-000005 is missing"), "{error}");
 }

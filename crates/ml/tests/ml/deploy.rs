@@ -81,8 +81,10 @@ fn ml14_a_replacement_that_ends_after_any_piece_changes_nothing() {
 
 #[test]
 fn a_file_that_does_not_fit_is_refused_at_once() {
-    let deploy = Deploy::<Trees>::new("model", stump(1)).unwrap();
+    let deploy = Deploy::<Trees>::new("model", stump(1) + "\npandas_categorical:[[5, 7]]\n").unwrap();
     for (file, reason) in [
+        (stump(2) + "\npandas_categorical:[[5, 6, 7]]\n", "other codes"),
+        (stump(2).replace("regression", "binary"), "probabilities"),
         ("{L".to_owned(), "unknown format"),
         (stump(2)[..100].to_owned(), "truncated"),
         (stump(2).replace("cents", "euros"), "features or outputs"),

@@ -38,14 +38,8 @@ fn point(features: &[f64]) -> Example {
 fn ml3_all_learners_conform_and_have_the_same_bits_on_every_machine() {
     let examples: Vec<Example> = (0..160).map(example).collect();
     let label = |label| Labeled { label, ..example(0) };
-    let invalid = [
-        point(&[f64::NAN; 5]),
-        point(&[f64::INFINITY; 5]),
-        point(&[1.0; 4]),
-        point(&[1.0; 6]),
-        label(f64::NAN),
-        label(2.0),
-    ];
+    let invalid =
+        [point(&[f64::NAN; 5]), point(&[f64::MAX; 5]), point(&[1.0; 4]), point(&[1.0; 6]), label(f64::NAN), label(2.0)];
     let values: Vec<_> = examples.iter().map(|example| (example.label == 1.0, example.features[0])).collect();
     let hashes = [
         conformance::learner(|| KMeans::new(3, 5).decay(Decay::HalfLife(seconds(3))), &examples, &invalid[..4]),
@@ -57,7 +51,11 @@ fn ml3_all_learners_conform_and_have_the_same_bits_on_every_machine() {
         conformance::learner(|| Regression::linear(5), &examples, &invalid[..5]),
         conformance::learner(|| Regression::logistic(5), &examples, &invalid),
         conformance::learner(|| GradientDescent::logistic(5).iterations(4).sample(0.5, 1), &examples, &invalid),
-        conformance::learner(|| SignificanceTest::new().window_batches(3), &values, &[(true, f64::NAN)]),
+        conformance::learner(
+            || SignificanceTest::new().window_batches(3),
+            &values,
+            &[(true, f64::NAN), (true, f64::MAX)],
+        ),
     ];
     assert_eq!(
         hashes.map(Result::unwrap),
@@ -111,6 +109,21 @@ fn the_first_centers_wait_for_enough_points_and_sample_a_sorted_batch() {
     let clusters = trained(&kmeans, points.chunks(3000));
     assert!([0.0, 1.0, 2.0].iter().all(|x| clusters.centers().contains(&vec![*x])), "{clusters:?}");
     assert_eq!(clusters.weights().iter().sum::<f64>(), 3000.0);
+}
+
+#[test]
+fn clusters_survive_a_long_pause() {
+    let kmeans =
+        KMeans::new(2, 1).decay(Decay::HalfLife(seconds(1))).centers(vec![vec![0.0], vec![9.0]], vec![50.0; 2]);
+    let before = trained(&kmeans, [point(&[0.0])].chunks(1));
+    assert_eq!(next(&kmeans, before, 10_000, &[point(&[0.0])]).centers(), [[0.0], [9.0]]);
+}
+
+#[test]
+fn a_saved_regression_continues_where_it_was() {
+    let (learner, examples) = (Regression::logistic(5), (0..60).map(example).collect::<Vec<_>>());
+    let continued = learner.clone().initial_model(trained(&learner, examples[..30].chunks(10)));
+    assert_eq!(trained(&continued, examples[30..].chunks(10)), trained(&learner, examples.chunks(10)));
 }
 
 #[test]
@@ -193,6 +206,7 @@ fn invalid_parameters_are_named() {
         learner.initial().err().unwrap().to_string()
     }
     assert!(refusal(KMeans::new(0, 2)).contains("0 clusters"));
+    assert!(refusal(KMeans::new(4096, 64)).contains("too slow"));
     assert!(refusal(KMeans::new(usize::MAX, 2)).contains("their product"));
     assert!(refusal(KMeans::new(1, 2).decay(Decay::Factor(f64::NAN))).contains("decay"));
     assert!(refusal(KMeans::new(1, 2).centers(vec![vec![1.0]], vec![1.0])).contains("centers()"));
