@@ -4,6 +4,7 @@
 pub mod fraud_flags;
 pub mod fraud_rings;
 pub mod leaderboard;
+pub mod live_kmeans;
 pub mod log_alerts;
 pub mod model_features;
 pub mod order_book;

@@ -6,6 +6,8 @@ mod fraud_flags;
 mod fraud_rings;
 #[path = "leaderboard/tests.rs"]
 mod leaderboard;
+#[path = "live_kmeans/tests.rs"]
+mod live_kmeans;
 #[path = "log_alerts/tests.rs"]
 mod log_alerts;
 #[path = "model_features/tests.rs"]

@@ -38,6 +38,7 @@ fn the_services_find_results_in_generated_input_and_start_again_after_sigkill() 
         ("shop_sessions", "abandoned-carts"),
         ("sensor_anomalies", "anomalies"),
         ("trending_hashtags", "trends"),
+        ("live_kmeans", "zones"),
         ("log_alerts", "alerts"),
         ("model_features", "training-rows"),
         ("leaderboard", "boards"),

@@ -1,6 +1,7 @@
-//! Flags suspicious card payments by comparing each one with the card's history.
+//! Flags suspicious card payments by comparing each one with the card's history: with three rules, and with a model.
 
 mod input;
+pub mod model;
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;
@@ -36,13 +37,16 @@ struct History {
     recent_ms: Vec<u64>,
 }
 
-#[derive(Serialize)]
-struct Flag {
+#[derive(Clone, Serialize)]
+struct Checked {
     payment: u64,
     reasons: Vec<&'static str>,
+    /// The input of the model, in the order of `train.py`.
+    #[serde(skip)]
+    features: [f64; 4],
 }
 
-/// Reads `payments`. Writes `flags`, and `unchecked` for payments that arrive too late.
+/// Reads `payments`. Writes `flags` from the rules, `risks` from the model, and `unchecked` for payments that arrive too late.
 pub fn pipeline(graph: &Graph, io: &Io) {
     let (payments, late) = graph
         .source("payments", io.source::<Payment>("payments", input::payment))
@@ -50,21 +54,24 @@ pub fn pipeline(graph: &Graph, io: &Io) {
         // A terminal that retries must not look like a burst.
         .drop_duplicates_within("retries", |payment| payment.id, minutes(5))
         .split_late::<(u64, Payment)>();
-    payments
+    let checked = payments
         .key_by(|payment| payment.card.clone())
         .map_with_state("cards", |_, card, payment, history| Some((card.clone(), check(payment, history)?)))
         .hidden() // `millpond state` must not print card numbers.
-        .sink("flags", io.sink("flags"));
+        .into_stream();
+    checked.clone().filter(|(_, checked)| !checked.reasons.is_empty()).sink("flags", io.sink("flags"));
+    model::score(checked, io);
     late.map(|late| late.record).sink("unchecked", io.sink("unchecked"));
 }
 
 /// Receives a card's payments in time order, and `None` when its timer fires.
-fn check(payment: Option<Payment>, state: &mut State<History>) -> Option<Flag> {
+fn check(payment: Option<Payment>, state: &mut State<History>) -> Option<Checked> {
     let Some(payment) = payment else {
         state.remove();
         return None;
     };
     let mut history = state.get().cloned().unwrap_or_default();
+    let features = model::features(&payment, &history);
     let mut reasons = Vec::new();
     if let Some(&previous_ms) = history.recent_ms.last() {
         state.cancel_timer(previous_ms + FORGET_AFTER_MS);
@@ -88,5 +95,5 @@ fn check(payment: Option<Payment>, state: &mut State<History>) -> Option<Flag> {
     history.country = payment.country;
     state.update(history);
     state.set_timer(payment.at_ms + FORGET_AFTER_MS);
-    (!reasons.is_empty()).then_some(Flag { payment: payment.id, reasons })
+    Some(Checked { payment: payment.id, reasons, features })
 }

@@ -1,9 +1,9 @@
-//! Tests the three rules, retries, late payments and expiry.
+//! Tests the three rules, the model, retries, late payments and expiry.
 
-use millpond_gallery::fraud_flags::pipeline;
+use millpond_gallery::fraud_flags::{model, pipeline};
 use serde_json::{Value, json};
 
-use crate::{DAY_MS, NOTHING, process_and_crash, start};
+use crate::{DAY_MS, NOTHING, page_data, process_and_crash, start};
 
 fn payment(id: u64, cents: u32, country: &str, at_ms: u64) -> Value {
     json!({ "id": id, "card": "ann", "cents": cents, "country": country, "at_ms": at_ms })
@@ -48,4 +48,19 @@ fn a_late_payment_is_reported_as_unchecked() {
     process_and_crash(&mut pond, "payments", [payment(2, 100, "AU", 2000)]);
     assert_eq!(pond.output("unchecked"), [(2, payment(2, 100, "AU", 2000))]);
     assert_eq!(pond.output("flags"), NOTHING);
+}
+
+#[test]
+fn the_model_finds_a_theft_and_its_replacement_survives_a_crash() {
+    let mut pond = start(pipeline);
+    let payments = [payment(1, 3000, "DE", 1000), payment(2, 3000, "AU", 2000), other(DAY_MS)];
+    process_and_crash(&mut pond, "payments", payments);
+    let suspects_all = "tree\nnum_tree_per_iteration=1\nmax_feature_idx=3\nobjective=binary\nTree=0\nnum_leaves=1\nleaf_value=1\nend of trees";
+    pond.feed("fraud-model.files", model::DEPLOY.test_records(suspects_all).unwrap()).tick().crash();
+    process_and_crash(&mut pond, "payments", [other(2 * DAY_MS)]);
+    let risks = pond.output_bytes("risks").into_iter();
+    let risks: Vec<Value> = risks.map(|(_, risk)| serde_json::from_slice(&risk.unwrap()).unwrap()).collect();
+    assert_eq!(risks.iter().map(|risk| risk["payment"].clone()).collect::<Vec<_>>(), [2, DAY_MS]);
+    assert_ne!(risks[0]["model"], risks[1]["model"]);
+    assert_eq!(page_data(&mut pond, model::PAGE)["scores"][2], risks[1]);
 }

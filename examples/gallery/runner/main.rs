@@ -18,11 +18,12 @@ type Pipeline = fn(&Graph, &Io);
 type Api = fn(&Running, &str) -> Result<Option<Value>>;
 
 const SERVICES: &[(&str, Pipeline, Option<Api>, Option<Page>)] = &[
-    ("fraud_flags", fraud_flags::pipeline, None, None),
+    ("fraud_flags", fraud_flags::pipeline, None, Some(fraud_flags::model::PAGE)),
     ("fraud_rings", fraud_rings::pipeline, None, Some(fraud_rings::PAGE)),
     ("shop_sessions", shop_sessions::pipeline, None, None),
     ("sensor_anomalies", sensor_anomalies::pipeline, None, Some(sensor_anomalies::PAGE)),
     ("trending_hashtags", trending_hashtags::pipeline, None, Some(trending_hashtags::PAGE)),
+    ("live_kmeans", live_kmeans::pipeline, None, Some(live_kmeans::PAGE)),
     ("log_alerts", log_alerts::pipeline, None, None),
     ("order_book", order_book::pipeline, Some(order_book::api), None),
     ("model_features", model_features::pipeline, None, None),
@@ -40,6 +41,9 @@ struct Options {
     /// Address of the console
     #[arg(long, default_value = "127.0.0.1:4040")]
     console: String,
+    /// For fraud_flags: deploys this model whenever the file changes
+    #[arg(long, value_name = "FILE")]
+    model: Option<PathBuf>,
     /// Prints no results
     #[arg(long)]
     quiet: bool,
@@ -100,6 +104,9 @@ fn run(options: &Options) -> Result<()> {
         live.get_or_init(|| running.clone());
         if let Some(address) = running.console_address() {
             eprintln!("console: http://{address}");
+        }
+        if let Some(path) = options.model.clone() {
+            std::thread::spawn(move || fraud_flags::model::watch(&path));
         }
         eprintln!("ready");
     })
