@@ -18,7 +18,6 @@ const TOGETHER: &[&str] = &[
     "kafka",
     "local",
     "millpond",
-    "ml",
     "objects",
     "onnx",
     "postgres",

@@ -206,7 +206,7 @@ fn the_operators_that_documents_name_exist() {
                     ["<", "(", " ", ":", "\n"]
                         .iter()
                         .any(|after| sources.contains(&format!("pub {kind} {last}{after}")))
-                        || sources.contains(&format!("    {kind} {last}("))
+                        || ["<", "("].iter().any(|after| sources.contains(&format!("    {kind} {last}{after}")))
                 });
                 assert!(found || ["Arc", "clone"].contains(&last), "{}: there is no `{name}`", path.display());
             }
