@@ -4,10 +4,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::broker::Result;
-use crate::install::{finish_within, once, target_or_cache};
+use crate::install::{finish_within, python_package};
 
 const VERSION: &str = "2.0.1";
-/// Maximum time of a query, and of the download.
+/// Maximum time of a query.
 const LIMIT: Duration = Duration::from_secs(10 * 60);
 /// Prints a row per line, with tabs between the columns.
 const PROGRAM: &str = "import duckdb, sys
@@ -27,14 +27,7 @@ for row in duckdb.sql(sys.argv[1]).fetchall(): print(*row, sep='\\t')";
 /// [`ErrorKind::Install`](crate::broker::ErrorKind::Install) if Python or pip is missing, and
 /// [`ErrorKind::Failed`](crate::broker::ErrorKind::Failed) with the message of DuckDB.
 pub fn query_files(sql: &str) -> Result<String> {
-    let home = target_or_cache().join("duckdb").join(VERSION);
-    once(&home, "python", |partial| {
-        let mut pip = Command::new("pip3");
-        pip.args(["install", "--quiet", "--disable-pip-version-check", "--root-user-action=ignore", "--target"]);
-        pip.arg(partial).arg(format!("duckdb=={VERSION}"));
-        finish_within(LIMIT, "pip (pip3)", pip).map(drop)
-    })?;
     let mut python = Command::new("python3");
-    python.env("PYTHONPATH", home.join("python")).args(["-c", PROGRAM, sql]);
+    python.env("PYTHONPATH", python_package("duckdb", VERSION)?).args(["-c", PROGRAM, sql]);
     Ok(finish_within(LIMIT, "Python (python3)", python)?.stdout)
 }

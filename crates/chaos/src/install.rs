@@ -60,6 +60,28 @@ impl Jars {
     }
 }
 
+/// Returns a directory for `PYTHONPATH` with a package from PyPI, whose programs are in `bin`. The first call on a machine
+/// downloads it.
+///
+/// ```no_run
+/// let mut python = std::process::Command::new("python3");
+/// python.env("PYTHONPATH", millpond_chaos::python_package("psycopg", "3.3.11")?);
+/// # Ok::<(), millpond_chaos::broker::Error>(())
+/// ```
+///
+/// # Errors
+/// [`ErrorKind::Install`] if pip is missing, and [`ErrorKind::Failed`] with its message.
+pub fn python_package(name: &str, version: &str) -> Result<PathBuf> {
+    let home = target_or_cache().join(name).join(version);
+    once(&home, "python", |partial| {
+        let mut pip = Command::new("pip3");
+        pip.args(["install", "--quiet", "--disable-pip-version-check", "--root-user-action=ignore", "--target"]);
+        pip.arg(partial).arg(format!("{name}=={version}"));
+        finish_within(LIMIT, "pip (pip3)", pip).map(drop)
+    })?;
+    Ok(home.join("python"))
+}
+
 /// Makes the directory `name` in `home` if it is missing. `make` fills another one, which is then renamed.
 ///
 /// Several processes can call this at the same time: one installs, and the others wait for it.

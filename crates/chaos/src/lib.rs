@@ -52,6 +52,7 @@ use std::fmt;
 pub use dice::Dice;
 pub use duckdb::query_files;
 pub use fault::{Expected, Fault, Needs, Scene, Seen};
+pub use install::python_package;
 pub use invariants::{Invariants, check_cursors, check_settled};
 pub use kafka_reader::{READ_LIMIT, read_committed, read_committed_within};
 pub use kill::{Point, kill_at, kill_at_random, sweep};

@@ -13,6 +13,8 @@
 //! | an enum with data, a recursive type, a map with other keys | JSON text |
 //! | `i128`, `u128` | text |
 
+mod column;
+mod records;
 mod types;
 
 use std::sync::Arc;
@@ -23,6 +25,8 @@ use millpond_connector::{Error, ErrorKind, Result};
 use millpond_state::{Body, Fields, Row, Structure, Type};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub use column::ColumnBuilder;
 
 /// The columns of a type.
 ///

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::Serialize;
 
@@ -22,6 +23,11 @@ pub trait Application: Send + Sync + 'static {
 
     /// Returns all metrics in the Prometheus text format.
     fn metrics(&self) -> String;
+
+    /// Returns the application's directory, for mounted pages that read it. Default: `None`.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// How long an application may do nothing, without saying what it waits for, until it counts as hung.
@@ -59,7 +65,8 @@ const HUNG_MS: u64 = 60_000;
 /// }
 ///
 /// assert_eq!(Summary::of(&Idle.status()).records_per_second, 0.0);
-/// let mut console = Console::new(Arc::new(Idle), Access::new());
+/// let console = Console::new(Arc::new(Idle), Access::new());
+/// assert_eq!(console.directory(), None);
 /// console.mount("/version", |_| Response::json(&"1.0"));
 /// let answer = console.respond(&Request::get("/version").with_header("Host", "localhost"));
 /// assert_eq!(answer.body, b"\"1.0\"");
@@ -72,7 +79,7 @@ const HUNG_MS: u64 = 60_000;
 pub struct Console {
     subject: Subject,
     access: Access,
-    mounted: Vec<(String, Arc<Handler>)>,
+    mounted: Arc<Mutex<Mounted>>,
     /// Markup for the header.
     links: String,
 }
@@ -110,10 +117,11 @@ pub struct Overview {
 }
 
 type Handler = dyn Fn(&Request) -> Response + Send + Sync;
+type Mounted = Vec<(String, Arc<Handler>)>;
 
 impl fmt::Debug for Console {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let paths: Vec<&String> = self.mounted.iter().map(|(path, _)| path).collect();
+        let paths: Vec<String> = self.mounted().iter().map(|(path, _)| path.clone()).collect();
         f.debug_struct("Console").field("mounted", &paths).finish_non_exhaustive()
     }
 }
@@ -129,7 +137,7 @@ struct Shown {
 impl Console {
     /// Creates the console of an application.
     pub fn new(application: Arc<dyn Application>, access: Access) -> Self {
-        Console { subject: Subject::Application(application), access, mounted: Vec::new(), links: String::new() }
+        Console { subject: Subject::Application(application), access, mounted: Arc::default(), links: String::new() }
     }
 
     /// Creates the console of a process in a cluster. Its page shows the whole application, `/cluster` has the same as JSON, and the
@@ -142,17 +150,27 @@ impl Console {
     /// # }
     /// ```
     pub fn of_cluster(member: Arc<dyn ClusterMember>, access: Access) -> Self {
-        Console { subject: Subject::Cluster(member), access, mounted: Vec::new(), links: String::new() }
+        Console { subject: Subject::Cluster(member), access, mounted: Arc::default(), links: String::new() }
     }
 
     /// Adds a page or an answer at `path` and below it. The handler receives requests of any method that have passed the
     /// console's rules of access. If it panics, the answer is 500.
     ///
+    /// Clones share their pages, so a server that is already running shows the page too.
+    ///
     /// # Panics
     /// If `path` does not begin with a slash.
-    pub fn mount(&mut self, path: &str, handler: impl Fn(&Request) -> Response + Send + Sync + 'static) {
+    pub fn mount(&self, path: &str, handler: impl Fn(&Request) -> Response + Send + Sync + 'static) {
         assert!(path.starts_with('/'), "the path `{path}` does not begin with a slash");
-        self.mounted.push((path.trim_end_matches('/').to_owned(), Arc::new(handler)));
+        self.mounted().push((path.trim_end_matches('/').to_owned(), Arc::new(handler)));
+    }
+
+    /// Returns the directory of the application; `None` if it has none, and for the console of a cluster.
+    pub fn directory(&self) -> Option<&Path> {
+        match &self.subject {
+            Subject::Application(application) => application.directory(),
+            Subject::Cluster(_) => None,
+        }
     }
 
     /// Adds a link to a mounted page to the header.
@@ -253,10 +271,14 @@ impl Console {
         json.unwrap_or_else(|error| format!("\"{error}\""))
     }
 
-    fn mounted_at(&self, path: &str) -> Option<&Handler> {
+    fn mounted(&self) -> MutexGuard<'_, Mounted> {
+        self.mounted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn mounted_at(&self, path: &str) -> Option<Arc<Handler>> {
         let is_below =
             |mounted: &str| path.strip_prefix(mounted).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        self.mounted.iter().find(|(mounted, _)| is_below(mounted)).map(|(_, handler)| &**handler)
+        self.mounted().iter().find(|(mounted, _)| is_below(mounted)).map(|(_, handler)| handler.clone())
     }
 }
 
@@ -361,7 +383,7 @@ mod tests {
 
     #[test]
     fn mounted_pages_are_behind_the_same_rules() {
-        let mut console = console(Status::default());
+        let console = console(Status::default());
         console.mount("/sql", |request| Response::text(200, format!("{} {}", request.method, request.path())));
         console.mount("/broken", |_| panic!("on purpose"));
         assert_eq!(get(&console, "/sql/tables"), (200, "GET /sql/tables".into()));

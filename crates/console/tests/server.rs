@@ -20,7 +20,7 @@ impl Application for Counting {
 }
 
 fn server() -> Server {
-    let mut console = Console::new(Arc::new(Counting), Access::new());
+    let console = Console::new(Arc::new(Counting), Access::new());
     console.mount("/echo", |request| Response::text(200, String::from_utf8_lossy(&request.body)));
     console.serve("127.0.0.1:0".parse().unwrap()).unwrap()
 }

@@ -38,7 +38,9 @@ use crate::snapshot::{OperatorRecord, Snapshot};
 ///
 /// let snapshot = Snapshot::newest(snapshots)?.snapshot.expect("a checkpoint was published");
 /// let state = StateReader::open(&snapshot, &scratch)?;
+/// assert_eq!(state.structures("counts")?.1, millpond_state::Structure::of::<u64>());
 /// state.scan("counts", |key, value| {
+///     assert_eq!(value.encoded(), [3]);
 ///     assert_eq!(serde_json::to_string(&(key, value)).unwrap(), r#"["apple",3]"#);
 ///     Ok::<_, millpond_state::Error>(true)
 /// })?;
@@ -149,6 +151,14 @@ impl StateReader {
         let Some(value) = value else { return Ok(false) };
         found(StoredValue::new(keys.as_ref(), key), StoredValue::new(values.as_ref(), &value))?;
         Ok(true)
+    }
+
+    /// Returns the recorded structures of an operator's keys and values, as far as they are known.
+    ///
+    /// # Errors
+    /// [`Misuse`](crate::ErrorKind::Misuse) if there is no such operator.
+    pub fn structures(&self, operator: &str) -> Result<(Option<Structure>, Option<Structure>)> {
+        self.record(operator).map(structures)
     }
 
     fn record(&self, operator: &str) -> Result<&OperatorRecord> {

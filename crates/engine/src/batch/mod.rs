@@ -6,7 +6,7 @@ mod object;
 mod source;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::exec::{Executor, Pool};
 use crate::rdd::{PERSIST_MEMORY_BYTES, Rdd, RddEnv, Storage};
@@ -37,7 +37,8 @@ const PARTITIONS: usize = 16;
 pub struct BatchContext {
     env: Arc<RddEnv>,
     /// Identities of the data sets read, for the checkpoint of the stream that uses them.
-    read: Option<Identities>,
+    /// Weak, because nothing reads them once the graph is described: a data set per batch must not add up.
+    read: Weak<Mutex<Vec<(String, String)>>>,
 }
 
 /// Data sets as pairs of name and description, where the description identifies the content. Shared with the graph that
@@ -202,7 +203,7 @@ impl BatchContext {
             data_set: true,
             storage: Arc::new(storage),
         };
-        BatchContext { env: Arc::new(env), read }
+        BatchContext { env: Arc::new(env), read: read.as_ref().map(Arc::downgrade).unwrap_or_default() }
     }
 
     /// Distributes a collection over `partitions` partitions (at least one), in order and as evenly as possible.
@@ -229,7 +230,7 @@ impl BatchContext {
 
     /// Records a data set for the checkpoint if the context belongs to a graph.
     fn note(&self, name: String, description: impl FnOnce() -> Result<String>) -> Result<()> {
-        if let Some(read) = &self.read {
+        if let Some(read) = self.read.upgrade() {
             let description = description()?;
             read.lock().unwrap_or_else(PoisonError::into_inner).push((name, description));
         }

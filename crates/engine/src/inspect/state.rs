@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use millpond_state::{OperatorRecord, StateReader};
+use millpond_state::{OperatorRecord, StateReader, Structure};
 use serde::Serialize;
 
 use super::place::Place;
@@ -37,15 +37,19 @@ pub struct SavedEntry<'a> {
 
 impl<'a> SavedEntry<'a> {
     fn new(kind: &str, key: StoredValue<'a>, stored: StoredValue<'a>) -> Self {
-        // A state with a timeout is stored with its times, a row with its generation, and the value of a window with the
-        // number of its panes.
-        let (value, updated_ms) = match kind {
-            TABLE => (stored.field("row"), None),
-            WINDOW => (stored.field("value"), None),
-            _ if kind.ends_with(TIMED) => (stored.field("state"), stored.field("updated_ms")),
-            _ => (None, None),
-        };
+        let [value, updated_ms] = shown_fields(kind).map(|name| stored.field(name?));
         SavedEntry { key, value: value.unwrap_or(stored), updated_ms }
+    }
+}
+
+/// Returns the fields of a stored value that hold the program's value and its last use. A state with a timeout is stored with
+/// its times, a row with its generation, and the value of a window with the number of its panes.
+fn shown_fields(kind: &str) -> [Option<&'static str>; 2] {
+    match kind {
+        TABLE => [Some("row"), None],
+        WINDOW => [Some("value"), None],
+        _ if kind.ends_with(TIMED) => [Some("state"), Some("updated_ms")],
+        _ => [None, None],
     }
 }
 
@@ -90,6 +94,25 @@ impl SavedState {
     /// ```
     pub fn operators(&self) -> &[SavedOperator] {
         &self.operators
+    }
+
+    /// Returns the structures of `key`, `value` and `updated_ms` in an operator's [entries](SavedEntry). Each is `None` if it is
+    /// unknown, or if the entries have no such part.
+    ///
+    /// ```
+    /// fn has_timeout(state: &millpond::inspect::SavedState) -> millpond::Result<bool> {
+    ///     let [_key, _value, updated_ms] = state.structures("sessions")?;
+    ///     Ok(updated_ms.is_some())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, or if the program hides its state.
+    pub fn structures(&self, operator: &str) -> Result<[Option<Structure>; 3]> {
+        let known = self.shown(operator)?;
+        let (key, stored) = self.reader.structures(operator)?;
+        let [value, updated_ms] = shown_fields(&known.kind).map(|name| stored.as_ref()?.field(name?));
+        Ok([key, value.or(stored), updated_ms])
     }
 
     /// Passes each key of an operator with its value to `each`, until it returns false. The order is always the same for

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use super::scope::Scope;
 use super::{DStream, Graph};
+use millpond_connector::error::Result;
 use millpond_connector::files::FileStore;
 use millpond_connector::source::Source;
+use millpond_connector::time::BatchTime;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Returns the graph that the stream belongs to. A function that receives only a stream can use it to read data
@@ -56,6 +58,34 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         (self.source, self.operator) = (None, None);
         self
     }
+
+    /// Applies a function to all records of each batch, in order and in one task. An error fails the task. The function must be
+    /// deterministic.
+    ///
+    /// Unlike [`transform`](DStream::transform), it may be skipped for batches without input. If it has output for those, call
+    /// [`Graph::needs_every_batch`].
+    ///
+    /// ```
+    /// use millpond::prelude::*;
+    ///
+    /// fn median<'g>(numbers: DStream<'g, u64>) -> DStream<'g, u64> {
+    ///     numbers.try_map_batch(|mut numbers, _time| {
+    ///         numbers.sort_unstable();
+    ///         Ok(numbers.get(numbers.len() / 2).copied().into_iter().collect())
+    ///     })
+    /// }
+    /// ```
+    pub fn try_map_batch<U: Send + 'static>(
+        self,
+        f: impl Fn(Vec<T>, BatchTime) -> Result<Vec<U>> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let (f, scope) = (Arc::new(f), self.scope_of_total("try_map_batch"));
+        let mapped = self.apply("try_map_batch", move |rdd, label, run| {
+            let (f, time) = (f.clone(), run.env.batch);
+            Ok(rdd.gather().try_map_partitions_labelled(label, move |records| f(records.collect(), time)))
+        });
+        mapped.in_scope(scope)
+    }
 }
 
 impl<'g> Graph<'g> {
@@ -84,6 +114,23 @@ impl<'g> Graph<'g> {
     /// ```
     pub fn checkpoint_store(&self) -> Option<Arc<dyn FileStore>> {
         self.storage().map(|storage| storage.checkpoints.clone())
+    }
+
+    /// Returns the first of `prefix-1`, `prefix-2` and so on that no part of the graph has yet, for [`DStream::named`].
+    ///
+    /// The number changes when the program adds an operator before, so do not name state this way.
+    ///
+    /// ```
+    /// use millpond::prelude::*;
+    ///
+    /// fn above<'g>(numbers: DStream<'g, u64>, limit: u64) -> DStream<'g, u64> {
+    ///     let name = numbers.graph().unused_name("above");
+    ///     numbers.named(&name, &limit.to_string()).filter(move |number| *number > limit)
+    /// }
+    /// ```
+    pub fn unused_name(&self, prefix: &str) -> String {
+        let mut names = (1_u64..).map(|number| format!("{prefix}-{number}"));
+        self.with_parts(|parts| names.find(|name| !parts.fingerprint.0.contains_key(name))).unwrap_or_default()
     }
 
     pub(super) fn check_description(&self, name: &str, description: &str) {

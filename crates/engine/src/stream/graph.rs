@@ -396,7 +396,18 @@ impl Graph<'_> {
         self.described.parts.borrow().readable.iter().find(|readable| *readable.name == *name).cloned()
     }
 
-    pub(crate) fn needs_every_batch(&self) {
+    /// Declares that an operator of your own can have output in a batch without input. The batches that were missed during
+    /// downtime are then computed one by one (H18).
+    ///
+    /// ```
+    /// use millpond::prelude::*;
+    ///
+    /// fn is_silent<'g>(lines: DStream<'g, String>) -> DStream<'g, bool> {
+    ///     lines.graph().needs_every_batch();
+    ///     lines.try_map_batch(|lines, _time| Ok(vec![lines.is_empty()]))
+    /// }
+    /// ```
+    pub fn needs_every_batch(&self) {
         self.described.parts.borrow_mut().needs_every_batch = true;
     }
 

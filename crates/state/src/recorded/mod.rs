@@ -51,6 +51,14 @@ impl<'a> StoredValue<'a> {
             is_whole: false,
         })
     }
+
+    /// Returns the value as [`codec`](millpond_connector::codec) has encoded it.
+    pub fn encoded(self) -> &'a [u8] {
+        let Some((structure, of)) = self.structure.filter(|_| !self.is_whole) else { return self.bytes };
+        let rest = Cell::new(self.bytes);
+        heap_estimate(&Part { structure, of, rest: &rest, form: Form::Text });
+        &self.bytes[..self.bytes.len() - rest.get().len()]
+    }
 }
 
 /// Returns the number of bytes after some fields. If one is damaged, reading the next one fails.
@@ -102,6 +110,7 @@ enum Form {
 }
 
 impl<'a> Part<'a> {
+    #[inline]
     fn part(&self, of: &'a Type) -> Part<'a> {
         Part { of, ..*self }
     }

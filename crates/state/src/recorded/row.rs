@@ -51,6 +51,7 @@ impl Serialize for Row<'_> {
 impl Structure {
     /// Whether values of a type have no fixed form: enums with data, recursive types, and maps whose keys are neither texts nor
     /// whole numbers.
+    #[inline]
     pub fn is_free_form(&self, of: &Type) -> bool {
         match of {
             Type::Map(map) => {

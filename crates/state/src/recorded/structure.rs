@@ -93,6 +93,14 @@ impl Structure {
         &self.root
     }
 
+    /// Returns the structure of a field; `None` if this is no struct with named fields, or if it has no such field.
+    pub fn field(&self, name: &str) -> Option<Self> {
+        let Type::Named(number) = self.root else { return None };
+        let Body::Struct(Fields::Named(fields)) = &self.definitions[number] else { return None };
+        let (_, root) = fields.iter().find(|(field, _)| field == name)?;
+        Some(Structure { root: root.clone(), ..self.clone() })
+    }
+
     /// Returns the definition of a struct or an enum.
     ///
     /// ```

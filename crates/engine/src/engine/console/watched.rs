@@ -1,5 +1,6 @@
 //! Translates the status of a context into that of its console.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millpond_console::{
@@ -27,6 +28,7 @@ const SLOW_SINK_MS: u64 = 500;
 /// Everything that the console reads.
 pub(super) struct Watched {
     application: String,
+    directory: Option<PathBuf>,
     batch_interval_ms: u64,
     memory_limit_bytes: u64,
     threads: usize,
@@ -53,6 +55,7 @@ impl Watched {
     pub(super) fn new(running: &Running, settings: &Settings, problems: Problems) -> Self {
         Watched {
             application: settings.application.clone(),
+            directory: settings.directory.clone(),
             batch_interval_ms: settings.interval_ms(),
             memory_limit_bytes: settings.limits.state,
             threads: settings.threads(),
@@ -133,6 +136,10 @@ impl Application for Watched {
 
     fn metrics(&self) -> String {
         self.metrics.prometheus()
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        self.directory.as_deref()
     }
 }
 

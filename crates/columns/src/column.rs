@@ -1,0 +1,55 @@
+//! Whole values as one column, for keys and states whose Rust type is not at hand.
+
+use std::sync::Arc;
+
+use arrow_array::ArrayRef;
+use arrow_schema::{DataType, Field, FieldRef};
+use millpond_connector::Result;
+use millpond_state::{Row, Structure};
+
+use crate::{failed, types};
+
+/// Collects encoded values in one column.
+#[derive(Debug)]
+pub struct ColumnBuilder {
+    structure: Option<Structure>,
+    field: FieldRef,
+    builder: serde_arrow::ArrayBuilder,
+}
+
+impl ColumnBuilder {
+    /// Creates a builder for values of a structure. Without one, the column has the encoded bytes.
+    ///
+    /// # Errors
+    /// [`Program`](millpond_connector::ErrorKind::Program) if Arrow refuses the column.
+    pub fn new(name: &str, structure: Option<Structure>) -> Result<Self> {
+        let field = Arc::new(match &structure {
+            Some(structure) => types::field(structure, name, structure.root()),
+            None => Field::new(name, DataType::Binary, false),
+        });
+        let builder = serde_arrow::ArrayBuilder::from_arrow(std::slice::from_ref(&field)).map_err(failed)?;
+        Ok(ColumnBuilder { structure, field, builder })
+    }
+
+    /// Returns the name and type of the column.
+    pub fn field(&self) -> &FieldRef {
+        &self.field
+    }
+
+    /// Appends a value that [`codec`](millpond_connector::codec) has encoded.
+    ///
+    /// # Errors
+    /// [`Program`](millpond_connector::ErrorKind::Program) if the value has another structure.
+    pub fn push(&mut self, encoded: &[u8]) -> Result<()> {
+        let Some(structure) = &self.structure else { return self.builder.push((encoded,)).map_err(failed) };
+        self.builder.push(Row { structure, columns: std::slice::from_ref(structure.root()), encoded }).map_err(failed)
+    }
+
+    /// Returns the values, and begins anew.
+    ///
+    /// # Errors
+    /// [`Program`](millpond_connector::ErrorKind::Program) if Arrow refuses the column.
+    pub fn finish(&mut self) -> Result<ArrayRef> {
+        Ok(self.builder.to_record_batch().map_err(failed)?.column(0).clone())
+    }
+}
