@@ -72,6 +72,20 @@ example-nats: setup-test ## the source of examples/nats against a real NATS serv
 example-axum: setup-test ## the service of examples/axum, which shows the console on its own server
 	$(TEST_OUTSIDE) examples/axum/Cargo.toml
 
+# A workspace and a target directory of its own. Both goals build all members, so that DataFusion is built once.
+SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}/sql"
+.PHONY: sql-build sql sql-bench
+
+sql-build: setup-build ## compile crates/sql and its tests, with the lints
+	$(LINT) $(CARGO) test $(SQL) --no-run
+
+sql: setup-test ## format and tests of crates/sql and of its example for Postgres clients
+	cargo fmt --manifest-path crates/sql/Cargo.toml -p millpond-sql -p state-over-postgres --check
+	$(THREADS) $(LINT) $(CARGO) test $(SQL) --no-fail-fast
+
+sql-bench: setup-build ## the time that SQL adds to a batch; builds DataFusion again, optimized
+	$(CARGO) bench $(SQL) --bench group_by
+
 examples: setup-test ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features
 

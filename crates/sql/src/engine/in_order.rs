@@ -1,0 +1,96 @@
+//! Reads the branches of a `union` one after the other, and keeps the order that a query asks for.
+//!
+//! Each branch is a partition, whatever the settings say, and DataFusion merges partitions in the order in which rows arrive.
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::config::ConfigOptions;
+use datafusion::error::Result;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::output_requirements::OutputRequirements;
+use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
+use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
+use futures::{TryStreamExt, stream};
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+#[derive(Debug)]
+pub(super) struct ReadInOrder;
+
+impl PhysicalOptimizerRule for ReadInOrder {
+    fn optimize(&self, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
+        let wrap = |node: Plan| match partitions(&node) {
+            0 | 1 => Ok(Transformed::no(node)),
+            _ => Ok(Transformed::yes(in_order(node))),
+        };
+        keep_order_by(plan.transform_up(wrap).data()?, options)
+    }
+
+    fn name(&self) -> &str {
+        "read_in_order"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}
+
+/// DataFusion 54.2 does not find the `order by` of a query with a scalar subquery, and can remove the sort as unnecessary.
+fn keep_order_by(plan: Plan, options: &ConfigOptions) -> Result<Plan> {
+    if plan.downcast_ref::<ScalarSubqueryExec>().is_none() {
+        return Ok(plan);
+    }
+    let mut children: Vec<Plan> = plan.children().into_iter().cloned().collect();
+    children[0] = OutputRequirements::new_add_mode().optimize(children[0].clone(), options)?;
+    plan.with_new_children(children)
+}
+
+fn partitions(plan: &Plan) -> usize {
+    plan.properties().output_partitioning().partition_count()
+}
+
+fn in_order(input: Plan) -> Plan {
+    let properties = CoalescePartitionsExec::new(input.clone()).properties().clone();
+    Arc::new(InOrderExec { input, properties })
+}
+
+#[derive(Debug)]
+struct InOrderExec {
+    input: Plan,
+    properties: Arc<PlanProperties>,
+}
+
+impl DisplayAs for InOrderExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for InOrderExec {
+    fn name(&self) -> &str {
+        "InOrderExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Plan> {
+        vec![&self.input]
+    }
+
+    fn with_new_children(self: Arc<Self>, mut children: Vec<Plan>) -> Result<Plan> {
+        Ok(in_order(children.swap_remove(0)))
+    }
+
+    fn execute(&self, _: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let input = self.input.clone();
+        let branches = (0..partitions(&input)).map(move |partition| input.execute(partition, task.clone()));
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::iter(branches).try_flatten())))
+    }
+}

@@ -1,0 +1,143 @@
+//! DataFusion as Millpond runs it: one partition, one thread, bounded memory, and no silent overflow.
+//!
+//! `checks` refuses queries. `overflow`, `sum` and `in_order` change plans. `table` and `batch_time` pass the input of one run
+//! to a plan that was made before.
+
+mod batch_time;
+pub(crate) mod checks;
+mod in_order;
+mod overflow;
+mod sum;
+mod table;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::error::{DataFusionError, Result};
+use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
+use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool};
+use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use datafusion::execution::{SessionState, SessionStateBuilder, TaskContext};
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::prelude::{SessionConfig, SessionContext};
+use futures::StreamExt;
+use millpond::{BatchTime, Error, ErrorKind};
+
+pub(crate) use table::{Contents, Table};
+
+/// Number of rows that operators handle at once.
+pub(crate) const CHUNK_ROWS: usize = 8192;
+pub(crate) const DEFAULT_MEMORY_LIMIT_BYTES: u64 = 512 << 20;
+/// The planner recurses once per operator of an expression. Only the pages that it touches cost memory.
+pub(crate) const PLANNER_STACK_BYTES: usize = 256 << 20;
+
+/// Returns the settings that all sessions share.
+pub(crate) fn config() -> SessionConfig {
+    let mut config = SessionConfig::new().with_target_partitions(1).with_batch_size(CHUNK_ROWS);
+    let options = config.options_mut();
+    options.sql_parser.enable_ident_normalization = false;
+    // A dynamic filter would keep the bounds of one batch for the next.
+    options.optimizer.enable_dynamic_filter_pushdown = false;
+    options.optimizer.enable_join_dynamic_filter_pushdown = false;
+    options.optimizer.enable_topk_dynamic_filter_pushdown = false;
+    options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
+    config
+}
+
+/// Returns an environment that never spills to disk.
+pub(crate) fn environment(memory_limit_bytes: u64) -> Result<Arc<RuntimeEnv>> {
+    let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
+    RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk).with_memory_pool(pool(memory_limit_bytes)).build_arc()
+}
+
+fn pool(limit_bytes: u64) -> Arc<dyn MemoryPool> {
+    Arc::new(GreedyMemoryPool::new(usize::try_from(limit_bytes).unwrap_or(usize::MAX)))
+}
+
+pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> SessionContext {
+    let mut rules = PhysicalOptimizer::new().rules;
+    rules.insert(0, Arc::new(in_order::ReadInOrder));
+    let state = SessionStateBuilder::new()
+        .with_config(config)
+        .with_runtime_env(environment)
+        .with_default_features()
+        .with_analyzer_rule(Arc::new(overflow::FailOnOverflow))
+        .with_physical_optimizer_rules(rules)
+        .build();
+    let context = SessionContext::new_with_state(state);
+    context.register_udf(batch_time::function());
+    context
+}
+
+/// Returns the context of one run, which has a memory pool of its own.
+pub(crate) fn task(state: &SessionState, contents: Contents, memory_limit_bytes: u64) -> Arc<TaskContext> {
+    let config = state.config().clone().with_extension(Arc::new(contents));
+    let environment = RuntimeEnv { memory_pool: pool(memory_limit_bytes), ..RuntimeEnv::clone(state.runtime_env()) };
+    // A physical plan holds its functions, and copying the registries would take longer than a small batch.
+    let (scalar, higher_order, aggregate, window) = (HashMap::new(), HashMap::new(), HashMap::new(), HashMap::new());
+    Arc::new(TaskContext::new(None, String::new(), config, scalar, higher_order, aggregate, window, environment.into()))
+}
+
+/// Runs a plan to its end. The result counts against the memory limit.
+pub(crate) async fn collect(plan: Arc<dyn ExecutionPlan>, task: Arc<TaskContext>) -> Result<Vec<RecordBatch>> {
+    let memory = MemoryConsumer::new("the result").register(task.memory_pool());
+    let (mut stream, mut chunks) = (execute_stream(plan, task)?, Vec::new());
+    while let Some(chunk) = stream.next().await.transpose()? {
+        for column in chunk.columns() {
+            memory.try_grow(column.to_data().get_slice_memory_size()?)?;
+        }
+        chunks.push(chunk);
+    }
+    Ok(chunks)
+}
+
+/// Runs `work` on this thread, with `time` as `batch_time()`. Its runtime ends with it, so nothing outlives the call.
+pub(crate) fn block_on<T: Send>(time: BatchTime, work: impl Future<Output = Result<T>> + Send) -> Result<T> {
+    let run = move || {
+        batch_time::set(time);
+        tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(work)
+    };
+    // A thread of another runtime cannot run ours.
+    if tokio::runtime::Handle::try_current().is_ok() { on_large_stack(run) } else { run() }
+}
+
+/// Like [`block_on`], for work that makes a plan.
+pub(crate) fn plan<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
+    on_large_stack(|| block_on(BatchTime::from_ms(0), work))
+}
+
+pub(crate) fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("sql".into()).stack_size(PLANNER_STACK_BYTES);
+        let panicked = |_| Err(DataFusionError::Execution("DataFusion panicked".into()));
+        thread.spawn_scoped(scope, work)?.join().unwrap_or_else(panicked)
+    })
+}
+
+/// Converts an error of planning.
+pub(crate) fn refused(error: DataFusionError) -> Error {
+    convert(ErrorKind::Configuration, &error)
+}
+
+/// Converts an error of a run.
+pub(crate) fn failed(error: impl Into<DataFusionError>) -> Error {
+    convert(ErrorKind::Program, &error.into())
+}
+
+fn convert(kind: ErrorKind, error: &DataFusionError) -> Error {
+    let message = match error.find_root() {
+        DataFusionError::ResourcesExhausted(detail) => {
+            format!("the query needs more than its memory limit. Raise the limit, or read fewer rows ({detail})")
+        }
+        DataFusionError::Plan(message) | DataFusionError::Execution(message) => message.clone(),
+        other => other.strip_backtrace(),
+    };
+    Error::new(kind, message)
+}
+
+/// Passes an error of Millpond through DataFusion.
+pub(crate) fn external(error: Error) -> DataFusionError {
+    DataFusionError::Execution(error.to_string())
+}

@@ -1,0 +1,17 @@
+#![doc = include_str!("../README.md")]
+
+// Layers, from the lowest: `engine` sets up DataFusion, `records` converts, and `query` runs a plan for each batch. `tables` and
+// `traits` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
+mod console;
+mod engine;
+mod query;
+mod records;
+mod state;
+mod tables;
+mod traits;
+
+pub use console::{mount, mount_tables};
+pub use datafusion;
+pub use state::{Format, Rows, StateTables};
+pub use tables::Tables;
+pub use traits::{Sql, ToDataFrame, ToRdd};

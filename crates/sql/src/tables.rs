@@ -1,0 +1,253 @@
+//! [`Tables`]: streams, data sets and files under the names that a query uses.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use datafusion::DATAFUSION_VERSION;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::catalog::TableProvider;
+use datafusion::common::TableReference;
+use datafusion::datasource::MemTable;
+use datafusion::prelude::{CsvReadOptions, DataFrame, JsonReadOptions, ParquetReadOptions, SessionContext};
+use millpond::{BatchTime, DStream, Error, Rdd, Result};
+use millpond_state::hash;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::engine::{self, Table, checks, failed, refused};
+use crate::query::{Query, label};
+use crate::records::{self, Mapping};
+
+/// A plausible batch time for the trial on an empty batch. It is fixed, so that every start decides alike.
+const TRIAL_TIME_MS: u64 = 1_800_000_000_001;
+
+/// The tables of a query that reads several streams, data sets or files.
+///
+/// ```
+/// use millpond::prelude::*;
+/// use millpond_sql::Tables;
+///
+/// fn by_owner<'g>(orders: DStream<'g, (String, i64)>) -> millpond::Result<DStream<'g, (String, i64)>> {
+///     Tables::new()
+///         .stream("orders", orders.window("last-minute", minutes(1), seconds(10)))?
+///         .csv("cards", "cards.csv")?
+///         .query("select owner, sum(cents) from orders as o(card, cents) join cards using (card) group by owner")
+/// }
+/// ```
+#[must_use = "tables do nothing before `query` or `dataframe`"]
+pub struct Tables<'g> {
+    streams: Vec<(Table, DStream<'g, (usize, RecordBatch)>)>,
+    data_sets: Vec<(String, Arc<dyn TableProvider>)>,
+    memory_limit_bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+enum FileFormat {
+    Csv,
+    Json,
+    Parquet,
+}
+
+impl Default for Tables<'_> {
+    fn default() -> Self {
+        Tables { streams: Vec::new(), data_sets: Vec::new(), memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES }
+    }
+}
+
+impl fmt::Debug for Tables<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let streams = self.streams.iter().map(|(table, _)| &table.name);
+        f.debug_list().entries(streams).entries(self.data_sets.iter().map(|(name, _)| name)).finish()
+    }
+}
+
+impl<'g> Tables<'g> {
+    /// Creates an empty set of tables.
+    pub fn new() -> Self {
+        Tables::default()
+    }
+
+    /// Maximum memory for the groups, joins, sorts and result of one run. A run that needs more fails. Default: 512 MiB.
+    pub fn memory_limit_bytes(self, bytes: u64) -> Self {
+        Tables { memory_limit_bytes: bytes, ..self }
+    }
+
+    /// Adds a table with the records of a stream's current batch. For a window, these are all records in the window. All
+    /// streams of a query must have the same slide.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if a part of `T` has no column type.
+    pub fn stream<T>(mut self, name: &str, stream: DStream<'g, T>) -> Result<Self>
+    where
+        T: Serialize + DeserializeOwned + Send + 'static,
+    {
+        let (columns, origin) = (records::columns_of::<T>()?, self.streams.len());
+        let table = Table { origin, name: name.into(), schema: columns.schema() };
+        let chunks = stream.try_map_partitions(move |partition| {
+            let chunks = records::to_chunks(&columns, partition.as_slice())?;
+            Ok::<_, Error>(chunks.into_iter().map(move |chunk| (origin, chunk)))
+        });
+        self.streams.push((table, chunks));
+        Ok(self)
+    }
+
+    /// Adds a table with the records of an `Rdd`, which is computed now and kept in memory.
+    ///
+    /// # Errors
+    /// Like [`stream`](Self::stream), and errors of computing the `Rdd`.
+    pub fn data_set<T>(mut self, name: &str, rdd: &Rdd<'_, T>) -> Result<Self>
+    where
+        T: Serialize + DeserializeOwned + Send + 'static,
+    {
+        let columns = records::columns_of::<T>()?;
+        let chunks = records::even(records::chunks_of(columns.clone(), rdd.clone()).collect()?)?;
+        self.data_sets
+            .push((name.into(), Arc::new(MemTable::try_new(columns.schema(), vec![chunks]).map_err(failed)?)));
+        Ok(self)
+    }
+
+    /// Adds a CSV file with a header line, or all `*.csv` files of a directory. The first 1,000 rows determine the types.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if there is no such file, or if it has another format.
+    pub fn csv(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
+        self.files(name, path.as_ref(), FileFormat::Csv)
+    }
+
+    /// Adds a file with a JSON object per line, or all `*.json` files of a directory. The first 1,000 rows determine the types.
+    ///
+    /// # Errors
+    /// Like [`csv`](Self::csv).
+    pub fn json(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
+        self.files(name, path.as_ref(), FileFormat::Json)
+    }
+
+    /// Adds a Parquet file, or all `*.parquet` files of a directory.
+    ///
+    /// # Errors
+    /// Like [`csv`](Self::csv).
+    pub fn parquet(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
+        self.files(name, path.as_ref(), FileFormat::Parquet)
+    }
+
+    fn files(mut self, name: &str, path: &Path, format: FileFormat) -> Result<Self> {
+        let at = |error: Error| error.context(format!("table `{name}` from {}", path.display()));
+        let found = path.metadata().map_err(|error| at(Error::configuration(error.to_string())))?;
+        let ending = |ending| if found.is_dir() { ending } else { "" };
+        let (session, path) = (self.session()?, path.to_string_lossy().into_owned());
+        let rows = engine::plan(async {
+            match format {
+                FileFormat::Csv => session.read_csv(path, CsvReadOptions::new().file_extension(ending(".csv"))).await,
+                FileFormat::Json => {
+                    session.read_json(path, JsonReadOptions::default().file_extension(ending(".json"))).await
+                }
+                FileFormat::Parquet => {
+                    session.read_parquet(path, ParquetReadOptions::new().file_extension(ending(".parquet"))).await
+                }
+            }
+        });
+        let table = rows.map_err(refused).map_err(at)?.into_view();
+        if table.schema().fields().is_empty() {
+            return Err(at(Error::configuration("there is no file of this format with any column")));
+        }
+        self.data_sets.push((name.into(), table));
+        Ok(self)
+    }
+
+    /// Plans a query, and returns the stream of its results. Files are read now, and kept in memory.
+    ///
+    /// The checkpoint records the query, the version of DataFusion and a hash of each data set. If one of them has changed
+    /// while batches must be replayed, the start is refused.
+    ///
+    /// # Errors
+    /// Like [`Sql::sql`](crate::Sql::sql). Also fails if no table is a stream, or if two have the same name.
+    pub fn query<U: DeserializeOwned + Send + 'static>(self, sql: &str) -> Result<DStream<'g, U>> {
+        self.stream_of(sql).map_err(|error| error.context(label(sql)))
+    }
+
+    fn stream_of<U: DeserializeOwned + Send + 'static>(self, sql: &str) -> Result<DStream<'g, U>> {
+        let count = self.streams.len();
+        let (query, chunks) = self.plan(sql)?;
+        let (mapping, uses_batch_time) = (Mapping::new::<U>(query.schema())?, query.uses_batch_time);
+        let run = move |chunks: Vec<(usize, RecordBatch)>, time| {
+            let mut streams = vec![Vec::new(); count];
+            chunks.into_iter().for_each(|(origin, chunk)| streams[origin].push(chunk));
+            mapping.to_records::<U>(&query.run(streams, time)?)
+        };
+        // All empty batches have the same result, unless the query asks for the time.
+        let of_empty = |error: Error| Error::configuration(format!("it fails for an empty batch: {error}"));
+        let needs_every_batch =
+            !run(Vec::new(), BatchTime::from_ms(TRIAL_TIME_MS)).map_err(of_empty)?.is_empty() || uses_batch_time;
+        if needs_every_batch {
+            chunks.graph().needs_every_batch();
+        }
+        let label = label(sql);
+        Ok(chunks.try_map_batch(move |chunks, time| match needs_every_batch || !chunks.is_empty() {
+            true => run(chunks, time).map_err(|error| error.context(&label)),
+            false => Ok(Vec::new()),
+        }))
+    }
+
+    /// Returns the query and its input, which is entered in the fingerprint.
+    fn plan(self, sql: &str) -> Result<(Query, DStream<'g, (usize, RecordBatch)>)> {
+        let Some(graph) = self.streams.first().map(|(_, stream)| stream.graph()) else {
+            return Err(Error::configuration("no table is a stream. Call `dataframe` to query data sets alone"));
+        };
+        let session = self.session()?;
+        let text = hash::key_hash(sql.as_bytes());
+        let mut description = format!("{} ({text:016x}), DataFusion {DATAFUSION_VERSION}", label(sql));
+        for (name, table) in self.data_sets {
+            let chunks = engine::plan(async {
+                engine::collect(session.read_table(table.clone())?.create_physical_plan().await?, session.task_ctx())
+                    .await
+            });
+            let chunks = chunks.map_err(|error| refused(error).context(format!("table `{name}`")))?;
+            description += &format!(", table {name} with {}", records::identity(&chunks)?);
+            register(&session, &name, Arc::new(MemTable::try_new(table.schema(), vec![chunks]).map_err(failed)?))?;
+        }
+        for (table, _) in &self.streams {
+            description += &format!(", stream {}", table.name);
+            register(&session, &table.name, Arc::new(table.clone()))?;
+        }
+        let query = Query::plan(session.state(), sql, self.memory_limit_bytes)?;
+        let chunks = graph.union(self.streams.into_iter().map(|(_, chunks)| chunks));
+        Ok((query, chunks.named(&graph.unused_name("sql"), &description)))
+    }
+
+    /// Plans a query over data sets and files. [`to_rdd`](crate::ToRdd::to_rdd) runs it. Files are read in pieces then, so they
+    /// can be larger than memory.
+    ///
+    /// ```
+    /// use millpond_sql::{Tables, ToRdd};
+    ///
+    /// let batch = millpond::BatchContext::new();
+    /// let tables = Tables::new().data_set("numbers", &batch.parallelize([1_i64, 2, 3], 2))?;
+    /// let pairs = tables.dataframe("select count(*) from numbers a join numbers b on a.value < b.value")?;
+    /// assert_eq!(pairs.to_rdd::<i64>(&batch)?.collect()?, [3]);
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if the query is invalid or not deterministic, or if a table is a
+    /// stream.
+    pub fn dataframe(&self, sql: &str) -> Result<DataFrame> {
+        if let Some((table, _)) = self.streams.first() {
+            return Err(Error::configuration(format!("`{}` is a stream. Call `query` to read it", table.name)));
+        }
+        let session = self.session()?;
+        self.data_sets.iter().try_for_each(|(name, table)| register(&session, name, table.clone()))?;
+        let state = session.state();
+        let plan =
+            engine::plan(checks::plan_replayable(&state, sql)).map_err(|error| refused(error).context(label(sql)))?;
+        Ok(DataFrame::new(state, plan))
+    }
+
+    pub(crate) fn session(&self) -> Result<SessionContext> {
+        Ok(engine::session(engine::config(), engine::environment(self.memory_limit_bytes).map_err(refused)?))
+    }
+}
+
+pub(crate) fn register(session: &SessionContext, name: &str, table: Arc<dyn TableProvider>) -> Result<()> {
+    session.register_table(TableReference::bare(name), table).map(drop).map_err(refused)
+}

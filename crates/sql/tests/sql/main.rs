@@ -1,0 +1,31 @@
+//! All tests of SQL, in one program, because each program links DataFusion.
+//!
+//! `streams`, `rules` and `data_sets` test queries in pipelines, `tpch` compares with DuckDB, and `chaos` kills a pipeline.
+//! `state` tests queries over checkpoints, and `programs` the command, its shell and the console.
+
+mod chaos;
+mod data_sets;
+mod programs;
+mod rules;
+mod state;
+mod streams;
+mod tpch;
+
+use serde::{Deserialize, Serialize};
+
+/// Most tests share this type for input and output, which keeps the build short.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Order {
+    card: String,
+    cents: i64,
+}
+
+fn orders(orders: &[(&str, i64)]) -> Vec<Order> {
+    orders.iter().map(|&(card, cents)| Order { card: card.into(), cents }).collect()
+}
+
+#[track_caller]
+fn assert_contains(text: impl ToString, part: &str) {
+    let text = text.to_string();
+    assert!(text.contains(part), "`{part}` is missing in: {text}");
+}

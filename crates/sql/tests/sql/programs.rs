@@ -1,0 +1,86 @@
+//! The command `millpond-sql`, its shell on a terminal, and the console with `curl` and a browser.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use millpond::StateBackend::{Memory, RocksDb};
+
+use crate::assert_contains;
+use crate::state::{ENDLESS, count, counted};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_millpond-sql");
+
+/// Returns the output of a program, or its errors if it fails.
+fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect(program);
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[test]
+fn the_command_joins_directories_and_writes_each_format() {
+    let (pond, other) = (counted(RocksDb, "apple apple pear pear"), counted(Memory, "pear"));
+    let sql = |arguments: &[&str]| run(PROGRAM, &[&[pond.directory().to_str().unwrap()], arguments].concat(), "");
+    let table = sql(&["select value, count(*) from counts group by value"]).unwrap();
+    assert_contains(table, "| value | count(*) |\n+-------+----------+\n| 2     | 2        |");
+
+    let attach = format!("--attach=old={}", other.directory().display());
+    let join = "select key, n.value + o.value as total from counts n join old.counts o using (key)";
+    assert_eq!(sql(&[join, &attach, "--format=csv"]).unwrap(), "key,total\npear,3\n");
+    assert_eq!(sql(&[join, &attach, "--format=json"]).unwrap(), "{\"key\":\"pear\",\"total\":3}\n");
+    let place = tempfile::tempdir().unwrap();
+    let file = format!("{}/totals.parquet", place.path().display());
+    sql(&[join, &attach, "--output", &file]).unwrap();
+    // A query that fails leaves the file as it is.
+    assert_contains(sql(&[ENDLESS, "--timeout-seconds=1", "--output", &file]).unwrap_err(), "time limit of 1s");
+    assert_eq!(millpond_chaos::query_files(&format!("from '{file}'")).unwrap(), "pear\t3\n");
+    assert_contains(sql(&[join, &attach, "--memory-mib=0"]).unwrap_err(), "memory limit");
+    assert_contains(run(PROGRAM, &["no-such.pond", "select 1"], "").unwrap_err(), "no-such.pond");
+}
+
+#[test]
+fn the_shell_runs_a_script_up_to_its_first_error() {
+    let pond = counted(RocksDb, "apple");
+    let script = |input| run(PROGRAM, &[pond.directory().to_str().unwrap()], input);
+    let input = "-- a; comment\n\\format csv\nselect ';' as a; select key\nfrom counts";
+    assert_eq!(script(input).unwrap(), "a\n;\nkey\napple\n");
+    assert_contains(script("select wrong from counts;\nselect 1;").unwrap_err(), "No field named wrong");
+}
+
+#[test]
+fn the_shell_completes_remembers_and_cancels_on_a_terminal() {
+    let pond = counted(RocksDb, "apple");
+    run("python3", &["tests/sql/terminal.py", PROGRAM, pond.directory().to_str().unwrap(), ENDLESS], "").unwrap();
+}
+
+#[test]
+fn the_console_answers_queries_and_has_a_page() {
+    let mut pond = counted(RocksDb, "apple");
+    millpond_sql::mount(&pond.running().unwrap().console()).unwrap();
+    let url = format!("http://{}/sql", pond.running().unwrap().console_address().unwrap());
+    let curl = |arguments: &[&str]| {
+        run("curl", &[&["--silent", "--include", "--noproxy", "*"], arguments].concat(), "").unwrap()
+    };
+    assert_contains(curl(&[&url, "-d", "select * from counts"]), "\r\n\r\n{\"key\":\"apple\",\"value\":1}\n");
+    let time = count(&mut pond, "apple");
+    let answer = curl(&[&format!("{url}?format=csv"), "-d", "select * from counts"]);
+    assert_contains(&answer, "key,value\napple,2\n");
+    assert_contains(&answer, &format!("Millpond-Batch-Time: {}", time.as_ms()));
+    assert_contains(curl(&[&format!("{url}?format=parquet"), "-d", r#"select * from "last-visits""#]), "\r\n\r\nPAR1");
+
+    // Writers recurse into nested values.
+    let deep = format!("select {}1{}", "[".repeat(20), "]".repeat(20));
+    for format in ["table", "json", "parquet"] {
+        assert_contains(curl(&[&format!("{url}?format={format}"), "-d", &deep]), "HTTP/1.1 200");
+    }
+    assert_contains(curl(&[&url, "-d", "drop table counts"]), "HTTP/1.1 400");
+    assert_contains(curl(&[&url, "-d", "select 1", "-H", "Origin: http://stranger.example"]), "HTTP/1.1 403");
+    assert_contains(curl(&[&url, "-d", "select repeat('x', 1000) from range(20000)"]), "more than 16 MiB");
+
+    let page = run("chromium-headless-shell", &["--no-sandbox", "--virtual-time-budget=60000", "--dump-dom", &url], "");
+    assert_contains(page.unwrap(), "| last-visits | updated_ms ");
+}

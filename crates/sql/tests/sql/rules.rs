@@ -1,0 +1,141 @@
+//! What is refused, what fails, and what never depends on partitions.
+
+use millpond::{BatchContext, Result};
+use millpond_sql::Sql;
+
+use crate::streams::refusal;
+use crate::{Order, assert_contains, orders};
+
+/// Runs a query with one column over orders of one card, and returns the values as texts.
+fn run(cents: &[i64], partitions: usize, sql: &str) -> Result<String> {
+    let orders = cents.iter().map(|&cents| Order { card: "a".into(), cents });
+    let sql = format!("select coalesce(cast(x as varchar), 'null') from ({sql}) as result(x)");
+    let batch = BatchContext::builder().task_attempts(1).open()?;
+    Ok(batch.parallelize(orders, partitions).sql::<String>(&sql)?.collect()?.join(" "))
+}
+
+#[test]
+fn what_a_replay_would_answer_differently_is_refused_by_name() {
+    for call in [
+        "now()",
+        "NOW()",
+        "current_timestamp",
+        "current_date",
+        "current_time",
+        "today()",
+        "random()",
+        "uuid()",
+        "version()",
+    ] {
+        let name = call.trim_end_matches("()").to_lowercase();
+        let error = refusal(&format!("select * from batch where exists (select {call})"));
+        assert_contains(error, &format!("`{name}()` can differ in a replay"));
+    }
+    for (sql, name) in [
+        ("select * from batch order by random()", "random()"),
+        ("select batch.* from batch, range(cast(to_unixtime(now()) % 2 as bigint))", "now()"),
+        ("select array_agg(distinct card) from batch", "array_agg(distinct ...)"),
+        ("select array_agg(distinct card) over () from batch", "array_agg(distinct ...)"),
+        ("select string_agg(distinct card, ',') from batch", "string_agg(distinct ...)"),
+        ("explain analyze select * from batch", "explain"),
+    ] {
+        assert_contains(refusal(sql), &format!("`{name}` can differ in a replay"));
+    }
+}
+
+#[test]
+fn unknown_columns_and_types_that_do_not_fit_are_refused_at_open() {
+    for (sql, expected) in [
+        ("select card, euros from batch", "No field named euros"),
+        ("select * from orders", "orders' not found"),
+        ("select card, sum(cents) from batch group by card", "it has no column `cents`"),
+        ("select card, avg(cents) as cents from batch group by card", "`cents` is Float64, but the type needs Int64"),
+        ("select cents as card, cents from batch", "`card` is Int64, but the type needs Utf8"),
+        ("select * from batch a, batch b", "two columns `card`"),
+        ("select 'all' as card, sum(cents) as cents from batch", "empty batch: column `cents`: a value is null"),
+        ("select 'all' as card, max(cents) - batch_time() as cents from batch", "it fails for an empty batch"),
+        ("copy batch to 'orders.csv'", "only queries are allowed"),
+        ("with recursive t as (select * from batch union all select * from t) select * from t", "may never end"),
+        ("selec", "Expected: an SQL statement"),
+    ] {
+        assert_contains(refusal(sql), expected);
+    }
+}
+
+#[test]
+fn integers_never_wrap_around() {
+    for sql in [
+        "select sum(cents) from batch",
+        "select sum(distinct cents) from batch",
+        "select sum(distinct cents) - count(card) from batch group by card",
+        "select sum(cents) over () from batch",
+        "select sum(cents) over (rows 1 preceding) from batch",
+        "select (select sum(cents) from batch)",
+        "select sum(cast(cents as bigint unsigned)) from batch, range(2)",
+        "select sum(cast(repeat('9', 38) as decimal(38, 0))) from batch, range(2)",
+        "select sum(arrow_cast(cents, 'Duration(Second)')) from batch",
+        "select avg(arrow_cast(cents, 'Duration(Second)')) from batch",
+        "select cents + 1 from batch",
+        "select -2 - cents from batch",
+        "select card from batch where cents * 2 < 0",
+        "select -(-1 - cents) from batch",
+        "select 9223372036854775807 + 1",
+    ] {
+        assert_contains(run(&[i64::MAX, 1], 2, sql).expect_err(sql), "overflow");
+    }
+    assert_eq!(run(&[i64::MAX, 1, -2], 2, "select sum(cents) from batch").unwrap(), (i64::MAX - 1).to_string());
+}
+
+#[test]
+fn checked_arithmetic_has_the_results_of_sql() {
+    for (sql, expected) in [
+        ("select sum(cents) from batch where cents > 9", "null"),
+        ("select sum(nullif(cents, 2)) from batch group by cents", "1 null 5"),
+        ("select sum(cents) filter (where nullif(cents, 5) > 1) from batch group by cents", "null 4 null"),
+        ("select sum(distinct cents) * count(card) from batch group by card", "32"),
+        ("select sum(cents) over (rows between 2 preceding and 1 preceding) from batch", "null 1 3 4"),
+        ("select sum(distinct cents) over (rows 1 preceding) from batch", "1 3 2 7"),
+        ("select sum(cast(cents as decimal(5, 2))) from batch", "10.00"),
+        ("select -(cents + 1) from batch where cents = 5 group by rollup(-(cents + 1))", "null -6"),
+        ("select avg(extract(epoch from to_timestamp(cents) - to_timestamp(0))) from batch", "2.5"),
+        ("select cents + null from batch limit 3 - 2", "null"),
+        ("select (select sum(b.cents) from batch b where b.cents = a.cents + 1) from batch a where cents = 1", "4"),
+        ("select array_agg(distinct cents order by cents desc) from batch", "[5, 2, 1]"),
+    ] {
+        assert_eq!(run(&[1, 2, 2, 5], 2, sql).unwrap(), expected, "{sql}");
+    }
+}
+
+#[test]
+fn results_do_not_depend_on_partitions() {
+    let cents: Vec<i64> = (1..20_000).map(|n| n * 7919 % 20_011).collect();
+    for sql in [
+        "select sum(1e9 / cents) from batch",
+        "select sum(distinct 1e9 / cents) + count(card) from batch",
+        "select cents % 100 from batch group by 1 limit 20",
+        "select cents + value from range(3), batch limit 5 offset 9000",
+    ] {
+        let results = [1, 3, 7].map(|partitions| run(&cents, partitions, sql).unwrap());
+        assert!(results.iter().all(|result| *result == results[0]), "{sql}: {results:?}");
+    }
+}
+
+#[test]
+fn the_branches_of_a_union_are_read_in_order() {
+    let sql = "select * from (select cents from batch union all select -cents from batch) limit 2 offset 49999";
+    assert_eq!(run(&Vec::from_iter(1..=50_000), 1, sql).unwrap(), "50000 -1");
+}
+
+#[test]
+fn the_deepest_expression_fits_the_stack_of_a_task() {
+    let sql = |terms| format!("select cents{} from batch", " + 1".repeat(terms));
+    assert_eq!(run(&[1], 1, &sql(99)).unwrap(), "100");
+    assert_contains(refusal(&sql(100)), "more than 100 levels");
+}
+
+#[test]
+fn order_by_holds_in_a_query_with_a_scalar_subquery() {
+    let rdd = BatchContext::new().parallelize(orders(&[("c", 4), ("x", 1), ("a", 2), ("b", 3)]), 2);
+    let sql = "select card from batch where cents > (select min(cents) from batch) order by cents";
+    assert_eq!(rdd.sql::<String>(sql).unwrap().collect().unwrap(), ["a", "b", "c"]);
+}
