@@ -3,7 +3,7 @@
 # Where rustup puts cargo; the calling shell may not know it yet.
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 
-# Links a ready-built RocksDB; MILLPOND_NATIVE=source compiles it.
+# Links ready-built C libraries; MILLPOND_NATIVE=source compiles them.
 CARGO := scripts/cargo
 # Has clippy compile the workspace's crates; a lint that is broken fails the build. `cargo clippy` sets the same variables.
 LINT := RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
