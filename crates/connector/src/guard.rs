@@ -132,18 +132,27 @@ pub fn call<R>(place: Place, run: impl FnOnce() -> R) -> Result<R> {
     let before = HERE.replace(Some(place));
     let outcome = catch_unwind(AssertUnwindSafe(run));
     HERE.set(before);
-    outcome.map_err(|panic| {
-        let text = text_of(panic);
-        let call = place.call();
-        let at = if call.is_empty() { String::new() } else { format!(" in `{call}`") };
-        Error::new(ErrorKind::Program, format!("panicked{at}: {text}. Correct the program, then start it again"))
-    })
+    match outcome {
+        Ok(returned) => Ok(returned),
+        Err(panic) => Err(panicked(place, panic)),
+    }
+}
+
+fn panicked(place: Place, panic: Box<dyn Any + Send>) -> Error {
+    let text = text_of(panic);
+    let call = place.call();
+    let at = if call.is_empty() { String::new() } else { format!(" in `{call}`") };
+    Error::new(ErrorKind::Program, format!("panicked{at}: {text}. Correct the program, then start it again"))
 }
 
 /// Calls user code that nothing depends on. A panic is logged with the name `who`.
 pub fn call_or_log(place: Place, who: &str, run: impl FnOnce()) {
-    if let Err(error) = call(place, run) {
+    // The macro expands to much code, which must not be compiled for each caller.
+    fn warn(error: Error, who: &str) {
         tracing::warn!("{}", error.context(who));
+    }
+    if let Err(error) = call(place, run) {
+        warn(error, who);
     }
 }
 

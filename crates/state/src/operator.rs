@@ -47,8 +47,10 @@ pub struct OperatorSpec<V> {
     pub(crate) is_served: bool,
     /// Whether tools leave out the keys and values.
     pub(crate) is_hidden: bool,
-    /// Migrations by stored kind and version, with the type that each one reads.
-    pub(crate) migrations: BTreeMap<(String, u32), (Describe, Migrate<V>)>,
+    /// By stored kind and version: the type that a migration reads, and its position in `conversions`. A map of the
+    /// functions themselves would be compiled for each type of state.
+    migrations: BTreeMap<(String, u32), (Describe, usize)>,
+    conversions: Vec<Migrate<V>>,
 }
 
 impl<V: StateValue> OperatorSpec<V> {
@@ -62,6 +64,7 @@ impl<V: StateValue> OperatorSpec<V> {
             is_served: false,
             is_hidden: false,
             migrations: BTreeMap::new(),
+            conversions: Vec::new(),
         }
     }
 
@@ -116,7 +119,8 @@ impl<V: StateValue> OperatorSpec<V> {
     ) -> Self {
         let migrate: Migrate<V> =
             Box::new(move |payload| Ok(migrate(millpond_connector::codec::decode::<Old>(payload)?)));
-        self.migrations.insert((kind.into(), version), (describe::<Old>, migrate));
+        self.migrations.insert((kind.into(), version), (describe::<Old>, self.conversions.len()));
+        self.conversions.push(migrate);
         self
     }
 
@@ -165,10 +169,10 @@ impl<V: StateValue> OperatorSpec<V> {
                 "{both} (schema {}), and there is no migration from schema {}: add `.migrate_from({}, migrate)`.",
                 schema.version, old.version, old.version
             )),
-            Some((takes, migrate)) => {
+            Some((takes, position)) => {
                 let shape = takes(TRACER);
                 if old.is_name_only() || old.is_of(&shape, *takes) {
-                    return Ok(Some(migrate));
+                    return Ok(Some(&self.conversions[*position]));
                 }
                 refuse(format!(
                     "{both} (schema {}), and its migration takes {shape}. Let it take {}.",

@@ -133,6 +133,14 @@ struct Missing {
     removals: Option<u64>,
 }
 
+/// Sorts missing keys as the database does, and returns their stored form too.
+fn in_stored_order(missing: Vec<Missing>, keys: &[KeyBytes], shards: u16) -> (Vec<Vec<u8>>, Vec<Missing>) {
+    let full = |missing: &Missing| full_key(hash::shard_of(missing.hash, shards), keys[missing.number].as_bytes());
+    let mut wanted: Vec<(Vec<u8>, Missing)> = missing.into_iter().map(|missing| (full(&missing), missing)).collect();
+    wanted.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    wanted.into_iter().unzip()
+}
+
 impl<V: StateValue> View<V> {
     /// Creates the view of an operator whose state after `batch` is in the database. It shows nothing yet.
     pub(crate) fn new(batch: u64) -> Self {
@@ -307,12 +315,7 @@ impl<V: StateValue> View<V> {
         missing: Vec<Missing>,
         found: &mut dyn FnMut(usize, Option<&V>),
     ) -> Result<bool> {
-        let shards = operator.shared.options.shards;
-        let full = |missing: &Missing| full_key(hash::shard_of(missing.hash, shards), keys[missing.number].as_bytes());
-        let mut wanted: Vec<(Vec<u8>, Missing)> =
-            missing.into_iter().map(|missing| (full(&missing), missing)).collect();
-        wanted.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        let (full, missing): (Vec<Vec<u8>>, Vec<Missing>) = wanted.into_iter().unzip();
+        let (full, missing) = in_stored_order(missing, keys, operator.shared.options.shards);
         let mut values: Vec<Option<V>> = Vec::with_capacity(full.len());
         operator.shared.database.get_sorted(&operator.name, &full, |_, stored| {
             values.push(stored.map(|stored| decode_stored(stored, operator.schema.version)).transpose()?);

@@ -208,10 +208,11 @@ impl<V: StateValue> Partition<V> {
         }
     }
 
+    /// Reading a row costs far more than a dynamic call, which saves compiling this for each caller.
     fn visit_stored<E: From<Error>>(
         &mut self,
         scratch: &mut Vec<u8>,
-        visit: &mut impl FnMut(&mut Visit<'_, V>) -> Result<(), E>,
+        mut visit: &mut dyn FnMut(&mut Visit<'_, V>) -> Result<(), E>,
     ) -> Result<(), E> {
         let operator = self.operator.clone();
         let shared = &operator.shared;
@@ -243,7 +244,7 @@ impl<V: StateValue> Partition<V> {
                     self.table.value_heap_bytes += entry.heap_bytes as usize;
                 }
                 entry.value = Some(value);
-                self.visit_slot(slot, scratch, visit)?;
+                self.visit_slot(slot, scratch, &mut visit)?;
                 return Ok(true);
             }
             streamed += 1;

@@ -34,6 +34,9 @@ use millpond_connector::time::BatchTime;
 use millpond_wal::LocalBatchLog;
 use millpond_wal::Process;
 
+/// The user's function that adds the pipeline to a graph.
+type DescribeOnce<'a> = Box<dyn FnOnce(&Graph<'_>) -> Result<()> + 'a>;
+
 impl Builder {
     /// Calls `describe` to build the pipeline, and opens or creates the directory. `describe` runs once per start,
     /// because functions are never stored.
@@ -60,7 +63,7 @@ impl Builder {
     ///   or the directory is in use or belongs to another application.
     /// - [`Restore`](ErrorKind::Restore) if the directory is corrupt.
     pub fn open(self, describe: impl FnOnce(&Graph<'_>) -> Result<()>) -> Result<StreamingContext> {
-        Ok(self.open_with(describe)?.0)
+        self.open_boxed(Box::new(describe))
     }
 
     /// Like [`open`](Builder::open), but also returns the value that `describe` returns.
@@ -85,6 +88,16 @@ impl Builder {
     /// # }
     /// ```
     pub fn open_with<R>(self, describe: impl FnOnce(&Graph<'_>) -> Result<R>) -> Result<(StreamingContext, R)> {
+        let mut returned = None;
+        let context = self.open_boxed(Box::new(|graph| {
+            returned = Some(describe(graph)?);
+            Ok(())
+        }))?;
+        Ok((context, returned.expect("a context is described before it is opened")))
+    }
+
+    /// Takes a box, so that it is compiled once and not for each pipeline.
+    fn open_boxed(self, describe: DescribeOnce<'_>) -> Result<StreamingContext> {
         #[cfg(feature = "console")]
         let console = self.console;
         let Builder { mut settings, clock, mut hooks, listeners, runtime, .. } = self;
@@ -92,7 +105,7 @@ impl Builder {
         let replace_log = hooks.log.take();
         settings.full_disk_wait = hooks.full_disk_wait.unwrap_or(settings.full_disk_wait);
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
-        let (parts, returned) = described(&mut settings, Replace::of(hooks), describe)?;
+        let parts = described(&mut settings, Replace::of(hooks), describe)?;
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
@@ -136,24 +149,19 @@ impl Builder {
             metrics,
             observer,
         };
-        let context = StreamingContext {
+        Ok(StreamingContext {
             opened,
             process: Process::this(),
             #[cfg(feature = "console")]
             console,
-        };
-        Ok((context, returned))
+        })
     }
 }
 
 /// Has a program describe its pipeline, and checks it.
-pub(super) fn described<R>(
-    settings: &mut Settings,
-    replace: Replace,
-    describe: impl FnOnce(&Graph<'_>) -> Result<R>,
-) -> Result<(GraphParts, R)> {
+pub(super) fn described(settings: &mut Settings, replace: Replace, describe: DescribeOnce<'_>) -> Result<GraphParts> {
     let graph = Graph::new(replace, settings.batch_interval, settings.cluster.as_ref());
-    let returned = describe(&graph)?;
+    describe(&graph)?;
     let mut parts = graph.finish()?;
     check_guarantees(&parts)?;
     if let Some(storage) = &settings.cluster {
@@ -163,7 +171,7 @@ pub(super) fn described<R>(
     if asked_ms.is_some_and(|asked_ms| asked_ms < settings.checkpoint_interval_ms()) {
         settings.checkpoint_interval = parts.checkpoint_interval;
     }
-    Ok((parts, returned))
+    Ok(parts)
 }
 
 /// Checks that sources and sinks can provide the requested guarantees.

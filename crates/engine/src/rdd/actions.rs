@@ -16,7 +16,8 @@ struct Action<T, R> {
     /// Number of partitions to compute, starting with the first.
     partitions: usize,
     run: RunPartition<T, R>,
-    results: Mutex<Vec<(usize, R)>>,
+    /// By partition.
+    results: Mutex<Vec<Option<R>>>,
     done: AtomicBool,
 }
 
@@ -34,7 +35,7 @@ impl<T: Send + 'static, R: Send> Stage for Action<T, R> {
         if !task.claims() {
             return Ok(());
         }
-        self.results.lock().unwrap_or_else(PoisonError::into_inner).push((task.partition, result));
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)[task.partition] = Some(result);
         Ok(())
     }
 
@@ -70,13 +71,12 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
             rdd: self.clone().unbound(),
             partitions,
             run: Box::new(run),
-            results: Mutex::default(),
+            results: Mutex::new((0..partitions).map(|_| None).collect()),
             done: AtomicBool::new(false),
         });
         run_stages(&self.env.executor, self.env.batch, vec![stage.clone()])?;
-        let mut results = std::mem::take(&mut *stage.results.lock().unwrap_or_else(PoisonError::into_inner));
-        results.sort_by_key(|(partition, _)| *partition);
-        Ok(results.into_iter().map(|(_, result)| result).collect())
+        let results = std::mem::take(&mut *stage.results.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(results.into_iter().map(|result| result.expect("every task has succeeded")).collect())
     }
 
     /// Returns all records, in partition order.

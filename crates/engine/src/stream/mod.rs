@@ -113,12 +113,17 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         upstream: Upstream,
         node: impl Fn(&Arc<BatchRun>) -> Result<Rdd<'static, T>> + Send + Sync + 'static,
     ) -> Self {
+        Self::of_node(graph, label, upstream, Box::new(node))
+    }
+
+    /// Takes a box, so that it is compiled once for each type of record and not for each operator.
+    fn of_node(graph: Graph<'g>, label: Arc<str>, upstream: Upstream, node: Box<dyn Node<T>>) -> Self {
         let slide_ms = graph.slide_ms_of(&label, &upstream.names);
         // Operators such as `count` have results even without input.
         let is_here = !graph.is_elsewhere(&upstream.scope);
         // Between slides the stream is empty and does not compute its upstream.
         let node = move |run: &Arc<BatchRun>| {
-            if is_here && run.env.is_slide(slide_ms) { node(run) } else { Ok(Rdd::nothing(run.env.clone())) }
+            if is_here && run.env.is_slide(slide_ms) { node.rdd(run) } else { Ok(Rdd::nothing(run.env.clone())) }
         };
         DStream {
             graph,

@@ -35,13 +35,20 @@ impl BatchRun {
         number: usize,
         make: impl FnOnce() -> Result<M>,
     ) -> Result<M> {
-        let found = self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(&number).cloned();
-        if let Some(found) = found.and_then(|found| found.downcast_ref::<M>().cloned()) {
+        if let Some(found) = self.recall(number) {
             return Ok(found);
         }
         let made = make()?;
-        self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(number, Arc::new(made.clone()));
+        self.keep(number, Arc::new(made.clone()));
         Ok(made)
+    }
+
+    fn recall<M: Clone + 'static>(&self, number: usize) -> Option<M> {
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(&number)?.downcast_ref::<M>().cloned()
+    }
+
+    fn keep(&self, number: usize, made: Arc<dyn Any + Send + Sync>) {
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(number, made);
     }
 }
 

@@ -8,8 +8,8 @@
 //! MANIFEST-memory    the index: the numbers of each operator's table files, oldest first
 //! ```
 
-use super::Found;
 use super::table::{self, TableWriter};
+use super::{EachRow, Found};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
 use crate::options::StoreOptions;
@@ -181,7 +181,7 @@ impl MemoryDatabase {
         operator: &str,
         from: &[u8],
         to: Option<Vec<u8>>,
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool, E>,
+        each: EachRow<'_, E>,
     ) -> Result<(), E> {
         let to = to.map_or(Bound::Unbounded, Bound::Excluded);
         let mut from = Bound::Included(from.to_vec());

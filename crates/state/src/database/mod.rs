@@ -21,6 +21,8 @@ use table::TableWriter;
 
 /// Receives the position of a key and its stored value.
 pub(crate) type Found<'a> = &'a mut dyn FnMut(usize, Option<&[u8]>) -> Result<()>;
+/// Receives a key and its value, and returns whether the scan goes on.
+pub(crate) type EachRow<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, E>;
 
 pub(crate) enum Database {
     #[cfg(feature = "rocksdb")]
@@ -78,7 +80,7 @@ impl Database {
     ) -> Result<()> {
         match self {
             #[cfg(feature = "rocksdb")]
-            Database::Rocks(rocks) => rocks.get_sorted(operator, keys, found),
+            Database::Rocks(rocks) => rocks.get_sorted(operator, keys, &mut found),
             Database::Memory(memory) => memory.get_sorted(operator, keys, &mut found),
         }
     }
@@ -89,12 +91,12 @@ impl Database {
         operator: &str,
         from: &[u8],
         to: Option<Vec<u8>>,
-        each: impl FnMut(&[u8], &[u8]) -> Result<bool, E>,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool, E>,
     ) -> Result<(), E> {
         match self {
             #[cfg(feature = "rocksdb")]
-            Database::Rocks(rocks) => rocks.scan(operator, from, to, each),
-            Database::Memory(memory) => memory.scan(operator, from, to, each),
+            Database::Rocks(rocks) => rocks.scan(operator, from, to, &mut each),
+            Database::Memory(memory) => memory.scan(operator, from, to, &mut each),
         }
     }
 

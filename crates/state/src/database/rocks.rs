@@ -1,6 +1,7 @@
 //! The only module that uses RocksDB: opening, sorted reads, scans, table files, hard links. RocksDB's WAL is disabled,
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
 
+use super::{EachRow, Found};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
 use crate::options::StoreOptions;
@@ -100,12 +101,7 @@ impl RocksDatabase {
 
     /// Reads the stored values of sorted `keys`. `found` receives each key's position and value; `None` if the key does
     /// not exist.
-    pub(crate) fn get_sorted(
-        &self,
-        operator: &str,
-        keys: &[Vec<u8>],
-        mut found: impl FnMut(usize, Option<&[u8]>) -> Result<()>,
-    ) -> Result<()> {
+    pub(crate) fn get_sorted(&self, operator: &str, keys: &[Vec<u8>], found: Found<'_>) -> Result<()> {
         /// Keys per call, because the values of one call are pinned together.
         const CHUNK: usize = 4096;
         let family = self.family(operator)?;
@@ -125,7 +121,7 @@ impl RocksDatabase {
         operator: &str,
         from: &[u8],
         to: Option<Vec<u8>>,
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool, E>,
+        each: EachRow<'_, E>,
     ) -> Result<(), E> {
         let family = self.family(operator)?;
         let mut options = ReadOptions::default();

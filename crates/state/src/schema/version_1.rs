@@ -11,13 +11,13 @@ const TRACE_LIMIT: usize = 4096;
 
 /// Returns the text of `T`: its name if it cannot be traced.
 pub(super) fn describe<T: DeserializeOwned>() -> String {
-    match super::attempt(trace::<T>) {
+    match super::attempt(|| trace(|tracer, samples| Some(tracer.trace_type::<T>(samples).ok()?.0))) {
         Some(Some((root, registry))) => super::shortened(describe_format(&root, &registry)),
         _ => format!("{}{}", std::any::type_name::<T>(), super::NAME_ONLY),
     }
 }
 
-fn trace<T: DeserializeOwned>() -> Option<(Format, Registry)> {
+fn trace(once: fn(&mut Tracer, &Samples) -> Option<Format>) -> Option<(Format, Registry)> {
     let samples = Samples::new();
     let mut missing: Vec<String> = Vec::new();
     let mut rounds = 1;
@@ -29,8 +29,7 @@ fn trace<T: DeserializeOwned>() -> Option<(Format, Registry)> {
             for name in &missing {
                 let _ = tracer.check_incomplete_enum(name);
             }
-            let (format, _) = tracer.trace_type::<T>(&samples).ok()?;
-            root = Some(format);
+            root = Some(once(&mut tracer, &samples)?);
         }
         let mut root = root?;
         serde_reflection::FormatHolder::normalize(&mut root).ok()?;

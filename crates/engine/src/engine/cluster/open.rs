@@ -154,7 +154,7 @@ impl Builder<InCluster> {
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, _) =
             tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start), &Arc::default());
-        let (parts, ()) = described(&mut settings, Replace::default(), &*tasks.describe)?;
+        let parts = described(&mut settings, Replace::default(), Box::new(&*tasks.describe))?;
         let MemberSettings { followers, standbys, .. } = tasks.storage.member;
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
