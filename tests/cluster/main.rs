@@ -20,7 +20,8 @@ use millpond::prelude::*;
 use millpond::{Cluster, Result};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{
-    AzureServer, GcsServer, HdfsCluster, LIMIT, Outgoing, Point, Producer, S3Server, faults, read_committed, wait_until,
+    AzureServer, GcsServer, HdfsCluster, LIMIT, Outgoing, Point, Producer, S3Server, Transaction, faults,
+    read_committed, wait_until,
 };
 use millpond_connector::cluster::IntoClusterStorage;
 use millpond_fault_injection::arena::Arena;
@@ -223,4 +224,17 @@ fn an_unreachable_object_store_is_named() {
     let error = started.expect_err("there is no store");
     assert!(error.to_string().contains("s3://nowhere/state"), "{error}");
     assert!(began.elapsed() < Duration::from_secs(120));
+}
+
+#[test]
+fn cl7_the_next_owner_ends_the_transaction_that_holds_up_readers() {
+    let (place, mut words) = (tempfile::tempdir().expect("a directory"), WordCount::new());
+    // The broker would end it long after the test has given up.
+    let mut left_open = Transaction::begin(support::brokers(), &words.application, minutes(10)).expect("a transaction");
+    left_open.produce(&words.output, (0..20).map(|_| Outgoing::value("no count"))).expect("it is written");
+    let checkpoints = place.path().join("checkpoints").display().to_string();
+    let running = words.start(&place.path().join("machine"), cluster().checkpoints(checkpoints));
+    words.write(50);
+    words.check();
+    running.stop().expect("it stops");
 }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use millpond::sink::{Cursor, Encoded, FileSink, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
@@ -31,6 +31,8 @@ struct Machines {
 struct Objects {
     files: MemoryFiles,
     is_away: Arc<AtomicBool>,
+    /// Makes the next read send its path, and wait until that object is deleted.
+    slow_read: Arc<Mutex<Option<mpsc::Sender<PathBuf>>>>,
 }
 
 impl Objects {
@@ -54,6 +56,15 @@ impl FileStore for Objects {
 
     fn open(&self, path: &Path, range: Range<u64>) -> Result<Option<Box<dyn FileReader>>> {
         self.check()?;
+        let slow_read = self.slow_read.lock().expect("nobody panicked").take();
+        if let Some(begun) = slow_read {
+            begun.send(path.to_owned()).expect("the test waits");
+            let since = std::time::Instant::now();
+            while self.files.open(path, range.clone())?.is_some() {
+                assert!(since.elapsed() < LIMIT, "{path:?} was not deleted");
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        }
         self.files.open(path, range)
     }
 
@@ -177,6 +188,45 @@ fn each_crash_may_cost_the_machine() {
         });
         machines.check(12);
     }
+}
+
+#[test]
+fn cl3_what_commits_between_the_fetch_and_the_fence_is_not_lost() {
+    let machines = Machines::new();
+    let replaced = machines.start("one");
+    machines.ticks(&replaced, 2);
+    let fetched = machines.builder("two").open(machines.pipeline()).expect("it opens");
+    machines.ticks(&replaced, 2);
+    replaced.stop().expect("it stops");
+    let running = fetched.start().expect("it starts");
+    machines.ticks(&running, 3);
+    running.stop().expect("it stops");
+    machines.check(7);
+}
+
+#[test]
+fn cl6_a_checkpoint_that_is_deleted_during_the_fetch_gives_way_to_a_newer_one() {
+    let machines = Machines::new();
+    let replaced = machines.start("one");
+    machines.ticks(&replaced, 2);
+    machines.await_upload(&replaced);
+    let (begun, reading) = mpsc::channel();
+    let slow = Objects { slow_read: Arc::new(Mutex::new(Some(begun))), ..machines.objects.clone() };
+    let storage = ClusterStorage::new(machines.log.clone(), slow).of_task(APPLICATION, 0);
+    let fetched = std::thread::scope(|scope| {
+        let fetching = scope.spawn(|| machines.alone("two").one_task(storage).open(machines.pipeline()));
+        let path = reading.recv_timeout(LIMIT).expect("the fetch begins");
+        while machines.objects.open(&path, 0..1).expect("it answers").is_some() && !fetching.is_finished() {
+            machines.bench.tick(&replaced);
+        }
+        fetching.join().expect("no panic").expect("it opens")
+    });
+    replaced.stop().expect("it stops");
+    let running = fetched.start().expect("it starts");
+    machines.ticks(&running, 2);
+    let batches = running.progress().committed.as_ms() / 1000;
+    running.stop().expect("it stops");
+    machines.check(batches);
 }
 
 #[test]
