@@ -37,7 +37,8 @@ pub trait EdgeStream<'g, V: Vertex> {
     /// Outputs the connected components of the last `length` at every `slide`, in the order of their names.
     ///
     /// The state has the edges of the current slide and at most one edge and one loop per vertex, however long the window is. `open`
-    /// fails unless `length` is a multiple of `slide`.
+    /// fails unless `length` is a multiple of `slide`. After downtime, the context computes all missed slides of all its windows,
+    /// even with [`MissedSlides::Newest`](millpond::MissedSlides::Newest).
     fn components_by_window(self, name: &str, length: Duration, slide: Duration) -> DStream<'g, Component<V>>;
 
     /// Outputs each vertex of the last `length` with its number of triangles, at every `slide`, in ascending order of vertices.
@@ -72,6 +73,8 @@ impl<'g, V: Vertex> EdgeStream<'g, V> for DStream<'g, Edge<V>> {
             ));
         }
         window(self, name, &format!("components over {length:?}"), slide, slide)
+            // This makes the context compute missed batches: the edges of a skipped slide would never reach the forest.
+            .transform(|edges, _| edges)
             .with_table(&format!("{name}.forest"), move |now, edges, table| forest::slide(now, length, edges, table))
     }
 

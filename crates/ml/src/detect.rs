@@ -72,13 +72,20 @@ pub trait Detect<'g, T> {
     /// Like [`detect_by_key`](DetectByKey::detect_by_key), with one state under the key `()`. It runs on one thread, and takes the
     /// records of a batch in partition order. In a cluster, a [`gather`](DStream::gather) must come first.
     ///
+    /// Sort records that come from several Kafka partitions or tasks by their time. Otherwise the detector sees a batch's period once
+    /// per partition, and reports one change several times, in both directions.
+    ///
     /// ```
     /// use millpond::prelude::*;
     /// use millpond_ml::{Detect, drift::{Adwin, Drift}};
     ///
-    /// fn changes(scores: DStream<'_, f64>) -> DStream<'_, Drift> {
-    ///     scores.detect("drift", Adwin::new(), |score| *score).results().filter_map(|(_score, drift)| drift)
+    /// fn changes(scores: DStream<'_, (u32, f64)>) -> DStream<'_, Drift> {
+    ///     let sorted = scores.transform(|scores, _| scores.sort_by(|(at_ms, _)| *at_ms));
+    ///     sorted.detect("drift", Adwin::new(), |(_, score)| *score).results().filter_map(|(_, drift)| drift)
     /// }
+    ///
+    /// let partition = || (0..1000).map(|at_ms| (at_ms, if at_ms < 500 { 0.2 } else { 0.8 }));
+    /// assert_eq!(millpond_testkit::batches([partition().chain(partition())]).run(changes), [[Drift::Up]]);
     /// ```
     fn detect<D: Detector, X: Borrow<D::Input>>(
         self,

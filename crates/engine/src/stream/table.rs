@@ -17,7 +17,8 @@ use millpond_connector::time::BatchTime;
 const KIND: &str = "with_table";
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// Calls `f` once per batch, also for an empty one, with all records in partition order and a [`Table`] of keyed state.
+    /// Calls `f` once per batch, with all records in partition order and a [`Table`] of keyed state. Empty batches that were missed
+    /// during downtime may be skipped.
     ///
     /// Use it if one record changes several keys, or if one key leads to the next, as in a graph. Otherwise prefer
     /// [`map_with_state`](Self::map_with_state): `f` runs on one thread, and a cluster needs [`gather`](Self::gather) before it.
@@ -51,7 +52,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let all = self.needs_all_records(name);
         // Records the placement, which a later start must not change.
         all.needs_whole_keys(name);
-        all.graph.needs_every_batch();
         let name = all.graph.name(name, KIND, "", &all.upstream);
         let state = Stateful::<S>::new::<K>(name.clone(), KIND);
         all.graph.add_operator(state.clone());

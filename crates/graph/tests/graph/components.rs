@@ -7,7 +7,7 @@ use std::rc::Rc;
 use millpond::prelude::*;
 use millpond_graph::{Component, Edge, EdgeStream, Link, Merge, PageRank, Pregel, component_of};
 
-use crate::{Distances, Pond, collect, json, random_edge, weighted};
+use crate::{Distances, Edges, Pond, collect, json, random_edge, weighted};
 
 /// Runs the two batches of a slide, and returns the vertices of each component.
 fn slide(pond: &mut Pond, edges: impl IntoIterator<Item = Edge<u32>>) -> Vec<Vec<u32>> {
@@ -101,4 +101,14 @@ fn page_rank_stops_at_its_limit_of_iterations() {
     let mut pond =
         Pond::new(move |edges| collect("r", json(edges.page_rank_by_window("r", rank, seconds(1), seconds(1)))));
     assert_eq!(pond.batch([Edge(1, 2)]).results::<(u32, f64)>("r"), [(1, 0.75), (2, 1.25)]);
+}
+
+#[test]
+fn edges_survive_the_slides_that_downtime_has_missed() {
+    let rings = |edges: Edges<'_>| collect("rings", json(edges.components_by_window("rings", seconds(60), seconds(2))));
+    let mut pond = Pond::with(rings, |builder| builder.missed_slides(millpond::MissedSlides::Newest));
+    pond.batch([Edge(1, 2)]).pond.crash().clock().advance(seconds(11));
+    pond.pond.start().unwrap();
+    pond.pond.running().unwrap().await_committed(BatchTime::from_ms(12_000), minutes(3)).unwrap();
+    assert_eq!(Vec::from_iter(pond.results::<Component<u32>>("rings").iter().map(Component::size)), [2; 6]);
 }

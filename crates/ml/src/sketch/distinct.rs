@@ -118,8 +118,12 @@ impl Kind for Bytes {
         sketch.serialize()
     }
 
-    fn is_empty(sketch: &HllSketch) -> bool {
-        sketch.is_empty()
+    fn count(sketch: &HllSketch) -> u64 {
+        u64::from(!sketch.is_empty())
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.0.len()
     }
 
     fn add_to(&self, sketch: &mut HllSketch) {

@@ -132,8 +132,12 @@ impl Kind for Text {
         sketch.serialize()
     }
 
-    fn is_empty(sketch: &Self::Sketch) -> bool {
-        sketch.is_empty()
+    fn count(sketch: &Self::Sketch) -> u64 {
+        sketch.total_weight()
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.0.len()
     }
 
     fn add_to(&self, sketch: &mut Self::Sketch) {

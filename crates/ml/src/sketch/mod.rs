@@ -29,6 +29,8 @@ use std::time::Duration;
 
 use millpond::DStream;
 use millpond::rdd::{Key, Value};
+use millpond_connector::codec;
+use xxhash_rust::xxh3::xxh3_64;
 
 pub use distinct::{Distinct, Item};
 pub use heavy_hitters::{HeavyHitter, HeavyHitters};
@@ -60,7 +62,7 @@ pub trait SketchByKey<'g, K, V> {
     /// Outputs a sketch of each key's values in the last `length`, at every `slide`. `add` puts a value into a copy of `empty`.
     ///
     /// This is [`reduce_by_key_and_window`](DStream::reduce_by_key_and_window) on one sketch per key and batch, with the same rules.
-    /// [The module](self) has an example.
+    /// The sizes of `empty` are in the program's fingerprint. [The module](self) has an example.
     fn sketch_by_key_and_window<S: Sketch>(
         self,
         name: &str,
@@ -80,16 +82,23 @@ impl<'g, K: Key + Clone, V: Send + 'static> SketchByKey<'g, K, V> for DStream<'g
         empty: S,
         add: impl Fn(&mut S, V) + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
+        let mut encoded = Vec::new();
+        if let Err(error) = codec::encode(&empty, &mut encoded) {
+            self.graph().fail(format!("the empty sketch of `{name}` cannot be stored: {error}"));
+        }
+        let pairs =
+            self.named(&format!("{name}.sketch"), &format!("sketch with parameters {:016x}", xxh3_64(&encoded)));
         let next = Arc::new(move |mut sketch, value| {
             add(&mut sketch, value);
             sketch
         });
         let first = next.clone();
-        self.combine_by_key(
-            move |value| first(empty.clone(), value),
-            move |sketch, value| next(sketch, value),
-            S::merge,
-        )
-        .reduce_by_key_and_window(name, S::merge, length, slide)
+        pairs
+            .combine_by_key(
+                move |value| first(empty.clone(), value),
+                move |sketch, value| next(sketch, value),
+                S::merge,
+            )
+            .reduce_by_key_and_window(name, S::merge, length, slide)
     }
 }

@@ -93,8 +93,12 @@ impl Kind for f64 {
         TDigestMut::serialize(&mut sketch)
     }
 
-    fn is_empty(sketch: &TDigestMut) -> bool {
-        sketch.is_empty()
+    fn count(sketch: &TDigestMut) -> u64 {
+        sketch.total_weight()
+    }
+
+    fn size_bytes(&self) -> usize {
+        8
     }
 
     fn add_to(&self, sketch: &mut TDigestMut) {

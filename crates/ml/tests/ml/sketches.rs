@@ -167,7 +167,11 @@ fn wrong_sizes_and_damaged_sketches_are_errors() {
     let [distinct, quantiles, hitters] = bytes(&sketch(0..1000)).map(|bytes| bytes[..bytes.len() / 2].to_vec());
     assert!(Distinct::from_bytes(&distinct).is_err() && Quantiles::from_bytes(&quantiles).is_err());
     assert!(HeavyHitters::from_bytes(&hitters).is_err());
-    assert!(serde_json::from_str::<Quantiles>(r#"{"bytes":[1],"pending":[]}"#).is_err());
+    let mut huge = sketch(0..9).2.to_bytes();
+    // The highest byte of the count.
+    huge[23] = 0xf0;
+    assert!(HeavyHitters::from_bytes(&huge).unwrap_err().to_string().contains("more than 2^48 items"));
+    assert!(serde_json::from_str::<Quantiles>(r#"{"bytes":[1],"pending":[],"pending_bytes":0}"#).is_err());
     assert_eq!(
         [Quantiles::new().quantile(0.5), sketch(0..9).1.quantile(1.5), sketch(0..9).1.rank(f64::NAN)],
         [None; 3]
@@ -180,6 +184,29 @@ fn quantiles_of_extreme_values_stay_readable() {
     [f64::MAX, f64::MIN, 5e-324, -0.0, 0.1].into_iter().cycle().take(20_000).for_each(|value| quantiles.add(value));
     let merged = quantiles.clone().merge(quantiles);
     assert_eq!((merged.count(), merged.quantile(1.0)), (40_000, Some(f64::MAX)));
+}
+
+#[test]
+fn long_items_do_not_pile_up_in_a_sketch() {
+    let (mut urls, mut encoded) = (Distinct::new(), Vec::new());
+    (0..200).for_each(|_| urls.add(&"u".repeat(2000)));
+    codec::encode(&urls, &mut encoded).unwrap();
+    assert!(encoded.len() < 4200 && urls.estimate() == 1, "{}", encoded.len());
+}
+
+#[test]
+fn another_precision_changes_the_fingerprint() {
+    let fingerprint = |precision| {
+        batches([[1]]).run(move |numbers| {
+            let (graph, mut empty) = (numbers.graph(), empty());
+            empty.0 = Distinct::with_precision(precision).unwrap();
+            let sketches = by_parity(numbers).sketch_by_key_and_window("w", seconds(1), seconds(1), empty, add);
+            let parts = format!("{graph:?}");
+            sketches.map(move |_| parts.clone())
+        })
+    };
+    assert_eq!(fingerprint(12), fingerprint(12));
+    assert_ne!(fingerprint(12), fingerprint(13));
 }
 
 fn by_parity(numbers: DStream<'_, u64>) -> DStream<'_, (u64, u64)> {
