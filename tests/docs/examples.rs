@@ -18,6 +18,7 @@ const TOGETHER: &[&str] = &[
     "kafka",
     "local",
     "millpond",
+    "ml",
     "objects",
     "onnx",
     "postgres",

@@ -3,6 +3,7 @@
 //! `cargo run --release --example delta_speed --no-default-features --features delta -- DIRECTORY [MILLIONS]`
 
 use std::path::PathBuf;
+use std::sync::{Mutex, mpsc};
 use std::time::Instant;
 
 use millpond::prelude::*;
@@ -11,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// Rows that the pipeline makes of each input record, so that the source costs nothing.
 const ROWS: u64 = 10_000;
-/// Maximum number of input records that wait for their batch.
-const AHEAD: u64 = 50;
+/// Maximum number of input records that wait to be computed.
+const AHEAD: usize = 50;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Order {
@@ -39,22 +40,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let place = PathBuf::from(arguments.next().ok_or("usage: delta_speed DIRECTORY [MILLIONS]")?);
     let rows = 1_000_000 * arguments.next().map_or(Ok(10), |millions| millions.parse::<u64>())?;
+    let (ahead, computed) = mpsc::sync_channel(AHEAD);
+    let computed = Mutex::new(computed);
     let (context, pusher) = StreamingContext::builder("delta-speed")
         .directory(place.join("pond"))
         .batch_interval(Duration::from_millis(100))
+        .graceful_stop_timeout(minutes(10))
         .open_with(|graph| {
             let (pusher, source) = channel::<u64>();
             graph
                 .source("numbers", source)
+                .inspect(move |_| drop(computed.lock().map(|computed| computed.try_recv())))
                 .flat_map(|n| (n * ROWS..(n + 1) * ROWS).map(order))
                 .sink("orders", DeltaSink::to(place.join("table").as_path()));
             Ok(pusher)
         })?;
     let (running, began) = (context.start()?, Instant::now());
     for n in 0..rows / ROWS {
-        while n > running.progress().records + AHEAD && began.elapsed() < Duration::from_secs(600) {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        ahead.send(())?;
         pusher.push_blocking(n)?;
     }
     // This commits the rest to the table.

@@ -32,6 +32,14 @@ const LANES: usize = 16;
 /// }
 /// assert!(trees.update(&mut state, &[90.0]).unwrap() > 0.9);
 /// ```
+///
+/// A larger forest, and a single split at 50:
+///
+/// ```
+/// # use millpond_ml::anomaly::HalfSpaceTrees;
+/// let large = HalfSpaceTrees::new([0.0..=100.0]).trees(25).height(10).seed(7);
+/// let given = HalfSpaceTrees::new([0.0..=100.0]).trees(1).height(1).splits(vec![(0, 50.0)]);
+/// ```
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct HalfSpaceTrees {

@@ -24,6 +24,14 @@ const MIN_DENSITY: f64 = 1e-12;
 /// let normal: Vec<f64> = (0..100).filter_map(|n| loda.update(&mut state, &[f64::from(n % 7)])).collect();
 /// assert!(normal[99] < 5.0 && loda.update(&mut state, &[90.0]).unwrap() > 27.0);
 /// ```
+///
+/// A smaller state, and a single projection on the difference of two features:
+///
+/// ```
+/// # use millpond_ml::anomaly::Loda;
+/// let small = Loda::new(9).projections(20).bins(8).seed(7);
+/// let given = Loda::new(2).projections(1).weights(vec![vec![(0, 1.0), (1, -1.0)]]);
+/// ```
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Loda {

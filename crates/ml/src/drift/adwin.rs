@@ -28,6 +28,15 @@ const MIN_SIDE: f64 = 5.0;
 /// let drifts: Vec<Drift> = values.iter().filter_map(|value| adwin.update(&mut state, value)?).collect();
 /// assert_eq!(drifts, [Drift::Up]);
 /// ```
+///
+/// A detector that tests after every record:
+///
+/// ```
+/// # use millpond_ml::{Detector, drift::{Adwin, AdwinWindow}};
+/// let (adwin, mut window) = (Adwin::new().delta(0.01).clock(1), AdwinWindow::default());
+/// assert_eq!(adwin.update(&mut window, &0.5), Some(None));
+/// assert_eq!(window.mean(), Some(0.5));
+/// ```
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Adwin {

@@ -18,6 +18,13 @@ use crate::detect::{described, is_usable};
 /// let drifts: Vec<Drift> = values.iter().filter_map(|value| test.update(&mut state, value)?).collect();
 /// assert_eq!(drifts, [Drift::Down]);
 /// ```
+///
+/// A test for response times, which may fall without an alarm:
+///
+/// ```
+/// # use millpond_ml::drift::{Drift, PageHinkley};
+/// let slower = PageHinkley::new().only(Drift::Up).min_records(100).delta(2.0).alpha(0.999);
+/// ```
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct PageHinkley {

@@ -19,6 +19,16 @@ use super::stored::{Kind, Stored};
 /// ["ann", "bob", "ann"].into_iter().for_each(|user| users.add(user));
 /// assert_eq!(users.estimate(), 2);
 /// ```
+///
+/// A more accurate sketch, passed on as bytes:
+///
+/// ```
+/// # use millpond_ml::sketch::Distinct;
+/// let mut users = Distinct::with_precision(14)?;
+/// users.add("ann");
+/// assert!(Distinct::from_bytes(&users.to_bytes())?.bounds().contains(&1));
+/// # Ok::<(), millpond::Error>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Distinct(Stored<Bytes>);
 

@@ -19,6 +19,15 @@ use super::stored::{Kind, Stored};
 /// let top = &tags.top(1)[0];
 /// assert_eq!((&*top.item, top.at_least, top.at_most), ("rust", 2, 2));
 /// ```
+///
+/// A smaller sketch:
+///
+/// ```
+/// let mut tags = millpond_ml::sketch::HeavyHitters::with_counters(64)?;
+/// (0..1000).for_each(|number| tags.add(format!("tag{number}")));
+/// assert!(tags.top(1000).len() <= 64);
+/// # Ok::<(), millpond::Error>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HeavyHitters(Stored<Text>);
 

@@ -15,6 +15,15 @@ use super::stored::{Kind, Stored};
 /// [30.0, 10.0, f64::NAN, 20.0].into_iter().for_each(|ms| times.add(ms));
 /// assert_eq!((times.count(), times.quantile(0.5), times.quantile(1.0)), (3, Some(20.0), Some(30.0)));
 /// ```
+///
+/// The share of requests that took less than 90 ms:
+///
+/// ```
+/// let mut times = millpond_ml::sketch::Quantiles::with_compression(100)?;
+/// (0..100).for_each(|ms| times.add(f64::from(ms)));
+/// assert!(times.rank(90.0).is_some_and(|rank| (rank - 0.9).abs() < 0.02));
+/// # Ok::<(), millpond::Error>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Quantiles(Stored<f64>);
 

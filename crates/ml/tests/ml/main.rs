@@ -6,7 +6,6 @@ mod deploy;
 mod detectors;
 mod learners;
 mod models;
-mod models;
 mod parity;
 mod river_reference;
 mod sketches;
