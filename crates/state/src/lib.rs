@@ -89,6 +89,7 @@ mod schema;
 mod shared;
 mod slot;
 mod snapshot;
+mod spec;
 mod store;
 mod table;
 mod view;
@@ -99,7 +100,7 @@ pub use error::{Error, ErrorKind, Result};
 pub use freeze::Frozen;
 pub use index::KeyIndex;
 pub use key::KeyBytes;
-pub use operator::{Operator, OperatorSpec, PartitionGuard};
+pub use operator::{Operator, PartitionGuard};
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
 pub use reader::StateReader;
@@ -110,6 +111,7 @@ pub use snapshot::{
     LocalSnapshotStore, Manifest, MemorySnapshotStore, Newest, OperatorRecord, Rejected, Snapshot, SnapshotFile,
     SnapshotStore, Verified, collect_garbage,
 };
+pub use spec::OperatorSpec;
 pub use store::{OperatorStatistics, ParallelFor, StateStore, on_this_thread};
 pub use visit::Visit;
 
