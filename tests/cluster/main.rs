@@ -238,3 +238,30 @@ fn cl7_the_next_owner_ends_the_transaction_that_holds_up_readers() {
     words.check();
     running.stop().expect("it stops");
 }
+
+#[test]
+fn the_task_log_is_read_to_its_end_while_its_owner_deletes_old_records() {
+    let application = unique_name("trimmed");
+    let place = tempfile::tempdir().expect("a directory");
+    let storage = || {
+        cluster()
+            .broker_timeout(LIMIT)
+            .checkpoints_in(LocalFiles::directory(place.path()))
+            .into_storage()
+            .expect("it is valid")
+    };
+    let (owner, reader) = (storage().of_task(&application, 0).log, storage().of_task(&application, 0).log);
+    owner.read(&mut |_, _| Ok(())).expect("the topic is created");
+    let mut producer = Producer::new(KafkaBroker::shared().bootstrap_servers()).expect("a producer");
+    // The client fetches 64 MB ahead.
+    let records = (0..130).map(|_| Outgoing::value("x".repeat(600_000)));
+    producer.produce(&format!("{application}.millpond-tasks"), records).expect("the records are written");
+
+    let mut positions = Vec::new();
+    let read = reader.read(&mut |position, _| {
+        positions.push(position);
+        if position == 0 { owner.delete_before(128) } else { Ok(()) }
+    });
+    read.expect("the log is read");
+    assert!(positions.ends_with(&[128, 129]) && !positions.contains(&127), "{positions:?}");
+}

@@ -241,15 +241,18 @@ impl OwnTopic {
         if low >= end {
             return Ok(());
         }
-        let cannot = |error| failed(format!("cannot read {}", self.describe_self()), error);
-        self.reader.assign(low).map_err(cannot)?;
-        let result = self.read_assigned(end, visit);
-        self.reader.unassign().map_err(cannot)?;
+        self.reader.assign(low).map_err(|error| self.cannot_read(error))?;
+        let result = self.read_assigned(low, end, visit);
+        self.reader.unassign().map_err(|error| self.cannot_read(error))?;
         result
     }
 
-    fn read_assigned(&self, end: i64, visit: &mut VisitRecord<'_>) -> Result<()> {
-        let mut late = deadline(&*self.cluster, self.limit);
+    fn cannot_read(&self, error: CallError) -> Error {
+        failed(format!("cannot read {}", self.describe_self()), error)
+    }
+
+    fn read_assigned(&self, mut next: i64, mut end: i64, visit: &mut VisitRecord<'_>) -> Result<()> {
+        let (mut late, mut last_error) = (deadline(&*self.cluster, self.limit), String::new());
         loop {
             match self.reader.poll(Duration::from_millis(100)) {
                 // Everything before the end was decided before reading began.
@@ -260,17 +263,29 @@ impl OwnTopic {
                         let place = |error: Error| error.context(format!("{}, offset {offset}", self.describe_self()));
                         visit(offset, &key, &value).map_err(place)?;
                     }
-                    if offset + 1 >= end {
+                    next = offset + 1;
+                    if next >= end {
                         return Ok(());
                     }
                 }
-                Some(Polled::Failed(error)) if crate::error::kind_of(error.code) == ErrorKind::Configuration => {
-                    return Err(failed(format!("cannot read {}", self.describe_self()), error));
+                // The task's owner has deleted old records meanwhile, and the client has stopped. The records that name the remaining
+                // checkpoints can lie beyond the former end.
+                Some(Polled::Failed(error)) if error.code == Some(Code::AutoOffsetReset) => {
+                    let (low, stable) = self.watermarks(Isolation::Committed)?;
+                    if stable < next {
+                        return Err(self.cannot_read(error));
+                    }
+                    (next, end) = (next.max(low), end.max(stable));
+                    self.reader.assign(next).map_err(|error| self.cannot_read(error))?;
                 }
-                Some(Polled::Failed(_)) | None => {}
+                Some(Polled::Failed(error)) if crate::error::kind_of(error.code) == ErrorKind::Configuration => {
+                    return Err(self.cannot_read(error));
+                }
+                Some(Polled::Failed(error)) => last_error = format!(" after the error `{error}`"),
+                None => {}
             }
             if self.cluster.now() >= late {
-                let what = format!("{}: no response for {:?}", self.describe_self(), self.limit);
+                let what = format!("{}: no response for {:?}{last_error}", self.describe_self(), self.limit);
                 return Err(Error::new(ErrorKind::Retry, what));
             }
         }
