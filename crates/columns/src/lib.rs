@@ -14,6 +14,7 @@
 //! | `i128`, `u128` | text |
 
 mod column;
+mod flat;
 mod records;
 mod types;
 
@@ -21,12 +22,13 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use millpond_state::{Body, Fields, Row, Structure, Type};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use column::ColumnBuilder;
+use flat::FlatBuilder;
 
 /// The columns of a type.
 ///
@@ -149,8 +151,15 @@ impl Columns {
     /// # Errors
     /// [`ErrorKind::Program`] if Arrow refuses the fields.
     pub fn builder_as(&self, fields: &[FieldRef]) -> Result<ColumnsBuilder> {
+        match FlatBuilder::new(&self.types, fields) {
+            Some(builder) => Ok(ColumnsBuilder(Builder::Flat(builder))),
+            None => self.general_builder(fields),
+        }
+    }
+
+    fn general_builder(&self, fields: &[FieldRef]) -> Result<ColumnsBuilder> {
         let builder = serde_arrow::ArrayBuilder::from_arrow(fields).map_err(failed)?;
-        Ok(ColumnsBuilder { columns: self.clone(), builder })
+        Ok(ColumnsBuilder(Builder::General(self.clone(), Box::new(builder))))
     }
 }
 
@@ -165,9 +174,12 @@ fn fields_of<'a>(structure: &'a Structure, of: &Type) -> Option<&'a [(String, Ty
 
 /// Collects rows.
 #[derive(Debug)]
-pub struct ColumnsBuilder {
-    columns: Columns,
-    builder: serde_arrow::ArrayBuilder,
+pub struct ColumnsBuilder(Builder);
+
+#[derive(Debug)]
+enum Builder {
+    Flat(FlatBuilder),
+    General(Columns, Box<serde_arrow::ArrayBuilder>),
 }
 
 impl ColumnsBuilder {
@@ -176,8 +188,12 @@ impl ColumnsBuilder {
     /// # Errors
     /// [`ErrorKind::Program`] if the record is of another type.
     pub fn push(&mut self, encoded: &[u8]) -> Result<()> {
-        let Columns { structure, types, .. } = &self.columns;
-        self.builder.push(Row { structure, columns: types, encoded }).map_err(failed)
+        match &mut self.0 {
+            Builder::Flat(builder) => builder.push(encoded),
+            Builder::General(Columns { structure, types, .. }, builder) => {
+                builder.push(Row { structure, columns: types, encoded }).map_err(failed)
+            }
+        }
     }
 
     /// Returns the rows, and begins anew.
@@ -185,11 +201,14 @@ impl ColumnsBuilder {
     /// # Errors
     /// [`ErrorKind::Program`] if Arrow refuses the columns.
     pub fn finish(&mut self) -> Result<RecordBatch> {
-        self.builder.to_record_batch().map_err(failed)
+        match &mut self.0 {
+            Builder::Flat(builder) => builder.finish(),
+            Builder::General(_, builder) => builder.to_record_batch().map_err(failed),
+        }
     }
 }
 
-fn failed(error: serde_arrow::Error) -> Error {
+fn failed(error: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::Program, "cannot turn records into columns").with_source(error)
 }
 

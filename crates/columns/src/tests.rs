@@ -141,3 +141,29 @@ fn a_record_of_another_type_is_an_error() {
     let mut builder = Columns::of::<(String, u64)>(&[""; 0]).unwrap().builder().unwrap();
     assert_eq!(builder.push(&[200, 1]).unwrap_err().kind(), ErrorKind::Program);
 }
+
+#[test]
+fn flat_records_get_the_same_columns_both_ways() {
+    type Flat =
+        (bool, i8, i16, i32, i64, u8, u16, u32, u64, f32, f64, String, Option<bool>, Option<i64>, Option<String>);
+    let record = |n: i64| -> Flat {
+        let (is_even, text) = (n % 2 == 0, "ß".repeat(n as u8 as usize));
+        let (bool, number, note) = (is_even.then_some(n > 0), is_even.then_some(n), is_even.then(|| text.clone()));
+        (is_even, n as _, n as _, n as _, n, n as _, n as _, n as _, n as _, n as _, n as _, text, bool, number, note)
+    };
+    let columns = Columns::of::<Flat>(&[""; 0]).unwrap();
+    let mut builders = [columns.builder().unwrap(), columns.general_builder(&columns.fields).unwrap()];
+    assert!(matches!(builders[0].0, Builder::Flat(_)));
+    for n in [0, 1, -1, 250, 251, -126, 65_536, 1 << 32, i64::MAX, i64::MIN] {
+        let mut encoded = Vec::new();
+        codec::encode(&record(n), &mut encoded).unwrap();
+        builders.iter_mut().for_each(|builder| builder.push(&encoded).unwrap());
+        for length in 0..encoded.len() {
+            assert!(columns.builder().unwrap().push(&encoded[..length]).is_err(), "{n}, cut at {length}");
+        }
+        encoded.push(0);
+        assert!(columns.builder().unwrap().push(&encoded).is_err(), "{n}, with a byte too many");
+    }
+    let [flat, general] = builders.map(|mut builder| builder.finish().unwrap());
+    assert_eq!(flat, general);
+}

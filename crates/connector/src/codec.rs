@@ -2,8 +2,8 @@
 //! variable-length integers, and a limit on what a decoder may allocate.
 
 use crate::error::{Error, ErrorKind, Result};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// Maximum length of an encoded value: 64 MiB. Encoding a longer value fails.
 pub const VALUE_LIMIT_BYTES: usize = 64 << 20;
@@ -105,6 +105,24 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     }
 }
 
+/// Decodes the first value of `bytes`, and removes it from them. Returns `None` if they do not begin with a `T`.
+///
+/// ```
+/// use millpond_connector::codec;
+///
+/// let mut bytes = Vec::new();
+/// codec::encode(&("apple", 300_u32), &mut bytes)?;
+/// let rest = &mut bytes.as_slice();
+/// assert_eq!((codec::take(rest), codec::take(rest)), (Some("apple"), Some(300_u32)));
+/// # Ok::<(), millpond_connector::Error>(())
+/// ```
+#[inline]
+pub fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
+    let (value, used) = bincode::serde::borrow_decode_from_slice(bytes, CONFIG).ok()?;
+    *bytes = &bytes[used..];
+    Some(value)
+}
+
 /// Encodes `value`, decodes the result and encodes it again; both encodings must be equal. Without this check, types
 /// that lose information would fail only during recovery (hard case H16).
 ///
@@ -185,7 +203,6 @@ impl<const N: usize> bincode::enc::write::Writer for &mut Place<'_, N> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde::Deserialize;
 
     #[test]
     fn values_come_back() {

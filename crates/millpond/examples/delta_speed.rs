@@ -2,6 +2,7 @@
 //!
 //! `cargo run --release --example delta_speed --no-default-features --features delta -- DIRECTORY [MILLIONS]`
 
+use std::fmt::Write;
 use std::path::PathBuf;
 use std::sync::{Mutex, mpsc};
 use std::time::Instant;
@@ -27,13 +28,10 @@ struct Order {
 /// Returns 24 bytes of numbers and 76 of text, which hardly compresses.
 fn order(id: u64) -> Order {
     let [a, b, c, d] = [1, 2, 3, 4].map(|n| (4 * id + n).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    Order {
-        id,
-        time_ms: 1_715_000_000_000 + id as i64,
-        price: (a % 100_000) as f64 / 100.0,
-        customer: format!("user-{:07}", b % 1_000_000),
-        note: format!("{a:016x}{b:016x}{c:016x}{d:016x}"),
-    }
+    let (mut customer, mut note) = (String::with_capacity(12), String::with_capacity(64));
+    write!(customer, "user-{:07}", b % 1_000_000).expect("a text grows");
+    write!(note, "{a:016x}{b:016x}{c:016x}{d:016x}").expect("a text grows");
+    Order { id, time_ms: 1_715_000_000_000 + id as i64, price: (a % 100_000) as f64 / 100.0, customer, note }
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

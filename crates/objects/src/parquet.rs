@@ -21,6 +21,8 @@ use serde::de::DeserializeOwned;
 
 /// Records become columns when they have about this size.
 pub(crate) const COLUMNS_BYTES: usize = 8 << 20;
+/// A buffer of this size rarely has to grow while a record is encoded.
+const USUAL_RECORD_BYTES: usize = 512;
 
 /// Encodes records for [`ObjectSink::parquet`](crate::ObjectSink::parquet), and for tables.
 pub struct Parquet<T>(pub(crate) PhantomData<fn(&T)>);
@@ -39,7 +41,7 @@ impl<T> fmt::Debug for Parquet<T> {
 
 impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet<T> {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
-        let mut encoded = Vec::new();
+        let mut encoded = Vec::with_capacity(USUAL_RECORD_BYTES);
         codec::encode(record, &mut encoded)?;
         // It becomes columns after its batch is committed, when it is too late to refuse it.
         codec::check_bytes_round_trip::<T>(&encoded)?;
