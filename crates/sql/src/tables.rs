@@ -84,9 +84,9 @@ impl<'g> Tables<'g> {
     {
         let (columns, origin) = (records::columns_of::<T>()?, self.streams.len());
         let table = Table { origin, name: name.into(), schema: columns.schema() };
-        let chunks = stream.try_map_partitions(move |partition| {
-            let chunks = records::to_chunks(&columns, partition.as_slice())?;
-            Ok::<_, Error>(chunks.into_iter().map(move |chunk| (origin, chunk)))
+        let chunks = stream.try_map_chunks(move |records| {
+            let chunks = records::to_chunks(&columns, &records)?;
+            Ok::<_, Error>(chunks.into_iter().map(|chunk| (origin, chunk)).collect())
         });
         self.streams.push((table, chunks));
         Ok(self)

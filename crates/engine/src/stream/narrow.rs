@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::run::for_user;
 use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
+use crate::rdd::in_chunks;
 use crate::rdd::{Rdd, StorageLevel};
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
@@ -195,6 +196,28 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.apply("try_map_partitions", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.try_map_partitions_labelled(label, move |records| f(records).map_err(failed)))
+        })
+    }
+
+    /// Applies a function to a chunk of consecutive records at a time, usually about a thousand. An error fails the task.
+    ///
+    /// Unlike [`try_map_partitions`](DStream::try_map_partitions), this does not collect a partition in memory. A replay can end its
+    /// chunks at other records, so the pipeline's output must not depend on where they end.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(lines: DStream<'_, String>) -> DStream<'_, u64> {
+    /// lines.try_map_chunks(|chunk| chunk.iter().map(|line| line.parse::<u64>()).collect())
+    /// # }
+    /// ```
+    pub fn try_map_chunks<U: Send + 'static, E: Into<BoxError>>(
+        self,
+        f: impl Fn(Vec<T>) -> Result<Vec<U>, E> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let f = Arc::new(f);
+        self.apply("try_map_chunks", move |rdd, label, _| {
+            let f = f.clone();
+            Ok(rdd.narrow(label, move |chunk, out| in_chunks(f(chunk).map_err(failed)?, out)))
         })
     }
 

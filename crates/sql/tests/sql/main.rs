@@ -1,9 +1,11 @@
 //! All tests of SQL, in one program, because each program links DataFusion.
 //!
-//! `streams`, `rules` and `data_sets` test queries in pipelines, `tpch` compares with DuckDB, and `chaos` kills a pipeline.
+//! `streams`, `rules` and `data_sets` test queries in pipelines, `tpch` compares with DuckDB, `cluster` has several tasks, and
+//! `chaos` kills a pipeline.
 //! `state` tests queries over checkpoints, and `programs` the command, its shell and the console.
 
 mod chaos;
+mod cluster;
 mod data_sets;
 mod programs;
 mod rules;
