@@ -9,7 +9,7 @@ use std::time::Instant;
 use millpond::BoxError;
 use millpond::prelude::*;
 
-const ROWS: i64 = 500_000;
+const ROWS: i64 = 1_000_000;
 
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Order {
@@ -56,8 +56,10 @@ fn main() -> Result<(), BoxError> {
     measure("copied rows", ROWS, "new")?;
     in_transactions(100, "UPDATE millpond_bench SET status = 'paid' WHERE id BETWEEN n AND n + 99")?;
     measure("updates, 100 per transaction", ROWS, "paid")?;
-    in_transactions(1, &format!("{insert}({ROWS} + n, {ROWS} + n) id"))?;
-    measure("inserts, 1 per transaction", 2 * ROWS, "new")?;
+    in_transactions(100, &format!("{insert}({ROWS} + n, {ROWS} + n + 99) id"))?;
+    measure("inserts, 100 per transaction", 2 * ROWS, "new")?;
+    in_transactions(1, "UPDATE millpond_bench SET status = 'sent' WHERE id = n")?;
+    measure("updates, 1 per transaction", ROWS, "sent")?;
     psql(
         "DROP TABLE millpond_bench; DROP PUBLICATION millpond_bench; SELECT pg_drop_replication_slot('millpond_bench')",
     )

@@ -124,16 +124,19 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Creates a reader. `what` names the data in error messages.
+    #[inline]
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Self {
         Reader { what, bytes, length: bytes.len() }
     }
 
     /// Creates an error that gives the current offset and `why`.
+    #[cold]
     pub fn broken(&self, why: &str) -> Error {
         let at = self.length - self.bytes.len();
         Error::new(ErrorKind::Restore, format!("{} is damaged at byte {at} of {}: {why}", self.what, self.length))
     }
 
+    #[inline]
     fn take(&mut self, count: usize) -> Result<&'a [u8]> {
         if count > self.bytes.len() {
             return Err(self.broken(&format!("expected {count} bytes, {} left", self.bytes.len())));
@@ -144,16 +147,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8> {
         Ok(self.take(1)?[0])
     }
 
     /// Reads four bytes, little-endian.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32> {
         Ok(u32::from_le_bytes(self.fixed()?))
     }
 
     /// Reads eight bytes, little-endian.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64> {
         Ok(u64::from_le_bytes(self.fixed()?))
     }
@@ -166,6 +172,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a length, then that many bytes.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8]> {
         let length = self.u32()? as usize;
         self.take(length)
@@ -177,12 +184,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`text`](Reader::text), without a copy.
+    #[inline]
     pub fn str(&mut self) -> Result<&'a str> {
         let bytes = self.bytes()?;
         std::str::from_utf8(bytes).map_err(|_| self.broken("a name is not UTF-8"))
     }
 
     /// Reads all remaining bytes.
+    #[inline]
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.bytes)
     }

@@ -15,6 +15,8 @@ use super::{Handle, PostgresSource, login, retry, slot};
 
 /// Time between two acknowledgements. The position of an idle table is stored as often, so that the slot follows the log.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Changes that arrive later than this are a backlog.
+const BACKLOG_AGE: Duration = Duration::from_secs(2);
 /// Time between two looks at table and slot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -48,7 +50,10 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
         if is_time {
             wire.acknowledge(capture.group.stored.lsn)?;
             let age = (SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms)).elapsed().unwrap_or_default();
-            handle.report_behind(if is_open || commit != newest_commit { age } else { Duration::ZERO });
+            let behind = if is_open || commit != newest_commit { age } else { Duration::ZERO };
+            handle.report_behind(behind);
+            // The copy waits for each of its marks.
+            wire.set_backlog(behind > BACKLOG_AGE && capture.group.position.copied.is_none());
             (acknowledged, newest_commit) = (Instant::now(), commit);
         }
         if checked.elapsed() >= CHECK_INTERVAL {

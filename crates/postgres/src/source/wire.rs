@@ -1,6 +1,7 @@
 //! A replication connection. `tokio-postgres` has none, so this exchanges the protocol's messages over a blocking socket.
 
 use std::io::{self, Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -18,18 +19,38 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(20);
 const READ_BYTES: usize = 256 << 10;
 /// Pause after a small read. The server sends each change on its own, and waking up for each would slow both sides.
 const GATHER: Duration = Duration::from_micros(500);
+/// The pause while a server on this machine has a backlog. Its process handles both ends of each TCP packet, which takes half of
+/// its time. During a pause the receive window fills up, and further changes share their packets.
+const GATHER_LOCAL_BACKLOG: Duration = Duration::from_millis(50);
 /// The server's own limit for a message.
 const MESSAGE_LIMIT_BYTES: usize = 1 << 30;
 
-pub(super) trait Socket: Read + Write {}
+pub(super) trait Socket: Read + Write {
+    /// Returns whether this is unencrypted TCP to this machine.
+    fn is_plain_loopback(&self) -> bool {
+        false
+    }
+}
 
-impl<S: Read + Write> Socket for S {}
+impl Socket for TcpStream {
+    fn is_plain_loopback(&self) -> bool {
+        self.peer_addr().is_ok_and(|peer| peer.ip().is_loopback())
+    }
+}
+
+#[cfg(unix)]
+impl Socket for std::os::unix::net::UnixStream {}
+
+#[cfg(feature = "tls")]
+impl Socket for openssl::ssl::SslStream<TcpStream> {}
 
 pub(super) struct Wire {
     socket: Box<dyn Socket>,
     received: BytesMut,
     scratch: Vec<u8>,
-    is_trickling: bool,
+    /// The pause before the next read.
+    pause: Duration,
+    has_local_backlog: bool,
     /// Time spent in reads since the last byte. Backpressure does not count.
     silence: Duration,
     silence_limit: Duration,
@@ -43,7 +64,15 @@ impl Wire {
     /// `socket` must have the [`READ_TIMEOUT`].
     pub(super) fn new(socket: Box<dyn Socket>, silence_limit: Duration) -> Self {
         let (received, scratch) = (BytesMut::new(), vec![0; READ_BYTES]);
-        Wire { socket, received, scratch, is_trickling: false, silence: Duration::ZERO, silence_limit }
+        Wire {
+            socket,
+            received,
+            scratch,
+            pause: Duration::ZERO,
+            has_local_backlog: false,
+            silence: Duration::ZERO,
+            silence_limit,
+        }
     }
 
     pub(super) fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
@@ -51,19 +80,26 @@ impl Wire {
         write(&mut message).and_then(|()| self.socket.write_all(&message)).map_err(lost)
     }
 
+    /// Sets whether throughput matters more than latency.
+    pub(super) fn set_backlog(&mut self, has_backlog: bool) {
+        self.has_local_backlog = has_backlog && self.socket.is_plain_loopback();
+    }
+
     /// Receives what has arrived, or waits for the [`READ_TIMEOUT`].
     pub(super) fn fill(&mut self) -> Result<()> {
         use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
-        if self.is_trickling {
-            std::thread::sleep(GATHER);
-        }
+        std::thread::sleep(std::mem::take(&mut self.pause));
         let began = Instant::now();
         match self.socket.read(&mut self.scratch) {
             Ok(0) => return Err(retry("the server has closed the replication connection")),
             Ok(bytes) => {
                 self.received.extend_from_slice(&self.scratch[..bytes]);
-                // With TLS, a read returns one message even if more have arrived. Only a read that has waited is a sign.
-                self.is_trickling = bytes < 4096 && began.elapsed() > GATHER / 10;
+                self.pause = match bytes {
+                    ..4096 if self.has_local_backlog => GATHER_LOCAL_BACKLOG,
+                    // With TLS, a read returns one message even if more have arrived. Only a read that has waited is a sign.
+                    ..4096 if began.elapsed() > GATHER / 10 => GATHER,
+                    _ => Duration::ZERO,
+                };
                 self.silence = Duration::ZERO;
             }
             Err(error) if matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => {
