@@ -3,6 +3,7 @@
 
 mod admin;
 mod builder;
+mod classes;
 mod cluster;
 pub(crate) mod config;
 mod distribution;
@@ -414,11 +415,12 @@ impl KafkaBroker {
             return Err(Launch::Failed(self.timed_out("was not ready")));
         }
         *self.process() = Some(process);
+        classes::archive(&self.kafka, self.directory.path());
         Ok(())
     }
 
     fn java(&self) -> Command {
-        let mut java = self.kafka.java(self.heap_limit_mib);
+        let mut java = classes::java(&self.kafka, self.heap_limit_mib, self.directory.path());
         // The JVM reads this argument anywhere before the main class, which the caller adds.
         java.arg(format!("-Dlog4j2.configurationFile={}", self.log_config_path().display()));
         java
