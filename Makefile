@@ -7,14 +7,16 @@ export PATH := $(HOME)/.cargo/bin:$(PATH)
 CARGO := scripts/cargo
 # Has clippy compile the workspace's crates; a lint that is broken fails the build. `cargo clippy` sets the same variables.
 LINT := RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__
+# With huge pages, the compiler's allocator saves a twentieth of the time. Not for goals that run tests, which use jemalloc too.
+BUILD := MALLOC_CONF=thp:always,metadata_thp:always
 # Tests wait for brokers, processes and disks most of the time.
 THREADS := RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))}
 # Tests a package outside of the workspace, as a user's is; in the same target directory, so that RocksDB and librdkafka are there.
 TEST_OUTSIDE := CARGO_TARGET_DIR="$${CARGO_TARGET_DIR:-$(CURDIR)/target}" $(CARGO) test --manifest-path
 
 .DEFAULT_GOAL := help
-.PHONY: help setup setup-rust setup-build setup-test demo quick test example-service example-operators example-nats example-axum examples \
-	bench chaos chaos-cluster disk-sweep simulate fuzz check fmt clippy doc deny package book semver
+# No goal is a file.
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' $(MAKEFILE_LIST))
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r goal what; do printf '  make %-10s %s\n' "$$goal" "$$what"; done
@@ -43,16 +45,18 @@ CASES := PROPTEST_CASES=$${PROPTEST_CASES:-32}
 
 # One profile (dev) and one set of features (all) for tests, lints and docs, so that dependencies are built once. The tests are
 # compiled by clippy, which saves a second pass for the lints.
-test: setup-test ## all tests, those against a real Apache Kafka included
-	$(LINT) $(CARGO) test --workspace --all-features --no-run
+test: clippy ## all tests, those against a real Apache Kafka included
 	"$${CARGO_TARGET_DIR:-target}/debug/millpond-kafka" --fetch-only
 	$(THREADS) $(CASES) $(LINT) $(CARGO) test --workspace --all-features --no-fail-fast
 	$(MAKE) --jobs=3 --output-sync example-service example-operators example-nats example-axum
 
+outside-build: setup-test
+	for package in fault-injection/example-service examples/operators examples/nats examples/axum; do \
+		$(BUILD) $(TEST_OUTSIDE) $$package/Cargo.toml --all-features --no-run || exit; done
+
 example-service: setup-test ## the chaos suite on the service of fault-injection/example-service
 	$(TEST_OUTSIDE) fault-injection/example-service/Cargo.toml --all-features
 
-.PHONY: example-postgres-to-delta bench-postgres-changes chaos-postgres-changes
 example-postgres-to-delta: setup-test ## joins a stream with a Postgres table, and writes a Delta table
 	$(CARGO) run -p millpond-postgres --example postgres_to_delta
 
@@ -74,10 +78,9 @@ example-axum: setup-test ## the service of examples/axum, which shows the consol
 
 # A workspace and a target directory of its own. Both goals build all members, so that DataFusion is built once.
 SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}/sql"
-.PHONY: sql-build sql sql-bench
 
 sql-build: setup-build ## compile crates/sql and its tests, with the lints
-	$(LINT) $(CARGO) test $(SQL) --no-run
+	$(BUILD) $(LINT) $(CARGO) test $(SQL) --no-run
 
 sql: setup-test ## format and tests of crates/sql and of its example for Postgres clients
 	cargo fmt --manifest-path crates/sql/Cargo.toml -p millpond-sql -p state-over-postgres --check
@@ -89,7 +92,6 @@ sql-bench: setup-build ## the time that SQL adds to a batch; builds DataFusion a
 examples: setup-test ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features
 
-.PHONY: bench-graph
 bench-graph: setup-test ## graph algorithms beside networkx
 	program=$$($(CARGO) test --release -p millpond-graph --features millpond/rocksdb --test graph --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python crates/graph/reference/speed.py "$$program"
@@ -98,7 +100,6 @@ bench-graph: setup-test ## graph algorithms beside networkx
 bench: setup-test ## a benchmark; ARGS="keyed-count --against previous.json"
 	MILLPOND_NATIVE=$${MILLPOND_NATIVE:-source} $(CARGO) run --release -p millpond-benches -- $(ARGS)
 
-.PHONY: bench-ml
 bench-ml: setup-test ## machine learning beside River and Spark
 	program=$$(MILLPOND_NATIVE=none $(CARGO) test --release -p millpond-ml --test ml --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && \
@@ -115,7 +116,6 @@ chaos-cluster: setup-test ## processes that share an application are killed, pau
 	$(LINT) $(CARGO) build --workspace --all-features --bin shared_processes
 	"$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
 
-.PHONY: chaos-tables
 chaos-tables: setup-test ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
 	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \
 		$(LINT) $(CARGO) test --workspace --all-features --test tables -- kills:: --include-ignored --nocapture
@@ -137,12 +137,12 @@ check: fmt clippy doc book deny package ## format, lints, docs, book, dependenci
 fmt:
 	cargo fmt --all --check
 
-# Has nothing to do where `make test` has built everything.
+# Builds the tests, so `make test` need not.
 clippy: setup-test
-	$(LINT) $(CARGO) test --locked --workspace --all-features --no-run
+	$(BUILD) $(LINT) $(CARGO) test --locked --workspace --all-features --no-run
 
 doc: setup-test
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --all-features --no-deps
+	$(BUILD) RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --all-features --no-deps
 
 deny: setup-build
 	scripts/deny
