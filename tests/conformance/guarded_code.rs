@@ -60,7 +60,7 @@ fn what_is_kept_of_the_program_stands_behind_the_guard() {
         ("engine/src/engine/cluster/open.rs", &[]),
         ("kafka/src/source", &[Place::Task]),
         ("kafka/src/decode.rs", &[Place::Task]),
-        ("state/src/operator.rs", &[Place::OpenState]),
+        ("state/src/spec.rs", &[Place::OpenState]),
     ];
     let traits = ["dyn Source<", "dyn Sink>", "dyn Receiver", "dyn StreamingListener", "dyn RateEstimator>"];
     for (path, code) in engine() {
