@@ -3,12 +3,15 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use millpond_chaos::broker::KafkaBroker;
 use millpond_chaos::{Outgoing, Producer, read_committed};
 use serde_json::{Value, json};
 
 use crate::program::{Program, until};
+
+const WITH_PAGE: [&str; 5] = ["fraud_flags", "fraud_rings", "sensor_anomalies", "trending_hashtags", "live_kmeans"];
 
 fn start(directory: &Path, arguments: &[&str]) -> Program {
     let arguments = [arguments, &["--quiet", "--directory", ".", "--console", "127.0.0.1:0"]].concat();
@@ -46,6 +49,9 @@ fn the_services_find_results_in_generated_input_and_start_again_after_sigkill() 
         let place = tempfile::tempdir().unwrap();
         let program = start(place.path(), &[service]);
         until(sink, || results(&place.path().join(service).join("out").join(sink)).pop());
+        if WITH_PAGE.contains(&service) {
+            until(&format!("a drawing of {service}"), || rendered_results(&program).contains("<svg").then_some(()));
+        }
         program.kill();
         assert_eq!(start(place.path(), &[service]).stop(), Some(0), "{service}");
     }
@@ -86,10 +92,23 @@ fn the_leaderboard_runs_on_kafka_and_answers_over_http_after_sigkill() {
     }
 }
 
+fn address(program: &Program) -> String {
+    program.said().lines().find_map(|line| line.strip_prefix("console: http://")).expect("the address").to_owned()
+}
+
+/// Returns what a browser has put into the main part of a service's page.
+fn rendered_results(program: &Program) -> String {
+    let mut browser = Command::new("timeout");
+    // Chromium refuses to run as root with its sandbox.
+    browser.args(["120", "chromium-headless-shell", "--no-sandbox", "--virtual-time-budget=900", "--dump-dom"]);
+    let output = browser.arg(format!("http://{}/results", address(program))).output().unwrap();
+    let page = String::from_utf8_lossy(&output.stdout);
+    let main = page.split_once("<main").and_then(|(_, rest)| rest.split_once("</main>"));
+    main.unwrap_or_else(|| panic!("{output:?}")).0.to_owned()
+}
+
 fn get(program: &Program, path: &str) -> String {
-    let said = program.said();
-    let address = said.lines().find_map(|line| line.strip_prefix("console: http://")).expect("the address");
-    let (mut connection, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    let (mut connection, mut answer) = (TcpStream::connect(address(program)).unwrap(), String::new());
     write!(connection, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     connection.read_to_string(&mut answer).unwrap();
     answer

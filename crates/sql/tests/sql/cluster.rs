@@ -20,7 +20,7 @@ fn a_query_is_refused_until_it_sees_the_records_of_all_tasks() {
         builder.cluster(Cluster::on(brokers).tasks(2).only(0..2).checkpoints(checkpoints)).open(move |graph| {
             let cards = graph.source("cards", KafkaSource::subscribe(brokers, [&input]).utf8());
             let orders = cards.map(|card| Order { card, cents: 1 });
-            let orders = if gathers { orders.gather("all") } else { orders };
+            let orders = if gathers { orders.gather("all").window("hour", minutes(60), seconds(1)) } else { orders };
             let sums = orders.sql::<Order>("select card, sum(cents) as cents from batch group by card")?;
             sums.map(|sum| sum.cents).sink("out", KafkaSink::to(brokers, &output));
             Ok(())
@@ -31,11 +31,7 @@ fn a_query_is_refused_until_it_sees_the_records_of_all_tasks() {
     let cards = (0..100).map(|number| Outgoing::value("a").partition(number % 2));
     Producer::new(brokers).unwrap().produce(&input, cards).unwrap();
     let running = open("gathered", true).unwrap().start().unwrap();
-    let total = wait_until(LIMIT, "the sums", || {
-        let total: u64 =
-            read_committed(brokers, &output)?.iter().map(|sum| sum.value_text().parse::<u64>().unwrap()).sum();
-        Ok((total >= 100).then_some(total))
-    });
-    assert_eq!(total.unwrap(), 100);
+    let has_all = || Ok(read_committed(brokers, &output)?.into_iter().find(|sum| sum.value_text() == "100"));
+    wait_until(LIMIT, "a sum of both partitions", has_all).unwrap();
     running.stop().unwrap();
 }

@@ -172,3 +172,12 @@ fn a_batch_becomes_a_dataframe_and_a_batch_again() {
     });
     assert_eq!(pond.tick().tick().output("out"), orders(&[("a", 1)]));
 }
+
+#[test]
+fn a_stream_rounds_like_a_data_set_although_its_records_arrive_in_other_chunks() {
+    const SQL: &str =
+        "select cast(sum(1e9 / cents) as varchar) as card, count(*) as cents from batch having count(*) > 0";
+    let batch: Vec<_> = (1..20_000).map(|n| ("a", n * 7919 % 20_011)).collect();
+    let whole = millpond::BatchContext::new().parallelize(orders(&batch), 1).sql::<Order>(SQL).unwrap();
+    assert_eq!(pond(&[&batch], |input| input.sql(SQL)).tick().new_output("out"), whole.collect().unwrap());
+}
