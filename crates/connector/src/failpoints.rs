@@ -47,7 +47,7 @@ pub const NAMES: &[(&str, &str)] = &[
     ("files-renamed", "readers can see the files of the batch, but the engine has not been notified"),
     ("state-applied", "all sinks have committed the batch, and the sources have been notified"),
     // Checkpoints.
-    ("state-frozen", "changed state is encoded and marked clean"),
+    ("state-frozen", "changed state is set apart, to be saved"),
     ("state-written", "changed state is written to the database"),
     ("checkpoint-linked", "the files of a checkpoint are hard-linked, but none is in the checkpoint store"),
     ("manifest-written", "a manifest is synced under its temporary name"),

@@ -159,16 +159,19 @@ fn dirty(directory: &Path) -> Result<()> {
 
 fn checkpoint(what: &str, store: &StateStore, snapshots: &LocalSnapshotStore, batch: u64) -> Result<()> {
     let start = Instant::now();
-    let frozen = store.freeze(batch, &on_two_threads)?;
+    let mut frozen = store.freeze(batch, &on_two_threads)?;
     let freeze = start.elapsed();
-    let rows = frozen.rows();
+    let start = Instant::now();
+    frozen.save()?;
+    let (save, rows) = (start.elapsed(), frozen.rows());
     let start = Instant::now();
     store.write_behind(frozen)?;
     let write = start.elapsed();
     let info = store.checkpoint(batch, snapshots, Vec::new())?;
     println!(
-        "{what} ({rows}): freeze {:.1} ms, write behind {:.1} ms, checkpoint {:.1} ms (link {:.1}), {} of {} KiB new in {} of {} files",
+        "{what} ({rows}): freeze {:.1} ms, save {:.1} ms, write behind {:.1} ms, checkpoint {:.1} ms (link {:.1}), {} of {} KiB new in {} of {} files",
         ms(freeze),
+        ms(save),
         ms(write),
         ms(info.time),
         ms(info.link_time),

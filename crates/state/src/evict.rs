@@ -9,6 +9,7 @@ use crate::partition::Partition;
 use crate::rows::Rows;
 use crate::shared::Shared;
 use crate::table::{DIRTY, OCCUPIED, REFERENCED, STORED};
+use crate::unsaved::check_sample;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -44,6 +45,7 @@ impl<V: StateValue> Partition<V> {
     }
 
     fn evict_to(&mut self, target_bytes: u64) {
+        debug_assert!(self.unsaved.is_empty(), "evictions wait until frozen changes are written");
         let each = (self.bytes() / self.table.len().max(1) as u64).max(1);
         let mut excess = self.bytes().saturating_sub(target_bytes).div_ceil(each);
         let mut forgotten = 0;
@@ -84,16 +86,18 @@ impl<V: StateValue> Partition<V> {
     /// Moves all changes since the last freeze to a sorted file. Their keys cannot be looked up until the file is
     /// ingested.
     fn spill_changes(&mut self) -> Result<()> {
+        // Slots change their numbers.
+        self.encode_frozen()?;
         let mut rows = Rows::with_capacity(self.dirty.len());
         let version = self.operator.schema.version;
         for slot in self.dirty.drain(..) {
             let entry = &mut self.table.entries[slot as usize];
-            if entry.flags & (OCCUPIED | DIRTY) == OCCUPIED | DIRTY {
+            if entry.flags & OCCUPIED != 0 && entry.flags & DIRTY != 0 {
                 rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), version)?;
                 entry.flags &= !OCCUPIED;
             }
         }
-        self.check_sample(&rows)?;
+        check_sample::<V>(&rows, &self.operator.name)?;
         tracing::debug!(
             operator = self.operator.name,
             partition = self.index,

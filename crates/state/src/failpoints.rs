@@ -1,6 +1,6 @@
 //! Failpoints where tests stop or kill the process (feature `failpoints`).
 
-/// Changes are encoded and marked clean.
+/// Changes are set apart, to be saved.
 pub const STATE_FROZEN: &str = "state-frozen";
 /// Frozen changes are in the database.
 pub const STATE_WRITTEN: &str = "state-written";

@@ -1,14 +1,14 @@
-//! A frozen batch: the encoded changes since the previous freeze, to be written to the database and to be kept for the next
-//! snapshot.
+//! A frozen batch: the changes since the previous freeze, to be written to the database and to be kept for the next snapshot.
 
-use crate::error::Result;
+use crate::erased::ErasedOperator;
+use crate::error::{Error, Result};
 use crate::evict::spill_rows;
 use crate::files;
 use crate::rows::Rows;
 use crate::shared::Shared;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Number of rows per operator from which the database takes over the table file. It merges fewer rows in memory, because
 /// each file that it takes over makes lookups slower until it is compacted.
@@ -22,22 +22,33 @@ pub(crate) struct ChangeFile {
 
 /// The changes of one partition: rows in memory, and files that were already spilled.
 pub(crate) struct FrozenPart {
-    pub(crate) rows: Rows,
-    pub(crate) files: Vec<PathBuf>,
+    rows: Rows,
+    /// Whether the rows are complete. Otherwise the partition has them.
+    is_encoded: bool,
+    files: Vec<PathBuf>,
     shared: Arc<Shared>,
     /// Bytes last reported to the meter.
     reported: u64,
 }
 
 impl FrozenPart {
-    pub(crate) fn new(rows: Rows, files: Vec<PathBuf>, shared: &Arc<Shared>) -> Self {
-        let mut part = FrozenPart { rows, files, shared: shared.clone(), reported: 0 };
-        shared.meter.report(&mut part.reported, part.rows.memory_bytes() as u64);
-        part
+    pub(crate) fn new(files: Vec<PathBuf>, shared: &Arc<Shared>) -> Self {
+        FrozenPart { rows: Rows::default(), is_encoded: false, files, shared: shared.clone(), reported: 0 }
+    }
+
+    /// Adds the rows, which are complete.
+    pub(crate) fn add(&mut self, rows: Rows) -> Result<()> {
+        (self.rows, self.is_encoded) = (rows, true);
+        self.shared.meter.report(&mut self.reported, self.rows.memory_bytes() as u64);
+        if self.shared.is_over() && !self.rows.is_empty() {
+            // No room for a second copy of the changes. They remain readable in the table.
+            self.spill()?;
+        }
+        Ok(())
     }
 
     /// Moves the rows to a file outside the database.
-    pub(crate) fn spill(&mut self) -> Result<()> {
+    fn spill(&mut self) -> Result<()> {
         let rows = std::mem::take(&mut self.rows);
         self.files.extend(spill_rows(&self.shared, rows)?);
         self.free();
@@ -57,7 +68,43 @@ impl Drop for FrozenPart {
     }
 }
 
-/// The encoded changes of a batch, and of earlier batches that were not frozen.
+/// The changes of one operator.
+pub(crate) struct FrozenOperator {
+    name: String,
+    /// Does not keep values of the program alive.
+    operator: Weak<dyn ErasedOperator>,
+    /// In partition order.
+    parts: Vec<FrozenPart>,
+}
+
+impl FrozenOperator {
+    pub(crate) fn new(operator: &Arc<dyn ErasedOperator>, parts: Vec<FrozenPart>) -> Self {
+        FrozenOperator { name: operator.operator().name.clone(), operator: Arc::downgrade(operator), parts }
+    }
+
+    /// Encodes what is left. Partitions that tasks have locked come last.
+    fn encode(&mut self, freeze: u64) -> Result<()> {
+        let mut waits = false;
+        while self.parts.iter().any(|part| !part.is_encoded) {
+            let operator = self.operator.upgrade();
+            let operator =
+                operator.ok_or_else(|| Error::misuse("frozen changes cannot be saved without their store"))?;
+            let mut is_stuck = true;
+            for (index, part) in self.parts.iter_mut().enumerate() {
+                while !part.is_encoded && operator.encode_partition(index, freeze, part, waits)? {
+                    (is_stuck, waits) = (false, false);
+                }
+            }
+            waits = is_stuck;
+        }
+        Ok(())
+    }
+}
+
+/// The changes of a batch, and of earlier batches that were not frozen.
+///
+/// The first changes are encoded at the freeze. The others are encoded by [`save`](Self::save), or by a task that changes the
+/// same key.
 ///
 /// Pass it to [`write_behind`](crate::StateStore::write_behind) once the batch has committed. Dropping it before that
 /// makes the store unusable, because memory and database no longer match.
@@ -88,8 +135,7 @@ pub struct Frozen {
     pub(crate) shared: Arc<Shared>,
     pub(crate) number: u64,
     pub(crate) batch: u64,
-    /// The changed parts by operator, in partition order.
-    pub(crate) operators: Vec<(String, Vec<FrozenPart>)>,
+    pub(crate) operators: Vec<FrozenOperator>,
     /// Table files with the changes, after [`save`](Self::save).
     saved: Vec<ChangeFile>,
     /// Number of keys of each operator at the freeze.
@@ -103,9 +149,9 @@ impl Frozen {
         self.batch
     }
 
-    /// Returns the number of changed keys, not counting spilled ones.
+    /// Returns the number of changed keys that are encoded, not counting spilled ones. After [`save`](Self::save), all are.
     pub fn rows(&self) -> usize {
-        self.operators.iter().flat_map(|(_, parts)| parts).map(|part| part.rows.len()).sum()
+        self.operators.iter().flat_map(|operator| &operator.parts).map(|part| part.rows.len()).sum()
     }
 
     pub(crate) fn new(shared: &Arc<Shared>, number: u64, batch: u64) -> Self {
@@ -115,6 +161,9 @@ impl Frozen {
 
     /// Writes the changes to files outside the database. Call it before the batch has committed, so that less remains to
     /// be done afterwards.
+    ///
+    /// Can run concurrently with later batches. Blocks while tasks have locked the last partitions to be encoded, so the
+    /// calling thread must not have locked one itself.
     ///
     /// ```
     /// use millpond_state::{OperatorSpec, StateStore, StoreOptions, on_this_thread};
@@ -138,9 +187,12 @@ impl Frozen {
     }
 
     fn save_rows(&mut self) -> Result<()> {
-        for (operator, parts) in &mut self.operators {
+        self.operators.iter_mut().try_for_each(|operator| operator.encode(self.number))?;
+        // A task may have failed to encode a value.
+        self.shared.check_poison()?;
+        for FrozenOperator { name, parts, .. } in &mut self.operators {
             let rows: usize = parts.iter().map(|part| part.rows.len()).sum();
-            if rows == 0 || self.saved.iter().any(|saved| saved.operator == *operator) {
+            if rows == 0 || self.saved.iter().any(|saved| saved.operator == *name) {
                 continue;
             }
             let bytes: usize = parts.iter().map(|part| part.rows.memory_bytes()).sum();
@@ -156,7 +208,7 @@ impl Frozen {
                     part.free();
                 }
             }
-            self.saved.extend(file.finish()?.map(|path| ChangeFile { operator: operator.clone(), path }));
+            self.saved.extend(file.finish()?.map(|path| ChangeFile { operator: name.clone(), path }));
         }
         Ok(())
     }
@@ -166,13 +218,13 @@ impl Frozen {
         self.save_rows()?;
         let database = &self.shared.database;
         let (mut small, mut changes) = (Vec::new(), Vec::new());
-        for (operator, parts) in &mut self.operators {
+        for FrozenOperator { name, parts, .. } in &mut self.operators {
             // What was spilled is older than the rows.
             let mut files: Vec<PathBuf> = parts.iter_mut().flat_map(|part| std::mem::take(&mut part.files)).collect();
             let spilled = files.len();
-            files.extend(self.saved.iter().filter(|saved| saved.operator == *operator).map(|saved| saved.path.clone()));
+            files.extend(self.saved.iter().filter(|saved| saved.operator == *name).map(|saved| saved.path.clone()));
             let left = small.len();
-            small.extend(parts.iter().filter(|part| !part.rows.is_empty()).map(|part| (operator.as_str(), &part.rows)));
+            small.extend(parts.iter().filter(|part| !part.rows.is_empty()).map(|part| (name.as_str(), &part.rows)));
             // Rows that are still in memory are merged there. Their file is for the next snapshot only.
             let ingested = if small.len() == left { files.len() } else { spilled };
             // The database moves the files, so it gets links of its own.
@@ -180,8 +232,8 @@ impl Frozen {
                 let link = path.with_extension("link.sst");
                 files::link_or_copy(path, &link, true, false).map(|()| link)
             });
-            database.ingest(operator, links.collect::<Result<_>>()?)?;
-            changes.extend(files.into_iter().map(|path| ChangeFile { operator: operator.clone(), path }));
+            database.ingest(name, links.collect::<Result<_>>()?)?;
+            changes.extend(files.into_iter().map(|path| ChangeFile { operator: name.clone(), path }));
         }
         if !small.is_empty() {
             database.write(small.into_iter())?;

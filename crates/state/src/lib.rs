@@ -66,6 +66,7 @@
 mod checkpoint;
 pub mod conformance;
 mod database;
+mod erased;
 mod error;
 mod evict;
 pub mod failpoints;
@@ -92,6 +93,7 @@ mod snapshot;
 mod spec;
 mod store;
 mod table;
+mod unsaved;
 mod view;
 mod visit;
 

@@ -1,8 +1,7 @@
-//! The state of an operator: its partitions, and a type-erased interface for the store.
+//! The state of an operator, and its partitions.
 
 use crate::StateValue;
 use crate::error::Result;
-use crate::freeze::FrozenPart;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
@@ -224,7 +223,7 @@ pub(crate) struct OperatorCore<V> {
     /// A `parking_lot` mutex, which is never poisoned: the guard of a panicking task rolls back, so the partition stays
     /// consistent.
     pub(crate) partitions: Box<[Arc<Mutex<Partition<V>>>]>,
-    view: Option<View<V>>,
+    pub(crate) view: Option<View<V>>,
 }
 
 impl<V: StateValue> OperatorCore<V> {
@@ -250,86 +249,5 @@ impl<V: StateValue> OperatorCore<V> {
             shared.served.fetch_add(1, Ordering::Relaxed);
         }
         OperatorCore { shared: operator, partitions, view: spec.is_served.then(|| View::new(batch)) }
-    }
-}
-
-/// The type-erased interface of an operator for the store.
-pub(crate) trait ErasedOperator: Send + Sync {
-    fn operator(&self) -> &OperatorShared;
-    /// `settled` says that all earlier freezes have been written to the database.
-    fn freeze_partition(&self, index: usize, settled: bool) -> Result<FrozenPart>;
-    fn evict_partition(&self, index: usize);
-    /// Returns the number of keys in memory and their size in bytes.
-    fn resident(&self) -> (u64, u64);
-    /// Collects the changes of a batch for the view, if there is one.
-    fn computed(&self, batch: u64);
-    /// Shows the state after a batch in the view.
-    fn show(&self, batch: u64);
-    /// Called before and after a write to the database.
-    fn will_store(&self, batch: u64);
-    fn stored(&self);
-}
-
-impl<V: StateValue> ErasedOperator for OperatorCore<V> {
-    fn operator(&self) -> &OperatorShared {
-        &self.shared
-    }
-
-    fn freeze_partition(&self, index: usize, settled: bool) -> Result<FrozenPart> {
-        let mut partition = self.partitions[index].lock();
-        if settled {
-            partition.forget_removed();
-        }
-        let rows = partition.freeze()?;
-        let shared = &self.shared.shared;
-        let mut part = FrozenPart::new(rows, std::mem::take(&mut partition.spills), shared);
-        if shared.is_over() && !part.rows.is_empty() {
-            // No room for a second copy of the changes. They remain readable in the table.
-            part.spill()?;
-        }
-        Ok(part)
-    }
-
-    fn evict_partition(&self, index: usize) {
-        // If a task holds the partition, that task frees memory when it ends.
-        if let Some(mut partition) = self.partitions[index].try_lock() {
-            let _poison = PoisonOnPanic(&self.shared.shared);
-            partition.evict_share();
-        }
-    }
-
-    fn resident(&self) -> (u64, u64) {
-        let parts = self.partitions.iter().map(|partition| {
-            let partition = partition.lock();
-            (partition.table.len() as u64, partition.bytes())
-        });
-        parts.fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1))
-    }
-
-    fn computed(&self, batch: u64) {
-        let Some(view) = &self.view else { return };
-        let changes = self.partitions.iter().filter_map(|partition| {
-            let mut partition = partition.lock();
-            partition.served.as_mut().map(std::mem::take)
-        });
-        view.add(batch, changes.collect(), &self.shared);
-    }
-
-    fn show(&self, batch: u64) {
-        if let Some(view) = &self.view {
-            view.show(batch, &self.shared);
-        }
-    }
-
-    fn will_store(&self, batch: u64) {
-        if let Some(view) = &self.view {
-            view.will_store(batch, &self.shared);
-        }
-    }
-
-    fn stored(&self) {
-        if let Some(view) = &self.view {
-            view.stored(&self.shared);
-        }
     }
 }

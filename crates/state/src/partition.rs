@@ -11,10 +11,11 @@ use crate::error::{Error, Result};
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
-use crate::rows::{Rows, split_stored};
+use crate::rows::split_stored;
 use crate::shared::OperatorShared;
 use crate::slot::{KeyBlock, Slot};
-use crate::table::{CHANGED, DIRTY, OCCUPIED, REFERENCED, STORED, Table, UNLOADED};
+use crate::table::{CHANGED, DIRTY, DIRTY_FIRST, OCCUPIED, REFERENCED, STORED, Table, UNLOADED};
+use crate::unsaved::Unsaved;
 use crate::view::Collected;
 use crate::visit::Progress;
 use millpond_connector::codec;
@@ -50,7 +51,13 @@ pub struct Partition<V> {
     pub(crate) undo_bytes: Vec<u8>,
     /// Slots changed since the last freeze. May contain duplicates, and slots that are clean again.
     pub(crate) dirty: Vec<u32>,
+    /// The one of the flags in `DIRTY` that marks them. Entries with the other one are frozen, but not encoded yet.
+    pub(crate) dirty_flag: u8,
     dirty_before_task: usize,
+    /// Number of changes made by the last finished task.
+    pub(crate) task_changes: usize,
+    /// Frozen changes that are not saved yet, oldest first. Only the newest can have some that are not encoded.
+    pub(crate) unsaved: Vec<Unsaved>,
     /// Slots without a value whose removal has been frozen.
     pub(crate) removed: Vec<u32>,
     /// Spilled files of finished tasks, and of the current one.
@@ -80,7 +87,10 @@ impl<V: StateValue> Partition<V> {
             undo: Vec::new(),
             undo_bytes: Vec::new(),
             dirty: Vec::new(),
+            dirty_flag: DIRTY_FIRST,
             dirty_before_task: 0,
+            task_changes: 0,
+            unsaved: Vec::new(),
             removed: Vec::new(),
             spills: Vec::new(),
             task_spills: Vec::new(),
@@ -246,19 +256,31 @@ impl<V: StateValue> Partition<V> {
     #[inline]
     fn begin_change(&mut self, slot: Slot) {
         self.open_task();
+        if self.is_frozen(slot.0) {
+            self.keep_frozen(slot.0);
+        }
         let entry = &mut self.table.entries[slot.index()];
         assert!(entry.flags & UNLOADED == 0, "load_misses comes before a change");
         let before = Before::Value(entry.value.clone());
         self.undo.push(Undo { slot: slot.0, flags: entry.flags, before });
-        mark_changed(&mut entry.flags, &mut self.dirty, slot.0);
+        mark_changed(&mut entry.flags, self.dirty_flag, &mut self.dirty, slot.0);
+    }
+
+    /// Returns whether a slot has a frozen value that is not encoded yet.
+    #[inline]
+    fn is_frozen(&self, slot: u32) -> bool {
+        self.table.entries[slot as usize].flags & (self.dirty_flag ^ DIRTY) != 0
     }
 
     /// Like `begin_change`, but after the change. `undo_bytes` contains the encoded previous value from `start` on.
     pub(crate) fn note_change(&mut self, slot: u32, start: usize) {
+        if self.is_frozen(slot) {
+            self.keep_frozen_bytes(slot, start);
+        }
         let before = Before::Encoded(start, self.undo_bytes.len() - start);
         let entry = &mut self.table.entries[slot as usize];
         self.undo.push(Undo { slot, flags: entry.flags, before });
-        mark_changed(&mut entry.flags, &mut self.dirty, slot);
+        mark_changed(&mut entry.flags, self.dirty_flag, &mut self.dirty, slot);
     }
 
     /// Ends the task and keeps its changes.
@@ -272,7 +294,8 @@ impl<V: StateValue> Partition<V> {
     pub fn commit_task(&mut self) -> Result<()> {
         self.operator.shared.check_poison()?;
         let mut keys = -self.task_removed;
-        self.operator.shared.changed_keys.fetch_add(self.undo.len() as u64, Ordering::Relaxed);
+        self.task_changes = self.undo.len();
+        self.operator.shared.changed_keys.fetch_add(self.task_changes as u64, Ordering::Relaxed);
         let undo = std::mem::take(&mut self.undo);
         let mut served = self.served.as_mut().map(|served| (served, self.operator.shared.collected_limit_bytes()));
         for change in &undo {
@@ -390,41 +413,6 @@ impl<V: StateValue> Partition<V> {
         )))
     }
 
-    /// Encodes the changes since the last freeze and marks them clean.
-    pub(crate) fn freeze(&mut self) -> Result<Rows> {
-        let mut rows = Rows::with_capacity(self.dirty.len());
-        let version = self.operator.schema.version;
-        if self.dirty.len() > self.table.entries.len() / 4 {
-            // One sequential pass over the slab is faster than many random accesses.
-            self.dirty.clear();
-            self.dirty.extend(0..self.table.entries.len() as u32);
-        }
-        for slot in self.dirty.drain(..) {
-            let entry = &mut self.table.entries[slot as usize];
-            if entry.flags & (OCCUPIED | DIRTY) != OCCUPIED | DIRTY {
-                continue;
-            }
-            let pushed = rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), version);
-            pushed.map_err(|error| error.context(format_args!("operator `{}`", self.operator.name)))?;
-            entry.flags = entry.flags & !DIRTY | STORED;
-            if entry.value.is_none() {
-                self.removed.push(slot);
-            }
-        }
-        self.check_sample(&rows)?;
-        self.report();
-        Ok(rows)
-    }
-
-    /// Decodes a sample row and encodes it again (H16). A value that does not survive the round trip must not be
-    /// committed.
-    pub(crate) fn check_sample(&self, rows: &Rows) -> Result<()> {
-        let Some(stored) = rows.first_value() else { return Ok(()) };
-        let (_, payload) = split_stored(stored)?;
-        Ok(codec::check_bytes_round_trip::<V>(payload)
-            .map_err(|error| error.context(format_args!("operator `{}`", self.operator.name)))?)
-    }
-
     /// Frees the slots of removed keys, whose removals must have been written to the database.
     pub(crate) fn forget_removed(&mut self) {
         for slot in self.removed.drain(..) {
@@ -442,6 +430,7 @@ impl<V: StateValue> Partition<V> {
             + self.undo.capacity() * size_of::<Undo<V>>()
             + self.undo_bytes.capacity()
             + self.removed.capacity() * size_of::<u32>()
+            + self.unsaved.iter().map(Unsaved::memory_bytes).sum::<usize>()
             + self.served.as_ref().map_or(0, Collected::bytes)) as u64
     }
 
@@ -471,11 +460,11 @@ impl<V> Drop for Partition<V> {
 }
 
 #[inline]
-fn mark_changed(flags: &mut u8, dirty: &mut Vec<u32>, slot: u32) {
-    if *flags & DIRTY == 0 {
+fn mark_changed(flags: &mut u8, dirty_flag: u8, dirty: &mut Vec<u32>, slot: u32) {
+    if *flags & dirty_flag == 0 {
         dirty.push(slot);
     }
-    *flags |= CHANGED | DIRTY;
+    *flags |= CHANGED | dirty_flag;
 }
 
 /// Returns the key as stored in the database, with its shard as prefix.

@@ -38,6 +38,29 @@ impl Rows {
         value: Option<&V>,
         schema_version: u32,
     ) -> Result<()> {
+        let mut row = self.push_key(shard, key)?;
+        if let Some(value) = value {
+            let start = self.bytes.len();
+            encode_stored(value, schema_version, &mut self.bytes)?;
+            row.value_bytes = (self.bytes.len() - start) as u32;
+        }
+        self.rows.push(row);
+        Ok(())
+    }
+
+    /// Like `push`, with a value that is encoded already.
+    pub(crate) fn push_encoded(&mut self, shard: u16, key: &[u8], payload: &[u8], schema_version: u32) -> Result<()> {
+        let mut row = self.push_key(shard, key)?;
+        let start = self.bytes.len();
+        push_header(schema_version, &mut self.bytes);
+        self.bytes.extend_from_slice(payload);
+        row.value_bytes = (self.bytes.len() - start) as u32;
+        self.rows.push(row);
+        Ok(())
+    }
+
+    /// Appends a key, and returns its row without a value.
+    fn push_key(&mut self, shard: u16, key: &[u8]) -> Result<Row> {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&shard.to_be_bytes());
         self.bytes.extend_from_slice(key);
@@ -50,16 +73,7 @@ impl Rows {
                     format!("a key takes {} bytes, more than the limit of {}", key.len(), codec::VALUE_LIMIT_BYTES),
                 )
             })?;
-        let value_bytes = match value {
-            None => REMOVED,
-            Some(value) => {
-                let start = self.bytes.len();
-                encode_stored(value, schema_version, &mut self.bytes)?;
-                (self.bytes.len() - start) as u32
-            }
-        };
-        self.rows.push(Row { offset, key_bytes, value_bytes });
-        Ok(())
+        Ok(Row { offset, key_bytes, value_bytes: REMOVED })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -68,6 +82,11 @@ impl Rows {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    /// Returns the size of all keys and values in bytes.
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        self.bytes.len()
     }
 
     /// Returns the allocated size in bytes.
@@ -116,6 +135,11 @@ impl Rows {
 
 /// Appends the stored form of a value.
 pub(crate) fn encode_stored<V: Serialize>(value: &V, schema_version: u32, out: &mut Vec<u8>) -> Result<()> {
+    push_header(schema_version, out);
+    Ok(codec::encode(value, out)?)
+}
+
+fn push_header(schema_version: u32, out: &mut Vec<u8>) {
     out.push(CODEC_BINCODE_2);
     let mut rest = schema_version;
     while rest >= 0x80 {
@@ -123,7 +147,6 @@ pub(crate) fn encode_stored<V: Serialize>(value: &V, schema_version: u32, out: &
         rest >>= 7;
     }
     out.push(rest as u8);
-    Ok(codec::encode(value, out)?)
 }
 
 /// Splits a stored value into schema version and payload.

@@ -194,3 +194,10 @@ pub(crate) struct OperatorShared {
     /// Exact number of keys with a value, after the last finished task.
     pub(crate) keys: AtomicI64,
 }
+
+impl OperatorShared {
+    /// Makes the store unusable because of this operator.
+    pub(crate) fn poison(&self, error: &Error) {
+        self.shared.poison(&format!("operator `{}`: {error}", self.name));
+    }
+}

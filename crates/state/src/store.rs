@@ -3,11 +3,12 @@
 use crate::StateValue;
 use crate::checkpoint::Checkpoints;
 use crate::database::Database;
+use crate::erased::ErasedOperator;
 use crate::error::{Error, ErrorKind, Result};
-use crate::freeze::{ChangeFile, Frozen, FrozenPart};
+use crate::freeze::{ChangeFile, Frozen, FrozenOperator, FrozenPart};
 use crate::live::LiveDirectory;
 use crate::migrate::migrate;
-use crate::operator::{ErasedOperator, Operator, OperatorCore};
+use crate::operator::{Operator, OperatorCore};
 use crate::options::StoreOptions;
 use crate::schema::{Schema, TRACER, shape_of};
 use crate::shared::Shared;
@@ -310,9 +311,10 @@ impl StateStore {
         Ok(())
     }
 
-    /// Captures the state after `batch`: encodes all changes since the last freeze and marks them clean.
+    /// Captures the state after `batch`: all changes since the last freeze.
     ///
-    /// Call it between batches, with no task open. The cost is proportional to the amount of changes.
+    /// Call it between batches, with no task open. It takes a few milliseconds at most, unless the store is over its memory
+    /// limit. [`Frozen::save`] encodes the changes, while later batches run.
     ///
     /// # Errors
     /// [`Codec`](ErrorKind::Codec), with the operator's name, if a value does not survive a round trip through its
@@ -337,13 +339,13 @@ impl StateStore {
         type Outcome = Option<Result<FrozenPart>>;
         let parts: Vec<Mutex<Outcome>> = (0..open.len() * partitions).map(|_| Mutex::new(None)).collect();
         run(parts.len(), &|job| {
-            let part = open[job / partitions].freeze_partition(job % partitions, settled);
+            let part = open[job / partitions].freeze_partition(job % partitions, number, settled);
             *lock(&parts[job]) = Some(part);
         });
         let mut frozen = Frozen::new(shared, number, batch);
         let mut parts = parts.into_iter().map(|part| part.into_inner().unwrap_or_else(PoisonError::into_inner));
-        for operator in open {
-            let operator = operator.operator();
+        for core in open {
+            let operator = core.operator();
             let parts: Result<Vec<FrozenPart>> = parts
                 .by_ref()
                 .take(partitions)
@@ -353,7 +355,7 @@ impl StateStore {
                     })
                 })
                 .collect();
-            frozen.operators.push((operator.name.clone(), shared.guard(parts)?));
+            frozen.operators.push(FrozenOperator::new(core, shared.guard(parts)?));
             frozen.keys.insert(operator.name.clone(), operator.keys.load(Ordering::Relaxed).max(0) as u64);
         }
         operators.frozen_batch = Some(batch);

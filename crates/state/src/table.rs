@@ -9,8 +9,10 @@ use crate::key::KeyBytes;
 pub(crate) const OCCUPIED: u8 = 1;
 /// The key was looked up, but its value has not been read from the database yet.
 pub(crate) const UNLOADED: u8 = 2;
-/// Changed since the last freeze.
-pub(crate) const DIRTY: u8 = 4;
+/// Changed, and not encoded yet. One of the two flags marks changes since the last freeze, the other one those before it.
+pub(crate) const DIRTY: u8 = DIRTY_FIRST | 64;
+/// The flag that marks changes before the first freeze.
+pub(crate) const DIRTY_FIRST: u8 = 4;
 /// The database, or a pending freeze, may contain this key.
 pub(crate) const STORED: u8 = 8;
 /// Changed by the current task. The undo log contains the previous value.

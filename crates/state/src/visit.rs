@@ -184,7 +184,7 @@ impl<V: StateValue> Partition<V> {
     fn end_visit(&mut self, slot: u32, scratch: &mut Vec<u8>) -> Result<()> {
         if let Some(error) = self.visiting.error.take() {
             // The previous value could not be encoded, so it cannot be restored.
-            self.operator.shared.poison(&error.to_string());
+            self.operator.poison(&error);
             return Err(error);
         }
         let start = self.visiting.start;
@@ -202,7 +202,11 @@ impl<V: StateValue> Partition<V> {
 
     /// Records the change of a visit that failed or panicked, so that the rollback undoes it.
     pub(crate) fn note_broken_visit(&mut self) {
-        let Progress { slot, start, changed, .. } = std::mem::take(&mut self.visiting);
+        let Progress { slot, start, changed, error } = std::mem::take(&mut self.visiting);
+        if let Some(error) = error {
+            // The previous value could not be encoded, so it cannot be restored.
+            self.operator.poison(&error);
+        }
         if let (Some(slot), true) = (slot, changed) {
             self.note_change(slot, start);
         }

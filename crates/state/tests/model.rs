@@ -37,9 +37,15 @@ enum Step {
         failing: u8,
     },
     Freeze,
+    /// Saves the oldest frozen changes, or the newest.
+    Save {
+        newest: bool,
+    },
     WriteBehind,
     /// Freezes, writes all behind, publishes.
     Checkpoint,
+    /// Publishes the oldest frozen batch, while the state is that of a later one.
+    Publish,
     Evict,
     Crash,
 }
@@ -59,8 +65,10 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (2..9_u16, 2..50_u16, any::<u8>())
             .prop_map(|(add, remove, failing)| Step::Visit { add, remove, failing }),
         3 => Just(Step::Freeze),
-        3 => Just(Step::WriteBehind),
-        2 => Just(Step::Checkpoint),
+        1 => any::<bool>().prop_map(|newest| Step::Save { newest }),
+        2 => Just(Step::WriteBehind),
+        1 => Just(Step::Checkpoint),
+        2 => Just(Step::Publish),
         1 => Just(Step::Evict),
         2 => Just(Step::Crash),
     ]
@@ -69,7 +77,8 @@ fn step() -> impl Strategy<Value = Step> {
 struct Walk {
     pond: Pond,
     store: Option<(StateStore, Operator<u64>)>,
-    frozen: Vec<Frozen>,
+    /// With the state at each freeze.
+    frozen: Vec<(Frozen, Model)>,
     batch: u64,
     model: Model,
     published: Model,
@@ -115,15 +124,19 @@ impl Walk {
                 self.visit(*add, *remove, *failing);
             }
             Step::Freeze => self.freeze(),
+            Step::Save { newest } => {
+                let frozen = if *newest { self.frozen.last_mut() } else { self.frozen.first_mut() };
+                frozen.into_iter().for_each(|(frozen, _)| frozen.save().unwrap());
+            }
             Step::WriteBehind => self.write_behind(),
             Step::Checkpoint => {
                 self.freeze();
-                while !self.frozen.is_empty() {
+                while self.frozen.len() > 1 {
                     self.write_behind();
                 }
-                self.open().0.checkpoint(self.batch, &*self.pond.snapshots, vec![1]).unwrap();
-                self.published = self.model.clone();
+                self.publish();
             }
+            Step::Publish => self.publish(),
             Step::Evict => self.open().0.evict(),
             Step::Crash => {
                 self.frozen.clear();
@@ -141,13 +154,23 @@ impl Walk {
         }
         self.batch += 1;
         let frozen = self.open().0.freeze(self.batch, &on_this_thread).unwrap();
-        self.frozen.push(frozen);
+        self.frozen.push((frozen, self.model.clone()));
     }
 
     fn write_behind(&mut self) {
         if !self.frozen.is_empty() {
-            let frozen = self.frozen.remove(0);
+            let (frozen, _) = self.frozen.remove(0);
             self.open().0.write_behind(frozen).unwrap();
+        }
+    }
+
+    fn publish(&mut self) {
+        if !self.frozen.is_empty() {
+            let (frozen, state) = self.frozen.remove(0);
+            let batch = frozen.batch();
+            self.open().0.write_behind(frozen).unwrap();
+            self.open().0.checkpoint(batch, &*self.pond.snapshots, vec![1]).unwrap();
+            self.published = state;
         }
     }
 

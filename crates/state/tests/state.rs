@@ -67,7 +67,8 @@ fn a_task_rolled_back_leaves_nothing() {
 }
 
 fn freeze_rows(store: &StateStore, batch: u64) -> usize {
-    let frozen = freeze(store, batch);
+    let mut frozen = freeze(store, batch);
+    frozen.save().unwrap();
     let rows = frozen.rows();
     store.write_behind(frozen).unwrap();
     rows

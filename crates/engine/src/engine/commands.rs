@@ -150,8 +150,8 @@ impl Driver {
                 member.records(batch, self.journal.plans.iter(), self.machine.committed, self.outputs.digest());
             self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
         }
-        let saved = self.is_freezing_next.then(|| self.state.expect_save());
-        self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, saved);
+        let saving = self.is_freezing_next.then(|| self.state.expect_save(self.clock.now()));
+        self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, saving);
         None
     }
 

@@ -3,18 +3,15 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Sender;
 
 use super::actor::{Runtime, Worker};
-use super::orders::{Order, OrderQueue, Waiting};
+use super::orders::{Order, OrderQueue, Saving, Waiting};
 use super::settings::Settings;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::sink::{Cursor, Records, Sink, SinkStart, SourcePositions};
 use millpond_connector::time::BatchTime;
-
-/// Maximum time that a commit waits until the changes of the batch are saved.
-const SAVE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Reports that a batch was committed to all its sinks, or that one of them failed.
 pub(crate) struct Outcome {
@@ -150,8 +147,8 @@ impl<F: Fn(Outcome)> Work<F> {
                     (self.report)(Outcome { incarnation, batch, result: Err(error), busy: Vec::new() });
                 }
             }
-            Order::Commit { incarnation, batch, cursors, positions, saved } => {
-                let result = self.commit(batch, &cursors, &positions, saved).and_then(|()| self.remember());
+            Order::Commit { incarnation, batch, cursors, positions, saving } => {
+                let result = self.commit(batch, &cursors, &positions, saving).and_then(|()| self.remember());
                 self.failed = result.is_err();
                 let busy = self.sinks.iter_mut().map(|sink| (sink.name.clone(), std::mem::take(&mut sink.busy)));
                 let busy = busy.collect();
@@ -222,7 +219,7 @@ impl<F: Fn(Outcome)> Work<F> {
         batch: BatchTime,
         cursors: &[(usize, Cursor)],
         positions: &[SourcePositions],
-        saved: Option<Receiver<()>>,
+        saving: Option<Saving>,
     ) -> Result<()> {
         // A batch without output has not begun yet. Its cursor must still be committed.
         cursors.iter().try_for_each(|(sink, _)| self.begin(batch, *sink, positions))?;
@@ -230,8 +227,8 @@ impl<F: Fn(Outcome)> Work<F> {
             self.sinks[*sink].of_batch(batch, Place::SinkPrepare, |sink| sink.prepare(cursor))?;
         }
         // Of a committed batch whose changes are saved, a restart computes nothing again.
-        if let Some(saved) = saved {
-            let _ = saved.recv_timeout(SAVE_LIMIT);
+        if let Some(Saving { saved, limit }) = saving {
+            let _ = saved.recv_timeout(limit);
         }
         for (sink, _) in cursors {
             let named = &mut self.sinks[*sink];

@@ -2,6 +2,7 @@
 //! the tasks instead of filling the memory.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
@@ -29,8 +30,8 @@ pub(crate) enum Order {
         batch: BatchTime,
         cursors: Vec<(usize, Cursor)>,
         positions: Arc<[SourcePositions]>,
-        /// Disconnected when the changes of the batch are saved, if they are.
-        saved: Option<Receiver<()>>,
+        /// If the changes of the batch are being saved.
+        saving: Option<Saving>,
     },
     /// Commit records to one sink, outside of any batch. No batch is open.
     Append {
@@ -52,6 +53,14 @@ pub(crate) enum Order {
     Close {
         done: Sender<()>,
     },
+}
+
+/// The changes of a batch are being saved. Its commit waits for that.
+pub(crate) struct Saving {
+    /// Disconnected when they are saved.
+    pub(crate) saved: Receiver<()>,
+    /// Maximum time to wait.
+    pub(crate) limit: Duration,
 }
 
 /// Sends output to the committer. Can be cloned and used from any thread.
@@ -142,7 +151,7 @@ mod tests {
 
     use super::*;
     use crate::engine::actor::Runtime;
-    use crate::engine::committer::{AtWork, Committer, NamedSink};
+    use crate::engine::committer::{AtWork, Committer, NamedSink, Outcome};
     use crate::engine::settings::Settings;
     use millpond_connector::guard::UserCode;
     use millpond_connector::sink::{Guarantee, Sink};
@@ -234,5 +243,29 @@ mod tests {
         drop(large);
         assert!(committer.recv().is_ok());
         tasks.join().expect("the tasks have ended");
+    }
+
+    #[test]
+    fn a_commit_waits_for_the_saved_changes_up_to_its_limit() {
+        let limit = Duration::from_secs(60);
+        let (report, committed) = unbounded();
+        let settings = Settings::new("test");
+        let report = move |outcome: Outcome| report.send(outcome.batch.as_ms()).expect("the test waits");
+        let committer = Committer::start(&Runtime::default(), Vec::new(), &settings, report).expect("it starts");
+        let commit = |batch: u64, limit: Duration| {
+            let (saving, saved) = crossbeam_channel::bounded::<()>(0);
+            let (batch, positions) = (BatchTime::from_ms(batch), Arc::new([]));
+            let saved = Some(Saving { saved, limit });
+            committer.order(Order::Commit { incarnation: 0, batch, cursors: Vec::new(), positions, saving: saved });
+            saving
+        };
+        let never_saved = commit(1, Duration::ZERO);
+        assert_eq!(committed.recv_timeout(limit), Ok(1));
+        drop(never_saved);
+        let saving = commit(2, limit);
+        assert!(committed.recv_timeout(Duration::from_millis(50)).is_err(), "the changes are not saved yet");
+        drop(saving);
+        assert_eq!(committed.recv_timeout(limit), Ok(2));
+        committer.close();
     }
 }

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::Receiver;
-
 use super::actor::Runtime;
 use super::cluster;
 use super::committer::{AtWork, Committer, NamedSink};
 use super::mailbox::{Message, Reporter};
 use super::manifest::{Manifest, SinkState};
-use super::orders::{Order, Room};
+use super::orders::{Order, Room, Saving};
 use super::rules::Stored;
 use super::settings::Settings;
 use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
@@ -221,8 +219,7 @@ impl Outputs {
         self.sinks.iter_mut().enumerate().filter_map(next).collect()
     }
 
-    /// Orders a commit. Its outcome goes to the driver's mailbox. If the changes of the batch are being saved, `saved` is
-    /// disconnected afterwards.
+    /// Orders a commit. Its outcome goes to the driver's mailbox. `saving` is set if the changes of the batch are being saved.
     ///
     /// Records for other machines commit first: no sink may have a batch whose plan only this machine knows (CL18).
     pub(crate) fn commit(
@@ -231,10 +228,10 @@ impl Outputs {
         batch: BatchTime,
         mut cursors: Vec<(usize, Cursor)>,
         positions: Vec<SourcePositions>,
-        saved: Option<Receiver<()>>,
+        saving: Option<Saving>,
     ) {
         cursors.sort_by_key(|(sink, _)| !self.is_for_records(*sink));
-        self.committer.order(Order::Commit { incarnation, batch, cursors, positions: positions.into(), saved });
+        self.committer.order(Order::Commit { incarnation, batch, cursors, positions: positions.into(), saving });
     }
 
     /// Returns what a checkpoint after the last computed batch stores about the sinks.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Sender;
 use millpond_state::{Frozen, SnapshotStore, StateStore};
 
 use super::accumulator_totals::Totals;
@@ -13,6 +13,7 @@ use super::checkpoint_writer::{CheckpointWriter, Write, WriteJob};
 use super::directory::Directory;
 use super::mailbox::{Mailbox, Message};
 use super::manifest::Manifest;
+use super::orders::Saving;
 use super::questions::Reading;
 use super::workers::{BatchRunner, Compute};
 use crate::stream::{AnyOperator, GraphParts, Readable};
@@ -23,6 +24,9 @@ use millpond_connector::time::BatchTime;
 
 /// Approximate maximum ratio of decoded state to file size, for small and well compressed values.
 const DECODED_TO_STORED: u64 = 16;
+
+/// Maximum time that a commit waits until the changes of the batch are saved, however long the batch took.
+const SAVE_LIMIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct ProgramState {
     pub(crate) directory: Directory,
@@ -186,11 +190,12 @@ impl ProgramState {
         Ok(())
     }
 
-    /// Returns a channel that is disconnected once the changes to be frozen next are saved.
-    pub(crate) fn expect_save(&mut self) -> Receiver<()> {
+    /// Prepares a commit to wait for the changes that are frozen next. It waits no longer than the batch was computed, because
+    /// a window may have changed ten times as much since the last freeze.
+    pub(crate) fn expect_save(&mut self, now: Instant) -> Saving {
         let (saving, saved) = crossbeam_channel::bounded(0);
         self.saving = Some(saving);
-        saved
+        Saving { saved, limit: self.computing_for(now).min(SAVE_LIMIT) }
     }
 
     /// Begins to save frozen changes, while their batch is still being committed.

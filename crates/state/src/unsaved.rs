@@ -1,0 +1,167 @@
+//! The changes of a partition between a freeze and their save. A freeze only sets them apart. Each is encoded before its key
+//! changes again, or by the thread that saves them, so their rows are the state at the freeze.
+//!
+//! Two flags take turns in marking changes, so that a freeze does not have to touch the changed entries.
+
+use crate::StateValue;
+use crate::error::Result;
+use crate::partition::Partition;
+use crate::rows::{Rows, split_stored};
+use crate::table::{DIRTY, Entry, OCCUPIED, STORED};
+use millpond_connector::codec;
+
+/// Maximum number of slots to look at, and of bytes to encode, before a waiting task gets the partition. In tests, a few keys
+/// are enough for several portions.
+const PORTION_SLOTS: usize = if cfg!(any(test, feature = "failpoints")) { 4 } else { 1024 };
+const PORTION_BYTES: usize = 64 << 10;
+
+/// Frozen changes of a partition, of which some are not encoded yet.
+pub(crate) struct Unsaved {
+    /// Number of the freeze.
+    freeze: u64,
+    /// The flag of entries that are not encoded yet.
+    flag: u8,
+    slots: Slots,
+    /// Number of slots that are done.
+    done: usize,
+    rows: Rows,
+    /// Whether a row has been decoded as a sample.
+    is_checked: bool,
+}
+
+enum Slots {
+    /// May contain duplicates, and slots that have no change any more.
+    Listed(Vec<u32>),
+    /// One sequential pass over the slab is faster than many random accesses.
+    All(usize),
+}
+
+impl Unsaved {
+    fn next(&self) -> Option<u32> {
+        match &self.slots {
+            Slots::Listed(slots) => slots.get(self.done).copied(),
+            Slots::All(count) => (self.done < *count).then_some(self.done as u32),
+        }
+    }
+
+    fn has(&self, flags: u8) -> bool {
+        flags & (OCCUPIED | self.flag) == OCCUPIED | self.flag
+    }
+
+    fn encode<V: StateValue>(&mut self, entry: &Entry<V>, schema_version: u32) -> Result<()> {
+        self.rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), schema_version)
+    }
+
+    /// Returns the allocated size in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let slots = match &self.slots {
+            Slots::Listed(slots) => slots.capacity() * size_of::<u32>(),
+            Slots::All(_) => 0,
+        };
+        slots + self.rows.memory_bytes()
+    }
+}
+
+/// Marks an entry as encoded.
+fn encoded<V>(entry: &mut Entry<V>, slot: u32, removed: &mut Vec<u32>) {
+    entry.flags = entry.flags & !DIRTY | STORED;
+    if entry.value.is_none() {
+        removed.push(slot);
+    }
+}
+
+impl<V: StateValue> Partition<V> {
+    /// Sets the changes since the last freeze apart, and encodes about as many as the last task has made. A freeze therefore
+    /// takes less time than its batch, and if it follows every batch, it leaves nothing for later.
+    pub(crate) fn freeze(&mut self, freeze: u64) -> Result<()> {
+        // Its flag is needed again.
+        self.encode_frozen()?;
+        let rows = Rows::with_capacity(self.dirty.len());
+        let entries = self.table.entries.len();
+        let slots = if self.dirty.len() > entries / 4 {
+            self.dirty.clear();
+            Slots::All(entries)
+        } else {
+            Slots::Listed(std::mem::take(&mut self.dirty))
+        };
+        self.unsaved.push(Unsaved { freeze, flag: self.dirty_flag, slots, done: 0, rows, is_checked: false });
+        self.dirty_flag ^= DIRTY;
+        while !self.encode_portion()?
+            && self.unsaved.last().is_some_and(|unsaved| unsaved.rows.len() <= self.task_changes)
+        {}
+        Ok(())
+    }
+
+    /// Encodes all frozen changes.
+    pub(crate) fn encode_frozen(&mut self) -> Result<()> {
+        while !self.encode_portion()? {}
+        Ok(())
+    }
+
+    /// Encodes the next frozen changes. Returns whether all are encoded.
+    pub(crate) fn encode_portion(&mut self) -> Result<bool> {
+        let Some(unsaved) = self.unsaved.last_mut() else { return Ok(true) };
+        let operator = &self.operator;
+        let limit_bytes = unsaved.rows.encoded_bytes() + PORTION_BYTES;
+        for _ in 0..PORTION_SLOTS {
+            let Some(slot) = unsaved.next().filter(|_| unsaved.rows.encoded_bytes() < limit_bytes) else { break };
+            let entry = &mut self.table.entries[slot as usize];
+            if unsaved.has(entry.flags) {
+                let outcome = unsaved.encode(entry, operator.schema.version);
+                outcome.map_err(|error| error.context(format_args!("operator `{}`", operator.name)))?;
+                encoded(entry, slot, &mut self.removed);
+            }
+            unsaved.done += 1;
+        }
+        let is_done = unsaved.next().is_none();
+        if !unsaved.is_checked {
+            unsaved.is_checked = unsaved.rows.first_value().is_some();
+            check_sample::<V>(&unsaved.rows, &operator.name)?;
+        }
+        self.report();
+        Ok(is_done)
+    }
+
+    /// Returns the rows of a freeze if all are encoded.
+    pub(crate) fn take_encoded(&mut self, freeze: u64) -> Option<Rows> {
+        let position = self.unsaved.iter().position(|unsaved| unsaved.freeze == freeze)?;
+        if self.unsaved[position].next().is_some() {
+            return None;
+        }
+        let rows = self.unsaved.remove(position).rows;
+        self.report();
+        Some(rows)
+    }
+
+    /// Encodes the frozen value of a key before it changes.
+    #[inline(never)]
+    pub(crate) fn keep_frozen(&mut self, slot: u32) {
+        let Some(unsaved) = self.unsaved.last_mut() else { return };
+        let entry = &mut self.table.entries[slot as usize];
+        match unsaved.encode(entry, self.operator.schema.version) {
+            Ok(()) => encoded(entry, slot, &mut self.removed),
+            // The task cannot be committed any more.
+            Err(error) => self.operator.poison(&error),
+        }
+    }
+
+    /// Like `keep_frozen`, but after the change. `undo_bytes` contains the encoded frozen value from `start` on.
+    pub(crate) fn keep_frozen_bytes(&mut self, slot: u32, start: usize) {
+        let Some(unsaved) = self.unsaved.last_mut() else { return };
+        let entry = &mut self.table.entries[slot as usize];
+        let (key, payload) = (entry.key.as_bytes(), &self.undo_bytes[start..]);
+        match unsaved.rows.push_encoded(entry.shard, key, payload, self.operator.schema.version) {
+            // The frozen value exists, whatever the visit has made of it.
+            Ok(()) => entry.flags = entry.flags & !DIRTY | STORED,
+            Err(error) => self.operator.poison(&error),
+        }
+    }
+}
+
+/// Decodes a sample row and encodes it again (H16). A value that does not survive the round trip must not be committed.
+pub(crate) fn check_sample<V: StateValue>(rows: &Rows, operator: &str) -> Result<()> {
+    let Some(stored) = rows.first_value() else { return Ok(()) };
+    let (_, payload) = split_stored(stored)?;
+    Ok(codec::check_bytes_round_trip::<V>(payload)
+        .map_err(|error| error.context(format_args!("operator `{operator}`")))?)
+}
