@@ -60,10 +60,6 @@ example-service: setup-test ## the chaos suite on the service of fault-injection
 example-postgres-to-delta: setup-test ## joins a stream with a Postgres table, and writes a Delta table
 	$(CARGO) run -p millpond-postgres --example postgres_to_delta
 
-bench-postgres-changes: setup-build ## changes from Postgres into keyed state; DATABASE=postgres://localhost/test
-	cp Cargo.lock benches/postgres-changes/
-	$(CARGO) run --release --target-dir "$${CARGO_TARGET_DIR:-target}" --manifest-path benches/postgres-changes/Cargo.toml -- "$(DATABASE)"
-
 chaos-postgres-changes: setup-test ## kills a pipeline that captures a Postgres table, 300 times
 	MILLPOND_KILLS=300 $(LINT) $(CARGO) test --workspace --all-features --test capture -- --nocapture after_kills
 

@@ -7,8 +7,8 @@ use clap::{Parser, Subcommand};
 use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
-    Failure, batchwise, checkpoint, event_count, kafka_latency, kafka_throughput, keyed_count, kill, postgres, reads,
-    recover, resident, timeouts, wal, window,
+    Failure, batchwise, checkpoint, event_count, kafka_latency, kafka_throughput, keyed_count, kill, postgres,
+    postgres_changes, reads, recover, resident, timeouts, wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -68,6 +68,8 @@ enum Workload {
     Reads(reads::Options),
     /// Write rows to a Postgres table.
     Postgres(postgres::Options),
+    /// Bring the rows and changes of a Postgres table into keyed state.
+    PostgresChanges(postgres_changes::Options),
     /// Sum each key over a sliding window and output all keys at each batch, with or without an inverse function.
     Window(window::Options),
     /// The process that the Kafka workloads start.
@@ -98,6 +100,7 @@ impl Arguments {
                 Workload::Window(options) => window::run(options, directory.path())?,
                 Workload::Recover(options) => recover::run(options, directory.path())?,
                 Workload::Postgres(options) => postgres::run(options, directory.path())?,
+                Workload::PostgresChanges(options) => postgres_changes::run(options, directory.path())?,
                 Workload::Reads(options) => reads::run(options, directory.path())?,
                 Workload::Kill(options) => kill::run(options, directory.path())?,
                 Workload::Pipeline(pipeline) => return pipeline.run(),

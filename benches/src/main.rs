@@ -17,6 +17,7 @@ mod keyed_count;
 mod kill;
 mod pipeline;
 mod postgres;
+mod postgres_changes;
 mod reads;
 mod recover;
 mod report;
