@@ -434,6 +434,10 @@ impl Machine {
             Phase::Recovering { draining: true } => Phase::Draining { drained: false },
             _ => Phase::Live,
         };
+        if committed > self.committed {
+            // Only the answer to a commit was lost.
+            (self.attempts, self.recoveries) = (0, 0);
+        }
         self.snapshot = snapshot;
         self.committed = committed;
         self.reached = self.reached.max(committed);

@@ -246,6 +246,16 @@ fn recoveries_in_a_row_without_a_commit_end_the_context() {
 }
 
 #[test]
+fn a_commit_that_only_its_recovery_learns_of_ends_a_row_of_recoveries() {
+    let mut machine = machine(10);
+    for batch in (1000..=5000).step_by(1000) {
+        machine.handle(planned(batch));
+        assert_eq!(machine.handle(failure(None, 0)), [Command::Recover], "batch {batch}");
+        machine.handle(Event::Recovered { snapshot: T(0), committed: T(batch) });
+    }
+}
+
+#[test]
 fn a_clock_that_is_set_back_does_not_plan_a_batch_twice() {
     let mut machine =
         Machine::new(schedule(10), T(2000), T(2000), [Planned { first: T(3000), last: T(3000), records: 0 }]);
