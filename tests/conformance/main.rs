@@ -3,6 +3,7 @@
 
 mod accumulators;
 mod changed_programs;
+mod chunks;
 mod cluster;
 mod console;
 mod crashes;

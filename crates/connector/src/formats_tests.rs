@@ -136,3 +136,21 @@ fn the_hashes_are_those_of_released_cursors() {
     assert_eq!(digest.chain(5, BatchTime::from_ms(3000)), DIGEST_CHAIN);
     assert_eq!(plan().chain_from(5), PLAN_CHAIN);
 }
+
+const DATUM: &str = "\
+8b 10                                            # a record, and the length of its names
+4f 72 64 65 72 00 63 61 72 64 00 63 65 6e 74 73  # Order, card, cents
+85 01 61                                         # the text a
+88 02                                            # a list of two
+83 f0 01                                         # 120
+80                                               # null";
+
+#[test]
+fn a_datum_is_written_as_the_page_says() {
+    use crate::datum::{Token, Writer};
+
+    let mut writer = Writer::default();
+    let tokens = [Token::Record("Order\0card\0cents"), Token::Text("a"), Token::List(2), Token::Int(120), Token::Null];
+    tokens.into_iter().for_each(|token| writer.token(token));
+    check("a datum", writer.finish().as_bytes(), DATUM);
+}

@@ -138,7 +138,16 @@ pub fn call<R>(place: Place, run: impl FnOnce() -> R) -> Result<R> {
     }
 }
 
+/// Makes the surrounding [`call`] return `error`, from a function whose signature has no room for one.
+pub fn fail(error: Error) -> ! {
+    resume_unwind(Box::new(error))
+}
+
 fn panicked(place: Place, panic: Box<dyn Any + Send>) -> Error {
+    let panic = match panic.downcast::<Error>() {
+        Ok(error) => return *error,
+        Err(panic) => panic,
+    };
     let text = text_of(panic);
     let call = place.call();
     let at = if call.is_empty() { String::new() } else { format!(" in `{call}`") };

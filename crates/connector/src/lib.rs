@@ -13,6 +13,7 @@ pub mod cluster;
 pub mod codec;
 #[doc(hidden)]
 pub mod controls;
+pub mod datum;
 pub mod error;
 pub mod failpoints;
 pub mod files;
@@ -29,6 +30,7 @@ pub mod source;
 mod task;
 pub mod time;
 
+pub use datum::Datum;
 pub use error::{BoxError, Error, ErrorKind, Result};
 pub use size::{gibibytes, mebibytes};
 pub use time::{BatchTime, milliseconds, minutes, seconds};

@@ -13,8 +13,8 @@
 #![doc = include_str!("../features.md")]
 
 pub use millpond_connector::{
-    BatchTime, BoxError, Error, ErrorKind, Result, batch, failpoints, gibibytes, mebibytes, milliseconds, minutes,
-    seconds,
+    BatchTime, BoxError, Datum, Error, ErrorKind, Result, batch, datum, failpoints, gibibytes, mebibytes, milliseconds,
+    minutes, seconds,
 };
 pub use millpond_engine::{
     Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Difference,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::Path;
+#[cfg(feature = "parquet")]
 use std::sync::Arc;
 
 use millpond_connector::Result;
@@ -21,6 +22,7 @@ pub(crate) trait Table: fmt::Debug + Send + Sync {
     fn name(&self) -> &str;
 
     /// Returns the description of the columns, with which staged files begin.
+    #[cfg(feature = "tables")]
     fn description(&self) -> Result<Arc<[u8]>>;
 
     /// Returns the files below the table's location, over a client of their own.

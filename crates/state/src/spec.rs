@@ -17,7 +17,7 @@ type Migrate<V> = Box<dyn Fn(&[u8]) -> Result<V> + Send + Sync>;
 ///
 /// ```
 /// use millpond_state::OperatorSpec;
-/// let plain = OperatorSpec::<u64>::new("counts", "update_state_by_key").hidden(true);
+/// let plain = OperatorSpec::<u64>::new("counts", "update_state_by_key").hidden(true).declared_type(None);
 /// let migrated = OperatorSpec::<i64>::new("counts", "update_state_by_key").schema(2, |old: u64| old as i64);
 ///
 /// // Version 1 had smaller counts, and before that, another kind of operator had stored them.
@@ -37,6 +37,8 @@ pub struct OperatorSpec<V> {
     pub(crate) is_served: bool,
     /// Whether tools leave out the keys and values.
     pub(crate) is_hidden: bool,
+    /// What the values are, if their structure does not show it.
+    pub(crate) declared_type: Option<String>,
     /// By stored kind and version: the type that a migration reads, and its position in `conversions`. A map of the
     /// functions themselves would be compiled for each type of state.
     migrations: BTreeMap<(String, u32), (Describe, usize)>,
@@ -53,6 +55,7 @@ impl<V: StateValue> OperatorSpec<V> {
             keys: None,
             is_served: false,
             is_hidden: false,
+            declared_type: None,
             migrations: BTreeMap::new(),
             conversions: Vec::new(),
         }
@@ -69,6 +72,14 @@ impl<V: StateValue> OperatorSpec<V> {
     #[must_use]
     pub fn hidden(mut self, is_hidden: bool) -> Self {
         self.is_hidden = is_hidden;
+        self
+    }
+
+    /// Records a description of the values, for a type such as `Datum` whose structure says nothing about them. Opening the operator
+    /// fails if the stored state has another description under the same schema version.
+    #[must_use]
+    pub fn declared_type(mut self, description: Option<String>) -> Self {
+        self.declared_type = description;
         self
     }
 

@@ -10,7 +10,7 @@ use crate::live::LiveDirectory;
 use crate::migrate::migrate;
 use crate::operator::{Operator, OperatorCore};
 use crate::options::StoreOptions;
-use crate::schema::{Schema, TRACER, shape_of};
+use crate::schema::{Schema, TRACER, shape_of, with_declared};
 use crate::shared::Shared;
 use crate::snapshot::{OperatorRecord, Snapshot};
 use crate::spec::OperatorSpec;
@@ -185,7 +185,8 @@ impl StateStore {
         let shared = &self.inner.shared;
         shared.check_poison()?;
         let shape = shape_of::<V>();
-        let schema = Schema { version: spec.version, shape: shape.text, tracer: TRACER };
+        let text = with_declared(shape.text, spec.declared_type.as_deref());
+        let schema = Schema { version: spec.version, shape: text, tracer: TRACER };
         // No checkpoint may happen between the creation of the column family and of its record.
         let mut checkpoints = lock(&self.inner.checkpoints);
         let mut operators = lock(&self.inner.operators);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::DStream;
 use crate::rdd::Key;
+use millpond_connector::error::BoxError;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Pairs each record with its key.
@@ -91,6 +92,23 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         mapped.in_scope(scope)
     }
 
+    /// Like [`map_values`](Self::map_values), for a chunk of consecutive values at a time, as in
+    /// [`try_map_chunks`](Self::try_map_chunks). The task fails unless the function returns one result for each value.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(texts: DStream<'_, (u32, String)>) -> DStream<'_, (u32, u64)> {
+    /// texts.try_map_value_chunks(|texts| texts.iter().map(|text| text.parse::<u64>()).collect())
+    /// # }
+    /// ```
+    pub fn try_map_value_chunks<U: Send + 'static, E: Into<BoxError>>(
+        self,
+        f: impl Fn(Vec<V>) -> Result<Vec<U>, E> + Send + Sync + 'static,
+    ) -> DStream<'g, (K, U)> {
+        let scope = self.scope.clone();
+        self.try_map_chunks(move |pairs| map_seconds(pairs, &f)).in_scope(scope)
+    }
+
     /// Maps each value to any number of values with the same key. The function must be deterministic.
     ///
     /// ```
@@ -141,4 +159,17 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         });
         combined.in_scope(scope)
     }
+}
+
+/// Replaces the second parts of pairs by what `f` makes of them all.
+pub(super) fn map_seconds<A, B, U, E: Into<BoxError>>(
+    pairs: Vec<(A, B)>,
+    f: &impl Fn(Vec<B>) -> Result<Vec<U>, E>,
+) -> Result<Vec<(A, U)>, BoxError> {
+    let (firsts, seconds): (Vec<A>, Vec<B>) = pairs.into_iter().unzip();
+    let results = f(seconds).map_err(Into::into)?;
+    if results.len() != firsts.len() {
+        return Err(format!("it has returned {} results for {} values", results.len(), firsts.len()).into());
+    }
+    Ok(firsts.into_iter().zip(results).collect())
 }

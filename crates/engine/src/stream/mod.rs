@@ -26,6 +26,7 @@ mod source;
 mod state;
 mod table;
 mod update;
+mod updates;
 mod upstream;
 mod window;
 
@@ -36,7 +37,6 @@ use std::time::Duration;
 use self::scope::Scope;
 use crate::rdd::Rdd;
 use millpond_connector::error::Result;
-use millpond_connector::source::Division;
 
 pub use as_table::{Difference, MaterializedTable};
 pub use epoch::Epoch;
@@ -46,7 +46,7 @@ pub use map_with_state::State;
 pub use parts::PartInfo;
 pub use remember::Slices;
 pub use table::{Table, TableRow};
-pub use update::Values;
+pub use updates::{Updated, Updates, Values};
 
 pub(crate) use as_table::TABLE;
 pub(crate) use fingerprint::Fingerprint;
@@ -90,7 +90,7 @@ pub struct DStream<'g, T> {
     /// Which records a task of a cluster has.
     scope: Scope,
     /// The source's number and division, if this is the direct output of a source.
-    source: Option<(usize, Division)>,
+    source: Option<source::FromSource>,
     /// The operator, if this is the direct output of a stateful operator.
     pub(crate) operator: Option<Arc<dyn AnyOperator>>,
 }

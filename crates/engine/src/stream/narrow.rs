@@ -214,11 +214,13 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self,
         f: impl Fn(Vec<T>) -> Result<Vec<U>, E> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        let f = Arc::new(f);
-        self.apply("try_map_chunks", move |rdd, label, _| {
+        let (f, source) = (Arc::new(f), self.source);
+        let mapped = self.apply("try_map_chunks", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.narrow(label, move |chunk, out| in_chunks(f(chunk).map_err(failed)?, out)))
-        })
+        });
+        // It can be the decoder of a source, and `event_time` can follow.
+        DStream { source, ..mapped }
     }
 
     /// Reduces the number of partitions of each batch to at most `partitions` (at least one), without a shuffle.

@@ -172,8 +172,17 @@ impl<S: Source> AnySource for Typed<S> {
     }
 }
 
+/// The source whose partitions a stream has.
+#[derive(Clone, Copy)]
+pub(super) struct FromSource {
+    pub(super) number: usize,
+    pub(super) division: Division,
+    /// [`input_parts`] for the type of its records.
+    pub(super) parts: fn(&super::BatchRun, usize) -> Result<Vec<InputPart>>,
+}
+
 /// Returns what a batch has of each partition of a source.
-pub(super) fn input_parts<T: 'static>(run: &super::BatchRun, source: usize) -> Result<Vec<InputPart>> {
+fn input_parts<T: 'static>(run: &super::BatchRun, source: usize) -> Result<Vec<InputPart>> {
     let partitions = partitions_of::<T>(&run.inputs[source]);
     let partitions =
         partitions.ok_or_else(|| Error::new(ErrorKind::Restart, "a source was given input of another type"))?;
@@ -219,7 +228,7 @@ impl<'g> Graph<'g> {
             let refused = refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
             Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions: input.to_vec(), refused }))
         });
-        stream.source = Some((number, division));
+        stream.source = Some(FromSource { number, division, parts: input_parts::<S::Item> });
         if division == Division::Keys {
             stream.scope = Scope::CoPartitioned;
         }
@@ -243,7 +252,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn split_malformed(self) -> (DStream<'g, T>, DStream<'g, MalformedRecord>) {
-        let Some(refused) = self.source.and_then(|(number, _)| self.graph.split_malformed(number)) else {
+        let Some(refused) = self.source.and_then(|source| self.graph.split_malformed(source.number)) else {
             self.graph.fail(format!(
                 "split_malformed() on `{}`: it has to be called once, on what graph.source() returned",
                 self.label

@@ -1,76 +1,18 @@
 //! `update_state_by_key`: one call per key and batch, with the key's state and all its new values.
 
 use millpond_connector::codec;
-use std::iter::Sum;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_state::{KeyBlock, PartitionGuard};
 
 use super::DStream;
 use super::state::{Gathered, KeyedBatch, StagedState, Times};
+use super::updates::{END, Group, Updated, Updates, Values};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
 use millpond_connector::time::BatchTime;
-
-/// The new values of one key in one batch, in record order.
-#[derive(Debug)]
-pub struct Values<'a, V> {
-    all: &'a mut [Option<V>],
-    /// For each value, the index of the next value of the same key; `END` after the last.
-    next: &'a [u32],
-    at: u32,
-}
-
-const END: u32 = u32::MAX;
-
-impl<V> Values<'_, V> {
-    /// Returns the sum of the remaining values. Unlike `Iterator::sum`, it needs no type annotation.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(ones: DStream<'_, (String, u64)>) -> DStream<'_, (String, u64)> {
-    /// ones.update_active_by_key("counts", |ones, count| Some(count.unwrap_or(0) + ones.sum()))
-    /// # }
-    /// ```
-    pub fn sum(self) -> V
-    where
-        V: Sum,
-    {
-        Iterator::sum(self)
-    }
-
-    /// Returns whether no values remain. `update_state_by_key` also visits keys without new values.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(visits: DStream<'_, (String, u64)>) -> DStream<'_, (String, u32)> {
-    /// // For each user: the number of batches since the last visit, up to 100.
-    /// visits.update_state_by_key("absent", |visits, absent: Option<u32>| match visits.is_empty() {
-    ///     true => absent.map(|batches| batches + 1).filter(|batches| *batches <= 100),
-    ///     false => Some(0),
-    /// })
-    /// # }
-    /// ```
-    pub fn is_empty(&self) -> bool {
-        self.at == END
-    }
-}
-
-impl<V> Iterator for Values<'_, V> {
-    type Item = V;
-
-    #[inline]
-    fn next(&mut self) -> Option<V> {
-        if self.at == END {
-            return None;
-        }
-        let at = self.at as usize;
-        self.at = self.next[at];
-        self.all[at].take()
-    }
-}
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Keeps a state per key. For each batch, including empty ones, it calls `f(new values, old state)` once for every
@@ -96,7 +38,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     where
         K: Clone,
     {
-        self.update(name, "update_state_by_key", true, move |_, _, values, state| f(values, state))
+        self.update_state_by_key_with(name, move |_, _, values, state| f(values, state))
     }
 
     /// Like [`update_state_by_key`](Self::update_state_by_key), but visits and outputs only keys with new values in the
@@ -117,8 +59,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
-        // Checkpoints contain this kind, so it keeps the name that the method had in version 0.1.
-        self.update(name, "update_touched_by_key", false, move |_, _, values, state| f(values, state))
+        self.update_active_by_key_with(name, move |_, _, values, state| f(values, state))
     }
 
     /// Folds the values of each key into a state that starts as `initial`. Outputs the keys with new values in the batch, each with its
@@ -161,7 +102,14 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(BatchTime, &K, Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
-        self.update(name, "update_state_by_key", true, f)
+        self.graph.needs_every_batch();
+        let f = Arc::new(f);
+        let for_others = f.clone();
+        let functions = Functions {
+            active: Box::new(move |time, updates| updates.apply(|key, values, state| Ok(f(time, key, values, state)))),
+            others: Some(Box::new(move |time, key, state| for_others(time, key, Values::none(), state))),
+        };
+        self.update(name, "update_state_by_key", functions)
     }
 
     /// Like [`update_active_by_key`](Self::update_active_by_key), with the batch time and the key:
@@ -179,33 +127,62 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(BatchTime, &K, Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
-        self.update(name, "update_touched_by_key", false, f)
+        self.update_active_by_key_in_chunks(name, move |time, updates| {
+            updates.apply(|key, values, state| Ok(f(time, key, values, state)))
+        })
     }
 
-    fn update<S: Value>(
+    /// Like [`update_active_by_key`](Self::update_active_by_key), but calls `f` once for about a thousand keys, and lets it fail.
+    ///
+    /// Use it if updates need something that is expensive to get, such as a lock or an interpreter. The states must not depend on
+    /// which keys share a chunk. An error undoes the changes of the task, and fails it.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// use std::sync::{Arc, Mutex};
+    ///
+    /// # struct Scorer;
+    /// # impl Scorer { fn score(&mut self, old: Option<f64>, cents: u64) -> millpond::Result<f64> { Ok(0.0) } }
+    /// # fn f(payments: DStream<'_, (String, u64)>, scorer: Arc<Mutex<Scorer>>) -> DStream<'_, (String, f64)> {
+    /// payments.update_active_by_key_in_chunks("risks", move |_time, updates| {
+    ///     let mut scorer = scorer.lock().expect("no scorer has panicked");
+    ///     updates.apply(|_card, cents, risk| scorer.score(risk, cents.sum()).map(Some))
+    /// })
+    /// # }
+    /// ```
+    pub fn update_active_by_key_in_chunks<S: Value>(
         self,
         name: &str,
-        kind: &'static str,
-        all_keys: bool,
-        f: impl Fn(BatchTime, &K, Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
+        f: impl Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
-        if all_keys {
-            self.graph.needs_every_batch();
-        }
+        // Checkpoints contain this kind, so it keeps the name that the method had in version 0.1.
+        self.update(name, "update_touched_by_key", Functions { active: Box::new(f), others: None })
+    }
+
+    fn update<S: Value>(self, name: &str, kind: &'static str, f: Functions<K, V, S>) -> DStream<'g, (K, S)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
         let scope = self.scope.clone();
         let updated = self.keyed_operator(name, kind, false, move |batch, _| {
-            Ok(UpdateRdd { batch, all_keys, f: f.clone(), scratch: scratch.clone() })
+            Ok(UpdateRdd { batch, f: f.clone(), scratch: scratch.clone() })
         });
         updated.in_scope(scope)
     }
 }
 
+type UpdateActive<K, V, S> = dyn Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync;
+type UpdateOther<K, S> = dyn Fn(BatchTime, &K, Option<S>) -> Option<S> + Send + Sync;
+
+struct Functions<K, V, S: Value> {
+    /// For the keys with new values.
+    active: Box<UpdateActive<K, V, S>>,
+    /// For all other keys, if the operator visits them.
+    others: Option<Box<UpdateOther<K, S>>>,
+}
+
 /// Computes the state after a batch from the state before it.
-struct UpdateRdd<K, V, S: Value, F> {
+struct UpdateRdd<K, V, S: Value> {
     batch: KeyedBatch<K, V, S>,
-    all_keys: bool,
-    f: Arc<F>,
+    f: Arc<Functions<K, V, S>>,
     scratch: Arc<Scratch>,
 }
 
@@ -223,12 +200,6 @@ struct Groups {
     /// Indexed by group: its slot, its first and its last value.
     groups: Vec<Group>,
     next: Vec<u32>,
-}
-
-struct Group {
-    slot: millpond_state::Slot,
-    first: u32,
-    last: u32,
 }
 
 impl Scratch {
@@ -268,13 +239,7 @@ impl Groups {
     }
 }
 
-impl<K, V, S, F> Compute<(K, S)> for UpdateRdd<K, V, S, F>
-where
-    K: Key,
-    V: Send + 'static,
-    S: Value,
-    F: Fn(BatchTime, &K, Values<'_, V>, Option<S>) -> Option<S> + Send + Sync,
-{
+impl<K: Key, V: Send + 'static, S: Value> Compute<(K, S)> for UpdateRdd<K, V, S> {
     fn partitions(&self) -> usize {
         self.batch.exchange.readers()
     }
@@ -301,13 +266,7 @@ where
     }
 }
 
-impl<K, V, S, F> UpdateRdd<K, V, S, F>
-where
-    K: Key,
-    V: Send + 'static,
-    S: Value,
-    F: Fn(BatchTime, &K, Values<'_, V>, Option<S>) -> Option<S> + Send + Sync,
-{
+impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
     fn update(
         &self,
         partition: usize,
@@ -346,30 +305,31 @@ where
         state.load_misses()?;
 
         let room = chunk_len::<(K, S)>();
-        let mut made = Vec::with_capacity(room.min(keys.len()));
-        let mut checked = false;
+        let (mut keys, mut is_checked) = (keys.into_iter(), false);
         // When every key is visited, collect them during the visit: changed states may not be readable afterwards.
-        let mut gathered = (self.all_keys && self.batch.snapshots.is_some())
+        let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some())
             .then(|| Gathered::new(&self.batch.label, self.batch.env.partitions));
-        for (group, key) in groups.groups.iter().zip(keys) {
-            let new = Values { all: &mut values, next: &groups.next, at: group.first };
-            let stored = state.get_mut(group.slot);
-            let updated = (self.f)(task.batch, &key, new, stored.take());
-            if let Some(updated) = &updated {
-                super::state::check_first(&mut checked, updated, &self.batch.label)?;
-                if let Some(gathered) = &mut gathered {
-                    gathered.add(&encoded(&key)?, updated.clone())?;
-                }
-                made.push((key, updated.clone()));
+        for chunk in groups.groups.chunks(room) {
+            let updates = Updates {
+                groups: chunk,
+                keys: &mut keys,
+                values: &mut values,
+                next: &groups.next,
+                state: &mut state,
+                label: &self.batch.label,
+                is_checked: &mut is_checked,
+            };
+            let Updated(made) = (self.f.active)(task.batch, updates)?;
+            if let Some(gathered) = &mut gathered {
+                made.iter().try_for_each(|(key, updated)| gathered.add(&encoded(key)?, updated.clone()))?;
             }
-            *stored = updated;
-            if made.len() == room {
-                out(std::mem::replace(&mut made, chunk()))?;
+            if !made.is_empty() {
+                out(made)?;
                 task.enter(&self.batch.label);
             }
         }
-        if self.all_keys {
-            let mut none: [Option<V>; 0] = [];
+        let mut made = Vec::new();
+        if let Some(update) = &self.f.others {
             let touched =
                 |slot: millpond_state::Slot| groups.of_slot.get(slot.index()).is_some_and(|&group| group != 0);
             state.visit_all(|visited| {
@@ -377,8 +337,7 @@ where
                     return Ok(());
                 }
                 let key: K = codec::decode(visited.key())?;
-                let no_values = Values { all: &mut none, next: &[], at: END };
-                let updated = (self.f)(task.batch, &key, no_values, visited.take());
+                let updated = update(task.batch, &key, visited.take());
                 if let Some(updated) = &updated {
                     if let Some(gathered) = &mut gathered {
                         gathered.add(visited.key(), updated.clone())?;

@@ -5,6 +5,7 @@ mod structure;
 
 use std::cell::Cell;
 
+use millpond_connector::Datum;
 use serde::ser::{Error as _, SerializeMap, SerializeSeq, SerializeTuple};
 use serde::{Serialize, Serializer};
 
@@ -221,6 +222,9 @@ impl Serialize for Part<'_> {
             }
             Type::Map(of) => self.map(&of.0, &of.1, to),
             Type::Tuple(types) => self.tuple(types, to),
+            Type::Named(number) if self.structure.datum == Some(*number) => {
+                Datum::from_bytes(self.take(self.length()?)?).serialize(to)
+            }
             Type::Named(number) => match &self.structure.definitions[*number] {
                 Body::Struct(fields) => Content { part: self, fields }.serialize(to),
                 Body::Enum(variants) => {
@@ -349,6 +353,14 @@ mod tests {
                 "nothing": null,
             })
         );
+    }
+
+    #[test]
+    fn a_datum_is_shown_as_its_value() {
+        let document = json!({ "card": "a", "cents": [120, 0.5] });
+        let datum: Datum = serde_json::from_value(document.clone()).unwrap();
+        assert_eq!(shown(&datum), document);
+        assert_eq!(shown(&(7, Some(datum), Datum::from("text"))), json!([7, document, "text"]));
     }
 
     #[test]

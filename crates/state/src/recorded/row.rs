@@ -58,7 +58,7 @@ impl Structure {
                 !matches!(map.0, Type::Leaf(_))
                     || matches!(map.0, Type::Leaf(Leaf::Unit | Leaf::Bool | Leaf::F32 | Leaf::F64 | Leaf::Bytes))
             }
-            Type::Named(number) => self.free_form[*number],
+            Type::Named(number) => self.free_form[*number] || self.datum == Some(*number),
             _ => false,
         }
     }

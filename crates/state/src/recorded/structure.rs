@@ -1,8 +1,9 @@
 //! The structure of a type, parsed from its text in the manifest.
 
+use millpond_connector::datum;
 use serde::de::DeserializeOwned;
 
-use crate::schema::{NAME_ONLY, shape_of};
+use crate::schema::{NAME_ONLY, shape_of, split_declared};
 
 /// A type in a [`Structure`].
 #[derive(Clone, Debug, PartialEq)]
@@ -80,6 +81,8 @@ pub struct Structure {
     pub(crate) definitions: Vec<Body>,
     /// The definitions whose values are [free in their form](Structure::is_free_form).
     pub(super) free_form: Vec<bool>,
+    /// The definition of [`Datum`](millpond_connector::Datum), whose bytes have a structure of their own.
+    pub(super) datum: Option<usize>,
 }
 
 impl Structure {
@@ -129,7 +132,7 @@ impl Structure {
         if text.ends_with(NAME_ONLY) {
             return None;
         }
-        let mut parser = Parser { rest: text, definitions: Vec::new() };
+        let mut parser = Parser { rest: split_declared(text).0, definitions: Vec::new() };
         // The root type is shown inline if it has a definition.
         let root = match parser.word() {
             word if !word.is_empty() && leaf(word).is_none() && !parser.rest[word.len()..].starts_with('<') => {
@@ -142,9 +145,10 @@ impl Structure {
         while parser.skip("; ") {
             parser.definition()?;
         }
+        let datum = parser.definitions.iter().position(|(name, _)| *name == datum::TYPE_NAME);
         let definitions: Vec<Body> = parser.definitions.into_iter().map(|(_, body)| body).collect::<Option<_>>()?;
         let free_form = super::row::free_form(&definitions);
-        parser.rest.is_empty().then_some(Structure { root, definitions, free_form })
+        parser.rest.is_empty().then_some(Structure { root, definitions, free_form, datum })
     }
 }
 

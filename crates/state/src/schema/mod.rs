@@ -23,6 +23,9 @@ pub(crate) const TRACER: u32 = 2;
 /// Suffix after the type's name if nothing of it could be traced.
 pub(crate) const NAME_ONLY: &str = " (not traced)";
 
+/// Precedes the type that a program declares for values whose structure does not show it.
+const DECLARED: &str = " declared as ";
+
 /// Maximum length of a structure's text in bytes. Longer texts are truncated and end with a checksum.
 const TEXT_LIMIT_BYTES: usize = 16 << 10;
 
@@ -41,13 +44,28 @@ pub struct Schema {
 impl Schema {
     /// Whether the recorded structure matches a type of this program, whose text is `wanted`.
     pub(crate) fn is_of(&self, wanted: &str, describe: Describe) -> bool {
-        self.shape == wanted || self.tracer != TRACER && self.shape == describe(self.tracer)
+        let ((recorded, was), (wanted, is)) = (split_declared(&self.shape), split_declared(wanted));
+        let has_structure = recorded == wanted || self.tracer != TRACER && recorded == describe(self.tracer);
+        has_structure && was.zip(is).is_none_or(|(was, is)| was == is)
     }
 
     /// Whether only the type's name is recorded. A migration cannot refer to that type, because the current type has
     /// its name.
     pub(crate) fn is_name_only(&self) -> bool {
         self.shape.ends_with(NAME_ONLY)
+    }
+}
+
+/// Returns the traced structure in a text, and the declared type if it has one.
+pub(crate) fn split_declared(text: &str) -> (&str, Option<&str>) {
+    text.split_once(DECLARED).map_or((text, None), |(traced, declared)| (traced, Some(declared)))
+}
+
+/// Appends a declared type to the text of a structure.
+pub(crate) fn with_declared(traced: String, declared: Option<&str>) -> String {
+    match declared {
+        Some(declared) => shortened(format!("{traced}{DECLARED}{declared}")),
+        None => traced,
     }
 }
 

@@ -33,12 +33,12 @@ pub use watermarks::Watermarks;
 pub(crate) use watermarks::{InputPart, Reading};
 pub use window::{Window, Windowed};
 
-use super::source::{NoInput, input_parts};
+use super::source::{FromSource, NoInput};
 use super::{BatchRun, DStream, Graph};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
 use late::Lates;
-use millpond_connector::error::Result;
+use millpond_connector::error::{BoxError, Result};
 use millpond_connector::sink::EncodedSink;
 use millpond_connector::source::Division;
 use progress::{InputKind, Readings};
@@ -118,7 +118,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Gives each record the time at which it happened, in milliseconds since the Unix epoch.
     ///
     /// `name` is the place of the watermark in checkpoints. Must be called directly on what [`Graph::source`](super::Graph::source)
-    /// returned, because the watermark follows each partition of the source.
+    /// returned, because the watermark follows each partition of the source. Only [`try_map_chunks`](Self::try_map_chunks) may stand
+    /// between them.
     ///
     /// ```
     /// # use millpond::{prelude::*, event::Watermarks};
@@ -140,7 +141,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         watermarks: Watermarks,
     ) -> EventStream<'g, T> {
         let name = self.graph.name(name, "event_time", &watermarks.describe(), &self.upstream);
-        let Some((source, division)) = self.source else {
+        let Some(FromSource { number: source, division, parts }) = self.source else {
             self.graph.fail(format!(
                 "event_time of `{}`: it has to be called directly on what graph.source() returned",
                 self.label
@@ -156,7 +157,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             // After downtime, a batch can leave a source out. That must not look like a task without partitions.
             let is_unknown = run.is_missed || (has_partitions && run.inputs[source].is::<NoInput>());
             let interval_ms = (!is_unknown).then_some(run.env.interval_ms);
-            run.once(memo, || Ok(Arc::new(Reading::new(input_parts::<T>(run, source)?, interval_ms))))
+            run.once(memo, || Ok(Arc::new(Reading::new(parts(run, source)?, interval_ms))))
         };
         let (node, label, time_ms) = (self.node(), name.clone(), Arc::new(time_ms));
         let upstream = self.as_upstream().operator(name.clone());
@@ -278,6 +279,22 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// ```
     pub fn map<U: Send + 'static>(self, f: impl Fn(T) -> U + Send + Sync + 'static) -> EventStream<'g, U> {
         self.apply(|records| records.map(move |(time_ms, record)| (time_ms, f(record))))
+    }
+
+    /// Like [`map`](Self::map), for a chunk of consecutive records at a time, as in [`DStream::try_map_chunks`]. The task fails
+    /// unless the function returns one result for each record.
+    ///
+    /// ```
+    /// # use millpond::event::EventStream;
+    /// # fn f(texts: EventStream<'_, String>) -> EventStream<'_, u64> {
+    /// texts.try_map_chunks(|texts| texts.iter().map(|text| text.parse::<u64>()).collect())
+    /// # }
+    /// ```
+    pub fn try_map_chunks<U: Send + 'static, E: Into<BoxError>>(
+        self,
+        f: impl Fn(Vec<T>) -> Result<Vec<U>, E> + Send + Sync + 'static,
+    ) -> EventStream<'g, U> {
+        self.apply(|records| records.try_map_chunks(move |timed| super::keyed::map_seconds(timed, &f)))
     }
 
     /// Like [`map`](EventStream::map), with the time of the record in milliseconds.

@@ -2,7 +2,7 @@
 
 use std::any::{Any, TypeId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 
 use millpond_connector::codec;
 use millpond_state::{KeyBytes, Operator, OperatorSpec};
@@ -61,12 +61,15 @@ impl Readable {
 pub(crate) struct Access {
     is_served: AtomicBool,
     is_hidden: AtomicBool,
+    declared_type: OnceLock<String>,
 }
 
 impl Access {
     /// Adds the settings to an operator's spec.
     pub(super) fn apply<V: Value>(&self, spec: OperatorSpec<V>) -> OperatorSpec<V> {
-        spec.served(self.is_served.load(Ordering::Relaxed)).hidden(self.is_hidden.load(Ordering::Relaxed))
+        spec.served(self.is_served.load(Ordering::Relaxed))
+            .hidden(self.is_hidden.load(Ordering::Relaxed))
+            .declared_type(self.declared_type.get().cloned())
     }
 }
 
@@ -112,7 +115,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn served(self) -> DStream<'g, T> {
-        self.set_access("served()", |access| &access.is_served)
+        self.set_access("served()", |access| access.is_served.store(true, Ordering::Relaxed))
     }
 
     /// Keeps tools from showing the keys and values of the preceding operator, for example because they are personal data.
@@ -128,12 +131,25 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn hidden(self) -> DStream<'g, T> {
-        self.set_access("hidden()", |access| &access.is_hidden)
+        self.set_access("hidden()", |access| access.is_hidden.store(true, Ordering::Relaxed))
     }
 
-    fn set_access(self, what: &str, flag: impl Fn(&Access) -> &AtomicBool) -> DStream<'g, T> {
+    /// Describes the states of this operator, if their Rust type does not: a [`Datum`](millpond_connector::Datum), for example. A
+    /// start with another description is refused like a changed type, until [`schema`](Self::schema) migrates the states.
+    ///
+    /// ```
+    /// # use millpond::{Datum, prelude::*};
+    /// # fn f(documents: DStream<'_, (String, Datum)>) -> DStream<'_, (String, Datum)> {
+    /// documents.update_active_by_key("newest", |new, _| new.last()).declared_type("order.v3.json")
+    /// # }
+    /// ```
+    pub fn declared_type(self, description: &str) -> DStream<'g, T> {
+        self.set_access("declared_type()", |access| drop(access.declared_type.set(description.to_owned())))
+    }
+
+    fn set_access(self, what: &str, set: impl Fn(&Access)) -> DStream<'g, T> {
         match self.graph.readable(&self.label) {
-            Some(readable) => flag(&readable.access).store(true, Ordering::Relaxed),
+            Some(readable) => set(&readable.access),
             None => self.graph.fail(format!("{what} on `{}`, which keeps no value for each key", self.label)),
         }
         self

@@ -1,0 +1,138 @@
+//! The new values and states of keys, as the `update_..._by_key` family hands them to a function.
+
+use std::iter::Sum;
+use std::sync::Arc;
+
+use millpond_state::{Partition, Slot};
+
+use super::state::check_first;
+use crate::rdd::Value;
+use millpond_connector::error::Result;
+
+/// The end of the values of a key.
+pub(super) const END: u32 = u32::MAX;
+
+/// A key with new values: its slot, its first and its last value.
+pub(super) struct Group {
+    pub(super) slot: Slot,
+    pub(super) first: u32,
+    pub(super) last: u32,
+}
+
+/// The new values of one key in one batch, in record order.
+#[derive(Debug)]
+pub struct Values<'a, V> {
+    all: &'a mut [Option<V>],
+    /// For each value, the index of the next value of the same key; `END` after the last.
+    next: &'a [u32],
+    at: u32,
+}
+
+impl<V> Values<'_, V> {
+    pub(super) fn none() -> Self {
+        Values { all: &mut [], next: &[], at: END }
+    }
+
+    /// Returns the sum of the remaining values. Unlike `Iterator::sum`, it needs no type annotation.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(ones: DStream<'_, (String, u64)>) -> DStream<'_, (String, u64)> {
+    /// ones.update_active_by_key("counts", |ones, count| Some(count.unwrap_or(0) + ones.sum()))
+    /// # }
+    /// ```
+    pub fn sum(self) -> V
+    where
+        V: Sum,
+    {
+        Iterator::sum(self)
+    }
+
+    /// Returns whether no values remain. `update_state_by_key` also visits keys without new values.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(visits: DStream<'_, (String, u64)>) -> DStream<'_, (String, u32)> {
+    /// // For each user: the number of batches since the last visit, up to 100.
+    /// visits.update_state_by_key("absent", |visits, absent: Option<u32>| match visits.is_empty() {
+    ///     true => absent.map(|batches| batches + 1).filter(|batches| *batches <= 100),
+    ///     false => Some(0),
+    /// })
+    /// # }
+    /// ```
+    pub fn is_empty(&self) -> bool {
+        self.at == END
+    }
+}
+
+impl<V> Iterator for Values<'_, V> {
+    type Item = V;
+
+    #[inline]
+    fn next(&mut self) -> Option<V> {
+        if self.at == END {
+            return None;
+        }
+        let at = self.at as usize;
+        self.at = self.next[at];
+        self.all[at].take()
+    }
+}
+
+/// Some keys of a batch with their new values and their states: see
+/// [`update_active_by_key_in_chunks`](crate::DStream::update_active_by_key_in_chunks).
+pub struct Updates<'a, K, V, S: Value> {
+    pub(super) groups: &'a [Group],
+    /// Has the keys of `groups` next.
+    pub(super) keys: &'a mut std::vec::IntoIter<K>,
+    pub(super) values: &'a mut [Option<V>],
+    pub(super) next: &'a [u32],
+    pub(super) state: &'a mut Partition<S>,
+    pub(super) label: &'a Arc<str>,
+    /// Whether a state has been decoded as a sample.
+    pub(super) is_checked: &'a mut bool,
+}
+
+/// The result of [`Updates::apply`].
+pub struct Updated<K, S>(pub(super) Vec<(K, S)>);
+
+impl<K, V, S: Value> Updates<'_, K, V, S> {
+    /// Calls `f(key, new values, old state)` for each key, and stores the state that it returns. `None` removes the key.
+    ///
+    /// ```
+    /// # use millpond::stream::{Updated, Updates};
+    /// fn count(updates: Updates<'_, String, u64, u64>) -> millpond::Result<Updated<String, u64>> {
+    ///     updates.apply(|_word, ones, count| Ok(Some(count.unwrap_or(0) + ones.sum())))
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// The first error of `f`, or a state that cannot be encoded.
+    #[inline]
+    pub fn apply(self, mut f: impl FnMut(&K, Values<'_, V>, Option<S>) -> Result<Option<S>>) -> Result<Updated<K, S>> {
+        let mut made = Vec::with_capacity(self.groups.len());
+        for (group, key) in self.groups.iter().zip(self.keys) {
+            let new = Values { all: self.values, next: self.next, at: group.first };
+            let stored = self.state.get_mut(group.slot);
+            let updated = f(&key, new, stored.take())?;
+            if let Some(updated) = &updated {
+                check_first(self.is_checked, updated, self.label)?;
+                made.push((key, updated.clone()));
+            }
+            *stored = updated;
+        }
+        Ok(Updated(made))
+    }
+}
+
+impl<K, V, S: Value> std::fmt::Debug for Updates<'_, K, V, S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Updates({} keys of `{}`)", self.groups.len(), self.label)
+    }
+}
+
+impl<K, S> std::fmt::Debug for Updated<K, S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Updated({} keys)", self.0.len())
+    }
+}
