@@ -85,6 +85,25 @@ sql: setup-test ## format and tests of crates/sql and of its example for Postgre
 sql-bench: setup-build ## the time that SQL adds to a batch; builds DataFusion again, optimized
 	$(CARGO) bench $(SQL) --bench group_by
 
+wheel: setup-test ## the Python package, into target/wheels
+	scripts/wheel --release
+
+# The programs are there when `make test` has run.
+python: setup-test ## format, lints and tests of the Python package, installed from a wheel; ARGS go to pytest
+	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --example word_count
+	$(LINT) scripts/test-python $(ARGS)
+
+bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpark; ARGS="--rounds 1 memory"
+	$(LINT) $(CARGO) build --workspace --all-features --bin test_server
+	$(CARGO) build --release -p millpond-benches
+	target=$${CARGO_TARGET_DIR:-$(CURDIR)/target} && python3 -m venv "$$target/peers" && \
+		"$$target/peers/bin/pip" install --quiet bytewax==0.21.1 quixstreams==3.28.1 pyspark==4.3.0 numpy && \
+		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
+		"$$target/python/bin/python" crates/python/benches/speed.py --peers "$$target/peers/bin/python" $(ARGS)
+
+python-build: setup-test
+	$(BUILD) $(LINT) scripts/test-python --build-only
+
 examples: setup-test ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features
 

@@ -212,7 +212,7 @@ impl Setup {
     }
 
     /// Formats the settings for the environment variable.
-    pub(crate) fn to_json(&self) -> String {
+    pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("names and numbers")
     }
 }

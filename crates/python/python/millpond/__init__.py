@@ -1,0 +1,81 @@
+"""Exactly-once stream processing with local state.
+
+A `StreamingContext` describes a pipeline and runs it. After a crash, even `kill -9`, a restart continues where the output ends::
+
+    import millpond as mp
+
+    app = mp.StreamingContext("word-count", directory="word-count.pond")
+    lines = app.source("lines", mp.FileSource("in", existing_files=True))
+    lines.flat_map(str.split).running_count("counts").sink("counts-out", mp.FileSink("out"))
+    app.run()
+
+Durations are seconds or `timedelta`s. Functions must be deterministic, because a restart computes some batches again.
+"""
+
+from millpond._codec import pickled, register
+from millpond._functions import State
+from millpond._millpond import __version__
+from millpond.aggregations import Aggregation, count, max, min, sum
+from millpond.connectors import FileSink, FileSource, PostgresSink, Sink, SocketSource, Source
+from millpond.context import StreamingContext
+from millpond.errors import (
+    ConfigurationError,
+    Error,
+    Failed,
+    ForkedError,
+    RestartError,
+    RestoreError,
+    RetryError,
+    StoppedError,
+    TaskFailed,
+)
+from millpond.events import EventStream, Late, Window, Windowed
+from millpond.inputs import Channel, Queue
+from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
+from millpond.running import Batch, Progress, Running
+from millpond.state import LiveState
+from millpond.streams import DStream
+
+__all__ = [
+    "Aggregation",
+    "Batch",
+    "Channel",
+    "Cluster",
+    "ConfigurationError",
+    "DStream",
+    "Error",
+    "EventStream",
+    "Failed",
+    "FileSink",
+    "FileSource",
+    "ForkedError",
+    "KafkaRecord",
+    "KafkaSink",
+    "KafkaSource",
+    "KafkaTopic",
+    "Late",
+    "LiveState",
+    "PostgresSink",
+    "Progress",
+    "Queue",
+    "RestartError",
+    "RestoreError",
+    "RetryError",
+    "Running",
+    "Sink",
+    "SocketSource",
+    "Source",
+    "State",
+    "StoppedError",
+    "StreamingContext",
+    "TaskFailed",
+    "Window",
+    "Windowed",
+    "__version__",
+    "count",
+    "max",
+    "min",
+    "pickled",
+    "register",
+    "sum",
+]

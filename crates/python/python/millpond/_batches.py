@@ -1,0 +1,117 @@
+"""Hands Arrow batches to vectorised functions in the form that they ask for, and checks what they return."""
+
+import typing
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any
+
+from millpond import _codec, _types
+
+_SCALARS = (bool, int, float, str, bytes, datetime)
+
+
+def pyarrow() -> Any:
+    try:
+        import pyarrow
+    except ImportError as error:
+        raise ImportError("vectorised functions need pyarrow: pip install 'millpond[arrow]'") from error
+    return pyarrow
+
+
+def shape_of(schema: Any) -> str:
+    """Returns what the native module makes of a row."""
+    origin = typing.get_origin(schema) or schema
+    if _types.is_record(schema):
+        return _codec.names_of(schema)
+    if origin in (dict, tuple):
+        return str(origin.__name__)
+    if all(one in _SCALARS for one in _types.without_none(schema)):
+        return "value"
+    raise TypeError(f"rows can be a dataclass, a NamedTuple, dict, tuple or a type such as int, but not {schema!r}")
+
+
+def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[Any], list[Any]]:
+    arrow, wanted = pyarrow(), _types.parameter(function, 0)
+    wanted = typing.get_origin(wanted) or wanted
+    library = getattr(wanted, "__module__", "").partition(".")[0]
+
+    def convert(rows: Any) -> Any:
+        if library == "polars":
+            return wanted(arrow.table(rows))
+        if library == "pandas":
+            return rows.to_pandas()
+        if library == "numpy":
+            if rows.num_columns != 1:
+                raise TypeError(f"one NumPy array cannot hold the columns {rows.schema.names}. Annotate the parameter as a dict")
+            return _to_numpy(rows.column(0))
+        if wanted is dict:
+            return {name: _to_numpy(column) for name, column in zip(rows.schema.names, rows.columns, strict=True)}
+        return arrow.table(rows) if wanted is arrow.Table else rows
+
+    return lambda rows: fitted(function(convert(arrow.record_batch(rows))), schema)
+
+
+def _to_numpy(column: Any) -> Any:
+    """A missing number would become NaN, which is another value."""
+    if column.null_count and _python_type(column.type) in (int, float):
+        raise ValueError("a column of numbers has None, which NumPy lacks. Replace it first, or take a Polars or Arrow batch")
+    return column.to_numpy(zero_copy_only=False)
+
+
+def _python_type(of: Any) -> type | None:
+    """Returns None for a column of nulls, and `object` for a type that records cannot have."""
+    kinds = pyarrow().types
+    if kinds.is_dictionary(of):
+        return _python_type(of.value_type)
+    tests = {
+        None: [kinds.is_null],
+        bool: [kinds.is_boolean],
+        int: [kinds.is_integer],
+        float: [kinds.is_floating],
+        str: [kinds.is_string, kinds.is_large_string, kinds.is_string_view],
+        bytes: [kinds.is_binary, kinds.is_large_binary, kinds.is_binary_view],
+        datetime: [kinds.is_timestamp],
+    }
+    return next((python for python, any_of in tests.items() if any(test(of) for test in any_of)), object)
+
+
+def _table(rows: Any) -> Any:
+    arrow = pyarrow()
+    library, name = type(rows).__module__.partition(".")[0], type(rows).__name__
+    if library == "pandas" and name == "DataFrame":
+        return arrow.Table.from_pandas(rows, preserve_index=False)
+    if library == "numpy" or name == "Series" or isinstance(rows, arrow.Array | arrow.ChunkedArray):
+        return arrow.table({"value": rows.to_arrow() if library == "polars" else rows})
+    if isinstance(rows, dict) or hasattr(rows, "__arrow_c_stream__") or hasattr(rows, "__arrow_c_array__"):
+        return arrow.table(rows)
+    raise TypeError(f"rows must be a table of pyarrow, Polars or pandas, a dict of columns or one column, but they are a {name}")
+
+
+def fitted(rows: Any, schema: Any) -> list[Any]:
+    """Returns the rows as Arrow batches with the columns of the schema. Raises TypeError if they do not fit."""
+    table, shape = _table(rows), shape_of(schema)
+    found = ", ".join(f"{column.name}: {column.type}" for column in table.schema)
+    refusal = f"the columns ({found}) do not fit the schema {_types.describe(schema)}"
+    if _types.is_record(schema):
+        names, hints = list(_codec.fields_of(schema) or ()), _types.hints(schema)
+        if missing := [name for name in names if name not in table.schema.names]:
+            raise TypeError(f"{refusal}: `{missing[0]}` is missing")
+        table, wanted = table.select(names), [hints.get(name) for name in names]
+    else:
+        arguments = typing.get_args(schema) if shape == "tuple" else ()
+        wanted = (
+            [schema] if shape == "value" else [*arguments] if arguments and ... not in arguments else [None] * table.num_columns
+        )
+    if len(wanted) != table.num_columns:
+        raise TypeError(refusal)
+    for position, (annotation, column, name) in enumerate(zip(wanted, table.columns, table.schema.names, strict=True)):
+        allowed, python = _types.without_none(annotation), _python_type(column.type)
+        if annotation in (None, Any):
+            continue
+        if python is int and allowed == [float]:
+            table = table.set_column(position, name, column.cast("float64"))
+        elif python is not None and python not in allowed:
+            raise TypeError(f"{refusal}: `{name}` has another type")
+        if column.null_count and type(None) not in typing.get_args(annotation):
+            raise TypeError(f"{refusal}: `{name}` has missing values")
+    return list(table.to_batches())

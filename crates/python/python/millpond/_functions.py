@@ -1,0 +1,191 @@
+"""Wraps the user's functions for the engine. Neighbouring functions of single records become one function of a list."""
+
+import inspect
+import re
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from millpond import _millpond
+from millpond._types import epoch_ms
+from millpond.errors import Failed, _failed, _RecordFailed
+
+S = TypeVar("S")
+Function = Callable[[Any], Any]
+OfList = Callable[[list[Any]], list[Any]]
+
+
+def checked(function: Any, operator: str) -> Any:
+    """Refuses what cannot be the function of an operator."""
+    if not callable(function):
+        raise TypeError(f"{operator} needs a function, but it got {function!r}")
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(
+            f"{operator} cannot take an async function: a replay must get the same answers, which a network "
+            "does not promise. Read the other data as a stream, and join it"
+        )
+    return function
+
+
+def in_order(results: Iterable[S]) -> Iterable[S]:
+    """The order of a set differs from process to process, and that of a replay must not."""
+    return sorted(results, key=_millpond.encode) if isinstance(results, set | frozenset) else results
+
+
+def _map(function: Function, records: list[Any]) -> list[Any]:
+    results = []
+    for record in records:
+        try:
+            results.append(function(record))
+        except Exception as error:
+            raise _RecordFailed(record) from error
+    return results
+
+
+def _filter(function: Function, records: list[Any]) -> list[Any]:
+    results = []
+    for record in records:
+        try:
+            if function(record):
+                results.append(record)
+        except Exception as error:
+            raise _RecordFailed(record) from error
+    return results
+
+
+def _flat_map(function: Function, records: list[Any]) -> list[Any]:
+    results: list[Any] = []
+    for record in records:
+        try:
+            parts = function(record)
+            if parts is None:
+                raise TypeError("the function of flat_map has returned None. Return an iterable, which may be empty")
+            results += parts if type(parts) is list else in_order(parts)
+        except Exception as error:
+            raise _RecordFailed(record) from error
+    return results
+
+
+class Step(NamedTuple):
+    """A function of one record."""
+
+    kind: str
+    function: Function
+
+    def of_list(self, has_keys: bool) -> OfList:
+        function = self.function
+        if self.kind == "map_values" and has_keys:
+            return lambda records: _map(lambda pair: _with_value(pair, function), records)
+        loop = {"filter": _filter, "flat_map": _flat_map}.get(self.kind, _map)
+        return lambda records: loop(function, records)
+
+
+def _with_value(pair: tuple[Any, Any], function: Function) -> tuple[Any, Any]:
+    key, value = pair
+    return key, function(value)
+
+
+def fuse(steps: Sequence[Step], *, has_keys: bool = True) -> OfList:
+    """Returns a function that applies all steps to a list. Without `has_keys`, it gets the values of pairs."""
+    functions = [step.of_list(has_keys) for step in steps]
+
+    def run(records: list[Any]) -> list[Any]:
+        for function in functions:
+            records = function(records)
+        return records
+
+    return run
+
+
+def fuse_catching(steps: Sequence[Step]) -> OfList:
+    """Like `fuse`, but a record whose function raises becomes a `Failed` in its place, wherever the list begins and ends."""
+    functions = [step.of_list(has_keys=True) for step in steps]
+
+    def descend(record: Any, depth: int, results: list[Any]) -> None:
+        if depth == len(functions):
+            results.append(record)
+            return
+        try:
+            parts = functions[depth]([record])
+        except _RecordFailed as failure:
+            # These say nothing about the record, and a replay would not raise them.
+            if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError):
+                raise
+            results.append(_encodable(_failed(record, failure.__cause__)))
+            return
+        for part in parts:
+            descend(part, depth + 1, results)
+
+    def run(records: list[Any]) -> list[Any]:
+        results: list[Any] = []
+        for record in records:
+            descend(record, 0, results)
+        return results
+
+    return run
+
+
+def _encodable(failed: Failed) -> Failed:
+    try:
+        _millpond.encode(failed.record)
+    except (TypeError, ValueError):
+        return failed._replace(record=re.sub(r" at 0x[0-9a-f]+", "", ascii(failed.record)))
+    return failed
+
+
+def copies_of(value: S) -> Callable[[], S]:
+    """Returns a function that returns the value, and never one that somebody else may have changed."""
+    if type(value) in (int, float, str, bytes, bool):
+        return lambda: value
+    encoded = _millpond.encode(value)
+    return lambda: _millpond.decode(encoded)
+
+
+class State(Generic[S]):
+    """The state of one key during one call of the function of `map_with_state`."""
+
+    __slots__ = ("_changed", "_state", "_timers", "is_timing_out", "time_ms", "timer_ms")
+
+    def __init__(self, state: S | None, time_ms: int, timer_ms: int | None, is_timing_out: bool) -> None:
+        self._state, self._changed = state, False
+        self._timers: list[tuple[int, int]] = []
+        self.time_ms = time_ms
+        """The time of the batch, or over event time that of the record or the timer."""
+        self.timer_ms = timer_ms
+        """The time of the timer that has caused this call, or None."""
+        self.is_timing_out = is_timing_out
+        """Whether this is the last call for a key whose timeout has passed. Its state cannot be changed."""
+
+    def get(self) -> S | None:
+        """Returns the state, or None. Changing it in place stores nothing until you pass it to `update`."""
+        return self._state
+
+    def exists(self) -> bool:
+        """Returns whether the key has a state."""
+        return self._state is not None
+
+    def update(self, state: S) -> None:
+        """Replaces the state."""
+        self._state, self._changed = state, True
+
+    def remove(self) -> None:
+        """Removes the state."""
+        self._state, self._changed = None, True
+
+    def set_timer(self, at: datetime | int) -> None:
+        """Asks for a call without a value at this time, in milliseconds since 1970. On batch time this needs `timers=True`."""
+        self._timers.append((epoch_ms(at), 1))
+
+    def cancel_timer(self, at: datetime | int) -> None:
+        """Takes back the timer at this time."""
+        self._timers.append((epoch_ms(at), 0))
+
+
+def with_state(function: Callable[[Any, Any, State[Any]], Any]) -> Callable[..., Any]:
+    """Returns a function of plain values, which returns the result, the new state if there is one, and the timers."""
+
+    def call(key: Any, value: Any, stored: Any, occasion: list[Any]) -> Any:
+        state: State[Any] = State(stored, *occasion)
+        return function(key, value, state), [state._state] if state._changed else [], state._timers
+
+    return call

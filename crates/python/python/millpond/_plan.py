@@ -1,0 +1,119 @@
+"""The pipeline as the methods of streams record it, and its translation into the nodes that the native module reads."""
+
+import builtins
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Any
+
+from millpond import _functions
+from millpond.aggregations import Aggregation
+from millpond.errors import ConfigurationError
+
+OUTPUTS = ("sink", "for_each_batch", "discard")
+KEY_TYPES: dict[type | None, str] = {str: "str", int: "int", bytes: "bytes", object: "any", None: "any"}
+
+
+@dataclass(eq=False)
+class Node:
+    """An operator with its arguments."""
+
+    operator: str
+    arguments: dict[str, Any] = field(default_factory=dict)
+    input: "Node | None" = None
+    other: "Node | None" = None
+    key_type: str | None = None
+    """Set if the engine has the records as pairs, with keys of this type."""
+    has_event_time: bool = False
+    has_state: bool = False
+    step: _functions.Step | None = None
+    """The function of the operator `functions`. Without one, the node catches the errors of the functions before it."""
+
+
+class Plan:
+    """The nodes of an application. Each comes after its inputs."""
+
+    def __init__(self, is_shared: bool) -> None:
+        self.nodes: list[Node] = []
+        self.is_shared = is_shared
+        """Whether the application runs in a cluster."""
+
+    def add(self, node: Node) -> Node:
+        if node.other is not None and node.other not in self.nodes:
+            raise ConfigurationError(f"{node.operator} got a stream of another application")
+        self.nodes.append(node)
+        return node
+
+    def compile(self) -> list[dict[str, Any]]:
+        """Returns the nodes that lead to an output or to state, with their functions fused."""
+        nodes = self._needed()
+        readers = Counter(read for node in nodes for read in (node.input, node.other) if read is not None)
+        numbers: dict[Node, int] = {}
+        compiled: list[dict[str, Any]] = []
+        fused = {node.input for node in nodes if _fuses_with_input(node, readers)}
+        for node in nodes:
+            if node in fused:
+                continue
+            if node.has_event_time and readers[node] > 1:
+                raise ConfigurationError(
+                    "a stream over event time can have only one reader. Call event_time again with another "
+                    "name, or branch after into_stream()"
+                )
+            arguments, first = dict(node.arguments), node
+            if node.operator == "functions":
+                steps = [node.step]
+                while first.input is not None and first.input in fused:
+                    first = first.input
+                    steps.insert(0, first.step)
+                arguments["function"] = _chain(node, [step for step in steps if step is not None])
+            inputs = {"input": first.input, "other": node.other}
+            arguments |= {name: numbers[read] for name, read in inputs.items() if read is not None}
+            numbers[node] = len(compiled)
+            compiled.append(arguments | {"operator": node.operator, "readers": readers[node]})
+        return compiled
+
+    def _needed(self) -> list[Node]:
+        """State without an output is still computed, because it can be read."""
+        needed: set[Node | None] = set()
+        discards = []
+        for node in reversed(self.nodes):
+            if node not in needed and (node.has_state or node.operator == "late"):
+                discards.append(Node("discard", input=node))
+            elif node not in needed and node.operator not in OUTPUTS:
+                continue
+            needed |= {node, node.input, node.other}
+        return [node for node in self.nodes if node in needed] + discards
+
+
+def _fuses_with_input(node: Node, readers: Counter[Node]) -> bool:
+    before = node.input
+    if node.operator != "functions" or before is None or before.step is None:
+        return False
+    if node.step is None and readers[before] > 1:
+        raise ConfigurationError(
+            "the stream on which split_errors() was called has another reader, which would get the errors. "
+            "Use the first of the two streams that it returns"
+        )
+    return readers[before] == 1
+
+
+def _chain(last: Node, steps: list[_functions.Step]) -> _functions.OfList:
+    if last.step is None:
+        return _functions.fuse_catching(steps)
+    run = _functions.fuse(steps, has_keys=last.key_type is None)
+    # Each result keeps the time of its record.
+    return (lambda records: [run([record]) for record in records]) if last.has_event_time else run
+
+
+def reducer(function: Any, operator: str) -> Any:
+    """Returns the name of an aggregation, or a checked function."""
+    if isinstance(function, Aggregation):
+        return function.name
+    if function is builtins.sum or function is builtins.len:
+        raise TypeError(f"{operator} calls its function with two values. Pass millpond.sum or millpond.count")
+    return _functions.checked(function, operator)
+
+
+def key_type_name(key_type: type | None) -> str:
+    if key_type not in KEY_TYPES:
+        raise TypeError(f"key_type must be str, int or bytes, but it is {key_type!r}. Leave it out for other keys")
+    return KEY_TYPES[key_type]

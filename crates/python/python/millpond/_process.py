@@ -1,0 +1,111 @@
+"""What the package does once per process: it forwards the engine's log, refuses forked children, and stops at exit."""
+
+import atexit
+import logging
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from typing import TypeVar
+
+from millpond import _millpond
+from millpond.errors import Error, ForkedError
+
+T = TypeVar("T")
+
+# Python handles signals only between two steps of its main thread, so no wait there is longer.
+SLICE_SECONDS = 0.1
+
+_lock = threading.Lock()
+_engine_pid: int | None = None
+_is_ending = threading.Event()
+runs: dict[str, _millpond.Running] = {}
+"""The applications that run, by the real path of their directory."""
+
+
+def is_forked() -> bool:
+    return _engine_pid not in (None, os.getpid())
+
+
+def check_not_forked() -> None:
+    if is_forked():
+        raise ForkedError(
+            "this process was forked after Millpond had started, and has none of its threads. Fork first, "
+            "or use multiprocessing's start method 'spawn'"
+        )
+
+
+def prepare() -> None:
+    """Called before each start."""
+    global _engine_pid
+    check_not_forked()
+    _millpond.set_log_level(_log_level())
+    with _lock:
+        if _engine_pid is None:
+            _engine_pid = os.getpid()
+            forwarder = threading.Thread(target=_forward_log, name="millpond-log", daemon=True)
+            forwarder.start()
+            atexit.register(_end, forwarder)
+
+
+def _log_level() -> int:
+    """Returns the lowest level that the logger `millpond` or one below it wants."""
+    names = [name for name in list(logging.root.manager.loggerDict) if name.startswith("millpond.")]
+    return min(logging.CRITICAL, *(logging.getLogger(name).getEffectiveLevel() for name in ["millpond", *names]))
+
+
+def _forward_log() -> None:
+    while (record := _millpond.next_log_record(100)) or not _is_ending.is_set():
+        if record is None:
+            _millpond.set_log_level(_log_level())
+            continue
+        level, module, text = record
+        crate = module.partition("::")[0].removeprefix("millpond").removeprefix("_")
+        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", text)
+
+
+def _end(forwarder: threading.Thread) -> None:
+    """To the application this is a crash, from which it recovers."""
+    if is_forked():
+        _millpond.skip_destructors_at_exit()
+        return
+    for run in list(runs.values()):
+        try:
+            run.stop(False)
+        except Error:
+            # A function hangs, and its task still uses the database.
+            _millpond.skip_destructors_at_exit()
+    _millpond.close()
+    _is_ending.set()
+    forwarder.join(timeout=2)
+
+
+def in_background(call: Callable[[], T]) -> Future[T]:
+    """Unlike the threads of an executor, this one does not keep the process alive."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(call())
+        except BaseException as error:
+            future.set_exception(error)
+
+    try:
+        threading.Thread(target=run, name="millpond-wait", daemon=True).start()
+    except RuntimeError:
+        # Python 3.12 starts no threads in `atexit`.
+        run()
+    return future
+
+
+def result_of(future: Future[T]) -> T:
+    """Waits so that Ctrl-C ends the wait."""
+    while not wait([future], SLICE_SECONDS).done:
+        pass
+    return future.result()
+
+
+def interruptibly(call: Callable[[], T]) -> T:
+    check_not_forked()
+    return result_of(in_background(call))

@@ -1,0 +1,219 @@
+"""`StreamingContext`: the settings and the pipeline of an application."""
+
+import math
+import os
+import signal
+import sys
+import threading
+import typing
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, Literal, TypeVar, overload
+
+from millpond import _codec, _millpond, _process, _types
+from millpond._plan import Node, Plan
+from millpond._types import Duration, milliseconds
+from millpond.connectors import Path, Source
+from millpond.errors import ConfigurationError
+from millpond.inputs import Channel, Queue
+from millpond.kafka import Cluster, KafkaRecord
+from millpond.running import Running
+from millpond.streams import DStream
+
+T = TypeVar("T")
+
+_ONE_SOURCE = "a Channel can feed only one source at a time. Read its stream twice, or make a second Channel"
+_FORMATS: dict[Any, str] = {str: "text", bytes: "bytes", KafkaRecord: "kafka"}
+
+
+class StreamingContext:
+    """An application: its sources, operators and sinks, and the directory with its log and state.
+
+    `directory`
+        Where log, checkpoints and state are. It must be on a local disk, and only one process can use it.
+    `batch_interval`
+        How often results are committed.
+    `checkpoint_interval`
+        The longest time between two checkpoints. Default: 10 seconds, and 1 in a notebook, whose live tables read them.
+    `console`
+        An address such as `127.0.0.1:4040` for the live page, metrics and probes. Other than loopback, it needs `console_token`.
+    `cluster`
+        Shares the application with other processes.
+    `memory_bytes`
+        The limit for the engine, without Python's objects. Default: half of what the machine or the container has.
+    `threads`
+        The number of compute threads. Default: one per core. Python functions take turns on them, unless they release the GIL.
+    `partitions`, `state_backend`
+        Fixed when the directory is created. Default: 16, and RocksDB.
+    `task_attempts`, `recovery_attempts`
+        How often a failing task, and then its batch, is tried.
+    `graceful_stop_timeout`
+        Default: 10 batch intervals, at least 10 seconds.
+    `align_sources`
+        Lets a source wait that is this far ahead of another in event time.
+    `log_segment_bytes`, `retained_checkpoints`
+        Default: 64 MiB, and 10.
+    """
+
+    def __init__(
+        self,
+        application: str,
+        *,
+        directory: Path,
+        batch_interval: Duration = 1.0,
+        checkpoint_interval: Duration | None = None,
+        console: str | None = None,
+        console_token: str | None = None,
+        cluster: Cluster | None = None,
+        memory_bytes: int | None = None,
+        threads: int | None = None,
+        partitions: int | None = None,
+        state_backend: Literal["rocksdb", "memory"] | None = None,
+        task_attempts: int | None = None,
+        recovery_attempts: int | None = None,
+        graceful_stop_timeout: Duration | None = None,
+        align_sources: Duration | None = None,
+        log_segment_bytes: int | None = None,
+        retained_checkpoints: int | None = None,
+    ) -> None:
+        if state_backend not in (None, "rocksdb", "memory"):
+            raise ValueError(f"state_backend must be 'rocksdb' or 'memory', but it is {state_backend!r}")
+        interval_ms = milliseconds(batch_interval)
+        if checkpoint_interval is None and interval_ms and _is_notebook():
+            checkpoint_interval = math.ceil(1000 / interval_ms) * interval_ms / 1000
+        self._plan = Plan(is_shared=cluster is not None)
+        self._settings: dict[str, Any] = {
+            "application": application,
+            "directory": os.fspath(directory),
+            "batch_interval": interval_ms,
+            "checkpoint_interval": milliseconds(checkpoint_interval),
+            "console": console,
+            "console_token": console_token,
+            "cluster": cluster and cluster._arguments,
+            "memory_bytes": memory_bytes,
+            "threads": threads,
+            "partitions": partitions,
+            "state_backend": state_backend,
+            "task_attempts": task_attempts,
+            "recovery_attempts": recovery_attempts,
+            "graceful_stop_timeout": milliseconds(graceful_stop_timeout),
+            "align_sources": milliseconds(align_sources),
+            "log_segment_bytes": log_segment_bytes,
+            "retained_checkpoints": retained_checkpoints,
+            "removed": [],
+            "renamed": [],
+            "taken_over": [],
+        }
+
+    @overload
+    def source(self, name: str, source: Channel[T] | Queue[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
+    @overload
+    def source(self, name: str, source: Source) -> DStream[str]: ...
+    @overload
+    def source(self, name: str, source: Source, record_type: type[T]) -> DStream[T]: ...
+    def source(self, name: str, source: Source, record_type: Any = str) -> DStream[Any]:
+        """Returns the stream of a source. Checkpoints store its position under `name`.
+
+        `record_type` says what each line or Kafka value becomes: `str`, `bytes`, or a whole `KafkaRecord`. Any other type is read from
+        JSON: `dict`, `object` for any value, or a dataclass whose annotations are checked. A `Channel` and a `Queue` return what was
+        pushed.
+        """
+        if not isinstance(source, Source):
+            raise TypeError(f"source needs a name and a source such as FileSource, but it got {source!r}")
+        is_pushed = isinstance(source, Channel | Queue)
+        if isinstance(source, Channel) and any(node.arguments.get("source") is source._arguments for node in self._plan.nodes):
+            raise ConfigurationError(_ONE_SOURCE)
+        format = "datum" if is_pushed else _FORMATS.get(record_type, "json")
+        node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
+        stream: DStream[Any] = DStream(self._plan, node)
+        if format != "json" or record_type in (object, typing.Any):
+            return stream
+        return stream.map(_types.parser(record_type, "the record"))
+
+    def removed(self, name: str) -> None:
+        """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
+        self._settings["removed"].append(name)
+
+    def renamed(self, old: str, new: str) -> None:
+        """Gives the position or state of a source, a sink or an operator to its new name."""
+        self._settings["renamed"].append((old, new))
+
+    def take_over_sink(self, name: str) -> None:
+        """Lets a sink continue although another directory has written to it."""
+        self._settings["taken_over"].append(name)
+
+    def accept_changed_program(self) -> None:
+        """Lets a changed pipeline replay the batches that a crashed process has left."""
+        self._settings["accept_changed_program"] = True
+
+    def truncate_corrupt_log(self) -> None:
+        """Cuts a damaged log at the damage, and loses what follows."""
+        self._settings["truncate_corrupt_log"] = True
+
+    def from_savepoint(self, savepoint: Path) -> None:
+        """Starts a new directory with the state and the positions of a savepoint."""
+        self._settings["savepoint"] = os.fspath(savepoint)
+
+    def start(self) -> Running:
+        """Recovers, and returns while the application runs on threads of its own. Use the result in `with` or `async with`.
+
+        In a notebook, this first stops an earlier run on the same directory.
+        """
+        return self._start(None)
+
+    def _start(self, rig: _millpond.Rig | None) -> Running:
+        _process.prepare()
+        nodes, place = self._plan.compile(), os.path.realpath(self._settings["directory"])
+        if (earlier := _process.runs.get(place)) is not None:
+            if not _is_notebook():
+                raise ConfigurationError(f"this process runs an application on {place} already. Stop it first")
+            _process.interruptibly(lambda: earlier.stop(True))
+        for source in (node["source"] for node in nodes if "channel" in node.get("source", {})):
+            if source.get("place", place) != place and source["place"] in _process.runs:
+                raise ConfigurationError(_ONE_SOURCE)
+            source["place"] = place
+            source["channel"].disconnect()
+        _codec.forget_replaced_classes()
+        starting = _process.in_background(lambda: Running(_millpond.start(self._settings, nodes, rig), self._plan, place))
+        try:
+            return _process.result_of(starting)
+        except KeyboardInterrupt:
+            starting.add_done_callback(_abandon)
+            raise
+
+    def run(self, ready: Callable[[Running], object] | None = None) -> None:
+        """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.
+
+        `ready` is called once the application has caught up with its log. If the application stops with an error, this raises it.
+        """
+        running, signals = self.start(), list[int]()
+
+        def on_signal(number: int, _: object) -> None:
+            signals.append(number)
+            if len(signals) > 1 and _is_notebook():
+                raise KeyboardInterrupt
+            if len(signals) > 1:
+                # An orderly exit would wait for a function that hangs.
+                signal.signal(number, signal.SIG_DFL)
+                signal.raise_signal(number)
+
+        is_main = threading.current_thread() is threading.main_thread()
+        before = {number: signal.signal(number, on_signal) for number in (signal.SIGINT, signal.SIGTERM) if is_main}
+        try:
+            running._run_until(lambda: bool(signals), ready)
+        except BaseException:
+            _process.in_background(lambda: running._native.stop(False))
+            raise
+        finally:
+            for number, handler in before.items():
+                signal.signal(number, handler)
+
+
+def _abandon(starting: Future[Running]) -> None:
+    if starting.exception() is None:
+        starting.result()._native.stop(False)
+
+
+def _is_notebook() -> bool:
+    ipython = sys.modules.get("IPython")
+    return ipython is not None and hasattr(ipython.get_ipython(), "kernel")

@@ -1,0 +1,130 @@
+"""The exceptions of Millpond. Their class says what to do, and their message says what happened to which thing."""
+
+import os
+import re
+import reprlib
+import sysconfig
+import traceback
+from collections import deque
+from collections.abc import Sequence
+from types import TracebackType
+from typing import Any, NamedTuple
+
+
+class Error(Exception):
+    """The base of all exceptions of the engine."""
+
+
+class ConfigurationError(Error):
+    """The program or its settings are wrong. Change them."""
+
+
+class RetryError(Error):
+    """A server is away, or a time limit has passed. The same call may succeed later."""
+
+
+class RestartError(Error):
+    """The application has stopped. Start it again: it continues where its output ends."""
+
+
+class RestoreError(Error):
+    """The directory is damaged, or does not belong to the output. Restore it."""
+
+
+class StoppedError(Error):
+    """The application is stopping or has stopped, or another process has taken it over."""
+
+
+class ForkedError(Error):
+    """This process was forked from the one that runs the application, and has none of its threads."""
+
+
+class TaskFailed(Error):
+    """A function of the pipeline has raised an exception, or a record does not fit its operator.
+
+    Nothing of the batch is committed. Correct the program and start it again. The function's exception is the `__cause__`.
+    """
+
+
+class Failed(NamedTuple):
+    """A record whose function has raised an exception: see `DStream.split_errors`."""
+
+    record: Any
+    """What the function was called with, or its `repr` if it cannot be encoded."""
+    error: str
+    """The class and the message of the exception."""
+    traceback: str
+    """The file, the function and the source line of each call. It has no directories, line numbers and calls in the standard library."""
+
+
+class _RecordFailed(Exception):
+    """Tells which record has caused the exception that is its `__cause__`."""
+
+    def __init__(self, record: object) -> None:
+        self.record = record
+
+
+_PACKAGE = os.path.dirname(__file__) + os.sep
+_KINDS: dict[str, type[Error]] = {
+    "Configuration": ConfigurationError,
+    "Program": TaskFailed,
+    "Restore": RestoreError,
+    "Retry": RetryError,
+    "Stopped": StoppedError,
+    "TakenOver": StoppedError,
+}
+# The newest exceptions of functions, each with the text that the engine knows it by.
+_explained: deque[tuple[str, BaseException]] = deque(maxlen=32)
+_short = reprlib.Repr()
+_short.maxstring = _short.maxother = 200
+_short.maxlist = _short.maxtuple = _short.maxdict = 10
+
+
+def _users_frames(error: BaseException) -> TracebackType | None:
+    """Returns the traceback from the first frame outside this package."""
+    frames = error.__traceback__
+    while frames is not None and frames.tb_frame.f_code.co_filename.startswith(_PACKAGE):
+        frames = frames.tb_next
+    return frames
+
+
+def _headline(error: BaseException) -> str:
+    return f"{type(error).__name__}: {error}".removesuffix(": ")
+
+
+def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> str:
+    """Returns the text of the engine's error for an exception. Arguments without a name are not the user's."""
+    way_out = "Correct the program, then start it again"
+    if isinstance(error, _RecordFailed) and error.__cause__ is not None:
+        arguments, error = [("record", error.record)], error.__cause__
+        way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
+    lines = [_headline(error), *(f"  {name}: {_short.repr(value)[:400]}" for name, value in arguments if name)]
+    frames = traceback.extract_tb(_users_frames(error))
+    # The first frame is the function that the pipeline was given. Later ones may be in libraries.
+    lines += [f'  File "{frame.filename}", line {frame.lineno}, in {frame.name}: {frame.line}' for frame in frames[:1]]
+    text = "\n".join([*lines, way_out])
+    _explained.append((text, error))
+    return text
+
+
+def _is_standard(file: str) -> bool:
+    return file.startswith((sysconfig.get_path("stdlib"), _PACKAGE, "<")) and "site-packages" not in file.removeprefix(_PACKAGE)
+
+
+def _failed(record: object, error: Exception) -> Failed:
+    """A replay must give the same output, also after an edit elsewhere in the file or an upgrade of Python."""
+    frames = [at for at in traceback.extract_tb(_users_frames(error)) if not _is_standard(at.filename)]
+    places = [f'  File "{os.path.basename(at.filename)}", in {at.name}\n    {at.line}' for at in frames]
+    headline = re.sub(r" at 0x[0-9a-f]+", "", _headline(error)).encode(errors="backslashreplace").decode()
+    return Failed(record, headline, "\n".join(["Traceback (most recent call last):", *places, headline]))
+
+
+def _of_engine(kind: str, message: str) -> Error:
+    """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
+    error = _KINDS.get(kind, RestartError)(message)
+    for text, cause in reversed(list(_explained)):
+        if text in message:
+            error = TaskFailed(message).with_traceback(_users_frames(cause))
+            error.__cause__ = cause.with_traceback(_users_frames(cause))
+            break
+    return error

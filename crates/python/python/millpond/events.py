@@ -1,0 +1,171 @@
+"""Event time: windows, joins and timers that go by the times in the records."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, Generic, NamedTuple, TypeVar, overload
+
+from millpond import _functions
+from millpond._functions import State, checked
+from millpond._plan import Node, reducer
+from millpond._stream import Stream
+from millpond._types import Duration, milliseconds
+from millpond.aggregations import Count
+from millpond.connectors import Sink
+from millpond.streams import DStream, Reduce
+
+T = TypeVar("T", covariant=True)
+U = TypeVar("U")
+K = TypeVar("K")
+V = TypeVar("V")
+W = TypeVar("W")
+S = TypeVar("S")
+
+
+class Window(NamedTuple):
+    """A span of event time, in milliseconds since 1970. It includes its start, but not its end."""
+
+    start_ms: int
+    end_ms: int
+
+
+class Late(NamedTuple):
+    """A record that came after the watermark had passed its windows."""
+
+    record: Any
+    time_ms: int
+    watermark_ms: int
+
+
+class EventStream(Stream, Generic[T]):
+    """A stream whose records have a time: see `DStream.event_time`. It can have only one reader.
+
+    Operators drop late records, count them and warn, unless `split_late` follows them.
+    """
+
+    def _of(self, node: Node) -> EventStream[Any]:
+        return EventStream(self._plan, node)
+
+    def _then(self, operator: str, other: EventStream[Any] | None = None, **arguments: Any) -> EventStream[Any]:
+        if other is not None and not isinstance(other, EventStream):
+            raise TypeError(f"{operator} needs a second stream with event time. Call event_time on it first")
+        has_state = "name" in arguments and operator not in ("shuffle", "gather")
+        node = Node(operator, arguments, self._node, other._node if other else None, has_event_time=True, has_state=has_state)
+        return self._of(self._plan.add(node))
+
+    def map(self, function: Callable[[T], U]) -> EventStream[U]:
+        """Replaces each record by the result of a function, which keeps its time."""
+        return self._of(self._step("map", function))
+
+    def flat_map(self, function: Callable[[T], Iterable[U]]) -> EventStream[U]:
+        """Replaces each record by the records that a function returns, which all have its time."""
+        return self._of(self._step("flat_map", function))
+
+    def filter(self, function: Callable[[T], object]) -> EventStream[T]:
+        """Keeps the records for which a function returns something true."""
+        return self._of(self._step("filter", function))
+
+    def key_by(self, function: Callable[[T], K]) -> EventStream[tuple[K, T]]:
+        """Makes each record the value of the key that a function returns for it."""
+        checked(function, "key_by")
+        return self.map(lambda record: (function(record), record))
+
+    def map_values(self: EventStream[tuple[K, V]], function: Callable[[V], U]) -> EventStream[tuple[K, U]]:
+        """Replaces the value of each pair."""
+        return self._of(self._step("map_values", function))
+
+    def with_time(self) -> EventStream[tuple[int, T]]:
+        """Returns each record after its time, in milliseconds since 1970."""
+        return self._then("with_time")
+
+    def union(self, other: EventStream[U]) -> EventStream[T | U]:
+        """Returns the records of both streams. The watermark is the older of the two."""
+        return self._then("union", other)
+
+    def tumbling(self: EventStream[tuple[K, V]], size: Duration) -> Windowed[K, V]:
+        """Puts each pair into one window of this size. Windows begin at multiples of it."""
+        return self.sliding(size, size)
+
+    def sliding(self: EventStream[tuple[K, V]], size: Duration, slide: Duration) -> Windowed[K, V]:
+        """Puts each pair into all windows of this size that begin at a multiple of `slide`."""
+        return Windowed(self, {"size": milliseconds(size), "slide": milliseconds(slide)})
+
+    def session(self: EventStream[tuple[K, V]], gap: Duration) -> Windowed[K, V]:
+        """Puts the pairs of a key into one window until there is none for `gap`."""
+        return Windowed(self, {"gap": milliseconds(gap)})
+
+    def join_between(
+        self: EventStream[tuple[K, V]], name: str, other: EventStream[tuple[K, W]], *, before: Duration, after: Duration
+    ) -> EventStream[tuple[K, tuple[V, W]]]:
+        """Pairs each value with those of its key in the other stream that are at most `before` earlier and `after` later."""
+        return self._then("join_between", other, name=name, before=milliseconds(before), after=milliseconds(after))
+
+    def left_join_between(
+        self: EventStream[tuple[K, V]], name: str, other: EventStream[tuple[K, W]], *, before: Duration, after: Duration
+    ) -> EventStream[tuple[K, tuple[V, W | None]]]:
+        """Like `join_between`, and pairs a value with None once the watermark shows that it has no partner."""
+        return self._then(
+            "join_between", other, name=name, before=milliseconds(before), after=milliseconds(after), keeps_left=True
+        )
+
+    def in_time_order(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
+        """Holds pairs back until the watermark has passed them, and returns those of each key in the order of their times."""
+        return self._then("in_time_order", name=name)
+
+    def drop_duplicates_within(self, name: str, identify: Callable[[T], object], length: Duration) -> EventStream[T]:
+        """Drops a record if one with the same result of `identify` has passed within `length`."""
+        pairs: EventStream[tuple[Any, Any]] = self.key_by(identify)
+        pairs = pairs.shuffle(f"{name}-keys") if self._plan.is_shared else pairs
+        return pairs._then("drop_duplicates_within", name=name, length=milliseconds(length))
+
+    def map_with_state(
+        self: EventStream[tuple[K, V]], name: str, function: Callable[[K, V | None, State[S]], U | None]
+    ) -> EventStream[U]:
+        """Calls `function(key, value, state)` for each record and each timer, and returns the results that are not None."""
+        return self._then("map_with_state", name=name, function=_functions.with_state(checked(function, "map_with_state")))
+
+    def split_late(self) -> tuple[EventStream[T], DStream[Late]]:
+        """Returns this stream, and the records that came too late for the operator that has made it."""
+        if not self._node.has_state or self._node.arguments.get("splits_late"):
+            raise TypeError("split_late() must directly follow a window, a join or another operator with state, once")
+        self._node.arguments["splits_late"] = True
+        late = Node("late")
+        # The native module expects it directly after its operator.
+        self._plan.nodes.insert(self._plan.nodes.index(self._node) + 1, late)
+        return self, DStream(self._plan, late)
+
+    def shuffle(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
+        """Like `DStream.shuffle`, but the operator with state must follow directly. Times and watermarks travel along."""
+        return self._then("shuffle", name=name)
+
+    def gather(self, name: str) -> EventStream[T]:
+        """Like `DStream.gather`. Times and watermarks travel with the records."""
+        return self._then("gather", name=name)
+
+    def into_stream(self) -> DStream[T]:
+        """Returns the records without their times."""
+        return DStream(self._plan, self._plan.add(Node("into_stream", {}, self._node)))
+
+    def sink(
+        self, name: str, sink: Sink, *, key: Callable[[T], object] | None = None, value: Callable[[T], object] | None = None
+    ) -> None:
+        """Like `DStream.sink`. In Kafka, each record has its event time as its timestamp."""
+        self._sink(name, sink, key, value)
+
+
+class Windowed(Generic[K, V]):
+    """Pairs in windows of event time."""
+
+    def __init__(self, pairs: EventStream[tuple[K, V]], arguments: dict[str, Any]) -> None:
+        self._pairs, self._arguments = pairs, arguments
+
+    @overload
+    def reduce(self, name: str, function: Count) -> EventStream[tuple[tuple[K, Window], int]]: ...
+    @overload
+    def reduce(self, name: str, function: Reduce[V]) -> EventStream[tuple[tuple[K, Window], V]]: ...
+    def reduce(self, name: str, function: Any) -> EventStream[Any]:
+        """Combines the values of each key and window, and returns the result when the watermark passes the window's end.
+
+        The function must be associative and commutative.
+        """
+        return self._pairs._then("windows", name=name, function=reducer(function, "reduce"), **self._arguments)

@@ -1,0 +1,58 @@
+"""Sources that the program feeds itself."""
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any, Generic, TypeVar
+
+from millpond import _batches, _millpond, _process
+from millpond.connectors import Source
+from millpond.kafka import KafkaTopic
+
+T = TypeVar("T")
+
+
+class Channel(Source, Generic[T]):
+    """Records that the service pushes, from any thread or task. A push returns when its record survives a crash.
+
+    Pushes that wait together share one write to the disk. In a cluster they go `through` a Kafka topic instead.
+    """
+
+    def __init__(self, *, through: KafkaTopic | None = None) -> None:
+        self._native = _millpond.Channel()
+        self._arguments = {"kind": "channel", "channel": self._native, "through": through and through._arguments}
+
+    def push_blocking(self, record: T, *, once: tuple[str, int] | None = None) -> None:
+        """Waits until the record is durable.
+
+        `once` is the name of a producer and a number that rises with each of its records. A push that repeats a number is dropped,
+        also after a restart, so a client can safely try again.
+        """
+        _process.check_not_forked()
+        self._native.push(record, once)
+
+    async def push(self, record: T, *, once: tuple[str, int] | None = None) -> None:
+        """Like `push_blocking`, on a thread of the event loop's executor. A cancelled push may still count."""
+        await asyncio.to_thread(self.push_blocking, record, once=once)
+
+
+class Queue(Source, Generic[T]):
+    """Batches in memory, one for each batch interval, like Spark's `queueStream`. For experiments and measurements.
+
+    It keeps all that was pushed, and loses it with the process. The console counts up to 4,096 of its records as one.
+    """
+
+    def __init__(self) -> None:
+        self._native = _millpond.Queue()
+        self._arguments = {"kind": "queue", "queue": self._native}
+
+    def push(self, records: Iterable[T]) -> None:
+        """Adds a batch."""
+        self._native.push(list(records))
+
+    def push_rows(self, rows: Any, schema: type[T]) -> None:
+        """Adds a table of pyarrow, Polars or pandas as a batch. `schema` is the type of its records, as in `DStream.map_batches`."""
+        self._native.push_arrow(_batches.fitted(rows, schema), _batches.shape_of(schema))
+
+    def waiting(self) -> int:
+        """Returns the number of batches that have not been planned yet."""
+        return self._native.waiting()

@@ -1,0 +1,138 @@
+"""Kafka: the source, the transactional sink, and the cluster of processes that share an application through it.
+
+`settings` are those of librdkafka, such as `{"security.protocol": "SASL_SSL"}`.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Literal, NamedTuple
+
+from millpond._types import Duration, epoch_ms, milliseconds
+from millpond.connectors import Format, Settings, Sink, Source, as_list, as_texts, checked_format
+
+
+class KafkaRecord(NamedTuple):
+    """A whole record. Pass this class to `StreamingContext.source` to get more than the value."""
+
+    key: bytes | None
+    value: bytes | None
+    topic: str = ""
+    partition: int = 0
+    offset: int = 0
+    timestamp_ms: int | None = None
+    headers: tuple[tuple[str, bytes | None], ...] = ()
+
+
+class KafkaSource(Source):
+    """The committed records of some `topics`, or of all whose names match a regular expression, the `pattern`.
+
+    `starting_offsets` counts only at the first start. With `skip_malformed`, values that are no UTF-8 or no JSON are counted and
+    dropped; otherwise they stop the application. `max_rate_per_partition` is in records per second. `broker_timeout` limits the wait
+    for brokers that are away.
+    """
+
+    def __init__(
+        self,
+        brokers: str,
+        topics: str | Sequence[str] | None = None,
+        *,
+        pattern: str | None = None,
+        starting_offsets: Literal["earliest", "latest"] | datetime = "earliest",
+        skip_malformed: bool = False,
+        max_rate_per_partition: int | None = None,
+        broker_timeout: Duration | None = None,
+        settings: Settings | None = None,
+    ) -> None:
+        if (topics is None) == (pattern is None):
+            raise TypeError("KafkaSource needs either topics or a pattern")
+        if not isinstance(starting_offsets, datetime) and starting_offsets not in ("earliest", "latest"):
+            raise ValueError(f"starting_offsets must be 'earliest', 'latest' or a datetime, but it is {starting_offsets!r}")
+        self._arguments = {
+            "kind": "kafka",
+            "brokers": brokers,
+            "topics": as_list(topics),
+            "pattern": pattern,
+            "from_latest": starting_offsets == "latest",
+            "from_ms": epoch_ms(starting_offsets) if isinstance(starting_offsets, datetime) else None,
+            "skip_malformed": skip_malformed,
+            "max_rate_per_partition": max_rate_per_partition,
+            "broker_timeout": milliseconds(broker_timeout),
+            "settings": as_texts(settings),
+        }
+
+
+class KafkaSink(Sink):
+    """A topic. The output of a batch, its position and the offsets of its input are one transaction.
+
+    Readers see each result once if they have `isolation.level=read_committed`. A value that is None is a tombstone. The
+    `transactional_id` is the application's name by default. `batch_header` names a header that gets the time of each record's batch, in
+    milliseconds.
+    """
+
+    def __init__(
+        self,
+        brokers: str,
+        topic: str,
+        *,
+        format: Format = "text",
+        transactional_id: str | None = None,
+        batch_header: str | None = None,
+        broker_timeout: Duration | None = None,
+        settings: Settings | None = None,
+    ) -> None:
+        self._arguments = {
+            "kind": "kafka",
+            "brokers": brokers,
+            "topic": topic,
+            "format": checked_format(format),
+            "transactional_id": transactional_id,
+            "batch_header": batch_header,
+            "broker_timeout": milliseconds(broker_timeout),
+            "settings": as_texts(settings),
+        }
+
+
+class KafkaTopic:
+    """The topic through which a `Channel` or a `SocketSource` reaches the tasks of a cluster."""
+
+    def __init__(self, brokers: str, topic: str, *, settings: Settings | None = None) -> None:
+        self._arguments = {"brokers": brokers, "topic": topic, "settings": as_texts(settings)}
+
+
+class Cluster:
+    """Lets several processes share an application, and lets its state outlive their machines. Each process has its own GIL.
+
+    `checkpoints` is a URL such as `s3://state/word-count`, or a directory that all processes share. The number of `tasks` is fixed at
+    the first start. Kafka's consumer group deals them out, unless `only` names those of this process. Each task has `followers` that
+    compute along and can take over within a second, and `standbys` that only fetch its checkpoints. Other processes name
+    `member_address` as the owner of this one's keys. Change `program_version` with each deployment that changes a function.
+    """
+
+    def __init__(
+        self,
+        brokers: str,
+        *,
+        checkpoints: str,
+        tasks: int | None = None,
+        only: range | None = None,
+        followers: int | None = None,
+        standbys: int | None = None,
+        member_address: str | None = None,
+        program_version: str | None = None,
+        session_timeout: Duration | None = None,
+        settings: Settings | None = None,
+    ) -> None:
+        if only is not None and only.step != 1:
+            raise ValueError("only must be a range of neighbouring tasks")
+        self._arguments = {
+            "brokers": brokers,
+            "checkpoints": checkpoints,
+            "tasks": tasks,
+            "only": None if only is None else (only.start, only.stop),
+            "followers": followers,
+            "standbys": standbys,
+            "member_address": member_address,
+            "program_version": program_version,
+            "session_timeout": milliseconds(session_timeout),
+            "settings": as_texts(settings),
+        }

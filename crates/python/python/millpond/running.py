@@ -1,0 +1,182 @@
+"""`Running`: an application that has started."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import wait
+from typing import Any, NamedTuple, TypeVar, overload
+
+from millpond import _millpond, _process
+from millpond._plan import Plan
+from millpond._types import Duration, milliseconds
+from millpond.errors import ConfigurationError
+from millpond.state import LiveState
+from millpond.streams import DStream
+
+K = TypeVar("K")
+S = TypeVar("S")
+
+# Longer than any recovery. The engine has limits of its own for what it waits for.
+_DAY_MS = 86_400_000
+_POLL_SECONDS = 0.02
+
+
+class Progress(NamedTuple):
+    """How far an application is. Times are those of batches, in milliseconds since 1970."""
+
+    snapshot_ms: int
+    """The newest batch in a checkpoint."""
+    committed_ms: int
+    """The newest batch that all sinks have committed."""
+    planned_ms: int
+    """The newest batch in the log."""
+    records: int
+    batches: int
+    recoveries: int
+    state_bytes: int
+    crash_cost_ms: int
+    """The estimated time from a start after a crash to the next commit."""
+
+
+class Batch(NamedTuple):
+    """A committed batch."""
+
+    time_ms: int
+    records: int
+    delay_ms: int
+    """The time from its plan to its commit."""
+
+
+class Running:
+    """An application that has started. Leaving `with` or `async with` stops it gracefully, and raises its error if it had one."""
+
+    def __init__(self, native: _millpond.Running, plan: Plan, place: str) -> None:
+        self._native, self._plan = native, plan
+        _process.runs[place] = native
+
+        def watch() -> None:
+            try:
+                native.await_termination()
+            finally:
+                if _process.runs.get(place) is native:
+                    del _process.runs[place]
+
+        self._ended = _process.in_background(watch)
+
+    def __enter__(self) -> "Running":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if not _process.is_forked():
+            self.stop_gracefully()
+
+    async def __aenter__(self) -> "Running":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await asyncio.to_thread(self.stop_gracefully)
+
+    def is_running(self) -> bool:
+        """Returns False once the application has stopped, with or without an error."""
+        return not self._ended.done()
+
+    def stop_gracefully(self) -> None:
+        """Stops receiving, commits what was received, and writes a checkpoint. Raises the error that has stopped the application."""
+        self._stop(gracefully=True)
+
+    def stop(self) -> None:
+        """Stops at once. The next start computes again what was not committed."""
+        self._stop(gracefully=False)
+
+    def _stop(self, gracefully: bool) -> None:
+        try:
+            _process.interruptibly(lambda: self._native.stop(gracefully))
+        finally:
+            # The directory is free for another start when the watcher has seen the end.
+            wait([self._ended], 1)
+        if self._ended.done():
+            self._ended.result()
+
+    def await_termination(self, timeout: Duration | None = None) -> bool:
+        """Waits until the application stops, and raises its error. Returns False after `timeout`. Ctrl-C ends only the wait."""
+        _process.check_not_forked()
+        timeout_ms = milliseconds(timeout)
+        if timeout_ms is not None and not wait([self._ended], timeout_ms / 1000).done:
+            return False
+        _process.result_of(self._ended)
+        return True
+
+    def await_committed(self, time_ms: int, timeout: Duration = 60) -> None:
+        """Waits until all sinks have committed the batch of this time. Raises an `Error` after `timeout`."""
+        _process.interruptibly(lambda: self._native.await_committed(time_ms, milliseconds(timeout) or 0))
+
+    def _run_until(self, should_stop: Callable[[], bool], ready: Callable[["Running"], object] | None) -> None:
+        is_ready = None if ready is None else _process.in_background(lambda: self._native.await_ready(_DAY_MS))
+        while not should_stop():
+            if ready is not None and is_ready is not None and is_ready.done() and is_ready.exception() is None:
+                ready(self)
+                is_ready = None
+            if self.await_termination(_process.SLICE_SECONDS if is_ready is None else _POLL_SECONDS):
+                return
+        self.stop_gracefully()
+
+    def progress(self) -> Progress:
+        """Returns how far the application is. In a cluster, times are those of this process's slowest task, and counts are sums."""
+        _process.check_not_forked()
+        columns = list(zip(*self._native.progress(), strict=True)) or [(0,)] * len(Progress._fields)
+        return Progress(*map(min, columns[:3]), *map(sum, columns[3:-1]), max(columns[-1]))  # type: ignore[call-arg]
+
+    def prometheus(self) -> str:
+        """Returns all metrics in Prometheus's text format."""
+        _process.check_not_forked()
+        return self._native.prometheus()
+
+    def batches(self) -> "Batches":
+        """Returns the batches that commit from now on, for `for` or `async for`. The loop ends with the application."""
+        return Batches(self)
+
+    @overload
+    def state(self, operator: DStream[tuple[K, S]]) -> LiveState[K, S]: ...
+    @overload
+    def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]: ...
+    def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]:
+        """Returns the committed state of an operator, by its name or by the stream that it has returned."""
+        _process.check_not_forked()
+        readable = {node.arguments["name"]: node for node in self._plan.nodes if node.has_state and not node.has_event_time}
+        node = readable.get(operator) if isinstance(operator, str) else operator._node
+        if node is None or node.input is None or node not in readable.values():
+            raise ConfigurationError(f"{operator!r} has no state for each key. These have: {', '.join(readable) or 'none'}")
+        is_count = node.operator == "reduce_state" and node.arguments["function"] == "count"
+        return LiveState(self._native.state(node.arguments["name"], node.input.key_type or "any", is_count), self)
+
+
+class Batches:
+    """The result of `Running.batches`. A reader that falls a thousand batches behind misses some."""
+
+    def __init__(self, running: Running) -> None:
+        self._running, self._newest_ms = running, running.progress().committed_ms
+
+    def _new(self) -> tuple[list[Batch], bool]:
+        """Returns the batches since the last call, and whether more can follow."""
+        is_running = self._running.is_running()
+        has_news = self._running.progress().committed_ms > self._newest_ms
+        new = sorted(Batch(*fields) for fields in self._running._native.batches_after(self._newest_ms)) if has_news else []
+        self._newest_ms = new[-1].time_ms if new else self._newest_ms
+        return new, is_running
+
+    def __iter__(self) -> Iterator[Batch]:
+        while True:
+            new, is_running = self._new()
+            yield from new
+            if not is_running:
+                return self._running._ended.result()
+            wait([self._running._ended], _POLL_SECONDS)
+
+    async def __aiter__(self) -> AsyncIterator[Batch]:
+        while True:
+            new, is_running = self._new()
+            for batch in new:
+                yield batch
+            if not is_running:
+                self._running._ended.result()
+                return
+            await asyncio.sleep(_POLL_SECONDS)

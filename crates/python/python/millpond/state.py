@@ -1,0 +1,80 @@
+"""`LiveState`: reads the state of a running application."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import heapq
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+
+from millpond import _millpond, _notebook, _process
+
+if TYPE_CHECKING:
+    from millpond.running import Running
+
+K = TypeVar("K")
+S = TypeVar("S")
+
+
+class LiveState(Generic[K, S]):
+    """The state of an operator. Any thread can read it.
+
+    `get` sees the newest committed batch. Methods that read all keys see the newest checkpoint, which is at most
+    `checkpoint_interval` older.
+
+    A read waits while a batch is computed, unless the operator is `served`. In a cluster, a key of another process raises an error
+    that names its owner, and only `get` and `get_many` work.
+    """
+
+    def __init__(self, native: _millpond.State, running: Running) -> None:
+        self._native, self._running = native, running
+
+    def get(self, key: K) -> S | None:
+        """Returns the state of a key, or None."""
+        return self.get_many([key])[0]
+
+    def get_many(self, keys: Iterable[K]) -> list[S | None]:
+        """Returns the states of several keys after the same batch."""
+        _process.check_not_forked()
+        return self._native.get_many(list(keys))
+
+    async def get_async(self, key: K) -> S | None:
+        """Like `get`, on a thread of the event loop's executor."""
+        return await asyncio.to_thread(self.get, key)
+
+    def items(self, limit: int | None = None) -> list[tuple[K, S]]:
+        """Returns all keys with their states, or at most `limit`, in no particular order. They must fit into memory."""
+        return _process.interruptibly(lambda: self._native.items(2**63 if limit is None else limit))
+
+    def top(self, count: int, by: Callable[[S], Any] | None = None) -> list[tuple[K, S]]:
+        """Returns the keys with the greatest states, or with the greatest results of `by`. It reads all `items`."""
+        rank: Callable[[S], Any] = by or (lambda state: state)
+        return heapq.nlargest(count, self.items(), key=lambda item: rank(item[1]))
+
+    def to_polars(self) -> Any:
+        """Returns a Polars DataFrame with the columns `key` and `value`. A state with fields has a column for each."""
+        import polars
+
+        return polars.DataFrame([columns_of(key, state) for key, state in self.items()], infer_schema_length=None)
+
+    def live(self, count: int = 10, by: Callable[[S], Any] | None = None, *, plot: Literal["bar"] | None = None) -> None:
+        """Shows `top(count, by)` in a notebook, as a table or a bar chart that follows the batches until the application stops."""
+        if plot not in (None, "bar"):
+            raise ValueError(f"plot must be 'bar' or None, but it is {plot!r}")
+
+        def html() -> str:
+            items = self.top(count, by)
+            if plot:
+                return _notebook.bars([(key, by(state) if by else state) for key, state in items])
+            return _notebook.table([columns_of(key, state) for key, state in items])
+
+        _notebook.follow(html, self._running.batches())
+
+
+def columns_of(key: object, state: Any) -> dict[str, Any]:
+    if dataclasses.is_dataclass(state) and not isinstance(state, type):
+        fields = dataclasses.asdict(state)
+    else:
+        fields = state._asdict() if hasattr(state, "_asdict") else {"value": state}
+    return {"key": key, **{"state_key" if name == "key" else name: value for name, value in fields.items()}}

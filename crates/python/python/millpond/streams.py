@@ -1,0 +1,447 @@
+"""`DStream`: a stream of batches, and its operators."""
+
+from __future__ import annotations
+
+import functools
+import re
+import typing
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from millpond import _batches, _functions, _types
+from millpond._functions import State, checked
+from millpond._plan import Node, key_type_name, reducer
+from millpond._stream import Stream
+from millpond._types import Duration, milliseconds
+from millpond.aggregations import Aggregation, Count, count
+from millpond.connectors import Sink
+from millpond.errors import Failed
+
+if TYPE_CHECKING:
+    from millpond.events import EventStream
+
+T = TypeVar("T", covariant=True)
+U = TypeVar("U")
+K = TypeVar("K")
+V = TypeVar("V")
+W = TypeVar("W")
+S = TypeVar("S")
+Reduce = Callable[[V, V], V] | Aggregation
+
+_FROM_PYSPARK = {"foreach_r_d_d": "for_each_batch", "pprint": "print", "save_as_text_files": "sink"}
+
+
+class DStream(Stream, Generic[T]):
+    """A stream of batches of records. `StreamingContext.source` makes the first one, and each operator returns another.
+
+    A stream can have several readers. Operators with "key" in their name need records that are tuples of a key and a value.
+
+    Operators with state take a `name`, under which checkpoints store it, so keep it when you edit the code. Their `key_type` can be
+    `str`, `int` or `bytes`. Other keys are then refused, and the keys are stored like Rust's `String`, `i64` or `Vec<u8>`. By default
+    it is that of the operator before, or any type. It cannot change later.
+    """
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            ours = re.sub("[A-Z]", lambda letter: f"_{letter[0].lower()}", name)
+            ours = _FROM_PYSPARK.get(ours, ours)
+            hint = f". Its name is {ours!r}" if hasattr(DStream, ours) else ""
+            raise AttributeError(f"'DStream' object has no attribute {name!r}{hint}")
+
+    def _of(self, node: Node) -> DStream[Any]:
+        return DStream(self._plan, node)
+
+    def _then(self, operator: str, other: DStream[Any] | None = None, **arguments: Any) -> DStream[Any]:
+        return self._of(self._plan.add(Node(operator, arguments, self._node, other._node if other else None)))
+
+    def _keyed(self, key_type: str | None) -> Node:
+        if self._node.key_type is not None and key_type in (None, self._node.key_type):
+            return self._node
+        return self._plan.add(Node("key", {"key_type": key_type or "any"}, self._node, key_type=key_type or "any"))
+
+    def _by_key(
+        self, operator: str, key_type: type | None = None, other: DStream[Any] | None = None, **arguments: Any
+    ) -> DStream[Any]:
+        pairs = self._keyed(None if key_type is None else key_type_name(key_type))
+        node = Node(
+            operator, arguments | {"by_key": True}, pairs, other._keyed(pairs.key_type) if other else None, pairs.key_type
+        )
+        node.has_state = "name" in arguments and operator != "shuffle"
+        return self._of(self._plan.add(node))
+
+    def _as_keys(self, key_type: type | None, operator: str | None = None) -> DStream[Any]:
+        """The user has no pairs to shuffle, so in a cluster this does it for the named operator."""
+        name = key_type_name(key_type)
+        pairs = self._of(self._plan.add(Node("key", {"key_type": name, "whole": True}, self._node, key_type=name)))
+        return pairs.shuffle(f"{operator}-keys") if operator and self._plan.is_shared else pairs
+
+    # Single records.
+
+    def map(self, function: Callable[[T], U]) -> DStream[U]:
+        """Replaces each record by the result of a function."""
+        return self._of(self._step("map", function))
+
+    def flat_map(self, function: Callable[[T], Iterable[U]]) -> DStream[U]:
+        """Replaces each record by the records that a function returns or yields."""
+        return self._of(self._step("flat_map", function))
+
+    def filter(self, function: Callable[[T], object]) -> DStream[T]:
+        """Keeps the records for which a function returns something true."""
+        return self._of(self._step("filter", function))
+
+    def key_by(self, function: Callable[[T], K]) -> DStream[tuple[K, T]]:
+        """Makes each record the value of the key that a function returns for it."""
+        checked(function, "key_by")
+        return self.map(lambda record: (function(record), record))
+
+    def map_values(self: DStream[tuple[K, V]], function: Callable[[V], U]) -> DStream[tuple[K, U]]:
+        """Replaces the value of each pair. Unlike `map`, it can stand between `shuffle` and an operator with state."""
+        return self._of(self._step("map_values", function))
+
+    def flat_map_values(self: DStream[tuple[K, V]], function: Callable[[V], Iterable[U]]) -> DStream[tuple[K, U]]:
+        """Replaces each pair by one pair for each value that a function returns."""
+        checked(function, "flat_map_values")
+        return self.flat_map(lambda pair: [(pair[0], value) for value in _functions.in_order(function(pair[1]))])
+
+    def split_errors(self) -> tuple[DStream[T], DStream[Failed]]:
+        """Returns this stream, and a second one with the records whose function has raised an exception.
+
+        It covers the unbroken run of `map`, `flat_map`, `filter`, `key_by` and `map_values` that ends here, back to where a stream has
+        two readers, and the parsing of JSON into a class. Without it, an exception stops the application.
+        """
+        if self._node.step is None:
+            raise TypeError(
+                "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source with a class. "
+                "The function of another operator has to catch its exceptions itself"
+            )
+        both = self._then("functions")
+        return both._then("split_errors", errors=False), both._then("split_errors", errors=True)
+
+    def map_batches(self, function: Callable[[Any], Any], schema: type[U], *, max_rows: int = 65_536) -> DStream[U]:
+        """Calls a vectorised function on up to `max_rows` consecutive records of a partition. Needs `pyarrow`.
+
+        The annotation of its parameter chooses what it gets: a `polars.DataFrame`, a `pandas.DataFrame`, a `dict` of NumPy arrays, or
+        by default a `pyarrow.RecordBatch`. It returns any of these. Fields of classes and keys of dicts are the columns. Those of
+        tuples are `column_0`, `column_1`, and a plain value is the column `value`.
+
+        `schema` is the type of the results: a dataclass or NamedTuple, `dict`, `tuple`, or the type of a single column. Columns that
+        do not fit it fail the batch.
+        """
+        if max_rows < 1:
+            raise ValueError("max_rows must be at least 1")
+        call = _batches.of_arrow(checked(function, "map_batches"), schema)
+        return self._then("map_batches", function=call, shape=_batches.shape_of(schema), max_rows=max_rows)
+
+    # Whole batches.
+
+    def transform(self, function: Callable[[list[T]], Iterable[U]]) -> DStream[U]:
+        """Calls a function with all records of each batch, on one thread."""
+        checked(function, "transform")
+        return self._then("transform", function=lambda records: list(_functions.in_order(function(records))))
+
+    def union(self, other: DStream[U]) -> DStream[T | U]:
+        """Returns the records of both streams."""
+        return self._then("union", other)
+
+    def repartition(self, partitions: int) -> DStream[T]:
+        """Spreads each batch evenly over this many partitions."""
+        return self._then("repartition", partitions=partitions)
+
+    def count(self) -> DStream[int]:
+        """Returns the number of records in each batch."""
+        return self._then("count")
+
+    def reduce(self: DStream[V], function: Reduce[V]) -> DStream[V]:
+        """Combines the records of each batch that has any. The function must be associative."""
+        return self._then("reduce", function=reducer(function, "reduce"))
+
+    def count_by_value(self) -> DStream[tuple[T, int]]:
+        """Returns each record with the number of times that it is in the batch."""
+        return self._as_keys(None).reduce_by_key(count)
+
+    @overload
+    def reduce_by_key(self: DStream[tuple[K, V]], function: Count) -> DStream[tuple[K, int]]: ...
+    @overload
+    def reduce_by_key(self: DStream[tuple[K, V]], function: Reduce[V]) -> DStream[tuple[K, V]]: ...
+    def reduce_by_key(self: DStream[Any], function: Any) -> DStream[Any]:
+        """Combines the values of each key within each batch."""
+        combine = reducer(function, "reduce_by_key")
+        if isinstance(combine, str):
+            return self._by_key("reduce_by_key", function=combine)
+        # One call from the engine for many keys, instead of one for each value.
+        return self.group_by_key().map_values(functools.partial(functools.reduce, combine))
+
+    def group_by_key(self: DStream[tuple[K, V]]) -> DStream[tuple[K, list[V]]]:
+        """Returns each key of a batch with its values, in the order of the records."""
+        return self._by_key("group_by_key")
+
+    def cogroup(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[list[V], list[W]]]]:
+        """Returns each key of a batch with its values in both streams."""
+        return self._by_key("cogroup", other=other)
+
+    def join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V, W]]]:
+        """Returns all pairs of values that have the same key in the same batch."""
+        return self._by_key("join", other=other)
+
+    def left_outer_join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V, W | None]]]:
+        """Like `join`, and pairs values of this stream that have no partner with None."""
+        return self._by_key("join", other=other, keeps_left=True)
+
+    def right_outer_join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V | None, W]]]:
+        """Like `join`, and pairs values of the other stream that have no partner with None."""
+        return self._by_key("join", other=other, keeps_right=True)
+
+    def full_outer_join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V | None, W | None]]]:
+        """Like `join`, and pairs all values that have no partner with None."""
+        return self._by_key("join", other=other, keeps_left=True, keeps_right=True)
+
+    # Windows by arrival.
+
+    def window(self, name: str, length: Duration, slide: Duration) -> DStream[T]:
+        """Returns the records of the last `length` once per `slide`. Both are multiples of the batch interval."""
+        return self._then("window", name=name, length=milliseconds(length), slide=milliseconds(slide))
+
+    def count_by_window(self, name: str, length: Duration, slide: Duration) -> DStream[int]:
+        """Returns the number of records in each window."""
+        return self._then("count_by_window", name=name, length=milliseconds(length), slide=milliseconds(slide))
+
+    def count_by_value_and_window(self, name: str, length: Duration, slide: Duration) -> DStream[tuple[T, int]]:
+        """Returns each record with the number of times that it is in the window."""
+        return self._as_keys(None, name).reduce_by_key_and_window(name, count, length, slide)
+
+    @overload
+    def reduce_by_key_and_window(
+        self: DStream[tuple[K, V]], name: str, function: Count, length: Duration, slide: Duration, *, key_type: type | None = None
+    ) -> DStream[tuple[K, int]]: ...
+    @overload
+    def reduce_by_key_and_window(
+        self: DStream[tuple[K, V]],
+        name: str,
+        function: Reduce[V],
+        length: Duration,
+        slide: Duration,
+        *,
+        inverse: Callable[[V, V], V] | None = None,
+        key_type: type | None = None,
+    ) -> DStream[tuple[K, V]]: ...
+    def reduce_by_key_and_window(
+        self: DStream[Any],
+        name: str,
+        function: Any,
+        length: Duration,
+        slide: Duration,
+        *,
+        inverse: Any = None,
+        key_type: type | None = None,
+    ) -> DStream[Any]:
+        """Combines the values of each key in each window. The function must be associative.
+
+        A long window costs about as much as a short one, also without an `inverse`. With one, a key stays in the output after its
+        last value has left, as in Spark.
+        """
+        return self._by_key(
+            "reduce_by_key_and_window",
+            key_type,
+            name=name,
+            function=reducer(function, "reduce_by_key_and_window"),
+            inverse=inverse and checked(inverse, "inverse"),
+            length=milliseconds(length),
+            slide=milliseconds(slide),
+        )
+
+    def event_time(
+        self,
+        name: str,
+        time: Callable[[T], datetime | int],
+        *,
+        out_of_orderness: Duration,
+        idle_after: Duration | None = 60,
+        at_most_ahead: Duration = 300,
+    ) -> EventStream[T]:
+        """Gives each record the time that a function returns: a `datetime` with a zone, or milliseconds since 1970.
+
+        The watermark is `out_of_orderness` behind the newest time of the slowest partition. A partition without records for
+        `idle_after` does not hold it back; None waits for ever. Records that are more than `at_most_ahead` ahead of their batch do not
+        advance it.
+        """
+        from millpond.events import EventStream
+
+        checked(time, "event_time")
+        node = self._node
+        while node.input is not None and node.operator in ("functions", "split_errors"):
+            node = node.input
+        if node.operator != "source" or "queue" in node.arguments["source"]:
+            raise TypeError(
+                "event_time follows the partitions of a source other than a Queue, so only functions of single records "
+                "and split_errors may stand between them"
+            )
+        timed = self.map(lambda record: (_types.epoch_ms(time(record)), record))._then(
+            "event_time",
+            name=name,
+            out_of_orderness=milliseconds(out_of_orderness),
+            idle_after=milliseconds(idle_after),
+            wait_for_idle=idle_after is None,
+            at_most_ahead=milliseconds(at_most_ahead),
+        )
+        timed._node.has_event_time = True
+        return EventStream(self._plan, timed._node)
+
+    # State.
+
+    def running_count(self, name: str, *, key_type: type | None = None) -> DStream[tuple[T, int]]:
+        """Counts how often each record has occurred. Returns the records of each batch with their new counts.
+
+        In a `Cluster` it needs no `shuffle`: it has its own, `NAME-keys`.
+        """
+        return self._as_keys(key_type, name).reduce_state(name, count)
+
+    @overload
+    def reduce_state(
+        self: DStream[tuple[K, V]], name: str, function: Count, *, key_type: type | None = None
+    ) -> DStream[tuple[K, int]]: ...
+    @overload
+    def reduce_state(
+        self: DStream[tuple[K, V]], name: str, function: Reduce[V], *, key_type: type | None = None
+    ) -> DStream[tuple[K, V]]: ...
+    def reduce_state(self: DStream[Any], name: str, function: Any, *, key_type: type | None = None) -> DStream[Any]:
+        """Combines all values that a key has ever had. Returns the keys of each batch with their new states."""
+        combine = reducer(function, "reduce_state")
+        if isinstance(combine, str):
+            return self._by_key("reduce_state", key_type, name=name, function=combine)
+
+        def update(values: list[Any], total: Any) -> Any:
+            return functools.reduce(combine, values) if total is None else functools.reduce(combine, values, total)
+
+        return self._update("update_active_by_key", name, update, function, key_type)
+
+    def fold_state(
+        self: DStream[tuple[K, V]], name: str, initial: S, function: Callable[[S, V], S], *, key_type: type | None = None
+    ) -> DStream[tuple[K, S]]:
+        """Folds the values of each key into a state that starts as a copy of `initial`. Returns the keys of each batch."""
+        checked(function, "fold_state")
+        fresh = _functions.copies_of(initial)
+
+        def update(values: list[V], state: S | None) -> S:
+            return functools.reduce(function, values, fresh() if state is None else state)
+
+        return self._update("update_active_by_key", name, update, function, key_type)
+
+    def update_active_by_key(
+        self: DStream[tuple[K, V]], name: str, function: Callable[[list[V], S | None], S | None], *, key_type: type | None = None
+    ) -> DStream[tuple[K, S]]:
+        """Calls `function(new values, old state)` for each key of a batch, and returns these keys with their new states.
+
+        A new key has the state None, and returning None removes a key. If the annotation of the result names a class, a start with
+        other fields in that class is refused until `schema` migrates the states.
+        """
+        return self._update("update_active_by_key", name, function, function, key_type)
+
+    def update_state_by_key(
+        self: DStream[tuple[K, V]], name: str, function: Callable[[list[V], S | None], S | None], *, key_type: type | None = None
+    ) -> DStream[tuple[K, S]]:
+        """Like `update_active_by_key`, but calls the function for all keys in every batch, as Spark does, and returns them all."""
+        return self._update("update_state_by_key", name, function, function, key_type)
+
+    def _update(self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None) -> DStream[Any]:
+        state_type = _types.state_type(_types.hints(annotated).get("return"))
+        return self._by_key(operator, key_type, name=name, function=checked(function, operator), state_type=state_type)
+
+    def map_with_state(
+        self: DStream[tuple[K, V]],
+        name: str,
+        function: Callable[[K, V | None, State[S]], U | None],
+        *,
+        timeout: Duration | None = None,
+        timers: bool = False,
+        key_type: type | None = None,
+    ) -> DStream[U]:
+        """Calls `function(key, value, state)` for each record, and returns the results that are not None.
+
+        A key without records for `timeout` gets a last call without a value, and is removed. With `timers`, `State.set_timer` asks
+        for such calls instead.
+        """
+        call = _functions.with_state(checked(function, "map_with_state"))
+        state_type = _types.state_type(next(iter(typing.get_args(_types.parameter(function, 2))), None))
+        results = self._by_key(
+            "map_with_state",
+            key_type,
+            name=name,
+            function=call,
+            timeout=milliseconds(timeout),
+            timers=timers,
+            state_type=state_type,
+        )
+        results._node.key_type = None
+        return results
+
+    def schema(self, version: int, migrate: Callable[[Any], Any]) -> DStream[T]:
+        """Sets the version of this operator's states, which starts at 1, and a function from a state of the version before.
+
+        All states are migrated at the first start. An object whose class has changed arrives with the attributes that were stored.
+        """
+        return self._option("schema", schema=version, migrate=checked(migrate, "schema"))
+
+    def initial_state(self, states: Mapping[Any, Any]) -> DStream[T]:
+        """Gives keys their states in the first batch of this operator. Later starts ignore it."""
+        if self._node.operator == "reduce_by_key_and_window":
+            raise TypeError("a window has no initial state")
+        return self._option("initial_state", initial_state=list(states.items()))
+
+    def served(self) -> DStream[T]:
+        """Keeps a view of this operator's state, so that reads from `Running.state` never wait for a batch."""
+        return self._option("served", served=True)
+
+    def hidden(self) -> DStream[T]:
+        """Keeps the keys and values of this operator out of the console and the command line."""
+        return self._option("hidden", hidden=True)
+
+    def _option(self, method: str, **arguments: Any) -> DStream[T]:
+        if not self._node.has_state:
+            raise TypeError(f"{method}() must directly follow an operator with state for each key, such as update_active_by_key")
+        self._node.arguments |= arguments
+        return self
+
+    # Several processes.
+
+    def shuffle(self: DStream[tuple[K, V]], name: str, *, key_type: type | None = None) -> DStream[tuple[K, V]]:
+        """In a `Cluster`, sends each pair to the task that has its key, through a Kafka topic. Otherwise it does nothing.
+
+        Only `map_values` may stand between it and the operator with state, which takes its `key_type` from here.
+        """
+        return self._by_key("shuffle", key_type, name=name)
+
+    def gather(self, name: str) -> DStream[T]:
+        """In a `Cluster`, sends all records to the first task, through a Kafka topic. Otherwise it does nothing."""
+        return self._then("gather", name=name)
+
+    def per_task(self) -> DStream[T]:
+        """In a `Cluster`, accepts that the next operator or output sees only the records of its task."""
+        return self._then("per_task")
+
+    # Output.
+
+    def sink(
+        self, name: str, sink: Sink, *, key: Callable[[T], object] | None = None, value: Callable[[T], object] | None = None
+    ) -> None:
+        """Writes each batch to a sink, exactly once.
+
+        In the format `text`, a tuple of two is a key and a value. `str` and `bytes` are written as they are, and other values as JSON.
+        The functions `key` and `value` choose both from any record.
+        """
+        self._sink(name, sink, key, value)
+
+    def for_each_batch(self, function: Callable[[list[T], int], object]) -> None:
+        """Calls `function(records, batch time in ms)` for each batch. After a crash, it can be called again for a batch."""
+        self._then("for_each_batch", function=checked(function, "for_each_batch"))
+
+    def print(self, first: int = 10) -> None:
+        """Prints the first records of each batch that has any."""
+
+        def show(records: list[Any], time_ms: int) -> None:
+            if records:
+                more = [f"... {len(records) - first} more"] if len(records) > first else []
+                print(f"-- {datetime.fromtimestamp(time_ms / 1000)} --", *map(repr, records[:first]), *more, sep="\n", flush=True)
+
+        self.for_each_batch(show)

@@ -1,0 +1,142 @@
+"""Tests a pipeline without servers and without waiting. With pytest, the fixture `pond` makes a `Pond`."""
+
+import contextlib
+import tempfile
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from millpond import _millpond
+from millpond._types import Duration, milliseconds
+from millpond.context import StreamingContext
+from millpond.errors import Error
+from millpond.kafka import KafkaRecord
+from millpond.running import Running
+from millpond.state import LiveState
+
+
+class Pond:
+    """Runs the pipeline that `build(app)` describes, on a clock that only `tick` moves.
+
+    Its sources get what the test feeds, and its sinks collect their output. Log, state and recovery are the real ones.
+
+    >>> import millpond as mp
+    >>> def build(app):
+    ...     lines = app.source("lines", mp.KafkaSource("localhost:9092", "lines"))
+    ...     lines.flat_map(str.split).running_count("counts").sink("out", mp.KafkaSink("localhost:9092", "counts"))
+    >>> with Pond(build) as pond:
+    ...     pond.feed("lines", ["to be"]).tick().crash().feed("lines", ["be"]).tick().new_output("out")[-1]
+    ('be', 2)
+    """
+
+    def __init__(self, build: Callable[[StreamingContext], object], *, batch_interval: Duration = 1.0, start_ms: int = 0) -> None:
+        self.build = build
+        """Called at each start. Replace it after a `crash` or `stop_gracefully` to test a changed program."""
+        self._interval, self._directory = batch_interval, tempfile.TemporaryDirectory(prefix="millpond-")
+        self._rig, self._running = _millpond.Rig(start_ms), None
+        self._nodes: dict[tuple[str, str], dict[str, Any]] = {}
+        self._shown: dict[str, int] = {}
+        try:
+            self.running()
+        except BaseException:
+            self._directory.cleanup()
+            raise
+
+    _running: Running | None
+
+    def __enter__(self) -> "Pond":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stops the pipeline, and deletes its directory."""
+        self.crash()
+        self._directory.cleanup()
+
+    def running(self) -> Running:
+        """Returns the application, and starts it if it has stopped."""
+        if self._running is None:
+            app = StreamingContext("pond", directory=self._directory.name, batch_interval=self._interval, task_attempts=1)
+            self.build(app)
+            self._nodes = {(node.operator, node.arguments.get("name", "")): node.arguments for node in app._plan.nodes}
+            for arguments in self._nodes.values():
+                if "channel" in arguments.get("source", {}):
+                    # A fed channel would read JSON. A fed socket never connects, and reads any format.
+                    arguments["source"] = {"kind": "socket", "address": "localhost:1"}
+            self._running = app._start(self._rig)
+        return self._running
+
+    def _named(self, operator: str, name: str) -> dict[str, Any]:
+        if (operator, name) not in self._nodes:
+            known = ", ".join(repr(known) for kind, known in self._nodes if kind == operator)
+            raise KeyError(f"the pipeline has no {operator} {name!r}, only: {known}")
+        return self._nodes[operator, name]
+
+    def feed(self, source: str, records: Iterable[Any]) -> "Pond":
+        """Adds records to the next batch of a source. One that reads JSON takes its text, or values that become JSON."""
+        if isinstance(records, str | bytes):
+            raise TypeError("feed needs a list of records")
+        arguments = self._named("source", source)
+        if queue := arguments["source"].get("queue"):
+            queue.push(list(records))
+        else:
+            self._rig.feed(source, [_fed(record, arguments["format"]) for record in records])
+        return self
+
+    def tick(self, batches: int = 1) -> "Pond":
+        """Computes and commits the next batches. Raises the error of a batch that fails."""
+        interval_ms = milliseconds(self._interval) or 0
+        for _ in range(batches):
+            running = self.running()
+            due_ms = running.progress().planned_ms + interval_ms
+            self._rig.advance(interval_ms)
+            try:
+                running.await_committed(due_ms)
+            except Error:
+                self.crash()
+                raise
+        return self
+
+    def crash(self) -> "Pond":
+        """Stops without a checkpoint. The next `tick` calls `build` again and recovers. Global variables keep their values."""
+        running, self._running = self._running, None
+        if running is not None:
+            with contextlib.suppress(Error):
+                running.stop()
+        return self
+
+    def stop_gracefully(self) -> "Pond":
+        """Stops with a checkpoint, as before a deployment."""
+        running, self._running = self._running, None
+        if running is not None:
+            running.stop_gracefully()
+        return self
+
+    def output(self, sink: str) -> list[Any]:
+        """Returns all records that a sink has committed. If it has the functions `key` and `value`, these are their results."""
+        self._named("sink", sink)
+        records = [record for _, batch in self._rig.output(sink) for record in batch]
+        self._shown[sink] = len(records)
+        return records
+
+    def new_output(self, sink: str) -> list[Any]:
+        """Returns the records since the last call of this method or of `output`."""
+        shown = self._shown.get(sink, 0)
+        return self.output(sink)[shown:]
+
+    def state(self, operator: str) -> LiveState[Any, Any]:
+        """Returns the committed state of an operator, until the next `crash`. This restarts the pipeline, to get a checkpoint."""
+        return self.stop_gracefully().running().state(operator)
+
+
+def _fed(record: Any, format: str) -> tuple[bytes | None, bytes | None, int]:
+    if format == "datum":
+        return None, _millpond.encode(record), 0
+    if isinstance(record, KafkaRecord):
+        return record.key, record.value, record.timestamp_ms or 0
+    if isinstance(record, str | bytes):
+        return None, record.encode() if isinstance(record, str) else record, 0
+    if format != "json":
+        raise TypeError(f"this source reads lines or values, so it needs str or bytes, but it got {record!r}")
+    return None, _millpond.json(record).encode(), 0

@@ -1,0 +1,83 @@
+//! Opens and starts an application with the settings that Python has collected.
+
+use std::path::PathBuf;
+
+use millpond::{Builder, Cluster, ErrorKind, Result, StateBackend, StreamingContext};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+use crate::arguments::Arguments;
+use crate::function::{detached, raised};
+use crate::graph::describe;
+use crate::running::Running;
+use crate::testing::Rig;
+
+/// Returns when the application has recovered. With a `rig`, a test replaces its clock, sources and sinks.
+#[pyfunction]
+pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Option<&Rig>) -> PyResult<Running> {
+    let (py, settings) = (settings.py(), Arguments(settings));
+    let raise = |error| raised(py, &error);
+    millpond::failpoints::arm_from_env().map_err(raise)?;
+    if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
+        let builder = builder(&settings).map_err(raise)?.cluster(self::cluster(&cluster).map_err(raise)?);
+        return detached(py, || builder.open(move |graph| describe(graph, &nodes, false))?.start())
+            .map(Running::of_cluster);
+    }
+    let open = |builder: Builder| {
+        let builder = rig.into_iter().fold(builder, |builder, rig| rig.attach(builder));
+        py.detach(|| builder.open(|graph| describe(graph, &nodes, rig.is_some())))
+    };
+    let context = match open(builder(&settings).map_err(raise)?) {
+        // A Rust program without the feature `rocksdb` has created the directory.
+        Err(error) if error.kind() == ErrorKind::Configuration && has_state_in_memory(&settings) => {
+            open(builder(&settings).map_err(raise)?.state_backend(StateBackend::Memory))
+        }
+        opened => opened,
+    };
+    detached(py, || context?.start()).map(Running::of_one)
+}
+
+/// Returns whether the directory has this backend, and the program names none.
+fn has_state_in_memory(settings: &Arguments<'_>) -> bool {
+    let found = || millpond::inspect::inspect(&settings.get::<PathBuf>("directory").ok()?).ok()?.state_backend;
+    matches!(settings.optional::<String>("state_backend"), Ok(None)) && found() == Some(StateBackend::Memory)
+}
+
+fn builder(settings: &Arguments<'_>) -> Result<Builder> {
+    let mut builder = StreamingContext::builder(&settings.text("application")?).directory(settings.text("directory")?);
+    builder = settings.set_duration(builder, "batch_interval", Builder::batch_interval)?;
+    builder = settings.set_duration(builder, "checkpoint_interval", Builder::checkpoint_interval)?;
+    builder = settings.set_duration(builder, "graceful_stop_timeout", Builder::graceful_stop_timeout)?;
+    builder = settings.set_duration(builder, "align_sources", Builder::align_sources)?;
+    builder = settings.set(builder, "threads", Builder::threads)?;
+    builder = settings.set(builder, "partitions", Builder::partitions)?;
+    builder = settings.set(builder, "memory_bytes", Builder::memory)?;
+    builder = settings.set(builder, "task_attempts", Builder::task_attempts)?;
+    builder = settings.set(builder, "recovery_attempts", Builder::recovery_attempts)?;
+    builder = settings.set(builder, "log_segment_bytes", Builder::log_segment_bytes)?;
+    builder = settings.set(builder, "retained_checkpoints", Builder::retained_checkpoints)?;
+    builder = settings.set(builder, "console", |builder, address: String| builder.console(&address))?;
+    builder = settings.set(builder, "console_token", |builder, token: String| builder.console_token(&token))?;
+    builder = settings.set::<_, String>(builder, "savepoint", Builder::from_savepoint)?;
+    builder = settings.set(builder, "state_backend", |builder, backend: String| {
+        builder.state_backend(if backend == "memory" { StateBackend::Memory } else { StateBackend::RocksDb })
+    })?;
+    builder = settings.set_flag(builder, "accept_changed_program", Builder::accept_changed_program)?;
+    builder = settings.set_flag(builder, "truncate_corrupt_log", Builder::truncate_corrupt_log)?;
+    builder = settings.get::<Vec<String>>("removed")?.into_iter().fold(builder, Builder::removed);
+    builder = settings.get::<Vec<String>>("taken_over")?.into_iter().fold(builder, Builder::take_over_sink);
+    let renamed = settings.get::<Vec<(String, String)>>("renamed")?;
+    Ok(renamed.into_iter().fold(builder, |builder, (old, new)| builder.renamed(old, new)))
+}
+
+fn cluster(settings: &Arguments<'_>) -> Result<Cluster> {
+    let mut cluster = Cluster::on(settings.text("brokers")?).checkpoints(settings.text("checkpoints")?);
+    cluster = settings.set(cluster, "tasks", Cluster::tasks)?;
+    cluster = settings.set(cluster, "only", |cluster, (first, end): (u32, u32)| cluster.only(first..end))?;
+    cluster = settings.set(cluster, "followers", Cluster::followers)?;
+    cluster = settings.set(cluster, "standbys", Cluster::standbys)?;
+    cluster = settings.set::<_, String>(cluster, "member_address", Cluster::member_address)?;
+    cluster = settings.set::<_, String>(cluster, "program_version", Cluster::program_version)?;
+    cluster = settings.set_duration(cluster, "session_timeout", Cluster::session_timeout)?;
+    settings.set_settings(cluster, Cluster::setting)
+}

@@ -1,0 +1,143 @@
+//! Operators over event time. Their keys can be of any type.
+
+use millpond::datum::Token;
+use millpond::event::{EventStream, Late, Side, Watermarks, Window};
+use millpond::{Datum, Result};
+
+use crate::arguments::{Arguments, unknown};
+use crate::function::or_fail;
+use crate::graph::{self, Records, Stream, Streams, compose, count};
+use crate::keyed;
+use crate::keys;
+use crate::reducer::Reducer;
+
+const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
+const LATE: Token<'_> = Token::Record("millpond.events:Late\0record\0time_ms\0watermark_ms");
+
+type Events<'g> = EventStream<'g, Datum>;
+type KeyedEvents<'g> = EventStream<'g, (Datum, Datum)>;
+type Totals<'g> = EventStream<'g, ((Datum, Window), Option<Datum>)>;
+
+/// Python has made each record a pair of its time and itself.
+pub(crate) fn begin<'g>(timed: Records<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
+    let marks = Watermarks::bounded_out_of_orderness(node.duration("out_of_orderness")?);
+    let marks = node.set_duration(marks, "idle_after", Watermarks::idle_after)?;
+    let marks = node.set_flag(marks, "wait_for_idle", Watermarks::wait_for_idle)?;
+    let marks = node.set_duration(marks, "at_most_ahead", Watermarks::at_most_ahead)?;
+    let timed = timed.try_map_chunks(|chunk| chunk.iter().map(keys::split::<i64>).collect());
+    let events = timed.event_time(&node.text("name")?, |(time_ms, _)| time_ms.unsigned_abs(), marks);
+    Ok(Stream::Events(events.map(|(_, record)| record)))
+}
+
+/// `late` receives the late records, if the node asks for them.
+pub(crate) fn apply<'g>(
+    operator: &str,
+    input: Stream<'g>,
+    node: &Arguments<'_>,
+    streams: &mut Streams<'g>,
+    late: &mut Option<Records<'g>>,
+) -> Result<Stream<'g>> {
+    let name = || node.text("name");
+    let pair = |(key, value): (Datum, Datum)| Datum::pair(&key, &value);
+    let mut late = Lates { wanted: node.flag("splits_late")?, stream: late };
+    Ok(match operator {
+        "functions" => {
+            let functions = node.function("function")?;
+            // Python returns a list of results for each record.
+            let results = whole(input)?.try_map_chunks(move |chunk| functions.of_chunk(&chunk));
+            Stream::Events(results.flat_map(|results| graph::parts(&results)))
+        }
+        "with_time" => {
+            Stream::Events(whole(input)?.map_with_time(|time_ms, record| Datum::pair(&count(time_ms), &record)))
+        }
+        "into_stream" => Stream::Records(input.records()),
+        "union" => Stream::Events(whole(input)?.union(whole(streams.take(node, "other")?)?)),
+        "gather" => Stream::Events(whole(input)?.gather(&name()?)),
+        "shuffle" => Stream::KeyedEvents(by_key(input)?.shuffle(&name()?)),
+        "in_time_order" => Stream::KeyedEvents(late.split(by_key(input)?.in_time_order(&name()?), pair)),
+        "drop_duplicates_within" => {
+            // Python has made each record a pair of its id and itself.
+            let once = by_key(input)?.drop_duplicates_within(&name()?, |(id, _)| id.clone(), node.duration("length")?);
+            Stream::Events(late.split(once, |(_, record): (Datum, Datum)| record).map(|(_, record)| record))
+        }
+        "join_between" => {
+            let (left, right) = (by_key(input)?, by_key(streams.take(node, "other")?)?);
+            let (before, after) = (node.duration("before")?, node.duration("after")?);
+            let of_side =
+                move |(key, Side::Left(value) | Side::Right(value)): (Datum, Side<Datum, Datum>)| pair((key, value));
+            Stream::KeyedEvents(match node.flag("keeps_left")? {
+                false => late.split(left.join_between(&name()?, right, before, after), of_side).map_values(pair),
+                true => late
+                    .split(left.left_join_between(&name()?, right, before, after), of_side)
+                    .map_values(move |(left, right)| pair((left, right.unwrap_or_default()))),
+            })
+        }
+        "map_with_state" => {
+            let function = node.function("function")?;
+            let results = by_key(input)?.map_with_state(&name()?, move |time_ms, key, value, state| {
+                keyed::map_with_state(&function, time_ms, key, value, state)
+            });
+            Stream::Events(late.split(results, pair))
+        }
+        "windows" => {
+            Stream::Events(late.split(reduce_windows(by_key(input)?, node)?, pair).map(|((key, window), total)| {
+                let window = compose(WINDOW, &[count(window.start_ms), count(window.end_ms)]);
+                Datum::pair(&Datum::pair(&key, &window), &total.unwrap_or_default())
+            }))
+        }
+        other => return Err(unknown(other)),
+    })
+}
+
+fn reduce_windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Totals<'g>> {
+    let windows = match node.optional::<u64>("gap")? {
+        Some(_) => pairs.session(node.duration("gap")?),
+        None => pairs.sliding(node.duration("size")?, node.duration("slide")?),
+    };
+    // A fold leaves the records as they are, which matters for the late ones.
+    let (adder, merger) = (Reducer::of(node, "function")?, Reducer::of(node, "function")?);
+    let add = move |total: Option<Datum>, value| combine(&adder, total, Some(adder.first(value)));
+    Ok(windows.fold(&node.text("name")?, None, add, move |one, other| combine(&merger, one, other)))
+}
+
+fn combine(reducer: &Reducer, one: Option<Datum>, other: Option<Datum>) -> Option<Datum> {
+    one.into_iter().chain(other).reduce(|one, other| reducer.reduce(one, other))
+}
+
+struct Lates<'a, 'g> {
+    wanted: bool,
+    stream: &'a mut Option<Records<'g>>,
+}
+
+impl<'g> Lates<'_, 'g> {
+    /// `R` is the type of the records that the operator before `results` has received.
+    fn split<T: Send + 'static, R: Clone + Send + 'static>(
+        &mut self,
+        results: EventStream<'g, T>,
+        show: impl Fn(R) -> Datum + Send + Sync + 'static,
+    ) -> EventStream<'g, T> {
+        if !self.wanted {
+            return results;
+        }
+        let (results, late) = results.split_late();
+        let record =
+            move |late: Late<R>| compose(LATE, &[show(late.record), count(late.time_ms), count(late.watermark_ms)]);
+        *self.stream = Some(late.map(record));
+        results
+    }
+}
+
+pub(crate) fn whole(stream: Stream<'_>) -> Result<Events<'_>> {
+    match stream {
+        Stream::Events(events) => Ok(events),
+        Stream::KeyedEvents(pairs) => Ok(pairs.map(|(key, value)| Datum::pair(&key, &value))),
+        _ => Err(unknown("event time")),
+    }
+}
+
+fn by_key(stream: Stream<'_>) -> Result<KeyedEvents<'_>> {
+    match stream {
+        Stream::KeyedEvents(pairs) => Ok(pairs),
+        other => Ok(whole(other)?.map(|record| or_fail(keys::split(&record)))),
+    }
+}

@@ -1,0 +1,89 @@
+//! Calls Python functions for the engine, and carries errors between the two languages.
+
+use std::sync::Arc;
+
+use millpond::{Datum, Error, ErrorKind, Result};
+use millpond_connector::guard;
+use pyo3::prelude::*;
+use pyo3::types::PyList;
+
+use crate::convert::{self, Encoder};
+use crate::gil::attach;
+
+const ERRORS: &str = "millpond.errors";
+
+/// A Python function that any thread can hold and call.
+#[derive(Clone)]
+pub(crate) struct Function(Arc<Py<PyAny>>);
+
+impl Function {
+    pub(crate) fn new(function: Py<PyAny>) -> Self {
+        Function(Arc::new(function))
+    }
+
+    pub(crate) fn bind<'py>(&self, py: Python<'py>) -> &Bound<'py, PyAny> {
+        self.0.bind(py)
+    }
+
+    /// Calls a function from a list of records to a list of records.
+    pub(crate) fn of_chunk(&self, chunk: &[Datum]) -> Result<Vec<Datum>> {
+        attach(|py| {
+            let records = convert::list(py, chunk).map_err(|error| failed(py, error, &[]))?;
+            let results = self.bind(py).call1((records,)).and_then(|results| Ok(results.cast_into::<PyList>()?));
+            let (results, mut encoder) = (results.map_err(|error| failed(py, error, &[]))?, Encoder::default());
+            let mut data = Vec::with_capacity(results.len());
+            for result in results {
+                data.push(result_of(&mut encoder, &result)?);
+            }
+            Ok(data)
+        })
+    }
+
+    /// Calls a function of a few values. `names` are what an error calls them.
+    pub(crate) fn of_values<const N: usize>(&self, names: [&str; N], values: [&Datum; N]) -> Result<Datum> {
+        attach(|py| {
+            let call = || self.bind(py).call1(convert::list(py, values)?.to_tuple());
+            let named = || names.into_iter().zip(values).collect::<Vec<_>>();
+            result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &named()))?)
+        })
+    }
+}
+
+/// Converts what a function has returned.
+#[inline]
+pub(crate) fn result_of(encoder: &mut Encoder, result: &Bound<'_, PyAny>) -> Result<Datum> {
+    encoder.datum(result).map_err(|error| explained(result.py(), error, vec![("result", result.clone())]))
+}
+
+/// Turns an exception into an error of the engine, which shows the arguments of the call and the user's line.
+#[cold]
+pub(crate) fn failed(py: Python<'_>, error: PyErr, arguments: &[(&str, &Datum)]) -> Error {
+    let object = |datum| convert::old_object(py, datum).ok();
+    explained(py, error, arguments.iter().filter_map(|(name, datum)| Some((*name, object(datum)?))).collect())
+}
+
+/// The engine passes on only text, so `millpond.errors` keeps the exception, and finds it again by this text.
+#[cold]
+pub(crate) fn explained(py: Python<'_>, error: PyErr, shown: Vec<(&str, Bound<'_, PyAny>)>) -> Error {
+    let plain = error.to_string();
+    let explain = || py.import(ERRORS)?.call_method1("_explain", (error.into_value(py), shown))?.extract::<String>();
+    Error::new(ErrorKind::Program, explain().unwrap_or(plain))
+}
+
+/// Fails the task, for operators whose functions cannot return an error.
+#[inline]
+pub(crate) fn or_fail<T>(outcome: Result<T>) -> T {
+    outcome.unwrap_or_else(|error| guard::fail(error))
+}
+
+/// Runs a call that may wait for the engine, and raises its error.
+pub(crate) fn detached<T: Send>(py: Python<'_>, call: impl FnOnce() -> Result<T> + Send) -> PyResult<T> {
+    py.detach(call).map_err(|error| raised(py, &error))
+}
+
+/// Turns an error of the engine into the exception of its kind.
+pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
+    let arguments = (format!("{:?}", error.kind()), error.to_string());
+    let exception = py.import(ERRORS).and_then(|errors| errors.call_method1("_of_engine", arguments));
+    exception.map_or_else(|failure| failure, PyErr::from_value)
+}

@@ -1,0 +1,92 @@
+//! Attaches threads of the engine to the interpreter, and handles its end. The only module with `unsafe`.
+//!
+//! Python makes a thread state for each attach of a foreign thread, and deletes it afterwards. That takes several microseconds, and
+//! empties `threading.local()`. So each thread keeps its state until it ends.
+
+use std::ffi::{c_int, c_void};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{PoisonError, RwLock};
+
+use millpond::{Error, ErrorKind, Result};
+use pyo3::ffi;
+use pyo3::prelude::*;
+
+/// Set by `atexit`, which runs before the interpreter deletes its thread states.
+static IS_CLOSED: AtomicBool = AtomicBool::new(false);
+/// Read while a thread makes or deletes its state, and written to set `IS_CLOSED`.
+static CLOSING: RwLock<()> = RwLock::new(());
+
+thread_local! {
+    static KEPT: Option<KeptState> = KeptState::new();
+}
+
+/// The state of a thread that Python has not started. It never leaves that thread.
+struct KeptState {
+    state: *mut ffi::PyThreadState,
+    ensured: ffi::PyGILState_STATE,
+}
+
+impl KeptState {
+    fn new() -> Option<Self> {
+        // SAFETY: the caller has seen that the interpreter is not closed, and this only reads a thread-local pointer.
+        if !unsafe { ffi::PyGILState_GetThisThreadState() }.is_null() {
+            return None;
+        }
+        let _open = CLOSING.read().unwrap_or_else(PoisonError::into_inner);
+        // SAFETY: the interpreter cannot be finalized while `_open` is held. The thread had no state, so it was not attached.
+        // `PyEval_SaveThread` detaches it again, but keeps the count of `PyGILState_Ensure`.
+        (!IS_CLOSED.load(Ordering::Acquire)).then(|| unsafe {
+            let ensured = ffi::PyGILState_Ensure();
+            KeptState { ensured, state: ffi::PyEval_SaveThread() }
+        })
+    }
+}
+
+impl Drop for KeptState {
+    fn drop(&mut self) {
+        let _open = CLOSING.read().unwrap_or_else(PoisonError::into_inner);
+        if !IS_CLOSED.load(Ordering::Acquire) {
+            // SAFETY: as in `new`, whose two calls these undo on the same thread. It is ending, so every attach has returned.
+            unsafe {
+                ffi::PyEval_RestoreThread(self.state);
+                ffi::PyGILState_Release(self.ensured);
+            }
+        }
+    }
+}
+
+/// Runs `f` attached to the interpreter, unless that is shutting down.
+pub(crate) fn attach<R>(f: impl FnOnce(Python<'_>) -> Result<R>) -> Result<R> {
+    let closed = || Err(Error::new(ErrorKind::Stopped, "the Python interpreter is shutting down"));
+    if IS_CLOSED.load(Ordering::Acquire) {
+        return closed();
+    }
+    KEPT.with(|_| ());
+    Python::try_attach(f).unwrap_or_else(closed)
+}
+
+/// Keeps threads of the engine away from the interpreter from now on.
+#[pyfunction]
+pub(crate) fn close(py: Python<'_>) {
+    py.detach(|| {
+        let _closing = CLOSING.write().unwrap_or_else(PoisonError::into_inner);
+        IS_CLOSED.store(true, Ordering::Release);
+    });
+}
+
+// SAFETY: the signatures are those of glibc. `on_exit` only stores its arguments, and `_exit` takes no pointer.
+unsafe extern "C" {
+    safe fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;
+    safe fn _exit(status: c_int) -> !;
+}
+
+/// Lets the process end with its status once Python has finished, but before the destructors of C++ libraries. Those of RocksDB
+/// crash in a forked child, which lacks its threads, and while a task still uses a database.
+#[pyfunction]
+pub(crate) fn skip_destructors_at_exit() {
+    extern "C" fn end(status: c_int, _: *mut c_void) {
+        _exit(status)
+    }
+    // Handlers run in the reverse order of their registration.
+    on_exit(end, std::ptr::null_mut());
+}

@@ -1,0 +1,185 @@
+//! Builds the engine's graph from the nodes that Python has recorded. Operators on plain records are here.
+
+use millpond::datum::{Token, Writer};
+use millpond::event::EventStream;
+use millpond::{DStream, Datum, Error, Graph, Result};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+use crate::arguments::{Arguments, unknown};
+use crate::function::failed;
+use crate::gil::attach;
+use crate::keys::{self, KeyType, Keyed, with_key_type, with_pairs};
+use crate::reducer::Reducer;
+use crate::{columns, convert, events, keyed, sinks, sources};
+
+/// The beginning of the names of `millpond.Failed`.
+const FAILED: &str = "millpond.errors:Failed\0";
+
+pub(crate) type Records<'g> = DStream<'g, Datum>;
+
+/// The result of a node.
+pub(crate) enum Stream<'g> {
+    Records(Records<'g>),
+    Keyed(Keyed<'g>),
+    Events(EventStream<'g, Datum>),
+    KeyedEvents(EventStream<'g, (Datum, Datum)>),
+}
+
+impl<'g> Stream<'g> {
+    pub(crate) fn records(self) -> Records<'g> {
+        match self {
+            Stream::Records(records) => records,
+            Stream::Keyed(keyed) => {
+                with_pairs!(keyed, pairs => pairs.map(|(key, value)| Datum::pair(&key.datum(), &value)))
+            }
+            Stream::Events(events) => events.into_stream(),
+            Stream::KeyedEvents(events) => Stream::Keyed(Keyed::Any(events.into_stream())).records(),
+        }
+    }
+}
+
+/// The streams that later nodes still read, by the number of their node, with the number of these readers.
+#[derive(Default)]
+pub(crate) struct Streams<'g>(Vec<(Option<Stream<'g>>, usize)>);
+
+impl<'g> Streams<'g> {
+    /// Returns the stream that an argument of a node names.
+    pub(crate) fn take(&mut self, node: &Arguments<'_>, argument: &str) -> Result<Stream<'g>> {
+        let (stream, readers) = self.0.get_mut(node.get::<usize>(argument)?).ok_or_else(|| unknown(argument))?;
+        *readers = readers.saturating_sub(1);
+        match stream {
+            _ if *readers == 0 => stream.take(),
+            Some(Stream::Records(records)) => Some(Stream::Records(records.clone())),
+            Some(Stream::Keyed(keyed)) => Some(Stream::Keyed(keyed.clone())),
+            _ => None,
+        }
+        .ok_or_else(|| unknown(argument))
+    }
+}
+
+/// Adds all nodes to a graph. In a cluster, this runs once for each task.
+pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -> Result<()> {
+    attach(|py| {
+        let (mut streams, mut late) = (Streams::default(), None);
+        for node in nodes {
+            let node = Arguments(node.bind(py).clone());
+            let stream = match node.text("operator")?.as_str() {
+                "source" => Some(Stream::Records(sources::add(graph, &node)?)),
+                // It follows its operator directly.
+                "late" => late.take().map(Stream::Records),
+                "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,
+                "for_each_batch" => for_each_batch(streams.take(&node, "input")?.records(), &node).map(|()| None)?,
+                "discard" => {
+                    discard(streams.take(&node, "input")?);
+                    None
+                }
+                operator => Some(match streams.take(&node, "input")? {
+                    Stream::Keyed(keyed) if node.flag("by_key")? => {
+                        with_pairs!(keyed, pairs => keyed::apply(operator, pairs, &node, &mut streams)?)
+                    }
+                    input @ (Stream::Events(_) | Stream::KeyedEvents(_)) => {
+                        events::apply(operator, input, &node, &mut streams, &mut late)?
+                    }
+                    input => apply(operator, input.records(), &node, &mut streams)?,
+                }),
+            };
+            streams.0.push((stream, node.get("readers")?));
+        }
+        Ok(())
+    })
+}
+
+fn apply<'g>(
+    operator: &str,
+    records: Records<'g>,
+    node: &Arguments<'_>,
+    streams: &mut Streams<'g>,
+) -> Result<Stream<'g>> {
+    Ok(Stream::Records(match operator {
+        "functions" => {
+            let functions = node.function("function")?;
+            records.try_map_chunks(move |chunk| functions.of_chunk(&chunk))
+        }
+        "transform" => {
+            let function = node.function("function")?;
+            records.try_map_batch(move |batch, _| function.of_chunk(&batch))
+        }
+        "map_batches" => columns::map_batches(records, node)?,
+        "split_errors" => {
+            let wants_errors = node.flag("errors")?;
+            let is_error = |record: &Datum| matches!(record.reader().token(), Ok(Token::Record(names)) if names.starts_with(FAILED));
+            // Unlike `filter`, this lets `event_time` follow.
+            records.try_map_chunks(move |mut chunk| {
+                chunk.retain(|record| is_error(record) == wants_errors);
+                Ok::<_, Error>(chunk)
+            })
+        }
+        "key" => {
+            let is_whole = node.flag("whole")?;
+            return Ok(Stream::Keyed(with_key_type!(node.text("key_type")?.as_str(), K => match is_whole {
+                true => K::wrap(records.try_map(|record| K::of(record).map(|key| (key, Datum::default())))),
+                false => K::wrap(records.try_map(|record| keys::split::<K>(&record))),
+            })));
+        }
+        "event_time" => return events::begin(records, node),
+        "union" => records.union(streams.take(node, "other")?.records()),
+        "count" => records.count().map(count),
+        "reduce" => {
+            let (first, reducer) = (Reducer::of(node, "function")?, Reducer::of(node, "function")?);
+            records.map(move |record| first.first(record)).reduce(move |one, other| reducer.reduce(one, other))
+        }
+        "window" => records.window(&node.text("name")?, node.duration("length")?, node.duration("slide")?),
+        "count_by_window" => {
+            records.count_by_window(&node.text("name")?, node.duration("length")?, node.duration("slide")?).map(count)
+        }
+        "repartition" => records.repartition(node.get("partitions")?),
+        "per_task" => records.per_task(),
+        "gather" => records.gather(&node.text("name")?),
+        other => return Err(unknown(other)),
+    }))
+}
+
+fn for_each_batch(records: Records<'_>, node: &Arguments<'_>) -> Result<()> {
+    let function = node.function("function")?;
+    records.for_each_rdd(move |rdd, time| {
+        let records = rdd.collect()?;
+        Ok(attach(|py| {
+            let call = || function.bind(py).call1((convert::list(py, records)?, time.as_ms()));
+            call().map(drop).map_err(|error| failed(py, error, &[]))
+        })?)
+    });
+    Ok(())
+}
+
+/// Computes a stream only for its state.
+fn discard(stream: Stream<'_>) {
+    let units = match stream {
+        Stream::Keyed(keyed) => with_pairs!(keyed, pairs => pairs.map(drop)),
+        other => other.records().map(drop),
+    };
+    units.per_task().for_each_rdd(|rdd, _| Ok(rdd.count().map(drop)?));
+}
+
+pub(crate) fn count(count: u64) -> Datum {
+    i64::try_from(count).unwrap_or(i64::MAX).into()
+}
+
+/// Makes a value of the token that begins it, and its parts.
+pub(crate) fn compose(first: Token<'_>, parts: &[Datum]) -> Datum {
+    let mut writer = Writer::default();
+    writer.token(first);
+    parts.iter().for_each(|part| writer.datum(part));
+    writer.finish()
+}
+
+pub(crate) fn list(values: &[Datum]) -> Datum {
+    compose(Token::List(values.len()), values)
+}
+
+/// Returns the values of a collection that Python has made for this crate.
+pub(crate) fn parts(collection: &Datum) -> Vec<Datum> {
+    let mut reader = collection.reader();
+    let count = reader.token().map_or(0, Token::parts);
+    (0..count).map_while(|_| reader.datum().ok()).collect()
+}

@@ -1,0 +1,204 @@
+//! Operators on pairs of key and value: within a batch, over windows, and with state.
+
+use millpond::rdd::Value;
+use millpond::stream::{Updated, Updates};
+use millpond::{DStream, Datum, Error, Result, State, Values};
+use pyo3::prelude::*;
+
+use crate::arguments::{Arguments, unknown};
+use crate::convert::{self, Encoder};
+use crate::function::{Function, explained, failed, or_fail, result_of};
+use crate::gil::attach;
+use crate::graph::{self, Stream, Streams};
+use crate::keys::{self, KeyType, Pairs};
+use crate::reducer::Reducer;
+
+pub(crate) fn apply<'g, K: KeyType>(
+    operator: &str,
+    pairs: Pairs<'g, K>,
+    node: &Arguments<'_>,
+    streams: &mut Streams<'g>,
+) -> Result<Stream<'g>> {
+    let name = || node.text("name");
+    Ok(Stream::Keyed(K::wrap(match operator {
+        "functions" => {
+            let functions = node.function("function")?;
+            pairs.try_map_value_chunks(move |values| functions.of_chunk(&values))
+        }
+        "shuffle" => pairs.shuffle(&name()?),
+        "group_by_key" => pairs.group_by_key().map_values(|values| graph::list(&values)),
+        "reduce_by_key" => {
+            let (pairs, reducer) = reducible(pairs, node)?;
+            pairs.reduce_by_key(move |one, other| reducer.reduce(one, other))
+        }
+        "cogroup" | "join" => {
+            let Stream::Keyed(other) = streams.take(node, "other")? else { return Err(unknown(operator)) };
+            let groups = pairs.cogroup(K::unwrap(other).ok_or_else(|| unknown(operator))?);
+            let keeps = [node.flag("keeps_left")?, node.flag("keeps_right")?];
+            match operator {
+                "join" => groups.flat_map_values(move |(left, right)| joined(left, right, keeps)),
+                _ => groups.map_values(|(left, right)| Datum::pair(&graph::list(&left), &graph::list(&right))),
+            }
+        }
+        "reduce_by_key_and_window" => reduce_window(pairs, node)?,
+        "reduce_state" => reduce_state(pairs, node)?,
+        "update_active_by_key" => {
+            let function = node.function("function")?;
+            let updated =
+                pairs.update_active_by_key_in_chunks(&name()?, move |_, updates| update_all(&function, updates));
+            with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?
+        }
+        "update_state_by_key" => {
+            let function = node.function("function")?;
+            let updated = pairs.update_state_by_key_with(&name()?, move |_, key: &K, values, state| {
+                or_fail(attach(|py| update(function.bind(py), &mut Encoder::default(), &|| key.datum(), values, state)))
+            });
+            with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?
+        }
+        "map_with_state" => {
+            let function = node.function("function")?;
+            let results = pairs.map_with_state(&name()?, move |time, key: &K, value, state| {
+                map_with_state(&function, time, &key.datum(), value, state)
+            });
+            let results = node.set_duration(seeded::<K, _, _>(results, node, Ok)?, "timeout", DStream::timeout)?;
+            return Ok(Stream::Records(with_options(node.set_flag(results, "timers", DStream::timers)?, node)?));
+        }
+        other => return Err(unknown(other)),
+    })))
+}
+
+/// Returns the reducer of a node, and the values as results of it.
+fn reducible<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Result<(Pairs<'g, K>, Reducer)> {
+    let reducer = Reducer::of(node, "function")?;
+    let first = reducer.clone();
+    Ok((pairs.map_values(move |value| first.first(value)), reducer))
+}
+
+/// Returns all pairs of the values of a key. `keeps` says for each side whether its values appear without a partner.
+fn joined(mut left: Vec<Datum>, mut right: Vec<Datum>, keeps: [bool; 2]) -> Vec<Datum> {
+    if right.is_empty() && keeps[0] {
+        right.push(Datum::default());
+    } else if left.is_empty() && keeps[1] {
+        left.push(Datum::default());
+    }
+    left.iter().flat_map(|left| right.iter().map(move |right| Datum::pair(left, right))).collect()
+}
+
+fn reduce_window<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Result<Pairs<'g, K>> {
+    let (name, length, slide) = (node.text("name")?, node.duration("length")?, node.duration("slide")?);
+    let (pairs, reducer) = reducible(pairs, node)?;
+    let reduce = move |one, other| reducer.reduce(one, other);
+    let windows = match node.optional::<Bound<'_, PyAny>>("inverse")? {
+        None => pairs.reduce_by_key_and_window(&name, reduce, length, slide),
+        Some(_) => {
+            let inverse = Reducer::of(node, "inverse")?;
+            let inverse = move |total, leaving| inverse.reduce(total, leaving);
+            pairs.reduce_by_key_and_window_incremental(&name, reduce, inverse, length, slide)
+        }
+    };
+    with_options(windows, node)
+}
+
+fn reduce_state<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Result<Pairs<'g, K>> {
+    let name = node.text("name")?;
+    match Reducer::of(node, "function")? {
+        // The state is that of a count in Rust, so either program can continue the other.
+        Reducer::Count => {
+            let counts = pairs.map_values(drop).fold_state(&name, 0_u64, |count, ()| count + 1);
+            let count = |count: Datum| {
+                let number = count.as_i64().and_then(|count| u64::try_from(count).ok());
+                number.ok_or_else(|| Error::configuration(format!("the initial state {count:?} is no count")))
+            };
+            Ok(with_options(seeded::<K, _, _>(counts, node, count)?, node)?.map_values(graph::count))
+        }
+        reducer => {
+            let totals = pairs.update_active_by_key(&name, move |values, total: Option<Datum>| {
+                let values = values.map(|value| reducer.first(value));
+                total.into_iter().chain(values).reduce(|total, value| reducer.reduce(total, value))
+            });
+            with_options(seeded::<K, _, _>(totals, node, Ok)?, node)
+        }
+    }
+}
+
+/// Gives an operator its initial states, which `state` converts to its type.
+fn seeded<'g, K: KeyType, S: Value, T: Send + 'static>(
+    stream: DStream<'g, T>,
+    node: &Arguments<'_>,
+    state: impl Fn(Datum) -> Result<S>,
+) -> Result<DStream<'g, T>> {
+    let Some(pairs) = node.optional::<Vec<Bound<'_, PyAny>>>("initial_state")? else { return Ok(stream) };
+    let (mut states, mut encoder) = (Vec::new(), Encoder::default());
+    for pair in pairs {
+        let (key, value) = keys::split::<K>(&result_of(&mut encoder, &pair)?)?;
+        states.push((key, state(value)?));
+    }
+    Ok(stream.initial_state(states))
+}
+
+/// Applies what every operator with state can be told.
+fn with_options<'g, T: Send + 'static>(stream: DStream<'g, T>, node: &Arguments<'_>) -> Result<DStream<'g, T>> {
+    let stream = node.set_flag(stream, "served", DStream::served)?;
+    let stream = node.set_flag(stream, "hidden", DStream::hidden)?;
+    let stream = node.set(stream, "state_type", |stream, text: String| stream.declared_type(&text))?;
+    let Some(version) = node.optional("schema")? else { return Ok(stream) };
+    let function = node.function("migrate")?;
+    Ok(stream.schema(version, move |old: Datum| {
+        or_fail(attach(|py| {
+            let new = convert::old_object(py, &old).and_then(|old| function.bind(py).call1((old,)));
+            result_of(&mut Encoder::default(), &new.map_err(|error| failed(py, error, &[("old state", &old)]))?)
+        }))
+    }))
+}
+
+/// Attaches once for a chunk of keys.
+fn update_all<K: KeyType>(function: &Function, updates: Updates<'_, K, Datum, Datum>) -> Result<Updated<K, Datum>> {
+    attach(|py| {
+        let (function, mut encoder) = (function.bind(py), Encoder::default());
+        updates.apply(|key, values, state| update(function, &mut encoder, &|| key.datum(), values, state))
+    })
+}
+
+/// Calls `function(new values, old state)`.
+fn update(
+    function: &Bound<'_, PyAny>,
+    encoder: &mut Encoder,
+    key: &dyn Fn() -> Datum,
+    values: Values<'_, Datum>,
+    state: Option<Datum>,
+) -> Result<Option<Datum>> {
+    let (py, state) = (function.py(), state.unwrap_or_default());
+    let values = convert::list(py, values).map_err(|error| failed(py, error, &[("key", &key())]))?;
+    let updated = convert::object(py, &state).and_then(|state| function.call1((&values, state))).map_err(|error| {
+        let [key, state] = [&key(), &state].map(|datum| convert::old_object(py, datum).ok());
+        let shown = [("key", key), ("values", Some(values.into_any())), ("state", state)];
+        explained(py, error, shown.into_iter().filter_map(|(name, object)| Some((name, object?))).collect())
+    })?;
+    if updated.is_none() { Ok(None) } else { result_of(encoder, &updated).map(Some) }
+}
+
+/// Calls a function that `millpond._functions.with_state` has wrapped, and applies the changes that it returns.
+pub(crate) fn map_with_state(
+    function: &Function,
+    time: impl Into<u64>,
+    key: &Datum,
+    value: Option<Datum>,
+    state: &mut State<'_, Datum>,
+) -> Option<Datum> {
+    let timer_ms = state.timer_ms().map_or_else(Datum::default, graph::count);
+    let is_timing_out = millpond::datum::Token::Bool(state.is_timing_out()).into();
+    let occasion = graph::list(&[graph::count(time.into()), timer_ms, is_timing_out]);
+    let (value, old) = (value.unwrap_or_default(), state.get().cloned().unwrap_or_default());
+    let answer = or_fail(function.of_values(["key", "value", "state", ""], [key, &value, &old, &occasion]));
+    let [result, changed, timers] = or_fail(graph::parts(&answer).try_into().map_err(|_| unknown("map_with_state")));
+    match graph::parts(&changed).pop() {
+        Some(new) if new.is_null() => state.remove(),
+        Some(new) => state.update(new),
+        None => {}
+    }
+    for (at_ms, is_set) in graph::parts(&timers).iter().filter_map(Datum::as_pair) {
+        let at_ms = at_ms.as_i64().unwrap_or_default().unsigned_abs();
+        if is_set.as_i64() == Some(1) { state.set_timer(at_ms) } else { state.cancel_timer(at_ms) }
+    }
+    (!result.is_null()).then_some(result)
+}

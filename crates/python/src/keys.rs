@@ -1,0 +1,198 @@
+//! The four types of keys. Three are encoded and recorded like Rust's `String`, `i64` and `Vec<u8>`, and one takes any value.
+
+use millpond::datum::{Token, Writer};
+use millpond::rdd::Key;
+use millpond::{DStream, Datum, Error, ErrorKind, Result};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+pub(crate) type Pairs<'g, K> = DStream<'g, (K, Datum)>;
+
+pub(crate) trait KeyType: Key + Clone {
+    /// Checks a key.
+    fn of(key: Datum) -> Result<Self>;
+
+    fn datum(&self) -> Datum;
+
+    fn wrap(pairs: Pairs<'_, Self>) -> Keyed<'_>;
+
+    fn unwrap(keyed: Keyed<'_>) -> Option<Pairs<'_, Self>>;
+}
+
+/// A stream of pairs with one of the types.
+#[derive(Clone)]
+pub(crate) enum Keyed<'g> {
+    Text(Pairs<'g, Text>),
+    Int(Pairs<'g, i64>),
+    Bytes(Pairs<'g, Vec<u8>>),
+    Any(Pairs<'g, Datum>),
+}
+
+/// Evaluates an expression with `K` as the type that Python has named.
+macro_rules! with_key_type {
+    ($name:expr, $K:ident => $body:expr) => {
+        match $name {
+            "str" => with_key_type!(@ $K = $crate::keys::Text, $body),
+            "int" => with_key_type!(@ $K = i64, $body),
+            "bytes" => with_key_type!(@ $K = Vec<u8>, $body),
+            _ => with_key_type!(@ $K = millpond::Datum, $body),
+        }
+    };
+    (@ $K:ident = $type:ty, $body:expr) => {{
+        type $K = $type;
+        $body
+    }};
+}
+
+/// Evaluates an expression with the pairs of a [`Keyed`].
+macro_rules! with_pairs {
+    ($keyed:expr, $pairs:ident => $body:expr) => {
+        match $keyed {
+            Keyed::Text($pairs) => $body,
+            Keyed::Int($pairs) => $body,
+            Keyed::Bytes($pairs) => $body,
+            Keyed::Any($pairs) => $body,
+        }
+    };
+}
+
+pub(crate) use {with_key_type, with_pairs};
+
+macro_rules! variant {
+    ($variant:ident) => {
+        fn wrap(pairs: Pairs<'_, Self>) -> Keyed<'_> {
+            Keyed::$variant(pairs)
+        }
+
+        fn unwrap(keyed: Keyed<'_>) -> Option<Pairs<'_, Self>> {
+            if let Keyed::$variant(pairs) = keyed { Some(pairs) } else { None }
+        }
+    };
+}
+
+/// A `String` for serde. Short ones need no allocation.
+#[derive(Clone)]
+pub(crate) struct Text(Datum);
+
+impl Serialize for Text {
+    #[inline]
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        String::deserialize(from).map(|text| Text(text.as_str().into()))
+    }
+}
+
+impl KeyType for Text {
+    #[inline]
+    fn of(key: Datum) -> Result<Self> {
+        if key.as_bytes().is_ascii() || key.as_str().is_some() { Ok(Text(key)) } else { Err(other_type(&key, "str")) }
+    }
+
+    #[inline]
+    fn datum(&self) -> Datum {
+        self.0.clone()
+    }
+
+    variant!(Text);
+}
+
+impl KeyType for i64 {
+    #[inline]
+    fn of(key: Datum) -> Result<Self> {
+        key.as_i64().ok_or_else(|| other_type(&key, "int of 64 bits"))
+    }
+
+    #[inline]
+    fn datum(&self) -> Datum {
+        (*self).into()
+    }
+
+    variant!(Int);
+}
+
+impl KeyType for Vec<u8> {
+    fn of(key: Datum) -> Result<Self> {
+        match key.reader().token()? {
+            Token::Bytes(bytes) => Ok(bytes.to_vec()),
+            _ => Err(other_type(&key, "bytes")),
+        }
+    }
+
+    fn datum(&self) -> Datum {
+        Token::Bytes(self).into()
+    }
+
+    variant!(Bytes);
+}
+
+impl KeyType for Datum {
+    /// Keys are equal if their bytes are, so values that Python calls equal must not have two encodings.
+    #[inline]
+    fn of(key: Datum) -> Result<Self> {
+        if key.as_bytes().is_ascii() {
+            return Ok(key);
+        }
+        let (mut reader, mut values, mut has_minus_zero) = (key.reader(), 1, false);
+        while values > 0 {
+            let token = reader.token()?;
+            values += token.parts();
+            values -= 1;
+            match token {
+                Token::List(_) | Token::Map(_) => return Err(no_key(&key, "a list or a dict. Use a tuple")),
+                Token::Float(number) if number.is_nan() => return Err(no_key(&key, "NaN, which equals nothing")),
+                Token::Float(number) => has_minus_zero |= number == 0.0 && number.is_sign_negative(),
+                _ => {}
+            }
+        }
+        Ok(if has_minus_zero { without_minus_zero(&key) } else { key })
+    }
+
+    #[inline]
+    fn datum(&self) -> Datum {
+        self.clone()
+    }
+
+    variant!(Any);
+}
+
+fn without_minus_zero(key: &Datum) -> Datum {
+    let (mut reader, mut writer) = (key.reader(), Writer::default());
+    while let Ok(token) = reader.token() {
+        writer.token(if token == Token::Float(0.0) { Token::Float(0.0) } else { token });
+    }
+    writer.finish()
+}
+
+/// Divides a record into key and value.
+#[inline]
+pub(crate) fn split<K: KeyType>(record: &Datum) -> Result<(K, Datum)> {
+    let (key, value) = record.as_pair().ok_or_else(|| {
+        program(format!(
+            "the record {:.200} is not a tuple of a key and a value. Call key_by or map first",
+            shown(record)
+        ))
+    })?;
+    Ok((K::of(key)?, value))
+}
+
+#[cold]
+fn other_type(key: &Datum, wanted: &str) -> Error {
+    program(format!("the key {:.200} is no {wanted}, which key_type demands", shown(key)))
+}
+
+#[cold]
+fn no_key(key: &Datum, has: &str) -> Error {
+    program(format!("{:.200} cannot be a key, because it has {has}", shown(key)))
+}
+
+fn shown(datum: &Datum) -> String {
+    format!("{datum:?}")
+}
+
+fn program(message: String) -> Error {
+    Error::new(ErrorKind::Program, message)
+}

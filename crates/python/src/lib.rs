@@ -1,0 +1,50 @@
+//! `millpond._millpond`: the native part of the Python package.
+//!
+//! The package in `python/millpond` records a pipeline as a list of nodes, and this crate turns that list into a graph of the engine.
+//! The engine holds no Python objects but functions: records, keys and states cross as [`Datum`](millpond::Datum).
+//!
+//! - values: `convert` (Python objects), `keys`, `columns` (Arrow)
+//! - calling Python: `gil`, `function`, `reducer`
+//! - the graph: `arguments`, `graph`, `keyed`, `events`, `sources`, `sinks`
+//! - running it: `context`, `running`, `state`, `logging`, `testing`
+//!
+//! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
+
+mod arguments;
+mod columns;
+mod context;
+mod convert;
+mod events;
+mod function;
+mod gil;
+mod graph;
+mod keyed;
+mod keys;
+mod logging;
+mod reducer;
+mod running;
+mod sinks;
+mod sources;
+mod state;
+mod testing;
+
+use pyo3::prelude::*;
+
+#[pymodule]
+fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+    module.add_class::<running::Running>()?;
+    module.add_class::<sources::Channel>()?;
+    module.add_class::<sources::Queue>()?;
+    module.add_class::<state::State>()?;
+    module.add_class::<testing::Rig>()?;
+    module.add_function(wrap_pyfunction!(context::start, module)?)?;
+    module.add_function(wrap_pyfunction!(convert::decode, module)?)?;
+    module.add_function(wrap_pyfunction!(convert::encode, module)?)?;
+    module.add_function(wrap_pyfunction!(convert::json, module)?)?;
+    module.add_function(wrap_pyfunction!(gil::close, module)?)?;
+    module.add_function(wrap_pyfunction!(gil::skip_destructors_at_exit, module)?)?;
+    module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
+    module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;
+    Ok(())
+}

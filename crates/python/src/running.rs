@@ -1,0 +1,101 @@
+//! A started application, alone or in a cluster.
+
+use std::time::Duration;
+
+use millpond::{BatchTime, Error, Result, RunningCluster};
+use pyo3::prelude::*;
+
+use crate::function::detached;
+use crate::state::State;
+
+#[pyclass(frozen, module = "millpond._millpond")]
+pub(crate) struct Running(pub(crate) Kind);
+
+pub(crate) enum Kind {
+    One(millpond::Running),
+    Cluster(RunningCluster),
+}
+
+impl Running {
+    pub(crate) fn of_one(running: millpond::Running) -> Self {
+        Running(Kind::One(running))
+    }
+
+    pub(crate) fn of_cluster(running: RunningCluster) -> Self {
+        Running(Kind::Cluster(running))
+    }
+
+    /// Returns the context, or the tasks of this process.
+    fn contexts(&self) -> Vec<millpond::Running> {
+        match &self.0 {
+            Kind::One(running) => vec![running.clone()],
+            Kind::Cluster(cluster) => cluster.tasks().into_values().collect(),
+        }
+    }
+
+    fn one(&self) -> Result<&millpond::Running> {
+        match &self.0 {
+            Kind::One(running) => Ok(running),
+            Kind::Cluster(_) => {
+                Err(Error::configuration("in a cluster each task has batches of its own: see the console"))
+            }
+        }
+    }
+}
+
+#[pymethods]
+impl Running {
+    fn await_termination(&self, py: Python<'_>) -> PyResult<()> {
+        detached(py, || match &self.0 {
+            Kind::One(running) => running.await_termination(),
+            Kind::Cluster(cluster) => cluster.await_termination(),
+        })
+    }
+
+    fn stop(&self, py: Python<'_>, gracefully: bool) -> PyResult<()> {
+        detached(py, || match (&self.0, gracefully) {
+            (Kind::One(running), true) => running.stop_gracefully(),
+            (Kind::One(running), false) => running.stop(),
+            (Kind::Cluster(cluster), true) => cluster.stop_gracefully(),
+            (Kind::Cluster(cluster), false) => cluster.stop(),
+        })
+    }
+
+    /// A process of a cluster is ready when it has started, with or without tasks.
+    fn await_ready(&self, py: Python<'_>, timeout_ms: u64) -> PyResult<()> {
+        detached(py, || self.one().map_or(Ok(()), |running| running.await_ready(Duration::from_millis(timeout_ms))))
+    }
+
+    fn await_committed(&self, py: Python<'_>, time_ms: u64, timeout_ms: u64) -> PyResult<()> {
+        detached(py, || self.one()?.await_committed(BatchTime::from_ms(time_ms), Duration::from_millis(timeout_ms)))
+    }
+
+    /// Returns the fields of `millpond.Progress` for each context.
+    fn progress(&self, py: Python<'_>) -> Vec<[u64; 8]> {
+        let fields = |of: millpond::Progress| {
+            let [snapshot, committed, planned] = [of.snapshot, of.committed, of.planned].map(BatchTime::as_ms);
+            [snapshot, committed, planned, of.records, of.batches, of.recoveries, of.state_bytes, of.crash_cost_ms]
+        };
+        py.detach(|| self.contexts().iter().map(millpond::Running::progress).map(fields).collect())
+    }
+
+    /// Returns the fields of `millpond.Batch` for the completed batches after a time, as far as they are still known.
+    fn batches_after(&self, py: Python<'_>, time_ms: u64) -> PyResult<Vec<[u64; 3]>> {
+        detached(py, || {
+            let batches = self.one()?.batches().completed().into_iter();
+            let new = batches.filter(|batch| batch.time.as_ms() > time_ms && batch.failure.is_none());
+            Ok(new.map(|batch| [batch.time.as_ms(), batch.records(), batch.total_delay_ms().unwrap_or(0)]).collect())
+        })
+    }
+
+    fn prometheus(&self, py: Python<'_>) -> String {
+        py.detach(|| match &self.0 {
+            Kind::One(running) => running.prometheus(),
+            Kind::Cluster(cluster) => cluster.prometheus(),
+        })
+    }
+
+    fn state(&self, py: Python<'_>, name: &str, key_type: &str, is_count: bool) -> PyResult<State> {
+        detached(py, || State::of(&self.0, name, key_type, is_count))
+    }
+}

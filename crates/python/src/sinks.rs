@@ -1,0 +1,155 @@
+//! The sinks that Python can name, and how records become their keys and values.
+
+use std::borrow::Cow;
+
+use millpond::datum::Token;
+use millpond::kafka::KafkaSink;
+use millpond::objects::ObjectSink;
+use millpond::postgres::{PostgresSink, Rows};
+use millpond::sink::{Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
+use millpond::{BatchTime, Datum, Error, ErrorKind, Result};
+
+use crate::arguments::{Arguments, unknown};
+use crate::events;
+use crate::graph::Stream;
+use crate::sources::object_files;
+
+pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Result<()> {
+    let (name, sink) = (node.text("name")?, node.part("sink")?.ok_or_else(|| unknown("sink"))?);
+    let format = match sink.text("format")?.as_str() {
+        "text" => Format::Text,
+        "json" if node.flag("has_key")? => Format::KeyedJson,
+        "json" => Format::Json,
+        _ => Format::Rows,
+    };
+    let encoder = Encoder { format, batch_header: sink.optional("batch_header")?, is_test };
+    let sink = connect(&sink, format)?;
+    match stream {
+        Stream::Events(_) | Stream::KeyedEvents(_) if encoder.batch_header.is_some() => {
+            return Err(Error::configuration(format!(
+                "sink `{name}`: batch_header needs into_stream() before the sink"
+            )));
+        }
+        Stream::Events(_) | Stream::KeyedEvents(_) => events::whole(stream)?.sink(&name, Encoded(sink, encoder)),
+        _ => {
+            stream.records().sink_records(&name, sink, move |record, time, out| encoder.write(record, Some(time), out))
+        }
+    }
+    Ok(())
+}
+
+struct AnySink((Box<dyn Sink>, bool));
+
+impl IntoSink for AnySink {
+    fn into_sink(self) -> (Box<dyn Sink>, bool) {
+        self.0
+    }
+}
+
+fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
+    Ok(AnySink(match sink.text("kind")?.as_str() {
+        "files" => match (object_files(sink)?, format) {
+            (None, Format::Text) => FileSink::text(sink.text("path")?).into_sink(),
+            (None, _) => FileSink::json(sink.text("path")?).into_sink(),
+            (Some(files), Format::Text) => objects(ObjectSink::text(files), sink)?.into_sink(),
+            (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
+        },
+        "kafka" => {
+            let kafka = KafkaSink::to(sink.text("brokers")?, sink.text("topic")?);
+            let kafka = sink.set::<_, String>(kafka, "transactional_id", KafkaSink::transactional_id)?;
+            let kafka = sink.set_duration(kafka, "broker_timeout", KafkaSink::broker_timeout)?;
+            sink.set_settings(kafka, KafkaSink::setting)?.into_sink()
+        }
+        "postgres" => {
+            let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
+            let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
+            let table = sink.set::<_, Vec<String>>(table, "columns", PostgresSink::columns)?;
+            let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
+            sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)?.into_sink()
+        }
+        other => return Err(unknown(other)),
+    }))
+}
+
+fn objects<E>(objects: ObjectSink<E>, sink: &Arguments<'_>) -> Result<ObjectSink<E>> {
+    sink.set_duration(objects, "object_interval", ObjectSink::object_interval)
+}
+
+#[derive(Clone, Copy)]
+enum Format {
+    /// A pair is a key and a value, as in Rust.
+    Text,
+    Json,
+    /// Each record is a pair, whose value becomes JSON.
+    KeyedJson,
+    Rows,
+}
+
+struct Encoder {
+    format: Format,
+    batch_header: Option<String>,
+    /// A test reads records as Python has made them, but still sees if they cannot be encoded.
+    is_test: bool,
+}
+
+impl Encode<Datum, ValueOnly> for Encoder {
+    fn encode(&self, record: &Datum, out: &mut Records) -> Result<()> {
+        self.write(record, None, out)
+    }
+}
+
+impl Encoder {
+    #[inline]
+    fn write(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
+        if self.is_test {
+            out.push(None, Some(record.as_bytes()));
+            return self.write_formatted(record, batch, &mut Records::new());
+        }
+        self.write_formatted(record, batch, out)
+    }
+
+    #[inline]
+    fn write_formatted(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
+        let pair = record.as_pair();
+        let (key, value) = match (self.format, &pair) {
+            (Format::Text, Some((key, value))) => (text(key)?, text(value)?),
+            (Format::Text, None) => (None, text(record)?),
+            (Format::KeyedJson, Some((key, value))) if value.is_null() => (text(key)?, None),
+            (Format::KeyedJson, Some((key, value))) => (text(key)?, Some(json(value)?.into())),
+            (Format::Json | Format::KeyedJson, _) => (None, Some(json(record)?.into())),
+            (Format::Rows, _) => return Rows.encode(record, out),
+        };
+        let written = key.iter().fold(out.record(), RecordWriter::key);
+        let written = value.iter().fold(written, RecordWriter::value);
+        match self.batch_header.as_ref().zip(batch) {
+            Some((name, batch)) => written.header(name, batch.as_ms().to_string()).end(),
+            None => written.end(),
+        }
+        Ok(())
+    }
+}
+
+/// Returns texts and bytes as they are, nothing for `None`, and other values as JSON.
+#[inline]
+fn text(value: &Datum) -> Result<Option<Cow<'_, [u8]>>> {
+    let mut reader = value.reader();
+    let mut token = reader.token()?;
+    // Dates and the like are records with one text.
+    if matches!(token, Token::Record(names) if !names.contains('\0'))
+        && let inner @ Token::Text(_) = reader.token()?
+    {
+        token = inner;
+    }
+    Ok(match token {
+        Token::Null => None,
+        Token::Text(text) => Some(text.as_bytes().into()),
+        Token::Bytes(bytes) => Some(bytes.into()),
+        Token::Int(number) => Some(number.to_string().into_bytes().into()),
+        _ => Some(json(value)?.into()),
+    })
+}
+
+fn json(value: &Datum) -> Result<Vec<u8>> {
+    serde_json::to_vec(value)
+        .map_err(|error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error))
+}

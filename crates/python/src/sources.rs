@@ -1,0 +1,210 @@
+//! The sources that Python can name, and the two that it feeds itself.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use millpond::datum::Token;
+use millpond::kafka::{KafkaSource, KafkaTopic, StartingOffsets};
+use millpond::objects::ObjectFiles;
+use millpond::source::{self, FileSource, Pusher, QueueSource, RecordRef, SocketSource};
+use millpond::{BoxError, Datum, Error, Graph, Result};
+use pyo3::prelude::*;
+use pyo3_arrow::PyRecordBatch;
+
+use crate::arguments::{Arguments, unknown};
+use crate::columns::Rows;
+use crate::convert::Encoder;
+use crate::function::{detached, raised};
+use crate::graph::{Records, compose};
+
+const KAFKA_RECORD: Token<'_> =
+    Token::Record("millpond.kafka:KafkaRecord\0key\0value\0topic\0partition\0offset\0timestamp_ms\0headers");
+/// Maximum number of records that a queue hands over as one.
+const PIECE_RECORDS: usize = 4096;
+/// Number of tasks that read a batch of a queue.
+const QUEUE_PARTITIONS: usize = 8;
+
+type Decode = fn(&RecordRef<'_>) -> Result<Datum, BoxError>;
+
+pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Records<'g>> {
+    let (name, source) = (node.text("name")?, node.part("source")?.ok_or_else(|| unknown("source"))?);
+    let decode: Decode = match node.text("format")?.as_str() {
+        "text" => |record| Ok(record.text()?.into()),
+        "bytes" => |record| Ok(bytes(record.value())),
+        "json" => |record| Ok(serde_json::from_slice(record.value().ok_or("the record has no value")?)?),
+        "datum" => |record| Ok(Datum::from_bytes(record.value().unwrap_or_default())),
+        _ => |record| Ok(kafka_record(record)),
+    };
+    let through = source.part("through")?.map(|topic| relay(&topic)).transpose()?;
+    Ok(match source.text("kind")?.as_str() {
+        "files" => graph.source(&name, files(&source)?.decode(decode)),
+        "kafka" => graph.source(&name, kafka(&source)?.decode(decode)),
+        "socket" => {
+            let socket = SocketSource::connect(source.text("address")?).decode(decode);
+            let socket = source.set_flag(socket, "skip_malformed", SocketSource::skip_malformed)?;
+            match through {
+                Some(topic) => graph.source(&name, socket.through(topic)),
+                None => graph.source(&name, socket),
+            }
+        }
+        "channel" => source.get::<Bound<'_, Channel>>("channel")?.get().add(graph, &name, through),
+        "queue" => {
+            let queue = source.get::<Bound<'_, Queue>>("queue")?;
+            let pieces = QueueSource::one_at_a_time(&queue.get().0).partitions(QUEUE_PARTITIONS).replayable();
+            graph.source(&name, pieces).flat_map_into(Piece::append_to)
+        }
+        other => return Err(unknown(other)),
+    })
+}
+
+fn bytes(bytes: Option<&[u8]>) -> Datum {
+    bytes.map_or(Token::Null, Token::Bytes).into()
+}
+
+fn kafka_record(record: &RecordRef<'_>) -> Datum {
+    let headers: Vec<Datum> = record.headers().map(|(name, value)| Datum::pair(&name.into(), &bytes(value))).collect();
+    let place = [record.topic().into(), i64::from(record.partition()).into(), record.offset().into()];
+    let rest =
+        [record.timestamp_ms().map(Datum::from).unwrap_or_default(), compose(Token::Tuple(headers.len()), &headers)];
+    compose(KAFKA_RECORD, &[&[bytes(record.key()), bytes(record.value())][..], &place, &rest].concat())
+}
+
+/// Returns the files at a URL, or `None` for a local path.
+pub(crate) fn object_files(connector: &Arguments<'_>) -> Result<Option<ObjectFiles>> {
+    let path = connector.text("path")?;
+    path.contains("://").then(|| connector.set_settings(ObjectFiles::at(path), ObjectFiles::setting)).transpose()
+}
+
+fn files(source: &Arguments<'_>) -> Result<FileSource> {
+    let files = match object_files(source)? {
+        Some(objects) => FileSource::store(objects),
+        None if source.flag("is_pattern")? => FileSource::glob(source.text("path")?),
+        None => FileSource::directory(source.text("path")?),
+    };
+    source.set_flag(files.existing_files(source.flag("existing_files")?), "skip_malformed", FileSource::skip_malformed)
+}
+
+fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
+    let brokers = source.text("brokers")?;
+    let kafka = match source.optional::<String>("pattern")? {
+        Some(pattern) => KafkaSource::subscribe_pattern(brokers, pattern),
+        None => KafkaSource::subscribe(brokers, source.get::<Vec<String>>("topics")?),
+    };
+    let kafka = source.set_flag(kafka, "from_latest", |kafka| kafka.starting_offsets(StartingOffsets::Latest))?;
+    let kafka = source.set(kafka, "from_ms", |kafka, ms| kafka.starting_offsets(StartingOffsets::ByTimestamp(ms)))?;
+    let kafka = source.set_flag(kafka, "skip_malformed", KafkaSource::skip_malformed)?;
+    let kafka = source.set(kafka, "max_rate_per_partition", KafkaSource::max_rate_per_partition)?;
+    let kafka = source.set_duration(kafka, "broker_timeout", KafkaSource::broker_timeout)?;
+    source.set_settings(kafka, KafkaSource::setting)
+}
+
+fn relay(topic: &Arguments<'_>) -> Result<KafkaTopic> {
+    topic.set_settings(KafkaTopic::on(topic.text("brokers")?, topic.text("topic")?), KafkaTopic::setting)
+}
+
+/// Takes records from the program itself. Each start connects it anew.
+#[pyclass(frozen, module = "millpond._millpond")]
+#[derive(Default)]
+pub(crate) struct Channel(Mutex<Option<Connection>>);
+
+struct Connection {
+    pusher: Pusher<Datum>,
+    /// The tasks of a cluster share one.
+    through: Option<source::Through<Datum>>,
+}
+
+impl Channel {
+    fn add<'g>(&self, graph: &Graph<'g>, name: &str, topic: Option<KafkaTopic>) -> Records<'g> {
+        let mut connection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(through) = connection.as_ref().and_then(|connection| connection.through.clone()) {
+            return graph.source(name, through);
+        }
+        let (pusher, source) = source::channel();
+        let (records, through) = match topic {
+            Some(topic) => {
+                let through = source.through(topic);
+                (graph.source(name, through.clone()), Some(through))
+            }
+            None => (graph.source(name, source), None),
+        };
+        *connection = Some(Connection { pusher, through });
+        records
+    }
+}
+
+#[pymethods]
+impl Channel {
+    #[new]
+    fn new() -> Self {
+        Channel::default()
+    }
+
+    /// Forgets the previous run.
+    fn disconnect(&self, py: Python<'_>) {
+        let connection = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        py.detach(|| drop(connection));
+    }
+
+    /// Returns when the record is durable. `number` is a producer and its sequence number.
+    fn push(&self, record: &Bound<'_, PyAny>, number: Option<(String, u64)>) -> PyResult<()> {
+        let (py, record) = (record.py(), Encoder::default().datum(record)?);
+        let pusher = self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|to| to.pusher.clone());
+        let not_started =
+            || Error::configuration("nothing reads this channel: pass it to source(), and call start() first");
+        let pusher = pusher.ok_or_else(|| raised(py, &not_started()))?;
+        detached(py, || match number {
+            Some((producer, sequence)) => pusher.push_once_blocking(&producer, sequence, record),
+            None => pusher.push_blocking(record),
+        })
+    }
+}
+
+/// Batches in memory.
+#[pyclass(frozen, module = "millpond._millpond")]
+#[derive(Default)]
+pub(crate) struct Queue(source::Queue<Piece>);
+
+#[derive(Clone)]
+enum Piece {
+    Records(Arc<[Datum]>),
+    /// The task that reads them converts them.
+    Rows(Rows),
+}
+
+impl Piece {
+    fn append_to(self, records: &mut Vec<Datum>) {
+        match self {
+            Piece::Records(piece) => records.extend_from_slice(&piece),
+            Piece::Rows(rows) => rows.append_to(records),
+        }
+    }
+}
+
+#[pymethods]
+impl Queue {
+    #[new]
+    fn new() -> Self {
+        Queue::default()
+    }
+
+    fn push(&self, records: Vec<Bound<'_, PyAny>>) -> PyResult<()> {
+        let mut encoder = Encoder::default();
+        let records = records.iter().map(|record| encoder.datum(record)).collect::<PyResult<Vec<_>>>()?;
+        self.0.push(records.chunks(PIECE_RECORDS).map(|piece| Piece::Records(piece.into())).collect());
+        Ok(())
+    }
+
+    /// `shape` is that of [`Rows::new`].
+    fn push_arrow(&self, py: Python<'_>, batches: Vec<PyRecordBatch>, shape: &str) -> PyResult<()> {
+        let mut pieces = Vec::new();
+        for batch in batches {
+            let rows = Rows::new(&batch.into_inner(), shape).map_err(|error| raised(py, &error))?;
+            pieces.extend(rows.pieces(PIECE_RECORDS).map(Piece::Rows));
+        }
+        self.0.push(pieces);
+        Ok(())
+    }
+
+    fn waiting(&self) -> usize {
+        self.0.waiting()
+    }
+}

@@ -1,0 +1,100 @@
+//! Reads the committed state of a running application.
+
+use millpond::rdd::Value;
+use millpond::state::{ClusterState, LiveState};
+use millpond::{Datum, Error, Result};
+use pyo3::prelude::*;
+use pyo3::types::PyList;
+
+use crate::convert::{self, Encoder};
+use crate::function::detached;
+use crate::graph;
+use crate::keys::{KeyType, with_key_type};
+use crate::running::Kind;
+
+/// The state of an operator, without its types.
+#[pyclass(frozen, module = "millpond._millpond")]
+pub(crate) struct State(Box<dyn Read>);
+
+trait Read: Send + Sync {
+    fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>>;
+
+    /// Passes on each key with its state.
+    fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()>;
+}
+
+trait StateType: Value + Sync {
+    fn datum(self) -> Datum;
+}
+
+impl StateType for Datum {
+    fn datum(self) -> Datum {
+        self
+    }
+}
+
+impl StateType for u64 {
+    fn datum(self) -> Datum {
+        graph::count(self)
+    }
+}
+
+fn or_none(state: Option<impl StateType>) -> Datum {
+    state.map(StateType::datum).unwrap_or_default()
+}
+
+impl<K: KeyType + Sync, S: StateType> Read for LiveState<K, S> {
+    fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>> {
+        let keys: Vec<K> = keys.into_iter().map(K::of).collect::<Result<_>>()?;
+        Ok(self.get_many(&keys)?.into_inner().into_iter().map(or_none).collect())
+    }
+
+    fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()> {
+        let scanned = LiveState::scan(self).limit(limit).for_each(|key, state| {
+            each(key.datum(), state.datum());
+            Ok(())
+        });
+        scanned.map(drop)
+    }
+}
+
+impl<K: KeyType + Sync, S: StateType> Read for ClusterState<K, S> {
+    fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>> {
+        keys.into_iter().map(|key| ClusterState::get(self, &K::of(key)?).map(or_none)).collect()
+    }
+
+    fn scan(&self, _: u64, _: &mut dyn FnMut(Datum, Datum)) -> Result<()> {
+        Err(Error::configuration("a process of a cluster has only some of the keys, so it answers only get()"))
+    }
+}
+
+impl State {
+    pub(crate) fn of(running: &Kind, name: &str, key_type: &str, is_count: bool) -> Result<State> {
+        with_key_type!(key_type, K => match is_count {
+            true => State::typed::<K, u64>(running, name),
+            false => State::typed::<K, Datum>(running, name),
+        })
+    }
+
+    fn typed<K: KeyType + Sync, S: StateType>(running: &Kind, name: &str) -> Result<State> {
+        Ok(State(match running {
+            Kind::One(running) => Box::new(running.state::<K, S>(name)?),
+            Kind::Cluster(cluster) => Box::new(cluster.state::<K, S>(name)?),
+        }))
+    }
+}
+
+#[pymethods]
+impl State {
+    fn get_many<'py>(&self, py: Python<'py>, keys: Vec<Bound<'py, PyAny>>) -> PyResult<Bound<'py, PyList>> {
+        let mut encoder = Encoder::default();
+        let keys = keys.iter().map(|key| encoder.datum(key)).collect::<PyResult<_>>()?;
+        convert::list(py, detached(py, || self.0.get(keys))?)
+    }
+
+    fn items<'py>(&self, py: Python<'py>, limit: u64) -> PyResult<Bound<'py, PyList>> {
+        let mut items = Vec::new();
+        detached(py, || self.0.scan(limit, &mut |key, state| items.push(Datum::pair(&key, &state))))?;
+        convert::list(py, items)
+    }
+}

@@ -1,0 +1,110 @@
+"""Fixtures: real servers, and programs in processes of their own. `make python` builds what they need, and runs the tests."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+import uuid
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+PACKAGE = Path(__file__).resolve().parent.parent
+ROOT = PACKAGE.parent.parent
+BUILT = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "debug"
+LIMIT_SECONDS = 120
+
+
+def until(what, look):
+    """Returns the first result of `look` that is true."""
+    deadline = time.monotonic() + LIMIT_SECONDS
+    while not (found := look()):
+        assert time.monotonic() < deadline, f"waited {LIMIT_SECONDS} s for {what}"
+        time.sleep(0.02)
+    return found
+
+
+def put(directory, name, text):
+    """Makes a file appear all at once."""
+    directory.mkdir(exist_ok=True)
+    (directory.parent / "aside").write_text(text)
+    (directory.parent / "aside").rename(directory / name)
+
+
+def lines_in(directory):
+    """Returns what a file sink has committed, in the order of its batches."""
+    return [line for file in sorted(directory.glob("batch-*/*")) for line in file.read_text().splitlines()]
+
+
+class Program:
+    def __init__(self, command, directory, environment):
+        self.log = directory / f"said-{uuid.uuid4().hex}"
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log, env=os.environ | environment)
+
+    def said(self):
+        return self.log.read_text()
+
+    def until(self, what, look):
+        def look_while_alive():
+            has_ended = self.process.poll() is not None
+            found = look()
+            assert found or not has_ended, f"the program has ended before {what}:\n{self.said()}"
+            return found
+
+        return until(what, look_while_alive)
+
+    def says(self, text):
+        self.until(repr(text), lambda: text in self.said())
+
+    def wait(self):
+        return self.process.wait(LIMIT_SECONDS)
+
+    def end(self, how=signal.SIGTERM):
+        self.process.send_signal(how)
+        return self.wait()
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Starts a Python file, Python code or another program in the test's directory."""
+    programs = []
+
+    def start(program, *arguments, **environment):
+        if isinstance(program, str):
+            (tmp_path / "program.py").write_text(program)
+            program = tmp_path / "program.py"
+        command = [sys.executable, program] if program.suffix == ".py" else [program]
+        programs.append(Program([*command, *arguments], tmp_path, environment))
+        return programs[-1]
+
+    yield start
+    for program in programs:
+        program.end(signal.SIGKILL)
+
+
+@contextmanager
+def _server(name):
+    with subprocess.Popen([BUILT / "test_server", name], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        yield json.loads(server.stdout.readline())
+
+
+@pytest.fixture(scope="session")
+def brokers():
+    with _server("kafka") as server:
+        yield server["brokers"]
+
+
+@pytest.fixture
+def postgres():
+    with _server("postgres") as server:
+        yield server["connection"]
+
+
+@pytest.fixture
+def s3():
+    with _server("s3") as server:
+        yield server

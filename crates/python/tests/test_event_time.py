@@ -1,0 +1,78 @@
+"""Operators over event time. Each record is a key, a value and its time in seconds."""
+
+import millpond as mp
+import pytest
+from millpond import Window
+from pipelines import collect, outputs, source
+
+
+def timed(records, name="time"):
+    return records.event_time(name, lambda record: record[2] * 1000, out_of_orderness=2).map(lambda record: record[:2])
+
+
+def test_a_window_closes_when_the_watermark_passes_it():
+    sums = outputs(
+        lambda records: timed(records).tumbling(10).reduce("sums", mp.sum),
+        [("a", 1, 9), ("a", 2, 11)],
+        [("a", 4, 8), ("a", 8, 12)],
+    )
+    assert sums == [[], [(("a", Window(0, 10_000)), 5)]]
+
+
+def test_sliding_windows_and_sessions_take_python_functions():
+    records = [("a", 1, 7), ("a", 2, 8), ("a", 4, 14), ("z", 0, 60)]
+    sliding = outputs(lambda records: timed(records).sliding(10, 5).reduce("w", lambda a, b: a + b), records)
+    assert {window: total for (_, window), total in sliding[0]} == {(0, 10_000): 3, (5000, 15_000): 7, (10_000, 20_000): 4}
+    sessions = outputs(lambda records: timed(records).session(3).reduce("w", mp.count), records)
+    assert {window: count for (_, window), count in sessions[0]} == {(7000, 11_000): 2, (14_000, 17_000): 1}
+
+
+def test_a_late_record_arrives_as_it_was_in_a_second_stream(pond):
+    def build(app):
+        counts, late = timed(source(app)).tumbling(10).reduce("counts", mp.count).split_late()
+        collect(counts.with_time())
+        collect(late, "late")
+
+    test = pond(build).feed("in", [("a", "x", 5), ("a", "y", 20)]).tick().feed("in", [("a", "z", 6)]).tick()
+    assert test.output("out") == [(9999, (("a", Window(0, 10_000)), 1))]
+    assert test.output("late") == [mp.Late(("a", "z"), 6000, 18_000)]
+
+
+def test_joins_find_partners_within_their_bounds():
+    left, right = [("a", "ad", 10), ("b", "ad", 10), ("z", "", 60)], [("a", "click", 12), ("b", "click", 30), ("y", "", 60)]
+
+    def join(name):
+        return lambda ads, clicks: getattr(timed(ads), name)("j", timed(clicks, "other-time"), before=0, after=5)
+
+    assert outputs(join("join_between"), left, others=[right]) == [[("a", ("ad", "click"))]]
+    assert outputs(join("left_join_between"), left, others=[right]) == [[("a", ("ad", "click")), ("b", ("ad", None))]]
+
+
+def test_duplicates_are_dropped_and_records_reach_state_in_the_order_of_their_times():
+    def trail(key, value, state):
+        state.update((state.get() or "") + value)
+        return state.get()
+
+    def pipeline(records):
+        once = timed(records).drop_duplicates_within("once", lambda pair: pair[1], 10)
+        return once.in_time_order("order").map_with_state("trails", trail).filter(lambda trail: len(trail) > 1)
+
+    assert outputs(pipeline, [("a", "y", 2), ("a", "x", 1), ("a", "y", 2), ("z", "", 60)]) == [["xy"]]
+
+
+def test_records_are_parsed_and_set_aside_before_they_get_their_time():
+    def pipeline(lines):
+        seconds, _ = lines.map(int).split_errors()
+        return seconds.event_time("time", lambda second: second * 1000, out_of_orderness=0).with_time()
+
+    assert outputs(pipeline, ["7", "seven"]) == [[(7000, 7)]]
+
+
+def test_a_second_reader_is_refused_with_the_way_out(pond):
+    def build(app):
+        events = timed(source(app))
+        collect(events)
+        collect(events, "again")
+
+    with pytest.raises(mp.ConfigurationError, match="into_stream"):
+        pond(build)

@@ -1,0 +1,146 @@
+"""Values cross into the engine and back unchanged, and equal values have equal bytes."""
+
+import collections
+import dataclasses
+import enum
+import os
+import subprocess
+import sys
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from fractions import Fraction
+from typing import NamedTuple
+from zoneinfo import ZoneInfo
+
+import millpond as mp
+import numpy
+import pydantic
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from millpond._millpond import decode, encode, json
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Box:
+    content: object
+
+
+@dataclasses.dataclass
+class Nothing:
+    pass
+
+
+class Point(NamedTuple):
+    x: object
+    y: object
+
+
+class Color(enum.Enum):
+    RED = 1
+    BLUE = 2
+
+
+class Right(enum.IntFlag):
+    READ = 1
+    WRITE = 2
+
+
+class Model(pydantic.BaseModel):
+    name: str
+    tags: list[str]
+
+
+ZONES = st.sampled_from([None, timezone.utc, ZoneInfo("Europe/Berlin")])
+HASHABLE = st.one_of(
+    st.none(),
+    st.booleans(),
+    st.integers(),
+    st.floats(allow_nan=False),
+    st.text(),
+    st.binary(),
+    st.dates(),
+    st.times(),
+    st.uuids(),
+    st.datetimes(datetime(1980, 1, 1), datetime(2100, 1, 1), timezones=ZONES, allow_imaginary=False),
+    st.timedeltas(),
+    st.decimals(allow_nan=False),
+    st.sampled_from([Color.BLUE, Right.READ | Right.WRITE]),
+)
+VALUES = st.recursive(
+    HASHABLE | st.sets(HASHABLE) | st.frozensets(st.text()) | st.just(Nothing()),
+    lambda inner: st.one_of(
+        st.lists(inner),
+        st.lists(inner).map(tuple),
+        st.dictionaries(HASHABLE, inner),
+        st.builds(Box, inner),
+        st.builds(Point, inner, inner),
+    ),
+    max_leaves=10,
+)
+
+
+@settings(deadline=None, database=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
+@given(VALUES)
+def test_a_value_comes_back_equal_and_with_its_types(value):
+    back = decode(encode(value))
+    assert (back, type(back), encode(back)) == (value, type(value), encode(value))
+
+
+@settings(deadline=None, database=None, print_blob=True, suppress_health_check=[HealthCheck.too_slow])
+@given(st.lists(st.sampled_from([*range(0x80, 0x8D), 0, 1, 2, 97, 255])).map(bytes))
+def test_damaged_bytes_raise_an_ordinary_exception(data):
+    try:
+        decode(data)
+    except (ValueError, TypeError):
+        pass
+
+
+def test_a_set_has_the_same_bytes_under_every_hash_seed():
+    code = "from millpond._millpond import encode; print(encode({'to', 'be', 'or', ('not', frozenset('xyz'))}))"
+    printed = {subprocess.check_output([sys.executable, "-c", code], env=os.environ | {"PYTHONHASHSEED": seed}) for seed in "123"}
+    assert len(printed) == 1
+
+
+def test_arrays_and_models_come_back():
+    array = numpy.arange(6, dtype=">i4").reshape(2, 3).T
+    assert decode(encode(array)).tolist() == array.tolist()
+    assert decode(encode(Model(name="a", tags=["b"]))) == Model(name="a", tags=["b"])
+
+
+def test_subclasses_of_plain_types_come_back_plain():
+    back = decode(encode([collections.Counter("aab"), numpy.float64(0.5), numpy.int32(7), numpy.str_("a")]))
+    assert [(one, type(one)) for one in back] == [({"a": 2, "b": 1}, dict), (0.5, float), (7, int), ("a", str)]
+
+
+def test_json_has_the_plain_form_of_each_value():
+    value = Point(Box(date(2026, 12, 25)), [Color.RED, Decimal("1.50"), 2**64, 1.0])
+    assert json(value) == '{"x":{"content":"2026-12-25"},"y":["RED","1.50",18446744073709551616,1.0]}'
+
+
+def test_an_unknown_type_is_refused_until_it_is_registered():
+    with pytest.raises(TypeError, match=r"millpond.register\(Fraction"):
+        encode(Fraction(1, 3))
+    mp.register(Fraction, encode=Fraction.as_integer_ratio, decode=lambda ratio: Fraction(*ratio))
+    assert decode(encode(Fraction(1, 3))) == Fraction(1, 3)
+
+
+def test_a_value_that_contains_itself_is_refused():
+    ring = []
+    ring.append(ring)
+    with pytest.raises(ValueError, match="contains itself"):
+        encode(ring)
+
+
+def test_a_record_calls_no_class_that_is_not_for_data():
+    name = b"subprocess:Popen\0args"
+    with pytest.raises(TypeError, match="does not know"):
+        decode(bytes([0x8B, len(name)]) + name + b"\x85\x04true")
+
+
+def test_a_class_that_is_defined_again_gets_the_old_values():
+    def define():
+        return dataclasses.make_dataclass("Cell", ["value"])
+
+    stored, newer = encode(define()(1)), mp.register(define())
+    assert decode(stored) == newer(1)

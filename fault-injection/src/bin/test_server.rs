@@ -1,0 +1,58 @@
+//! Runs a server of `millpond-chaos` for tests in another language, until its standard input ends.
+//!
+//! The first line of its output is a JSON object that says how to reach the server.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use clap::{Parser, ValueEnum};
+use millpond_chaos::broker::{KafkaBroker, Result};
+use millpond_chaos::{PostgresServer, S3Server};
+use serde_json::{Value, json};
+
+/// Runs a real server until standard input ends.
+#[derive(Parser)]
+struct Arguments {
+    server: Server,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Server {
+    Kafka,
+    Postgres,
+    S3,
+}
+
+fn main() -> ExitCode {
+    match run(Arguments::parse().server) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(server: Server) -> Result<()> {
+    match server {
+        Server::Kafka => {
+            let broker = KafkaBroker::builder().start()?;
+            serve(&json!({ "brokers": broker.bootstrap_servers() }));
+        }
+        Server::Postgres => {
+            let server = PostgresServer::start(&[])?;
+            serve(&json!({ "connection": server.connection("postgres") }));
+        }
+        Server::S3 => {
+            let server = S3Server::start()?;
+            serve(&json!({ "bucket": server.create_bucket()?, "settings": BTreeMap::from(server.settings()) }));
+        }
+    }
+    Ok(())
+}
+
+fn serve(address: &Value) {
+    println!("{address}");
+    // An error counts as the end of the input.
+    let _ = std::io::stdin().read_line(&mut String::new());
+}
