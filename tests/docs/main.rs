@@ -195,20 +195,22 @@ fn the_messages_that_documents_quote_stand_in_the_sources() {
 #[test]
 fn the_operators_that_documents_name_exist() {
     let sources = sources().join("\n");
+    let after = |keyword: &'static str| {
+        sources.split(keyword).skip(1).filter_map(|rest| rest.split(['<', '(', ' ', ':', '\n']).next())
+    };
+    let defined: BTreeSet<&str> =
+        ["pub fn ", "pub struct ", "pub trait ", "    fn "].into_iter().flat_map(after).collect();
     let mut named = 0;
     for Document { path, text } in documents() {
         for cell in column(&text, "here") {
             for name in code(&cell) {
                 let last = name.rsplit(['.', ':']).next().unwrap_or(name);
                 named += 1;
-                let kinds = ["fn", "struct", "trait"];
-                let found = kinds.iter().any(|kind| {
-                    ["<", "(", " ", ":", "\n"]
-                        .iter()
-                        .any(|after| sources.contains(&format!("pub {kind} {last}{after}")))
-                        || ["<", "("].iter().any(|after| sources.contains(&format!("    {kind} {last}{after}")))
-                });
-                assert!(found || ["Arc", "clone"].contains(&last), "{}: there is no `{name}`", path.display());
+                assert!(
+                    defined.contains(last) || ["Arc", "clone"].contains(&last),
+                    "{}: there is no `{name}`",
+                    path.display()
+                );
             }
         }
     }

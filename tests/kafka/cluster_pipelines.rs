@@ -133,6 +133,8 @@ fn five_hundred_partitions_are_replayed_in_bounded_memory_and_idle_ones_take_no_
     println!("{bytes_a_plan} bytes per plan, at most {peak} MiB");
     assert!(peak < 500, "{peak} MiB");
     process.kill().unwrap();
+    // Only new output shows that the replay has ended. A stop before that would have to fit all of it into its time limit.
+    world.feed().unwrap();
     lineage.finish(&mut world).unwrap();
     cluster.broker(1).delete_topic(&input).unwrap();
 }
