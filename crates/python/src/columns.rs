@@ -212,6 +212,15 @@ impl Rows {
         })
     }
 
+    /// Returns each row as key and value, if it is a tuple of two plain values. This saves making a record and dividing it again.
+    pub(crate) fn as_pairs(&self) -> Option<impl Iterator<Item = [Token<'_>; 2]>> {
+        match (&*self.shape, &self.columns[..]) {
+            (_, [Column::Time(_), _] | [_, Column::Time(_)]) => None,
+            (Shape::Tuple, [keys, values]) => Some((0..self.count).map(|row| [keys.token(row), values.token(row)])),
+            _ => None,
+        }
+    }
+
     pub(crate) fn append_to(&self, records: &mut Vec<Datum>) {
         let mut writer = Writer::default();
         records.extend((0..self.count).map(|row| {
@@ -275,15 +284,23 @@ impl Column {
 
     #[inline]
     fn write(&self, row: usize, writer: &mut Writer) {
-        writer.token(match self {
+        match self {
+            Column::Time(array) if array.is_valid(row) => write_time(array, row, writer),
+            _ => writer.token(self.token(row)),
+        }
+    }
+
+    /// Returns a value that is no time.
+    #[inline]
+    fn token(&self, row: usize) -> Token<'_> {
+        match self {
             Column::Bool(array) if array.is_valid(row) => Token::Bool(array.value(row)),
             Column::Int(array) if array.is_valid(row) => Token::Int(array.value(row)),
             Column::Float(array) if array.is_valid(row) => Token::Float(array.value(row)),
             Column::Text(array) if array.is_valid(row) => Token::Text(array.value(row)),
             Column::Bytes(array) if array.is_valid(row) => Token::Bytes(array.value(row)),
-            Column::Time(array) if array.is_valid(row) => return write_time(array, row, writer),
             _ => Token::Null,
-        });
+        }
     }
 }
 

@@ -7,10 +7,11 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::arguments::{Arguments, unknown};
-use crate::function::failed;
+use crate::function::{failed, or_fail};
 use crate::gil::attach;
 use crate::keys::{self, KeyType, Keyed, with_key_type, with_pairs};
 use crate::reducer::Reducer;
+use crate::sources::Piece;
 use crate::{columns, convert, events, keyed, sinks, sources};
 
 /// The beginning of the names of `millpond.Failed`.
@@ -21,6 +22,8 @@ pub(crate) type Records<'g> = DStream<'g, Datum>;
 /// The result of a node.
 pub(crate) enum Stream<'g> {
     Records(Records<'g>),
+    /// The records of a queue, many in one.
+    Pieces(DStream<'g, Piece>),
     Keyed(Keyed<'g>),
     Events(EventStream<'g, Datum>),
     KeyedEvents(EventStream<'g, (Datum, Datum)>),
@@ -30,6 +33,7 @@ impl<'g> Stream<'g> {
     pub(crate) fn records(self) -> Records<'g> {
         match self {
             Stream::Records(records) => records,
+            Stream::Pieces(pieces) => pieces.flat_map_into(Piece::append_to),
             Stream::Keyed(keyed) => {
                 with_pairs!(keyed, pairs => pairs.map(|(key, value)| Datum::pair(&key.datum(), &value)))
             }
@@ -51,6 +55,7 @@ impl<'g> Streams<'g> {
         match stream {
             _ if *readers == 0 => stream.take(),
             Some(Stream::Records(records)) => Some(Stream::Records(records.clone())),
+            Some(Stream::Pieces(pieces)) => Some(Stream::Pieces(pieces.clone())),
             Some(Stream::Keyed(keyed)) => Some(Stream::Keyed(keyed.clone())),
             _ => None,
         }
@@ -65,7 +70,7 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
         for node in nodes {
             let node = Arguments(node.bind(py).clone());
             let stream = match node.text("operator")?.as_str() {
-                "source" => Some(Stream::Records(sources::add(graph, &node)?)),
+                "source" => Some(sources::add(graph, &node)?),
                 // It follows its operator directly.
                 "late" => late.take().map(Stream::Records),
                 "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,
@@ -78,6 +83,9 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                     Stream::Keyed(keyed) if node.flag("by_key")? => {
                         with_pairs!(keyed, pairs => keyed::apply(operator, pairs, &node, &mut streams)?)
                     }
+                    Stream::Pieces(pieces) if operator == "key" && !node.flag("whole")? => Stream::Keyed(
+                        with_key_type!(node.text("key_type")?.as_str(), K => K::wrap(pieces.flat_map(|piece| or_fail(piece.into_pairs::<K>())))),
+                    ),
                     input @ (Stream::Events(_) | Stream::KeyedEvents(_)) => {
                         events::apply(operator, input, &node, &mut streams, &mut late)?
                     }

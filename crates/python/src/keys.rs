@@ -11,6 +11,12 @@ pub(crate) trait KeyType: Key + Clone {
     /// Checks a key.
     fn of(key: Datum) -> Result<Self>;
 
+    /// Like `of`, for a value without parts.
+    #[inline]
+    fn of_token(key: Token<'_>) -> Result<Self> {
+        Self::of(key.into())
+    }
+
     fn datum(&self) -> Datum;
 
     fn wrap(pairs: Pairs<'_, Self>) -> Keyed<'_>;
@@ -104,6 +110,11 @@ impl KeyType for i64 {
     #[inline]
     fn of(key: Datum) -> Result<Self> {
         key.as_i64().ok_or_else(|| other_type(&key, "int of 64 bits"))
+    }
+
+    #[inline]
+    fn of_token(key: Token<'_>) -> Result<Self> {
+        if let Token::Int(key) = key { Ok(key) } else { Self::of(key.into()) }
     }
 
     #[inline]

@@ -14,18 +14,19 @@ use crate::arguments::{Arguments, unknown};
 use crate::columns::Rows;
 use crate::convert::Encoder;
 use crate::function::{detached, raised};
-use crate::graph::{Records, compose};
+use crate::graph::{Records, Stream, compose};
+use crate::keys::{self, KeyType};
 
 const KAFKA_RECORD: Token<'_> =
     Token::Record("millpond.kafka:KafkaRecord\0key\0value\0topic\0partition\0offset\0timestamp_ms\0headers");
 /// Maximum number of records that a queue hands over as one.
-const PIECE_RECORDS: usize = 4096;
+const PIECE_RECORDS: usize = 1024;
 /// Number of tasks that read a batch of a queue.
 const QUEUE_PARTITIONS: usize = 8;
 
 type Decode = fn(&RecordRef<'_>) -> Result<Datum, BoxError>;
 
-pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Records<'g>> {
+pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
     let (name, source) = (node.text("name")?, node.part("source")?.ok_or_else(|| unknown("source"))?);
     let decode: Decode = match node.text("format")?.as_str() {
         "text" => |record| Ok(record.text()?.into()),
@@ -35,7 +36,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Records
         _ => |record| Ok(kafka_record(record)),
     };
     let through = source.part("through")?.map(|topic| relay(&topic)).transpose()?;
-    Ok(match source.text("kind")?.as_str() {
+    Ok(Stream::Records(match source.text("kind")?.as_str() {
         "files" => graph.source(&name, files(&source)?.decode(decode)),
         "kafka" => graph.source(&name, kafka(&source)?.decode(decode)),
         "socket" => {
@@ -50,10 +51,10 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Records
         "queue" => {
             let queue = source.get::<Bound<'_, Queue>>("queue")?;
             let pieces = QueueSource::one_at_a_time(&queue.get().0).partitions(QUEUE_PARTITIONS).replayable();
-            graph.source(&name, pieces).flat_map_into(Piece::append_to)
+            return Ok(Stream::Pieces(graph.source(&name, pieces)));
         }
         other => return Err(unknown(other)),
-    })
+    }))
 }
 
 fn bytes(bytes: Option<&[u8]>) -> Datum {
@@ -164,14 +165,30 @@ impl Channel {
 pub(crate) struct Queue(source::Queue<Piece>);
 
 #[derive(Clone)]
-enum Piece {
+pub(crate) enum Piece {
     Records(Arc<[Datum]>),
     /// The task that reads them converts them.
     Rows(Rows),
 }
 
 impl Piece {
-    fn append_to(self, records: &mut Vec<Datum>) {
+    /// Returns the records as keys and values.
+    pub(crate) fn into_pairs<K: KeyType>(self) -> Result<Vec<(K, Datum)>> {
+        let mut pairs = Vec::with_capacity(PIECE_RECORDS);
+        if let Piece::Rows(rows) = &self
+            && let Some(tokens) = rows.as_pairs()
+        {
+            for [key, value] in tokens {
+                pairs.push((K::of_token(key)?, value.into()));
+            }
+            return Ok(pairs);
+        }
+        let mut records = Vec::new();
+        self.append_to(&mut records);
+        records.iter().map(keys::split).collect()
+    }
+
+    pub(crate) fn append_to(self, records: &mut Vec<Datum>) {
         match self {
             Piece::Records(piece) => records.extend_from_slice(&piece),
             Piece::Rows(rows) => rows.append_to(records),

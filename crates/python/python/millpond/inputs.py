@@ -38,7 +38,7 @@ class Channel(Source, Generic[T]):
 class Queue(Source, Generic[T]):
     """Batches in memory, one for each batch interval, like Spark's `queueStream`. For experiments and measurements.
 
-    It keeps all that was pushed, and loses it with the process. The console counts up to 4,096 of its records as one.
+    It keeps all that was pushed, and loses it with the process. The console counts up to 1,024 of its records as one.
     """
 
     def __init__(self) -> None:
