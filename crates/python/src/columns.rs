@@ -33,11 +33,15 @@ pub(crate) fn map_batches<'g>(records: Records<'g>, node: &Arguments<'_>) -> Res
     Ok(records.try_map_partitions(move |records| {
         let mut results = Vec::new();
         for rows in records.as_slice().chunks(max_rows) {
+            let class = match rows[0].reader().token()? {
+                Token::Record(names) => names.split('\0').next(),
+                _ => None,
+            };
             let input = PyRecordBatch::new(to_columns(rows)?);
             let output: Vec<PyRecordBatch> = attach(|py| {
                 function
                     .bind(py)
-                    .call1((input,))
+                    .call1((input, class))
                     .and_then(|output| output.extract())
                     .map_err(|error| failed(py, error, &[]))
             })?;
@@ -72,11 +76,16 @@ fn cell<'a>(reader: &mut Reader<'a>) -> Result<Cell<'a>> {
                 |_| text.parse().map(|time: NaiveDateTime| Cell::Time(time.and_utc().timestamp_micros(), false));
             zoned.or_else(naive).map_err(program)
         }
-        Token::Tuple(_) | Token::List(_) | Token::Set(_) | Token::Map(_) | Token::Record(_) => {
-            Err(program("a column can have bool, int, float, str, bytes, datetime and None"))
-        }
+        // A member of an enum.
+        Token::Record(name) if name.contains(':') && !name.contains('\0') => cell(reader),
+        Token::Record(name) => Err(no_cell(name.split('\0').next().unwrap_or(name))),
+        Token::Tuple(_) | Token::List(_) | Token::Set(_) | Token::Map(_) => Err(no_cell("collection")),
         plain => Ok(Cell::Plain(plain)),
     }
+}
+
+fn no_cell(of: &str) -> Error {
+    program(format!("it has a {of}, but a column can have only bool, int, float, str, bytes, datetime, Enum and None"))
 }
 
 /// Calls `each` with the name and the value of each field. Those of a tuple have no names.

@@ -1,6 +1,7 @@
 """Vectorised functions."""
 
 import dataclasses
+import enum
 from datetime import datetime, timedelta, timezone
 
 import millpond as mp
@@ -88,3 +89,23 @@ def test_a_queue_takes_tables_and_records(pond):
     queue.push([("a", 1)])
     test = pond(lambda app: collect(app.source("in", queue).reduce_state("sums", mp.sum))).tick().crash().tick()
     assert sorted(test.output("out")) == [("a", 5000), ("a", 5001), ("b", 5000)]
+
+
+class Kind(enum.Enum):
+    HEAT = 1
+
+
+@dataclasses.dataclass
+class Reading:
+    kind: Kind
+    value: float | None
+    limit: float
+
+
+def test_the_annotations_of_a_class_give_types_that_the_values_do_not_show():
+    def types(readings: polars.DataFrame):
+        return {"value": [f"{readings.dtypes} {readings['kind'][0]}"]}
+
+    assert outputs(lambda readings: readings.map_batches(types, str), [Reading(Kind.HEAT, None, 1)]) == [
+        ["[String, Float64, Float64] HEAT"]
+    ]

@@ -33,6 +33,12 @@ def test_a_corrected_program_computes_the_failed_batch(pond):
     assert test.tick().output("out") == [1, 3]
 
 
+def test_split_errors_is_not_recommended_where_it_cannot_follow():
+    with pytest.raises(mp.TaskFailed, match="has no time zone(.|\n)*Correct the program") as raised:
+        outputs(lambda times: times.event_time("time", lambda at: at, out_of_orderness=0), [datetime(2026, 1, 1)])
+    assert "split_errors" not in str(raised.value) and "try_map" not in str(raised.value)
+
+
 def test_split_errors_keeps_the_order_and_covers_all_functions_before_it(pond):
     def build(app):
         good, failed = source(app).flat_map(str.split).map(parse).map(lambda number: 6 // number).split_errors()

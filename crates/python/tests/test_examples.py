@@ -72,6 +72,19 @@ def test_the_vectorised_example_scores(pond):
     assert test.output("scores") == [example["Scored"]("a", 0.25)]
 
 
+def test_the_sensors_example_closes_a_window_sets_broken_lines_aside_and_times_out(pond):
+    test = pond(runpy.run_path(str(EXAMPLES / "sensors.py"))["build"])
+    readings = [
+        {"sensor": "a", "value": value, "at": f"2026-12-25T10:0{at}Z"} for value, at in [(3, "0:10"), (2, "0:20"), (9, "1:30")]
+    ]
+    test.feed("readings", [*readings, "{oops", readings[0] | {"at": "today"}]).tick().crash().tick(12)
+    assert test.output("peaks-out") == [(("a", mp.Window(1_798_192_800_000, 1_798_192_860_000)), 3.0)]
+    broken, undated = test.output("errors")
+    assert (broken.record, broken.error.split(": ")[1]) == ("{oops", "the record is no JSON")
+    assert undated.error == "ValueError: Reading.at must be a datetime, but it is 'today'"
+    assert test.output("silent") == ["a has been silent since 2026-12-25 10:01:30+00:00"]
+
+
 def test_the_notebook_follows_the_state_and_can_be_run_again(tmp_path):
     notebook = nbformat.read(EXAMPLES / "live_counts.ipynb", 4)
     notebook.cells.insert(1, nbformat.v4.new_code_cell(notebook.cells[1].source))

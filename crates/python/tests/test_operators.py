@@ -109,6 +109,7 @@ def test_what_cannot_work_is_refused_when_it_is_described(tmp_path):
         (lambda: lines.map("upper"), "needs a function"),
         (lambda: lines.reduce_by_key(sum), "millpond.sum"),
         (lambda: lines.running_count("counts", key_type=float), "str, int or bytes"),
+        (lambda: lines.running_count("in"), "named 'in' already"),
         (lambda: lines.served(), "must directly follow"),
         (lambda: lines.count().split_errors(), "must follow map"),
         (lambda: lines.window("w", 0.0001, 1), "whole milliseconds"),

@@ -1,5 +1,6 @@
 """Hands Arrow batches to vectorised functions in the form that they ask for, and checks what they return."""
 
+import enum
 import typing
 from collections.abc import Callable
 from datetime import datetime
@@ -30,7 +31,7 @@ def shape_of(schema: Any) -> str:
     raise TypeError(f"rows can be a dataclass, a NamedTuple, dict, tuple or a type such as int, but not {schema!r}")
 
 
-def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[Any], list[Any]]:
+def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[Any, str | None], list[Any]]:
     arrow, wanted = pyarrow(), _types.parameter(function, 0)
     wanted = typing.get_origin(wanted) or wanted
     library = getattr(wanted, "__module__", "").partition(".")[0]
@@ -48,7 +49,26 @@ def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[Any], lis
             return {name: _to_numpy(column) for name, column in zip(rows.schema.names, rows.columns, strict=True)}
         return arrow.table(rows) if wanted is arrow.Table else rows
 
-    return lambda rows: fitted(function(convert(arrow.record_batch(rows))), schema)
+    return lambda rows, class_name: fitted(function(convert(_as_annotated(arrow.record_batch(rows), class_name))), schema)
+
+
+def _as_annotated(rows: Any, class_name: str | None) -> Any:
+    """The values of a call do not show the type of a column that has only None, or of floats that are all `int`."""
+    arrow, hints = pyarrow(), _types.hints(_codec.find_class(class_name)) if class_name else {}
+    of_arrow = {
+        bool: "bool",
+        int: "int64",
+        float: "float64",
+        str: "large_string",
+        bytes: "large_binary",
+        datetime: arrow.timestamp("us", "UTC"),
+    }
+    for position, column in enumerate(rows.schema):
+        allowed, found = _types.without_none(hints.get(column.name)), _python_type(column.type)
+        wanted = next((str if isinstance(one, enum.EnumMeta) else one for one in allowed), None)
+        if len(allowed) == 1 and wanted in of_arrow and (found is None or (found, wanted) == (int, float)):
+            rows = rows.set_column(position, column.name, rows.column(position).cast(of_arrow[wanted]))
+    return rows
 
 
 def _to_numpy(column: Any) -> Any:

@@ -159,7 +159,7 @@ class Stored(SimpleNamespace):
         return hash(tuple(vars(self).values()))
 
 
-def _find_class(name: str) -> type | None:
+def find_class(name: str) -> type | None:
     if found := _classes.get(name) or _in_its_module(name):
         return found
     # The class has moved to another module.
@@ -197,7 +197,7 @@ class _Decoders(dict[str, Decoder]):
         if names in built_in:
             return built_in[names]
         name, *stored = names.split("\0")
-        cls = _find_class(name)
+        cls = find_class(name)
         if cls is not None and issubclass(cls, enum.Enum):
             if issubclass(cls, enum.Flag):
                 return cls

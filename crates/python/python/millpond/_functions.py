@@ -71,8 +71,22 @@ class Step(NamedTuple):
 
     kind: str
     function: Function
+    can_be_split: bool
+    """Whether the user can call `split_errors` after it."""
 
     def of_list(self, has_keys: bool) -> OfList:
+        run = self._loop(has_keys)
+
+        def run_without_advice(records: list[Any]) -> list[Any]:
+            try:
+                return run(records)
+            except _RecordFailed as failure:
+                failure.can_be_split = False
+                raise
+
+        return run if self.can_be_split else run_without_advice
+
+    def _loop(self, has_keys: bool) -> OfList:
         function = self.function
         if self.kind == "map_values" and has_keys:
             return lambda records: _map(lambda pair: _with_value(pair, function), records)
@@ -111,7 +125,7 @@ def fuse_catching(steps: Sequence[Step]) -> OfList:
             # These say nothing about the record, and a replay would not raise them.
             if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError):
                 raise
-            results.append(_encodable(_failed(record, failure.__cause__)))
+            results.append(_encodable(_failed(failure.record, failure.__cause__)))
             return
         for part in parts:
             descend(part, depth + 1, results)

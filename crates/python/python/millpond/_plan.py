@@ -40,6 +40,10 @@ class Plan:
     def add(self, node: Node) -> Node:
         if node.other is not None and node.other not in self.nodes:
             raise ConfigurationError(f"{node.operator} got a stream of another application")
+        if (name := node.arguments.get("name")) is not None and any(name == known.arguments.get("name") for known in self.nodes):
+            raise ValueError(
+                f"the pipeline has a part named {name!r} already. Sources, operators and sinks each need their own name"
+            )
         self.nodes.append(node)
         return node
 

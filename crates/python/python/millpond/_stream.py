@@ -15,23 +15,24 @@ class Stream:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._node.arguments.get('name', self._node.operator)}>"
 
-    def _step(self, kind: str, function: Callable[[Any], Any]) -> Node:
+    def _step(self, kind: str, function: Callable[[Any], Any], *, can_be_split: bool = True) -> Node:
         """Adds a function of one record. A function of values leaves the keys in the engine."""
-        step, before = _functions.Step(kind, _functions.checked(function, kind)), self._node
+        before = self._node
+        step = _functions.Step(kind, _functions.checked(function, kind), can_be_split and not before.has_event_time)
         key_type = before.key_type if kind == "map_values" else None
         arguments = {"by_key": key_type is not None}
         return self._plan.add(Node("functions", arguments, before, None, key_type, before.has_event_time, step=step))
 
     def _sink(self, name: str, sink: Sink, key: Callable[[Any], Any] | None, value: Callable[[Any], Any] | None) -> None:
         if not isinstance(sink, Sink):
-            raise TypeError(f"sink needs a name and a sink such as FileSink, but it got {sink!r}")
+            raise TypeError(f"sink needs a name, and then a sink such as FileSink, but its second argument is {sink!r}")
         if key is not None and sink._arguments["kind"] == "postgres":
             raise TypeError("the rows of a table have no key function. Use PostgresSink(..., upsert=[column])")
         node, is_text = self._node, sink._arguments["format"] == "text"
         if key is not None or (value is not None and is_text):
             key_of = (lambda _: None) if key is None else _functions.checked(key, "sink")
             value_of = (lambda record: record) if value is None else _functions.checked(value, "sink")
-            node = self._step("map", lambda record: (key_of(record), value_of(record)))
+            node = self._step("map", lambda record: (key_of(record), value_of(record)), can_be_split=False)
         elif value is not None:
-            node = self._step("map", value)
+            node = self._step("map", value, can_be_split=False)
         self._plan.add(Node("sink", {"name": name, "sink": sink._arguments, "has_key": key is not None}, node))

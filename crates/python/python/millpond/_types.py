@@ -13,6 +13,7 @@ from typing import Any
 from uuid import UUID
 
 from millpond import _codec
+from millpond.errors import _Malformed
 
 Duration = float | timedelta
 """Seconds, or a `timedelta`."""
@@ -101,6 +102,17 @@ def state_type(annotation: Any) -> str | None:
     return text if "(" in text else None
 
 
+def parser_of_records(annotation: Any) -> Callable[[Any], Any]:
+    parse = parser(annotation, "the record")
+
+    def parse_record(value: Any) -> Any:
+        if isinstance(value, _Malformed):
+            raise ValueError(f"the record is no JSON: {value.reason}")
+        return parse(value)
+
+    return parse_record
+
+
 def parser(annotation: Any, where: str) -> Callable[[Any], Any]:
     """Returns a function that checks a JSON value against an annotation, and converts it."""
     origin, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
@@ -119,7 +131,7 @@ def parser(annotation: Any, where: str) -> Callable[[Any], Any]:
     if origin is Decimal:
         return lambda value: _decimal(checked(value, str, int, float), where)
     if origin in _FROM_TEXT:
-        return lambda value: _FROM_TEXT[origin](checked(value, str))
+        return lambda value: _from_text(origin, checked(value, str), where)
     if isinstance(origin, enum.EnumMeta):
         members: dict[str, Any] = dict(origin.__members__)
         return lambda value: members[value] if isinstance(value, str) and value in members else origin(value)
@@ -137,6 +149,13 @@ def parser(annotation: Any, where: str) -> Callable[[Any], Any]:
     if is_record(origin):
         return _record_parser(origin, checked)
     return lambda value: value
+
+
+def _from_text(cls: type, text: str, where: str) -> Any:
+    try:
+        return _FROM_TEXT[cls](text)
+    except ValueError as error:
+        raise ValueError(f"{where} must be a {cls.__name__}, but it is {text!r:.100}") from error
 
 
 def _decimal(value: str | int | float, where: str) -> Decimal:

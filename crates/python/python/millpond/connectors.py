@@ -47,7 +47,7 @@ class FileSource(Source):
 
     `path` is a directory, a pattern with `*`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An object store takes
     its credentials from the environment, or from `settings`. With `existing_files`, the first start also reads the files that are
-    there. With `skip_malformed`, lines that are no UTF-8 or no JSON are counted and dropped; otherwise they stop the application.
+    there. With `skip_malformed`, lines that are no UTF-8 or no JSON are counted and dropped; otherwise they are errors.
     """
 
     def __init__(

@@ -5,7 +5,6 @@ import os
 import signal
 import sys
 import threading
-import typing
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, Literal, TypeVar, overload
@@ -126,9 +125,7 @@ class StreamingContext:
         format = "datum" if is_pushed else _FORMATS.get(record_type, "json")
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         stream: DStream[Any] = DStream(self._plan, node)
-        if format != "json" or record_type in (object, typing.Any):
-            return stream
-        return stream.map(_types.parser(record_type, "the record"))
+        return stream.map(_types.parser_of_records(record_type)) if format == "json" else stream
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""

@@ -57,11 +57,19 @@ class Failed(NamedTuple):
     """The file, the function and the source line of each call. It has no directories, line numbers and calls in the standard library."""
 
 
+class _Malformed(NamedTuple):
+    """What a source that reads JSON returns for something else."""
+
+    value: str | bytes | None
+    reason: str
+
+
 class _RecordFailed(Exception):
     """Tells which record has caused the exception that is its `__cause__`."""
 
     def __init__(self, record: object) -> None:
-        self.record = record
+        self.record = record.value if isinstance(record, _Malformed) else record
+        self.can_be_split = True
 
 
 _PACKAGE = os.path.dirname(__file__) + os.sep
@@ -73,6 +81,15 @@ _KINDS: dict[str, type[Error]] = {
     "Stopped": StoppedError,
     "TakenOver": StoppedError,
 }
+# Words of the engine that mean nothing in Python.
+_TRANSLATIONS = [
+    (r"\.try_map\w*", ""),
+    (r"for_each_rdd", "for_each_batch"),
+    (r"update_touched_by_key", "update_active_by_key"),
+    (r"stores .*? declared as ", "stores "),
+    (r"wants .*? declared as ", "wants "),
+    (r"or read them as a second stream \(split_malformed\)", "or read the source as bytes"),
+]
 # The newest exceptions of functions, each with the text that the engine knows it by.
 _explained: deque[tuple[str, BaseException]] = deque(maxlen=32)
 _short = reprlib.Repr()
@@ -96,8 +113,9 @@ def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> s
     """Returns the text of the engine's error for an exception. Arguments without a name are not the user's."""
     way_out = "Correct the program, then start it again"
     if isinstance(error, _RecordFailed) and error.__cause__ is not None:
+        if error.can_be_split:
+            way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
         arguments, error = [("record", error.record)], error.__cause__
-        way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
     lines = [_headline(error), *(f"  {name}: {_short.repr(value)[:400]}" for name, value in arguments if name)]
     frames = traceback.extract_tb(_users_frames(error))
     # The first frame is the function that the pipeline was given. Later ones may be in libraries.
@@ -121,10 +139,13 @@ def _failed(record: object, error: Exception) -> Failed:
 
 def _of_engine(kind: str, message: str) -> Error:
     """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
-    error = _KINDS.get(kind, RestartError)(message)
-    for text, cause in reversed(list(_explained)):
-        if text in message:
-            error = TaskFailed(message).with_traceback(_users_frames(cause))
-            error.__cause__ = cause.with_traceback(_users_frames(cause))
-            break
+    text, cause = next(((text, cause) for text, cause in reversed(list(_explained)) if text in message), ("", None))
+    # The text of an exception is the user's.
+    before, _, after = message.partition(text) if text else (message, "", "")
+    for pattern, ours in _TRANSLATIONS:
+        before = re.sub(pattern, ours, before)
+    if cause is None:
+        return _KINDS.get(kind, RestartError)(before)
+    error = TaskFailed(before + text + after).with_traceback(_users_frames(cause))
+    error.__cause__ = cause.with_traceback(_users_frames(cause))
     return error

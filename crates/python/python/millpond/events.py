@@ -10,7 +10,7 @@ from millpond._functions import State, checked
 from millpond._plan import Node, reducer
 from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
-from millpond.aggregations import Count
+from millpond.aggregations import Count, count
 from millpond.connectors import Sink
 from millpond.streams import DStream, Reduce
 
@@ -146,6 +146,10 @@ class EventStream(Stream, Generic[T]):
         """Returns the records without their times."""
         return DStream(self._plan, self._plan.add(Node("into_stream", {}, self._node)))
 
+    def print(self, first: int = 10) -> None:
+        """Like `DStream.print`."""
+        self.into_stream().print(first)
+
     def sink(
         self, name: str, sink: Sink, *, key: Callable[[T], object] | None = None, value: Callable[[T], object] | None = None
     ) -> None:
@@ -166,6 +170,10 @@ class Windowed(Generic[K, V]):
     def reduce(self, name: str, function: Any) -> EventStream[Any]:
         """Combines the values of each key and window, and returns the result when the watermark passes the window's end.
 
-        The function must be associative and commutative.
+        A result is `((key, Window), value)`. The function must be associative and commutative.
         """
         return self._pairs._then("windows", name=name, function=reducer(function, "reduce"), **self._arguments)
+
+    def count(self, name: str) -> EventStream[tuple[tuple[K, Window], int]]:
+        """Like `reduce` with `millpond.count`."""
+        return self.reduce(name, count)

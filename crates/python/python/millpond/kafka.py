@@ -27,7 +27,7 @@ class KafkaSource(Source):
     """The committed records of some `topics`, or of all whose names match a regular expression, the `pattern`.
 
     `starting_offsets` counts only at the first start. With `skip_malformed`, values that are no UTF-8 or no JSON are counted and
-    dropped; otherwise they stop the application. `max_rate_per_partition` is in records per second. `broker_timeout` limits the wait
+    dropped; otherwise they are errors. `max_rate_per_partition` is in records per second. `broker_timeout` limits the wait
     for brokers that are away.
     """
 

@@ -109,11 +109,11 @@ class DStream(Stream, Generic[T]):
         """Returns this stream, and a second one with the records whose function has raised an exception.
 
         It covers the unbroken run of `map`, `flat_map`, `filter`, `key_by` and `map_values` that ends here, back to where a stream has
-        two readers, and the parsing of JSON into a class. Without it, an exception stops the application.
+        two readers, and the parsing of JSON by the source. Without it, an exception stops the application.
         """
         if self._node.step is None:
             raise TypeError(
-                "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source with a class. "
+                "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source of JSON. "
                 "The function of another operator has to catch its exceptions itself"
             )
         both = self._then("functions")
@@ -124,7 +124,8 @@ class DStream(Stream, Generic[T]):
 
         The annotation of its parameter chooses what it gets: a `polars.DataFrame`, a `pandas.DataFrame`, a `dict` of NumPy arrays, or
         by default a `pyarrow.RecordBatch`. It returns any of these. Fields of classes and keys of dicts are the columns. Those of
-        tuples are `column_0`, `column_1`, and a plain value is the column `value`.
+        tuples are `column_0`, `column_1`, and a plain value is the column `value`. Values can be `bool`, `int`, `float`, `str`,
+        `bytes`, `datetime` and None; an `Enum` becomes its name. Only a class gives a column of None its type.
 
         `schema` is the type of the results: a dataclass or NamedTuple, `dict`, `tuple`, or the type of a single column. Columns that
         do not fit it fail the batch.
@@ -277,7 +278,8 @@ class DStream(Stream, Generic[T]):
                 "event_time follows the partitions of a source other than a Queue, so only functions of single records "
                 "and split_errors may stand between them"
             )
-        timed = self.map(lambda record: (_types.epoch_ms(time(record)), record))._then(
+        pairs = self._step("map", lambda record: (_types.epoch_ms(time(record)), record), can_be_split=False)
+        timed = self._of(pairs)._then(
             "event_time",
             name=name,
             out_of_orderness=milliseconds(out_of_orderness),

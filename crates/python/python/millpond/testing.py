@@ -13,11 +13,15 @@ from millpond.kafka import KafkaRecord
 from millpond.running import Running
 from millpond.state import LiveState
 
+# The year 2100. Records that are ahead of the clock would not advance the watermark.
+_AFTER_ALL_EVENTS_MS = 4_102_444_800_000
+
 
 class Pond:
     """Runs the pipeline that `build(app)` describes, on a clock that only `tick` moves.
 
-    Its sources get what the test feeds, and its sinks collect their output. Log, state and recovery are the real ones.
+    Its sources get what the test feeds, and its sinks collect their output. Log, state and recovery are the real ones. The clock
+    starts at `start_ms`: by default at 0, and with event time in the year 2100, so that no record is from the future.
 
     >>> import millpond as mp
     >>> def build(app):
@@ -28,11 +32,13 @@ class Pond:
     ('be', 2)
     """
 
-    def __init__(self, build: Callable[[StreamingContext], object], *, batch_interval: Duration = 1.0, start_ms: int = 0) -> None:
+    def __init__(
+        self, build: Callable[[StreamingContext], object], *, batch_interval: Duration = 1.0, start_ms: int | None = None
+    ) -> None:
         self.build = build
         """Called at each start. Replace it after a `crash` or `stop_gracefully` to test a changed program."""
         self._interval, self._directory = batch_interval, tempfile.TemporaryDirectory(prefix="millpond-")
-        self._rig, self._running = _millpond.Rig(start_ms), None
+        self._start_ms, self._running = start_ms, None
         self._nodes: dict[tuple[str, str], dict[str, Any]] = {}
         self._shown: dict[str, int] = {}
         try:
@@ -42,6 +48,7 @@ class Pond:
             raise
 
     _running: Running | None
+    _rig: _millpond.Rig
 
     def __enter__(self) -> "Pond":
         return self
@@ -59,6 +66,9 @@ class Pond:
         if self._running is None:
             app = StreamingContext("pond", directory=self._directory.name, batch_interval=self._interval, task_attempts=1)
             self.build(app)
+            if not self._nodes:
+                default_ms = _AFTER_ALL_EVENTS_MS if any(node.has_event_time for node in app._plan.nodes) else 0
+                self._rig = _millpond.Rig(default_ms if self._start_ms is None else self._start_ms)
             self._nodes = {(node.operator, node.arguments.get("name", "")): node.arguments for node in app._plan.nodes}
             for arguments in self._nodes.values():
                 if "channel" in arguments.get("source", {}):
