@@ -116,8 +116,9 @@ fn every_stateful_operator_is_resumed() {
     // They have no state, and do nothing without a cluster.
     found.remove("shuffle");
     found.remove("gather");
-    // Version 0.1 did not have it.
+    // Version 0.1 did not have them.
     found.remove("with_table");
+    found.remove("update_active_by_key_in_chunks");
     let resumed: BTreeSet<String> = OPERATORS.map(str::to_owned).into();
     assert_eq!(resumed, found, "left: in OPERATORS; right: in the sources");
 }
