@@ -5,6 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use millpond::prelude::*;
+use millpond::sink::{Sink, SinkStart};
 use millpond::source::PartitionedSource;
 use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemberSettings};
@@ -87,6 +88,30 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     await_copied(&out, 110);
     assert_eq!(calls.load(Ordering::Relaxed), 110);
     two.stop_gracefully().expect("it stops");
+}
+
+/// Two processes that start a new task at the same time both fence its sinks, in any order.
+#[test]
+fn an_owner_continues_after_the_late_fence_of_a_process_that_has_lost_the_task() {
+    let (mut words, out) = (WordCount::new(), Collection::new());
+    let (one, _) = copying(&words, &out, member("one"), "");
+    words.write(10);
+    await_copied(&out, 10);
+    let loser = SinkStart {
+        name: "out".into(),
+        application: "words".into(),
+        deployment: [1; 16],
+        run: [2; 16],
+        epoch: 1,
+        remembered: Vec::new(),
+        directory: words.directory("two"),
+        shared: Arc::default(),
+        buffer_bytes: 0,
+    };
+    out.sink().fence(&loser).expect("it fences");
+    words.write(10);
+    await_copied(&out, 20);
+    one.stop().expect("it stops");
 }
 
 #[test]

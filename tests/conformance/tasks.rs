@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Queue, QueueSource};
-use millpond::{ClusterContext, RunningCluster};
+use millpond::{ClusterContext, ErrorKind, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::Collection;
@@ -148,6 +148,12 @@ pub(crate) fn await_shares(processes: &[&RunningCluster], shares: &[usize]) {
     let since = Instant::now();
     let found = || processes.iter().map(|process| process.tasks().len()).collect::<Vec<_>>();
     while found() != shares {
+        for (number, process) in processes.iter().enumerate() {
+            // Nobody has that many tasks, so this returns the error that has ended the process, or a timeout.
+            let ended = process.await_tasks(usize::MAX, Duration::ZERO).err();
+            let ended = ended.filter(|error| error.kind() != ErrorKind::Retry);
+            assert!(ended.is_none(), "process {number} has ended: {ended:?}");
+        }
         assert!(since.elapsed() < LIMIT, "{:?} instead of {shares:?}", found());
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -79,6 +79,7 @@ impl Collection {
         CollectingSink {
             collection: self.clone(),
             name: String::new(),
+            is_in_cluster: false,
             task: None,
             epoch: 0,
             begun: None,
@@ -200,7 +201,8 @@ impl Collection {
 pub struct CollectingSink {
     collection: Collection,
     name: String,
-    /// Its number, if there are several.
+    is_in_cluster: bool,
+    /// The number of its task, if there are several.
     task: Option<u32>,
     epoch: u64,
     begun: Option<Collected>,
@@ -214,9 +216,11 @@ impl CollectingSink {
     }
 
     fn check_epoch(&self, sinks: &BTreeMap<String, Place>) -> Result<()> {
+        // In a cluster, the fence may be that of a process that has lost the task. A recovery finds out who owns it.
+        let kind = if self.is_in_cluster { ErrorKind::Retry } else { ErrorKind::Restore };
         match sinks.get(&self.name) {
             Some(place) if place.epoch != self.epoch => Err(Error::new(
-                ErrorKind::Restore,
+                kind,
                 format!("sink `{}` was fenced: a newer incarnation commits to the collection", self.name),
             )),
             _ => Ok(()),
@@ -244,6 +248,7 @@ impl Sink for CollectingSink {
     }
 
     fn join(&mut self, task: &Task) {
+        self.is_in_cluster = true;
         self.task = (task.count > 1).then_some(task.number);
     }
 

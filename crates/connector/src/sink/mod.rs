@@ -101,7 +101,7 @@ pub trait Sink: Send + 'static {
     ///
     /// # Errors
     /// After an error the outcome is unknown. The engine recovers and calls [`fence`](Sink::fence), whose result
-    /// decides.
+    /// decides. In a cluster, a sink that was fenced returns [`ErrorKind::Retry`]: the other process may have lost the task since.
     fn commit(&mut self) -> Result<()>;
 
     /// Discards the current batch. None of its output becomes visible.
