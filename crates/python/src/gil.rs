@@ -4,6 +4,7 @@
 //! empties `threading.local()`. So each thread keeps its state until it ends.
 
 use std::ffi::{c_int, c_void};
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
@@ -63,6 +64,34 @@ pub(crate) fn attach<R>(f: impl FnOnce(Python<'_>) -> Result<R>) -> Result<R> {
     }
     KEPT.with(|_| ());
     Python::try_attach(f).unwrap_or_else(closed)
+}
+
+/// Lets other threads attach while its value is dropped.
+///
+/// The last handle of a cluster joins the threads that have run its functions, and each of those attaches to delete its state.
+pub(crate) struct DroppedDetached<T: Send>(Option<T>);
+
+impl<T: Send> DroppedDetached<T> {
+    pub(crate) fn new(value: T) -> Self {
+        DroppedDetached(Some(value))
+    }
+}
+
+impl<T: Send> Deref for DroppedDetached<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("only `drop` takes the value")
+    }
+}
+
+impl<T: Send> Drop for DroppedDetached<T> {
+    fn drop(&mut self) {
+        let value = self.0.take();
+        if !IS_CLOSED.load(Ordering::Acquire) {
+            Python::try_attach(|py| py.detach(|| drop(value)));
+        }
+    }
 }
 
 /// Keeps threads of the engine away from the interpreter from now on.

@@ -6,10 +6,11 @@ use millpond::{BatchTime, Error, Result, RunningCluster};
 use pyo3::prelude::*;
 
 use crate::function::detached;
+use crate::gil::DroppedDetached;
 use crate::state::State;
 
 #[pyclass(frozen, module = "millpond._millpond")]
-pub(crate) struct Running(pub(crate) Kind);
+pub(crate) struct Running(DroppedDetached<Kind>);
 
 pub(crate) enum Kind {
     One(millpond::Running),
@@ -18,23 +19,23 @@ pub(crate) enum Kind {
 
 impl Running {
     pub(crate) fn of_one(running: millpond::Running) -> Self {
-        Running(Kind::One(running))
+        Running(DroppedDetached::new(Kind::One(running)))
     }
 
     pub(crate) fn of_cluster(running: RunningCluster) -> Self {
-        Running(Kind::Cluster(running))
+        Running(DroppedDetached::new(Kind::Cluster(running)))
     }
 
     /// Returns the context, or the tasks of this process.
     fn contexts(&self) -> Vec<millpond::Running> {
-        match &self.0 {
+        match &*self.0 {
             Kind::One(running) => vec![running.clone()],
             Kind::Cluster(cluster) => cluster.tasks().into_values().collect(),
         }
     }
 
     fn one(&self) -> Result<&millpond::Running> {
-        match &self.0 {
+        match &*self.0 {
             Kind::One(running) => Ok(running),
             Kind::Cluster(_) => {
                 Err(Error::configuration("in a cluster each task has batches of its own: see the console"))
@@ -46,14 +47,14 @@ impl Running {
 #[pymethods]
 impl Running {
     fn await_termination(&self, py: Python<'_>) -> PyResult<()> {
-        detached(py, || match &self.0 {
+        detached(py, || match &*self.0 {
             Kind::One(running) => running.await_termination(),
             Kind::Cluster(cluster) => cluster.await_termination(),
         })
     }
 
     fn stop(&self, py: Python<'_>, gracefully: bool) -> PyResult<()> {
-        detached(py, || match (&self.0, gracefully) {
+        detached(py, || match (&*self.0, gracefully) {
             (Kind::One(running), true) => running.stop_gracefully(),
             (Kind::One(running), false) => running.stop(),
             (Kind::Cluster(cluster), true) => cluster.stop_gracefully(),
@@ -89,7 +90,7 @@ impl Running {
     }
 
     fn prometheus(&self, py: Python<'_>) -> String {
-        py.detach(|| match &self.0 {
+        py.detach(|| match &*self.0 {
             Kind::One(running) => running.prometheus(),
             Kind::Cluster(cluster) => cluster.prometheus(),
         })

@@ -8,13 +8,14 @@ use pyo3::types::PyList;
 
 use crate::convert::{self, Encoder};
 use crate::function::detached;
+use crate::gil::DroppedDetached;
 use crate::graph;
 use crate::keys::{KeyType, with_key_type};
 use crate::running::Kind;
 
 /// The state of an operator, without its types.
 #[pyclass(frozen, module = "millpond._millpond")]
-pub(crate) struct State(Box<dyn Read>);
+pub(crate) struct State(DroppedDetached<Box<dyn Read>>);
 
 trait Read: Send + Sync {
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>>;
@@ -77,10 +78,10 @@ impl State {
     }
 
     fn typed<K: KeyType + Sync, S: StateType>(running: &Kind, name: &str) -> Result<State> {
-        Ok(State(match running {
+        Ok(State(DroppedDetached::new(match running {
             Kind::One(running) => Box::new(running.state::<K, S>(name)?),
             Kind::Cluster(cluster) => Box::new(cluster.state::<K, S>(name)?),
-        }))
+        })))
     }
 }
 
