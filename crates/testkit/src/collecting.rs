@@ -79,7 +79,6 @@ impl Collection {
         CollectingSink {
             collection: self.clone(),
             name: String::new(),
-            is_in_cluster: false,
             task: None,
             epoch: 0,
             begun: None,
@@ -201,9 +200,8 @@ impl Collection {
 pub struct CollectingSink {
     collection: Collection,
     name: String,
-    is_in_cluster: bool,
-    /// The number of its task, if there are several.
-    task: Option<u32>,
+    /// `None` outside of a cluster.
+    task: Option<Task>,
     epoch: u64,
     begun: Option<Collected>,
     staged: Option<Cursor>,
@@ -212,12 +210,15 @@ pub struct CollectingSink {
 impl CollectingSink {
     /// Returns the name under which the output is kept.
     fn place(&self, start: &SinkStart) -> String {
-        self.task.map_or_else(|| start.name.clone(), |task| format!("{}/{task}", start.name))
+        match &self.task {
+            Some(task) if task.count > 1 => format!("{}/{}", start.name, task.number),
+            _ => start.name.clone(),
+        }
     }
 
     fn check_epoch(&self, sinks: &BTreeMap<String, Place>) -> Result<()> {
         // In a cluster, the fence may be that of a process that has lost the task. A recovery finds out who owns it.
-        let kind = if self.is_in_cluster { ErrorKind::Retry } else { ErrorKind::Restore };
+        let kind = if self.task.is_some() { ErrorKind::Retry } else { ErrorKind::Restore };
         match sinks.get(&self.name) {
             Some(place) if place.epoch != self.epoch => Err(Error::new(
                 kind,
@@ -248,8 +249,7 @@ impl Sink for CollectingSink {
     }
 
     fn join(&mut self, task: &Task) {
-        self.is_in_cluster = true;
-        self.task = (task.count > 1).then_some(task.number);
+        self.task = Some(task.clone());
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
