@@ -149,7 +149,7 @@ pub(crate) fn await_shares(processes: &[&RunningCluster], shares: &[usize]) {
     let found = || processes.iter().map(|process| process.tasks().len()).collect::<Vec<_>>();
     while found() != shares {
         for (number, process) in processes.iter().enumerate() {
-            // Nobody has that many tasks, so this returns the error that has ended the process, or a timeout.
+            // No process has that many tasks, so this returns the error that has ended the process, or a timeout.
             let ended = process.await_tasks(usize::MAX, Duration::ZERO).err();
             let ended = ended.filter(|error| error.kind() != ErrorKind::Retry);
             assert!(ended.is_none(), "process {number} has ended: {ended:?}");
