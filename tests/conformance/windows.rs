@@ -1,5 +1,7 @@
 //! Section F of docs/cases-operators.md: windows.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millpond::source::Queue;
@@ -265,6 +267,33 @@ fn the_top_of_a_window() {
     });
     let of = |key: &str, n: i64| (key.to_owned(), n);
     assert_eq!(top[..2], [vec![of("a", 2), of("b", 1)], vec![of("b", 3), of("a", 2)]]);
+}
+
+/// A window without an inverse combines its panes again once per length. Each group of keys does so at another slide.
+#[test]
+fn no_slide_combines_the_panes_of_all_keys_again() {
+    const PANES: u64 = 20;
+    let (bench, queue, calls) = (Bench::new(), Queue::new(), Arc::new(AtomicU64::new(0)));
+    let counted = calls.clone();
+    let running = bench.start(|graph| {
+        let largest = move |a: i64, b| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            a.max(b)
+        };
+        let maxima =
+            graph.source("in", source(&queue)).reduce_by_key_and_window("w", largest, seconds(PANES), seconds(1));
+        maxima.count().sink("out", bench.collection.sink());
+        Ok(())
+    });
+    let slide = |_| {
+        queue.push((0..300).map(|key: i64| (key, 1)).collect::<Vec<_>>());
+        bench.tick(&running);
+        calls.swap(0, Ordering::Relaxed)
+    };
+    let mut calls: Vec<u64> = (0..PANES + 4).map(slide).collect();
+    running.stop().expect("it stops");
+    calls.sort_unstable();
+    assert!(calls[calls.len() - 1] <= 3 * calls[calls.len() / 2], "{calls:?}");
 }
 
 /// Processes more batches in the bench's directory, and stops gracefully so that another program can follow.

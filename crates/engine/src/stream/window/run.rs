@@ -43,6 +43,8 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
 pub(super) struct Times {
     pub(super) start_ms: u64,
     pub(super) end_ms: u64,
+    /// The length of a full window, which the first ones of a clock that begins at 0 do not have.
+    pub(super) length_ms: u64,
 }
 
 /// The validated parameters of a window.
@@ -173,7 +175,8 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         panes.select(UNGROUPED);
         let beside = match &self.work {
             Some(work) => {
-                let times = Times { start_ms: end_ms.saturating_sub(self.window_ms), end_ms };
+                let times =
+                    Times { start_ms: end_ms.saturating_sub(self.window_ms), end_ms, length_ms: self.window_ms };
                 work.slide(&mut panes, times, task, out)?
             }
             None => None,

@@ -109,8 +109,7 @@ impl<V: Value, F: Fn(V, V) -> V> WithoutInverse<V, F> {
         let turned_ms = panes.list().turned;
         // A pane can only leave if it was turned, and can only be turned once.
         let must_turn = leaving.last().is_some_and(|pane| pane.time > turned_ms);
-        let next_ms =
-            next_turn_ms(panes.partition(), group, turned_ms.max(oldest_ms - 1), times.end_ms - times.start_ms);
+        let next_ms = next_turn_ms(panes.partition(), group, turned_ms.max(oldest_ms - 1), times.length_ms);
         let rest_ms = leaving.last().map_or(Some(oldest_ms), |pane| pane.next);
         let can_turn = rest_ms.is_none_or(|rest_ms| rest_ms > turned_ms);
         let turns = must_turn || (can_turn && next_ms <= times.end_ms);
