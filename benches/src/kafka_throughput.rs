@@ -1,7 +1,7 @@
 //! `kafka-count`, `kafka-pass`, `kafka-stamp` and `kafka-events`: from Kafka to Kafka, exactly once, with the broker on the same machine.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use millpond_connector::clock::{Clock, SystemClock};
 
@@ -35,6 +35,15 @@ pub(crate) struct Options {
     /// Time between two checkpoints in ms.
     #[arg(long, default_value_t = 1000)]
     checkpoint_ms: u64,
+    /// For `kafka-count`: keeps a text of this size with each count.
+    #[arg(long)]
+    kept_bytes: Option<usize>,
+    /// Instead of random keys, uses one key after the other.
+    #[arg(long)]
+    in_turn: bool,
+    /// Runs the pipeline of another build of this program.
+    #[arg(long, value_name = "PROGRAM")]
+    program: Option<PathBuf>,
 }
 
 pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Report, Failure> {
@@ -49,7 +58,7 @@ pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Rep
     let input = Input::new(&broker, 20)?;
     // Brokers delete records that are too old, and refuse those from the future.
     let begin_ms = SystemClock::new().now_ms() - 1000 * records / EVENTS_PER_S - DISORDER_MS;
-    let key_of = |n: u64| uniform(n, keys);
+    let key_of = |n: u64| if options.in_turn { n % keys } else { uniform(n, keys) };
     let time_of = |n: u64| begin_ms + 1000 * n / EVENTS_PER_S + mix(!n) % DISORDER_MS;
     for n in 0..records {
         let key = cluster::key_of(key_of(n), options.key_bytes);
@@ -63,16 +72,16 @@ pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Rep
     drop(input);
 
     let pipeline = Pipeline {
-        kind,
+        kind: if kind == Kind::Count && options.kept_bytes.is_some() { Kind::Keep } else { kind },
         brokers: broker.bootstrap_servers().to_owned(),
         directory: directory.join(workload),
         batch_ms,
         checkpoint_ms,
         records: Some(records),
         memory_bytes: options.memory_bytes,
-        value_bytes,
+        value_bytes: options.kept_bytes.unwrap_or_default(),
     };
-    let report = pipeline.spawn()?.finish()?;
+    let report = pipeline.spawn_program(options.program.as_deref())?.finish()?;
 
     let output = Output::new(&broker)?;
     let report_of = |output_records: u64| {

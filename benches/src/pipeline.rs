@@ -109,9 +109,6 @@ impl Pipeline {
 
     /// Runs the pipeline in this process. The last line of the output contains the resource usage.
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        // RUST_LOG shows what the pipeline logs.
-        let filter = tracing_subscriber::EnvFilter::from_default_env();
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
         let meter = Meter::start()?;
         let value_bytes = self.value_bytes;
         let mut builder = StreamingContext::builder(APPLICATION);
