@@ -8,11 +8,14 @@ use super::machine::{Command, Event, Planned};
 use super::pace::Done;
 use super::workers::{Compute, Computed, ListenerClock};
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Digest, SourcePositions};
 use millpond_connector::time::BatchTime;
 
 /// Fraction of the remaining graceful stop timeout that a source may use.
 const SHARE_OF_SOURCES: f64 = 0.75;
+/// A commit waits for a save that has at most the records of so many batches like its own.
+const AWAITED_BATCHES: u64 = 3;
 
 impl Driver {
     pub(super) fn carry_out(&mut self, command: Command) -> Vec<Event> {
@@ -73,12 +76,15 @@ impl Driver {
         let (inputs, empty) = self.inputs.read(plan)?;
         let incarnation = self.mailbox.incarnation;
         let targets = self.outputs.targets(incarnation, batch, self.positions_after(batch));
-        let now = self.clock.now();
-        if batch > self.machine.committed && self.follower.is_none() {
+        let is_new = batch > self.machine.committed && self.follower.is_none();
+        if is_new {
             self.member.iter_mut().for_each(|member| member.probation.begin(plan));
+        }
+        // Probation may have waited for Kafka, which is not the time of the batch.
+        let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
+        if is_new {
             self.inputs.pace.started(batch, now);
         }
-        let now_ms = self.clock.now_ms();
         let store = self.state.store()?;
         self.read_state();
         let is_told = self.reporting.observer.started(batch, now_ms);
@@ -150,9 +156,16 @@ impl Driver {
                 member.records(batch, self.journal.plans.iter(), self.machine.committed, self.outputs.digest());
             self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
         }
-        let saving = self.is_freezing_next.then(|| self.state.expect_save(self.clock.now()));
+        let is_awaited = self.is_freezing_next && self.is_saved_soon(batch);
+        let saving = is_awaited.then(|| self.state.expect_save(self.clock.now()));
         self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, saving);
         None
+    }
+
+    /// Returns whether a save after this batch has few changes of earlier ones. Otherwise a commit would wait for it in vain.
+    fn is_saved_soon(&self, batch: BatchTime) -> bool {
+        let unsaved: u64 = self.journal.plans.iter().filter(|plan| plan.last <= batch).map(BatchPlan::records).sum();
+        unsaved <= AWAITED_BATCHES * self.journal.plans.get(batch).map_or(0, BatchPlan::records)
     }
 
     /// Returns the positions of all sources after a batch.
