@@ -35,26 +35,25 @@ const CONFIG: bincode::config::Configuration<
 /// # Errors
 /// [`ErrorKind::Program`] if serde cannot encode the value, or if it is longer than [`VALUE_LIMIT_BYTES`]. `out` is
 /// then unchanged.
+#[inline]
 pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<()> {
     let start = out.len();
-    let outcome = bincode::serde::encode_into_writer(value, Appender(out), CONFIG);
+    match bincode::serde::encode_into_writer(value, Appender(out), CONFIG) {
+        Ok(()) if out.len() - start <= VALUE_LIMIT_BYTES => Ok(()),
+        outcome => Err(not_encoded(std::any::type_name::<T>(), outcome.err(), out, start)),
+    }
+}
+
+/// Removes what was encoded from `start` on, and returns the reason.
+#[cold]
+fn not_encoded(name: &str, source: Option<bincode::error::EncodeError>, out: &mut Vec<u8>, start: usize) -> Error {
     let length = out.len() - start;
-    let error = match outcome {
-        Ok(()) if length <= VALUE_LIMIT_BYTES => return Ok(()),
-        Ok(()) => Error::new(
-            ErrorKind::Program,
-            format!(
-                "a value of type {} takes {length} bytes, more than the limit of {VALUE_LIMIT_BYTES}",
-                std::any::type_name::<T>()
-            ),
-        ),
-        Err(source) => Error::new(
-            ErrorKind::Program,
-            format!("cannot encode a value of type {}: {source}", std::any::type_name::<T>()),
-        ),
-    };
     out.truncate(start);
-    Err(error)
+    let what = match source {
+        None => format!("a value of type {name} takes {length} bytes, more than the limit of {VALUE_LIMIT_BYTES}"),
+        Some(source) => format!("cannot encode a value of type {name}: {source}"),
+    };
+    Error::new(ErrorKind::Program, what)
 }
 
 /// Encodes `value` at the start of `out` and returns its length. Returns `None`, with `out` zeroed, if it does not fit
@@ -87,6 +86,7 @@ pub fn encode_into<T: Serialize + ?Sized, const N: usize>(value: &T, out: &mut [
 ///
 /// # Errors
 /// [`ErrorKind::Program`] if the bytes are not the encoding of a `T`.
+#[inline]
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     match bincode::serde::decode_from_slice::<T, _>(bytes, CONFIG) {
         Ok((value, used)) if used == bytes.len() => Ok(value),

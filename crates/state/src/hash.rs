@@ -1,9 +1,11 @@
 //! Maps keys to shards and partitions. A key is identified by its encoded bytes (H15): its hash, its shard and its
 //! place in the database depend on them only, never on the type's own `Eq` or `Hash`.
 
+use millpond_connector::codec;
 use serde::Serialize;
 
 use crate::error::Result;
+use crate::key::{KeyBytes, STACK_BYTES};
 
 /// Returns the stable hash of a key: [`key_hash`] of its encoding.
 ///
@@ -23,7 +25,60 @@ use crate::error::Result;
 /// Like `encode`.
 #[inline]
 pub fn hash_of<K: Serialize + ?Sized>(key: &K) -> Result<u64> {
-    Ok(key_hash(crate::key::KeyBytes::encode(key)?.as_bytes()))
+    let mut bytes = [0; STACK_BYTES];
+    match codec::encode_into(key, &mut bytes) {
+        Some(length) => Ok(key_hash(&bytes[..length])),
+        None => Ok(key_hash(KeyBytes::encode(key)?.as_bytes())),
+    }
+}
+
+/// Hashes many keys, faster than [`hash_of`] does one after the other.
+///
+/// ```
+/// use millpond_state::hash::{Hashes, hash_of};
+///
+/// let mut hashes = Hashes::default();
+/// assert_eq!(hashes.of(["apple", "pear"])?, [hash_of("apple")?, hash_of("pear")?]);
+/// # Ok::<(), millpond_state::Error>(())
+/// ```
+#[derive(Debug, Default)]
+pub struct Hashes {
+    /// Encoded keys that are not hashed yet, and where each of them ends.
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+    hashes: Vec<u64>,
+}
+
+impl Hashes {
+    /// Keys are hashed when they have this size together, so that they are still in the L1 cache.
+    const WAITING_BYTES: usize = 2048;
+
+    /// Returns the hashes of keys, in order.
+    ///
+    /// # Errors
+    /// Like `encode`.
+    #[inline]
+    pub fn of<'k, K: Serialize + ?Sized + 'k>(&mut self, keys: impl IntoIterator<Item = &'k K>) -> Result<&[u64]> {
+        self.hash_waiting();
+        self.hashes.clear();
+        for key in keys {
+            // A processor stalls if it reads at once, as one word, what it has written in parts.
+            codec::encode(key, &mut self.bytes)?;
+            self.ends.push(self.bytes.len());
+            if self.bytes.len() >= Self::WAITING_BYTES {
+                self.hash_waiting();
+            }
+        }
+        self.hash_waiting();
+        Ok(&self.hashes)
+    }
+
+    fn hash_waiting(&mut self) {
+        let mut start = 0;
+        self.hashes
+            .extend(self.ends.drain(..).map(|end| key_hash(&self.bytes[std::mem::replace(&mut start, end)..end])));
+        self.bytes.clear();
+    }
 }
 
 /// Returns the stable hash of an encoded key: 64-bit xxh3 with seed 0.
@@ -61,6 +116,15 @@ mod tests {
             out
         };
         assert_ne!(key_hash(&bytes(0.0)), key_hash(&bytes(-0.0)));
+    }
+
+    #[test]
+    fn keys_that_are_hashed_together_have_their_own_hashes() {
+        let keys: Vec<String> = (0..500).map(|length| "x".repeat(length * 7)).collect();
+        let expected: Vec<u64> = keys.iter().map(|key| hash_of(key).unwrap()).collect();
+        let mut hashes = Hashes::default();
+        assert_eq!(hashes.of(&keys).unwrap(), expected);
+        assert_eq!(hashes.of(&keys[..3]).unwrap(), &expected[..3]);
     }
 
     #[test]

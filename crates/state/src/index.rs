@@ -1,5 +1,7 @@
 //! The hash index of a table: open addressing with linear probing and 8-byte links. Most lookups touch only one of its
-//! cache lines, which can be prefetched for many keys at once ([`KeyIndex::touch`]).
+//! cache lines, which can be prefetched for many keys at once ([`KeyIndex::prefetch`]).
+
+use crate::prefetch::prefetch;
 
 /// Marks a free place.
 const FREE: u32 = u32::MAX;
@@ -24,8 +26,7 @@ struct Link {
 /// let mut counts: Vec<(KeyBytes, u64)> = Vec::new();
 /// let keys = ["apple", "pear", "apple"].map(|word| KeyBytes::encode(word).unwrap());
 /// let tags = keys.each_ref().map(|key| hash::key_hash(key.as_bytes()) as u32);
-/// // Prefetches for all searches at once. `black_box` keeps the compiler from removing the reads.
-/// std::hint::black_box(tags.iter().fold(0, |all, tag| all ^ index.touch(*tag)));
+/// tags.iter().for_each(|tag| index.prefetch(*tag));
 /// for (key, tag) in keys.into_iter().zip(tags) {
 ///     // Two keys can have the same tag.
 ///     match index.find(tag, |entry| counts[entry as usize].0 == key) {
@@ -56,8 +57,8 @@ impl KeyIndex {
     /// Prefetches the place where a search for `tag` begins. Independent reads for many tags overlap, whereas
     /// consecutive searches wait for each other.
     #[inline]
-    pub fn touch(&self, tag: u32) -> u32 {
-        self.links.get(self.home(tag)).map_or(0, |link| link.tag)
+    pub fn prefetch(&self, tag: u32) {
+        self.links.get(self.home(tag)).into_iter().for_each(|link| prefetch(&link.tag));
     }
 
     #[inline]
@@ -83,10 +84,13 @@ impl KeyIndex {
     }
 
     /// Adds an entry that is not in the index yet.
+    #[inline]
     pub fn insert(&mut self, tag: u32, entry: u32) {
         debug_assert_ne!(entry, FREE);
-        self.grow(self.taken + 1);
         self.taken += 1;
+        if self.taken + self.taken / 3 >= self.links.len() {
+            self.grow(self.taken);
+        }
         self.put(Link { entry, tag });
     }
 
@@ -118,6 +122,7 @@ impl KeyIndex {
         self.links[hole].entry = FREE;
     }
 
+    #[inline]
     fn put(&mut self, link: Link) {
         let mask = self.links.len() - 1;
         let mut place = self.home(link.tag);
@@ -205,7 +210,7 @@ mod tests {
     fn an_empty_index_finds_nothing_and_takes_no_memory() {
         let mut index = KeyIndex::default();
         assert_eq!(index.bytes(), 0);
-        assert_eq!(index.touch(7), 0);
+        index.prefetch(7);
         assert_eq!(index.find(7, |_| true), None);
         index.remove(7, 0);
         assert!(KeyIndex::with_room_for(100).bytes() >= 100 * 8);

@@ -8,6 +8,9 @@ use millpond_connector::codec;
 /// Longest key that needs no allocation. This makes [`KeyBytes`] 24 bytes large.
 const INLINE_BYTES: usize = 22;
 
+/// Longest key that is encoded without a temporary allocation.
+pub(crate) const STACK_BYTES: usize = 160;
+
 /// Approximate overhead of a heap allocation, in bytes.
 pub(crate) const ALLOCATION_BYTES: usize = 16;
 
@@ -43,6 +46,7 @@ enum Place {
 
 impl Default for KeyBytes {
     /// The empty encoding.
+    #[inline]
     fn default() -> Self {
         KeyBytes(Place::Inline { length: 0, bytes: [0; INLINE_BYTES] })
     }
@@ -67,18 +71,9 @@ impl KeyBytes {
     /// Like [`codec::encode`].
     #[inline]
     pub fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Self> {
-        let mut bytes = [0; INLINE_BYTES];
-        match codec::encode_into(key, &mut bytes) {
-            Some(length) => Ok(KeyBytes(Place::Inline { length: length as u8, bytes })),
-            None => KeyBytes::encode_long(key),
-        }
-    }
-
-    #[cold]
-    fn encode_long<K: Serialize + ?Sized>(key: &K) -> Result<Self> {
-        let mut bytes = Vec::with_capacity(64);
-        codec::encode(key, &mut bytes)?;
-        Ok(KeyBytes::new(&bytes))
+        let mut encoded = KeyBytes::default();
+        encoded.set(key)?;
+        Ok(encoded)
     }
 
     /// Replaces this key with the encoding of `key`, in place. This is faster than moving in a newly created key, which
@@ -95,8 +90,34 @@ impl KeyBytes {
                 return Ok(());
             }
         }
-        *self = KeyBytes::encode(key)?;
+        self.set_long(key)
+    }
+
+    #[inline(never)]
+    fn set_long<K: Serialize + ?Sized>(&mut self, key: &K) -> Result<()> {
+        let mut bytes = [0; STACK_BYTES];
+        match codec::encode_into(key, &mut bytes) {
+            Some(length) => self.set_encoded(&bytes[..length]),
+            None => {
+                let mut bytes = Vec::with_capacity(2 * STACK_BYTES);
+                codec::encode(key, &mut bytes)?;
+                self.set_encoded(&bytes);
+            }
+        }
         Ok(())
+    }
+
+    /// Like [`set`](Self::set), with a key that is already encoded.
+    #[inline]
+    pub(crate) fn set_encoded(&mut self, key: &[u8]) {
+        match &mut self.0 {
+            Place::Inline { length, bytes } if key.len() <= INLINE_BYTES => {
+                (*length, *bytes) = (key.len() as u8, [0; INLINE_BYTES]);
+                bytes[..key.len()].copy_from_slice(key);
+            }
+            Place::Heap(bytes) if bytes.len() == key.len() => bytes.copy_from_slice(key),
+            _ => *self = KeyBytes::new(key),
+        }
     }
 
     /// Returns the encoded bytes.
@@ -109,6 +130,7 @@ impl KeyBytes {
     }
 
     /// Returns the heap usage in bytes, including the allocator's overhead.
+    #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
         match &self.0 {
             Place::Inline { .. } => 0,
@@ -134,18 +156,20 @@ mod tests {
 
     #[test]
     fn a_key_encoded_in_place_is_the_key_of_its_encoding() {
-        for length in 0..100 {
+        for length in 0..2 * STACK_BYTES {
             let text = "x".repeat(length);
             let mut encoded = Vec::new();
             codec::encode(&text, &mut encoded).unwrap();
             assert!(KeyBytes::encode(&text).unwrap() == KeyBytes::new(&encoded), "{length}");
             // Neither the previous key nor leftovers of a failed inline encoding may affect the result.
-            for before in ["", "a longer text", "a text that is too long to be kept in its place"] {
+            for before in ["", "a longer text", "a text that is too long to be kept in its place", &"y".repeat(length)]
+            {
                 let mut key = KeyBytes::encode(before).unwrap();
                 key.set(&text).unwrap();
                 assert!(key == KeyBytes::new(&encoded), "{length} after {before:?}");
             }
             assert_eq!(KeyBytes::encode(&text).unwrap().as_bytes(), encoded);
+            assert_eq!(crate::hash::hash_of(&text).unwrap(), crate::hash::key_hash(&encoded));
         }
         assert!(KeyBytes::new(b"a") != KeyBytes::new(b"a\0"));
     }

@@ -77,8 +77,8 @@ impl StateStore {
         self.inner.shared.is_over() || self.inner.shared.is_spilled()
     }
 
-    /// If memory is [over the limit](Self::over_limit), evicts keys that are in the database, until all tables together
-    /// use five eighths of the limit.
+    /// If memory is [over the limit](Self::over_limit), or grows so fast that it would be before the next call, evicts keys that
+    /// are in the database, until all tables together use five eighths of the limit.
     ///
     /// Does nothing while a freeze has not been written behind. Skips partitions that are locked by tasks.
     pub fn evict(&self) {
@@ -87,7 +87,9 @@ impl StateStore {
         // Each partition evicts its share of the current usage. Far above the limit, as after held changes, this takes
         // several rounds.
         let mut before = u64::MAX;
-        while shared.is_over() && shared.meter.bytes() < before {
+        // Over the limit, batches would wait, and each partition would spill a file that the database has to merge.
+        let mut coming_bytes = 2 * shared.meter.bytes().saturating_sub(shared.kept_bytes.load(Ordering::Relaxed));
+        while shared.is_over_with(std::mem::take(&mut coming_bytes)) && shared.meter.bytes() < before {
             before = shared.meter.bytes();
             for operator in &open {
                 for index in 0..shared.options.partitions {
@@ -95,5 +97,6 @@ impl StateStore {
                 }
             }
         }
+        shared.kept_bytes.store(shared.meter.bytes(), Ordering::Relaxed);
     }
 }

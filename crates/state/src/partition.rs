@@ -11,9 +11,11 @@ use crate::error::{Error, Result};
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
-use crate::rows::split_stored;
+use crate::prefetch::AHEAD;
+use crate::rows::{Rows, split_stored};
 use crate::shared::OperatorShared;
 use crate::slot::{KeyBlock, Slot};
+use crate::sort::sorted;
 use crate::table::{CHANGED, DIRTY, DIRTY_FIRST, OCCUPIED, REFERENCED, STORED, Table, UNLOADED};
 use crate::unsaved::Unsaved;
 use crate::view::Collected;
@@ -120,16 +122,17 @@ impl<V: StateValue> Partition<V> {
     /// Like [`slot`](Self::slot) for each key of a block: appends the slots to `slots` in order, and empties the block.
     /// Several times faster than individual calls if the table is larger than the CPU cache.
     pub fn slots(&mut self, block: &mut KeyBlock, slots: &mut Vec<Slot>) {
-        self.table.find_all(&block.keys, &mut block.found);
-        for ((hash, key), found) in block.keys.drain(..).zip(&block.found) {
+        let keys = &mut block.keys[..std::mem::take(&mut block.len)];
+        self.table.find_all(keys, &mut block.found);
+        for ((hash, key), found) in keys.iter_mut().zip(&block.found) {
             // An earlier key of this block may have created the slot.
-            let found = found.or_else(|| self.table.find(hash, key.as_bytes()));
+            let found = found.or_else(|| self.table.find(*hash, key.as_bytes()));
             slots.push(match found {
                 Some(slot) => {
                     self.table.entries[slot as usize].flags |= REFERENCED;
                     Slot(slot)
                 }
-                None => self.make_slot(hash, key),
+                None => self.make_slot(*hash, std::mem::take(key)),
             });
         }
     }
@@ -167,17 +170,15 @@ impl<V: StateValue> Partition<V> {
         self.operator.shared.check_poison()?;
         self.check_spills()?;
         let table = &mut self.table;
-        let mut wanted: Vec<(Vec<u8>, u32)> = self
-            .misses
-            .iter()
-            .map(|&slot| {
-                let entry = &table.entries[slot as usize];
-                (full_key(entry.shard, entry.key.as_bytes()), slot)
-            })
-            .collect();
+        let mut wanted = Rows::with_capacity(self.misses.len());
+        for &slot in &self.misses {
+            let entry = &table.entries[slot as usize];
+            wanted.push(entry.shard, entry.key.as_bytes(), None::<&V>, 0)?;
+        }
         self.operator.shared.read_keys.fetch_add(wanted.len() as u64, Ordering::Relaxed);
-        wanted.sort_unstable();
-        let (keys, slots): (Vec<Vec<u8>>, Vec<u32>) = wanted.into_iter().unzip();
+        let (keys, slots): (Vec<&[u8]>, Vec<u32>) = sorted(wanted.len(), |miss| wanted.key_of(miss))
+            .map(|miss| (wanted.key_of(miss), self.misses[miss]))
+            .unzip();
         let operator = &*self.operator;
         let mut found = 0;
         let outcome = operator.shared.database.get_sorted(&operator.name, &keys, |position, stored| {
@@ -298,7 +299,8 @@ impl<V: StateValue> Partition<V> {
         self.operator.shared.changed_keys.fetch_add(self.task_changes as u64, Ordering::Relaxed);
         let undo = std::mem::take(&mut self.undo);
         let mut served = self.served.as_mut().map(|served| (served, self.operator.shared.collected_limit_bytes()));
-        for change in &undo {
+        for (number, change) in undo.iter().enumerate() {
+            undo.get(number + AHEAD).into_iter().for_each(|later| self.table.prefetch(later.slot));
             let entry = &mut self.table.entries[change.slot as usize];
             entry.flags &= !CHANGED;
             let before = !matches!(change.before, Before::Value(None));

@@ -2,6 +2,8 @@
 //! (docs/formats-state.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
 
 use crate::error::{Error, Result};
+use crate::prefetch::{AHEAD, prefetch};
+use crate::sort::sorted;
 use millpond_connector::codec::{self, CODEC_BINCODE_2};
 use serde::Serialize;
 
@@ -60,6 +62,7 @@ impl Rows {
     }
 
     /// Appends a key, and returns its row without a value.
+    #[inline]
     fn push_key(&mut self, shard: u16, key: &[u8]) -> Result<Row> {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&shard.to_be_bytes());
@@ -101,27 +104,22 @@ impl Rows {
 
     /// Sorts the rows by key. Keys must be unique.
     pub(crate) fn sort(&mut self) {
-        // Most keys differ in their first bytes, so a prefix is stored with each row while sorting.
-        let bytes = &self.bytes;
-        let full = |row: &Row| &bytes[row.offset..row.offset + row.key_bytes as usize];
-        let mut order: Vec<(u128, Row)> = self
-            .rows
-            .iter()
-            .map(|row| {
-                let mut prefix = [0; 16];
-                let key = full(row);
-                let length = key.len().min(16);
-                prefix[..length].copy_from_slice(&key[..length]);
-                (u128::from_be_bytes(prefix), *row)
-            })
-            .collect();
-        order.sort_unstable_by(|(one, one_row), (two, two_row)| {
-            one.cmp(two).then_with(|| full(one_row).cmp(full(two_row)))
-        });
-        self.rows.clear();
-        self.rows.extend(order.into_iter().map(|(_, row)| row));
+        let order = sorted(self.rows.len(), |row| self.key_of(row));
+        self.rows = order.map(|row| self.rows[row]).collect();
     }
 
+    /// Returns the full key of the row with this number.
+    #[inline]
+    pub(crate) fn key_of(&self, row: usize) -> &[u8] {
+        self.key(&self.rows[row])
+    }
+
+    #[inline]
+    fn key(&self, row: &Row) -> &[u8] {
+        &self.bytes[row.offset..row.offset + row.key_bytes as usize]
+    }
+
+    #[inline]
     fn value(&self, row: &Row) -> Option<&[u8]> {
         let start = row.offset + row.key_bytes as usize;
         (row.value_bytes != REMOVED).then(|| &self.bytes[start..start + row.value_bytes as usize])
@@ -129,7 +127,14 @@ impl Rows {
 
     /// Returns the full key and the stored value of each row; `None` for a removal.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.rows.iter().map(|row| (&self.bytes[row.offset..row.offset + row.key_bytes as usize], self.value(row)))
+        self.rows.iter().enumerate().map(|(number, row)| {
+            // Sorted rows are scattered over the bytes.
+            if let Some(later) = self.rows.get(number + AHEAD) {
+                prefetch(self.key(later));
+                self.value(later).into_iter().for_each(prefetch);
+            }
+            (self.key(row), self.value(row))
+        })
     }
 }
 
@@ -139,6 +144,7 @@ pub(crate) fn encode_stored<V: Serialize>(value: &V, schema_version: u32, out: &
     Ok(codec::encode(value, out)?)
 }
 
+#[inline]
 fn push_header(schema_version: u32, out: &mut Vec<u8>) {
     out.push(CODEC_BINCODE_2);
     let mut rest = schema_version;

@@ -17,6 +17,8 @@ pub(crate) struct Shared {
     limit_bytes: AtomicU64,
     /// Memory that the database uses for the indexes and filters of its table files.
     index_bytes: AtomicU64,
+    /// The meter after the last regular eviction, or when none was needed.
+    pub(crate) kept_bytes: AtomicU64,
     /// Directory of table files that are not ingested yet.
     pub(crate) spill_directory: PathBuf,
     spill_files: AtomicU64,
@@ -47,6 +49,7 @@ impl Shared {
             database,
             limit_bytes: AtomicU64::new(options.decoded_limit_bytes()),
             index_bytes: AtomicU64::new(0),
+            kept_bytes: AtomicU64::new(0),
             options,
             meter: Meter::default(),
             spill_directory,
@@ -113,7 +116,12 @@ impl Shared {
     /// Whether memory must be freed now, which is the case above seven eighths of the limit. The last eighth is
     /// reserved for lookups of running tasks and for encoding changes.
     pub(crate) fn is_over(&self) -> bool {
-        self.meter.bytes() > self.limit_bytes() / 8 * 7
+        self.is_over_with(0)
+    }
+
+    /// Like [`is_over`](Self::is_over), if so many bytes were added.
+    pub(crate) fn is_over_with(&self, more_bytes: u64) -> bool {
+        self.meter.bytes().saturating_add(more_bytes) > self.limit_bytes() / 8 * 7
     }
 
     /// Returns the memory usage to reach by eviction, for all tables together.

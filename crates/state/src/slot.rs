@@ -2,6 +2,8 @@
 
 use crate::error::Result;
 use crate::key::KeyBytes;
+use crate::partition::Partition;
+use crate::prefetch::AHEAD;
 
 /// The slot of a key in a [`Partition`](crate::Partition), valid until the task ends.
 ///
@@ -43,6 +45,24 @@ impl Slot {
     }
 }
 
+impl<V> Partition<V> {
+    /// Prefetches the value of a slot some steps after `position`. Call it in each step of a loop over `slots`, so that the loop does not
+    /// wait for memory.
+    ///
+    /// ```
+    /// # fn f(partition: &mut millpond_state::Partition<u64>, slots: &[millpond_state::Slot]) {
+    /// for (position, slot) in slots.iter().enumerate() {
+    ///     partition.prefetch_after(slots, position);
+    ///     *partition.get_mut(*slot).get_or_insert(0) += 1;
+    /// }
+    /// # }
+    /// ```
+    #[inline]
+    pub fn prefetch_after(&self, slots: &[Slot], position: usize) {
+        slots.get(position + AHEAD).into_iter().for_each(|slot| self.table.prefetch(slot.0));
+    }
+}
+
 /// Keys to look up together, with [`Partition::slots`](crate::Partition::slots).
 ///
 /// ```
@@ -75,7 +95,9 @@ impl Slot {
 /// ```
 #[derive(Default)]
 pub struct KeyBlock {
+    /// The first `len` are the keys. The others stay as places for the next ones.
     pub(crate) keys: Vec<(u64, KeyBytes)>,
+    pub(crate) len: usize,
     pub(crate) found: Vec<Option<u32>>,
 }
 
@@ -90,29 +112,37 @@ impl KeyBlock {
     #[inline]
     pub fn push<K: serde::Serialize + ?Sized>(&mut self, hash: u64, key: &K) -> Result<()> {
         // Encoded in place: copying a key right after writing it byte by byte would stall on those writes.
-        self.keys.push((hash, KeyBytes::default()));
-        let outcome = self.keys.last_mut().map_or(Ok(()), |(_, bytes)| bytes.set(key));
-        if outcome.is_err() {
-            self.keys.pop();
+        self.next(hash).set(key)?;
+        self.len += 1;
+        Ok(())
+    }
+
+    #[inline]
+    fn next(&mut self, hash: u64) -> &mut KeyBytes {
+        if self.len == self.keys.len() {
+            self.keys.push(Default::default());
         }
-        outcome
+        let next = &mut self.keys[self.len];
+        next.0 = hash;
+        &mut next.1
     }
 
     /// Adds a key that is already encoded. `hash` is its [`hash::key_hash`](crate::hash::key_hash).
     #[inline]
     pub fn push_encoded(&mut self, hash: u64, key: &[u8]) {
-        self.keys.push((hash, KeyBytes::new(key)));
+        self.next(hash).set_encoded(key);
+        self.len += 1;
     }
 
     /// Returns the number of keys.
     #[inline]
     pub fn len(&self) -> usize {
-        self.keys.len()
+        self.len
     }
 
     /// Returns whether the block is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+        self.len == 0
     }
 }

@@ -4,6 +4,7 @@
 use crate::hash;
 use crate::index::KeyIndex;
 use crate::key::KeyBytes;
+use crate::prefetch::{AHEAD, prefetch};
 
 /// The slot contains an entry.
 pub(crate) const OCCUPIED: u8 = 1;
@@ -58,24 +59,31 @@ impl<V> Table<V> {
     /// Like `find`, but for many keys: sets `found` to their entries, in order. Reads the index for all keys first and
     /// then the entries, so that cache misses overlap.
     pub(crate) fn find_all(&self, keys: &[(u64, KeyBytes)], found: &mut Vec<Option<u32>>) {
-        let mut touched = 0;
-        for (hash, _) in keys {
-            touched ^= self.index.touch(*hash as u32);
-        }
-        std::hint::black_box(touched);
+        keys.iter().for_each(|(hash, _)| self.index.prefetch(*hash as u32));
         found.clear();
         // Most candidates are correct, because tags have 32 bits.
-        found.extend(keys.iter().map(|(hash, _)| self.index.find(*hash as u32, |_| true)));
-        let mut touched = 0;
-        for candidate in found.iter().flatten() {
-            touched ^= self.entries[*candidate as usize].flags;
+        let candidate = |hash: u64| self.index.find(hash as u32, |_| true).inspect(|entry| self.prefetch(*entry));
+        found.extend(keys.iter().map(|(hash, _)| candidate(*hash)));
+        if self.key_heap_bytes > 0 {
+            found.iter().flatten().for_each(|entry| self.prefetch_key(*entry as usize));
         }
-        std::hint::black_box(touched);
         for ((hash, key), candidate) in keys.iter().zip(found) {
             if candidate.is_some_and(|candidate| self.entries[candidate as usize].key != *key) {
                 *candidate = self.index.find(*hash as u32, |entry| self.entries[entry as usize].key == *key);
             }
         }
+    }
+
+    /// Prefetches an entry, without what it has on the heap.
+    #[inline]
+    pub(crate) fn prefetch(&self, position: u32) {
+        self.entries.get(position as usize).into_iter().for_each(prefetch);
+    }
+
+    /// Reads an entry, and prefetches its key.
+    #[inline]
+    pub(crate) fn prefetch_key(&self, position: usize) {
+        self.entries.get(position).into_iter().for_each(|entry| prefetch(entry.key.as_bytes()));
     }
 
     /// Adds a key that is not in the table yet.
@@ -139,6 +147,7 @@ impl<V> Table<V> {
         self.key_heap_bytes = 0;
         self.value_heap_bytes = 0;
         for (position, entry) in self.entries.iter().enumerate() {
+            self.prefetch_key(position + AHEAD);
             self.key_heap_bytes += entry.key.heap_bytes();
             self.value_heap_bytes += entry.heap_bytes as usize;
             let tag = hash::key_hash(entry.key.as_bytes()) as u32;

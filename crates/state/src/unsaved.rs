@@ -6,6 +6,7 @@
 use crate::StateValue;
 use crate::error::Result;
 use crate::partition::Partition;
+use crate::prefetch::AHEAD;
 use crate::rows::{Rows, split_stored};
 use crate::table::{DIRTY, Entry, OCCUPIED, STORED};
 use millpond_connector::codec;
@@ -37,13 +38,22 @@ enum Slots {
 }
 
 impl Unsaved {
+    #[inline]
     fn next(&self) -> Option<u32> {
+        self.after(0)
+    }
+
+    /// Returns the slot that is due after some more.
+    #[inline]
+    fn after(&self, more: usize) -> Option<u32> {
+        let position = self.done + more;
         match &self.slots {
-            Slots::Listed(slots) => slots.get(self.done).copied(),
-            Slots::All(count) => (self.done < *count).then_some(self.done as u32),
+            Slots::Listed(slots) => slots.get(position).copied(),
+            Slots::All(count) => (position < *count).then_some(position as u32),
         }
     }
 
+    #[inline]
     fn has(&self, flags: u8) -> bool {
         flags & (OCCUPIED | self.flag) == OCCUPIED | self.flag
     }
@@ -105,6 +115,8 @@ impl<V: StateValue> Partition<V> {
         let limit_bytes = unsaved.rows.encoded_bytes() + PORTION_BYTES;
         for _ in 0..PORTION_SLOTS {
             let Some(slot) = unsaved.next().filter(|_| unsaved.rows.encoded_bytes() < limit_bytes) else { break };
+            unsaved.after(2 * AHEAD).into_iter().for_each(|later| self.table.prefetch(later));
+            unsaved.after(AHEAD).into_iter().for_each(|later| self.table.prefetch_key(later as usize));
             let entry = &mut self.table.entries[slot as usize];
             if unsaved.has(entry.flags) {
                 let outcome = unsaved.encode(entry, operator.schema.version);

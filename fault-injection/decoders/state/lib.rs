@@ -9,10 +9,14 @@ mod error;
 mod files;
 #[path = "../../../crates/state/src/key.rs"]
 mod key;
+#[path = "../../../crates/state/src/prefetch.rs"]
+mod prefetch;
 #[path = "../../../crates/state/src/rows.rs"]
 mod rows;
 #[path = "../../../crates/state/src/schema/mod.rs"]
 mod schema;
+#[path = "../../../crates/state/src/sort.rs"]
+mod sort;
 
 #[path = "../../../crates/state/src/database"]
 mod database {

@@ -171,11 +171,9 @@ impl<K, V> Block<K, V> {
         add: &impl Fn(C, V) -> C,
     ) {
         let keys = &mut self.keys[..self.records.len()];
-        let mut touched = 0;
         for lookup in &*keys {
-            touched ^= tables[usize::from(lookup.table)].index.touch(lookup.hash as u32);
+            tables[usize::from(lookup.table)].index.prefetch(lookup.hash as u32);
         }
-        std::hint::black_box(touched);
         for lookup in &mut *keys {
             // Take the first entry with a matching tag: with 32-bit tags it is almost always the right one.
             lookup.found = tables[usize::from(lookup.table)].index.find(lookup.hash as u32, |_| true);

@@ -46,12 +46,13 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
     let partition_of = partition_of_shards(shards, partitions);
     Exchange::new(parent, partitions, move |parent, m, task| {
         let mut buckets: Vec<Bucket<Keyed<K, V>>> = (0..partitions).map(|_| Bucket::new()).collect();
-        let mut checked = false;
+        let (mut hashes, mut checked) = (hash::Hashes::default(), false);
         parent.op.compute(m, task, &mut |chunk| {
             task.enter_with(&label, chunk.len());
-            for (key, value) in chunk {
-                check_key(&key, &mut checked)?;
-                let hash = seeded(hash::hash_of(&key).map_err(bad_key)?);
+            chunk.first().map_or(Ok(()), |(key, _)| check_key(key, &mut checked))?;
+            let hashes = hashes.of(chunk.iter().map(|(key, _)| key)).map_err(bad_key)?;
+            for ((key, value), hash) in chunk.into_iter().zip(hashes) {
+                let hash = seeded(*hash);
                 let partition = usize::from(partition_of[usize::from(hash::shard_of(hash, shards))]);
                 buckets[partition].push(Keyed { hash, key, value });
             }

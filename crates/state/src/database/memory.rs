@@ -170,10 +170,10 @@ impl MemoryDatabase {
         self.write().remove(operator);
     }
 
-    pub(crate) fn get_sorted(&self, operator: &str, keys: &[Vec<u8>], found: Found<'_>) -> Result<()> {
+    pub(crate) fn get_sorted(&self, operator: &str, keys: &[&[u8]], found: Found<'_>) -> Result<()> {
         let operators = self.read();
         let rows = &operators.get(operator).ok_or_else(|| unknown(operator))?.rows;
-        keys.iter().enumerate().try_for_each(|(position, key)| found(position, rows.get(key).map(Vec::as_slice)))
+        keys.iter().enumerate().try_for_each(|(position, key)| found(position, rows.get(*key).map(Vec::as_slice)))
     }
 
     pub(crate) fn scan<E: From<Error>>(

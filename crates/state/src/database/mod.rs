@@ -75,7 +75,7 @@ impl Database {
     pub(crate) fn get_sorted(
         &self,
         operator: &str,
-        keys: &[Vec<u8>],
+        keys: &[&[u8]],
         mut found: impl FnMut(usize, Option<&[u8]>) -> Result<()>,
     ) -> Result<()> {
         match self {

@@ -101,7 +101,7 @@ impl RocksDatabase {
 
     /// Reads the stored values of sorted `keys`. `found` receives each key's position and value; `None` if the key does
     /// not exist.
-    pub(crate) fn get_sorted(&self, operator: &str, keys: &[Vec<u8>], found: Found<'_>) -> Result<()> {
+    pub(crate) fn get_sorted(&self, operator: &str, keys: &[&[u8]], found: Found<'_>) -> Result<()> {
         /// Keys per call, because the values of one call are pinned together.
         const CHUNK: usize = 4096;
         let family = self.family(operator)?;
@@ -247,6 +247,8 @@ fn write_current(path: &Path) -> Result<()> {
 
 /// Maximum number of runs that a compaction merges.
 const MERGED_RUNS: i32 = 8;
+/// LZ4 looks for repetitions at fewer places. Most rows are soon merged and compressed again, so time matters more than size.
+const LZ4_ACCELERATION: i32 = 8;
 
 fn family_options(options: &StoreOptions) -> Options {
     let mut table = BlockBasedOptions::default();
@@ -259,6 +261,8 @@ fn family_options(options: &StoreOptions) -> Options {
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     family.set_compression_type(rocksdb::DBCompressionType::Lz4);
+    // A negative level is LZ4's acceleration. The other arguments are RocksDB's defaults.
+    family.set_compression_options(-14, -LZ4_ACCELERATION, 0, 0);
     family.set_write_buffer_size(options.write_buffer_bytes as usize);
     // Each checkpoint adds a run of keys from the whole key space. Universal compaction merges runs of similar size and
     // leaves large ones alone. Leveled compaction would rewrite everything every few checkpoints.

@@ -248,10 +248,14 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     ) -> Result<Vec<Late<(K, V)>>> {
         let slots = look_up(state, &buckets)?;
         let (mut late, mut made) = (Vec::new(), Vec::new());
-        for (Keyed { key, value: (time_ms, value), .. }, slot) in buckets.into_iter().flatten().zip(slots) {
+        let mut records = buckets.into_iter().flat_map(Bucket::into_pieces).flatten().enumerate();
+        // Unlike a `for` loop, this becomes a plain loop over each piece.
+        records.try_for_each(|(position, Keyed { key, value: (time_ms, value), .. })| {
+            state.prefetch_after(&slots, position);
+            let slot = slots[position];
             if self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms) {
                 late.push(Late { record: (key, value), time_ms, watermark_ms });
-                continue;
+                return Ok(());
             }
             let of_key = state.get_mut(slot).get_or_insert_with(OfKey::default);
             self.rules.add(&mut of_key.state, time_ms, value, watermark_ms, &mut made);
@@ -262,7 +266,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 let mut key = Some(key);
                 output.add(&mut made, || key.take().map_or_else(|| codec::decode(state.key(slot)), Ok))?;
             }
-        }
+            Ok::<_, Error>(())
+        })?;
         Ok(late)
     }
 
@@ -290,7 +295,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
             agenda.waiting.remove(&bucket);
             let encoded = ends.take(0, bucket)?;
             let last_ms = Agenda::last_ms(bucket);
-            for (key, slot) in keys(&encoded).zip(look_up_encoded(state, keys(&encoded))?) {
+            let slots = look_up_encoded(state, keys(&encoded))?;
+            for (position, (key, &slot)) in keys(&encoded).zip(&slots).enumerate() {
+                state.prefetch_after(&slots, position);
                 // Another entry has served the key already.
                 if !state.get(slot).is_some_and(|of_key| of_key.entered.has_until(last_ms)) {
                     continue;
@@ -316,7 +323,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         let (mut made, mut key) = (Vec::new(), Vec::new());
         while let Some((unit, slots)) = agenda.due.pop_first() {
             let until_ms = agenda.watermark_ms.min(Agenda::last_ms(unit));
-            for slot in slots {
+            for (position, &slot) in slots.iter().enumerate() {
+                state.prefetch_after(&slots, position);
                 if self.rules.reads_key() {
                     key.clear();
                     key.extend_from_slice(state.key(slot));

@@ -3,7 +3,8 @@
 //! Windows begin at multiples of their slide. A pane is the longest stretch of time that every window has whole or not at all, so
 //! each value is kept once, however many windows it belongs to.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 
 use crate::rdd::combine;
 
@@ -30,12 +31,14 @@ impl Shape {
     }
 
     /// Returns the beginning of the pane that has a time.
+    #[inline]
     fn pane_of(self, time_ms: u64) -> u64 {
         time_ms / self.pane_ms * self.pane_ms
     }
 
     /// Returns the beginning of the first window that ends after a time. A time lies in all windows from this one on that begin
     /// before it.
+    #[inline]
     pub(super) fn first_after(self, time_ms: u64) -> u64 {
         time_ms.checked_sub(self.size_ms).map_or(0, |start_ms| (start_ms / self.slide_ms + 1) * self.slide_ms)
     }
@@ -54,6 +57,7 @@ impl Shape {
     }
 
     /// Returns the beginning of the last window that has a pane.
+    #[inline]
     pub(super) fn last_of(self, pane_ms: u64) -> u64 {
         pane_ms / self.slide_ms * self.slide_ms
     }
@@ -63,16 +67,29 @@ impl Shape {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Panes<A> {
     /// Ascending.
-    panes: Vec<(u64, A)>,
+    #[serde(serialize_with = "as_list", deserialize_with = "from_list")]
+    #[serde(bound(serialize = "A: Serialize", deserialize = "A: Deserialize<'de>"))]
+    panes: Few<(u64, A)>,
     /// The beginning of the first window that has no result yet.
     open_ms: u64,
     #[serde(skip, default = "Option::default")]
     folds: Option<Box<Folds<A>>>,
 }
 
+/// With tumbling windows, a key rarely has more than the current pane and the one that waits for the watermark.
+type Few<T> = SmallVec<[T; 2]>;
+
+fn as_list<T: Serialize, S: Serializer>(few: &Few<T>, to: S) -> Result<S::Ok, S::Error> {
+    few.as_slice().serialize(to)
+}
+
+fn from_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Few<T>, D::Error> {
+    Vec::deserialize(from).map(Few::from_vec)
+}
+
 impl<A> Default for Panes<A> {
     fn default() -> Self {
-        Panes { panes: Vec::new(), open_ms: 0, folds: None }
+        Panes { panes: Few::new(), open_ms: 0, folds: None }
     }
 }
 
@@ -95,8 +112,9 @@ impl<A> Panes<A> {
         let place = self.panes.iter().rposition(|(start_ms, _)| *start_ms <= pane_ms);
         match place {
             Some(place) if self.panes[place].0 == pane_ms => {
-                let (_, before) = self.panes.remove(place);
-                self.panes.insert(place, (pane_ms, add(Some(before), value)));
+                let (last, (_, before)) = (self.panes.len() - 1, self.panes.swap_remove(place));
+                self.panes.push((pane_ms, add(Some(before), value)));
+                self.panes.swap(place, last);
             }
             _ => self.panes.insert(place.map_or(0, |place| place + 1), (pane_ms, add(None, value))),
         }

@@ -54,6 +54,7 @@ impl Entered {
     const NEVER: u64 = u64::MAX;
 
     /// Returns whether the key needs an entry for this time, and notes it.
+    #[inline]
     pub(crate) fn add(&mut self, time_ms: u64) -> bool {
         if time_ms >= self.first_ms {
             return false;
@@ -66,6 +67,7 @@ impl Entered {
     }
 
     /// Returns whether there are entries up to a time, and forgets them.
+    #[inline]
     pub(crate) fn take_until(&mut self, until_ms: u64) -> bool {
         let has_some = self.has_until(until_ms);
         while self.has_until(until_ms) {
@@ -74,10 +76,12 @@ impl Entered {
         has_some
     }
 
+    #[inline]
     pub(crate) fn has_until(&self, until_ms: u64) -> bool {
         self.first_ms <= until_ms && self.first_ms != Entered::NEVER
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.first_ms == Entered::NEVER
     }

@@ -1,0 +1,39 @@
+//! Asks the processor to load memory that is needed soon. Such loads overlap, whereas a loop that reads scattered values
+//! waits for one after the other.
+
+/// How many steps ahead a loop prefetches. More would exceed the loads that a core can have under way.
+pub(crate) const AHEAD: usize = 12;
+
+const LINE_BYTES: usize = 64;
+/// The hardware notices by itself that a larger value is read in order.
+const LARGEST_BYTES: usize = 4 * LINE_BYTES;
+
+/// Prefetches a value, or the beginning of a large one.
+#[inline(always)]
+pub(crate) fn prefetch<T: ?Sized>(value: &T) {
+    let (start, bytes) = (std::ptr::from_ref(value).cast::<u8>(), size_of_val(value).min(LARGEST_BYTES));
+    let mut offset = 0;
+    while offset < bytes {
+        prefetch_line(start.wrapping_add(offset));
+        offset += LINE_BYTES;
+    }
+    if bytes > align_of_val(value) {
+        // The value need not begin where a line does.
+        prefetch_line(start.wrapping_add(bytes - 1));
+    }
+}
+
+#[inline(always)]
+#[allow(unused_variables, reason = "other processors do without")]
+fn prefetch_line(address: *const u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: The instruction is a hint that changes no value and never faults. Every x86-64 processor has it.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+    }
+    #[cfg(target_arch = "aarch64")]
+    // SAFETY: As above.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+    }
+}
