@@ -6,13 +6,16 @@ use crate::evict::spill_rows;
 use crate::files;
 use crate::rows::Rows;
 use crate::shared::Shared;
+use crate::store::{ParallelFor, lock, on_this_thread};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 /// Number of rows per operator from which the database takes over the table file. It merges fewer rows in memory, because
 /// each file that it takes over makes lookups slower until it is compacted.
 const TABLE_FILE_ROWS: usize = 100_000;
+/// The same for large rows, which the database would only compress and write a second time.
+const TABLE_FILE_BYTES: u64 = 4 << 20;
 
 /// A table file with changes of one operator.
 pub(crate) struct ChangeFile {
@@ -182,11 +185,26 @@ impl Frozen {
     /// # Errors
     /// A failed write, after which the store is unusable.
     pub fn save(&mut self) -> Result<()> {
-        let saved = self.save_rows();
+        self.save_in(1, &on_this_thread)
+    }
+
+    /// Like [`save`](Self::save), but divides large changes into up to `files` files, which `run` can write at the same time. The
+    /// database has more to merge afterwards, so this is for the last save before a stop.
+    ///
+    /// ```
+    /// # fn f(mut frozen: millpond_state::Frozen, on_two_threads: millpond_state::ParallelFor<'_>) -> millpond_state::Result<()> {
+    /// frozen.save_in(2, on_two_threads)
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As above.
+    pub fn save_in(&mut self, files: usize, run: ParallelFor<'_>) -> Result<()> {
+        let saved = self.save_rows(files, run);
         self.shared.guard(saved)
     }
 
-    fn save_rows(&mut self) -> Result<()> {
+    fn save_rows(&mut self, files: usize, run: ParallelFor<'_>) -> Result<()> {
         self.operators.iter_mut().try_for_each(|operator| operator.encode(self.number))?;
         // A task may have failed to encode a value.
         self.shared.check_poison()?;
@@ -196,26 +214,26 @@ impl Frozen {
                 continue;
             }
             let bytes: usize = parts.iter().map(|part| part.rows.memory_bytes()).sum();
-            let is_large = rows >= TABLE_FILE_ROWS || bytes as u64 >= self.shared.options.write_buffer_bytes;
-            // Partitions are ranges of shards, so their sorted rows are consecutive in key order.
-            let mut file = self.shared.database.table_file(self.shared.spill_file());
-            for part in parts.iter_mut() {
-                part.rows.sort();
-                for (key, value) in part.rows.iter() {
-                    file.put(key, value)?;
-                }
-                if is_large {
-                    part.free();
-                }
+            let is_large =
+                rows >= TABLE_FILE_ROWS || bytes as u64 >= self.shared.options.write_buffer_bytes.min(TABLE_FILE_BYTES);
+            let parts_per_file = parts.len().div_ceil(if is_large { files.max(1) } else { 1 });
+            let jobs: Vec<_> = parts.chunks_mut(parts_per_file).map(|parts| Mutex::new((parts, None))).collect();
+            run(jobs.len(), &|job| {
+                let (parts, written) = &mut *lock(&jobs[job]);
+                *written = Some(write_file(&self.shared, parts, is_large));
+            });
+            for job in &jobs {
+                let written =
+                    lock(job).1.take().ok_or_else(|| Error::misuse(format!("a part of `{name}` was not saved")))?;
+                self.saved.extend(written?.map(|path| ChangeFile { operator: name.clone(), path }));
             }
-            self.saved.extend(file.finish()?.map(|path| ChangeFile { operator: name.clone(), path }));
         }
         Ok(())
     }
 
     /// Writes all changes to the database. Returns the table files that contain them.
     pub(crate) fn write(&mut self) -> Result<Vec<ChangeFile>> {
-        self.save_rows()?;
+        self.save_rows(1, &on_this_thread)?;
         let database = &self.shared.database;
         let (mut small, mut changes) = (Vec::new(), Vec::new());
         for FrozenOperator { name, parts, .. } in &mut self.operators {
@@ -241,6 +259,19 @@ impl Frozen {
         fail::fail_point!(crate::failpoints::STATE_WRITTEN);
         Ok(changes)
     }
+}
+
+/// Writes the rows of consecutive partitions to one file. These are ranges of shards, so their sorted rows are in key order.
+fn write_file(shared: &Shared, parts: &mut [FrozenPart], frees_rows: bool) -> Result<Option<PathBuf>> {
+    let mut file = shared.database.table_file(shared.spill_file());
+    for part in parts {
+        part.rows.sort();
+        part.rows.iter().try_for_each(|(key, value)| file.put(key, value))?;
+        if frees_rows {
+            part.free();
+        }
+    }
+    file.finish()
 }
 
 impl Drop for Frozen {

@@ -90,6 +90,21 @@ fn changes_that_are_saved_while_tasks_run_are_those_of_the_freeze() {
     }
 }
 
+#[test]
+fn changes_that_are_saved_in_several_files_are_all_in_the_next_snapshot() {
+    let pond = Pond::new(StoreOptions { write_buffer_bytes: 64 << 10, ..StoreOptions::default() });
+    let (store, counts) = pond.open_with::<u64>("counts");
+    pond.checkpoint(&store, 1);
+    let state: BTreeMap<String, u64> = (0..KEYS).map(|key| (key.to_string(), key)).collect();
+    put(&store, &counts, &state.iter().map(|(key, value)| (key.as_str(), Some(*value))).collect::<Vec<_>>());
+    let mut frozen = freeze(&store, 2);
+    frozen.save_in(3, &|files, save| (0..files).rev().for_each(save)).unwrap();
+    store.write_behind(frozen).unwrap();
+    assert_eq!(store.checkpoint_changes(2, &*pond.snapshots, Vec::new()).unwrap().new_files, 3);
+    drop((store, counts));
+    assert!(all(&pond.open_with::<u64>("counts").1) == state);
+}
+
 /// Cannot be encoded if it is 1, and panics if it is 2.
 #[derive(Clone, Debug, Deserialize)]
 struct Faulty(u64);

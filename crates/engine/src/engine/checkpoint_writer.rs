@@ -8,10 +8,12 @@ use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
 use millpond_state::{Frozen, LocalSnapshotStore, SnapshotInfo, StateStore};
 
+use super::workers::on_threads;
+
 /// Messages to the thread.
 pub(crate) enum WriteJob {
     /// Save frozen changes beside the database. Their batch may still be aborted. `saving` is dropped afterwards.
-    Save { frozen: Frozen, saving: Option<Sender<()>> },
+    Save { frozen: Frozen, threads: usize, saving: Option<Sender<()>> },
     /// Write the changes to the database and publish a checkpoint.
     Write(Write),
     /// Answered once all earlier jobs are done and their state is released.
@@ -48,8 +50,8 @@ impl CheckpointWriter {
     /// Executes a job. Returns the recovery epoch and outcome of a write.
     pub(crate) fn run(&mut self, job: WriteJob) -> Option<(u64, Written)> {
         match job {
-            WriteJob::Save { mut frozen, saving } => {
-                if let Err(error) = frozen.save() {
+            WriteJob::Save { mut frozen, threads, saving } => {
+                if let Err(error) = frozen.save_in(threads, &|count, work| on_threads(threads, count, work)) {
                     // The store refuses all further work with this reason.
                     tracing::error!(%error, "the changes of a batch could not be saved");
                 }

@@ -23,7 +23,9 @@ impl Driver {
         self.reporting.observer.frozen(batch, self.clock.now_ms());
         let manifest = self.manifest_of(batch);
         self.journal.begin_checkpoint(batch);
-        self.state.frozen(frozen, manifest);
+        // After the last batch, the threads of the tasks have nothing else to do.
+        let is_last = self.clock.is_stopping() && self.machine.waiting_records() == 0;
+        self.state.frozen(frozen, manifest, if is_last { self.settings.threads() } else { 1 });
         Event::Frozen { batch }
     }
 

@@ -156,16 +156,22 @@ impl Driver {
                 member.records(batch, self.journal.plans.iter(), self.machine.committed, self.outputs.digest());
             self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
         }
-        let is_awaited = self.is_freezing_next && self.is_saved_soon(batch);
+        let is_awaited = self.is_freezing_next && self.awaits_save(batch);
         let saving = is_awaited.then(|| self.state.expect_save(self.clock.now()));
         self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, saving);
         None
     }
 
-    /// Returns whether a save after this batch has few changes of earlier ones. Otherwise a commit would wait for it in vain.
-    fn is_saved_soon(&self, batch: BatchTime) -> bool {
-        let unsaved: u64 = self.journal.plans.iter().filter(|plan| plan.last <= batch).map(BatchPlan::records).sum();
-        unsaved <= AWAITED_BATCHES * self.journal.plans.get(batch).map_or(0, BatchPlan::records)
+    /// Returns whether the commit of a batch should wait for the save that follows it.
+    fn awaits_save(&self, batch: BatchTime) -> bool {
+        let plans = &self.journal.plans;
+        let records = plans.get(batch).map_or(0, BatchPlan::records);
+        // The changes of many batches take longer than the commit waits.
+        let unsaved: u64 = plans.iter().filter(|plan| plan.last <= batch).map(BatchPlan::records).sum();
+        // Only one batch is computed beside the wait. After a small one, the processors would idle although more is planned.
+        let mut later = plans.iter().filter(|plan| plan.last > batch);
+        let would_idle = later.next().is_some_and(|next| 2 * next.records() < records) && later.next().is_some();
+        unsaved <= AWAITED_BATCHES * records && (self.outputs.shares_commits || !would_idle)
     }
 
     /// Returns the positions of all sources after a batch.

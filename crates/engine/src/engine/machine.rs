@@ -369,10 +369,17 @@ impl Machine {
         let intervals = |time: BatchTime| time.as_ms().saturating_sub(zero.as_ms()) / checkpoint_interval_ms;
         let last = self.compute_now().is_none() && self.nothing_left();
         let full = last || intervals(batch) > intervals(self.full);
-        let due = full || self.over_limit || self.unsaved_ms >= unsaved_limit_ms;
+        let is_drained = self.phase == (Phase::Draining { drained: true });
+        // The last checkpoint of a stop would have to wait for this one.
+        let is_next_to_last = is_drained && self.plans_with_records_after(batch) == 1;
+        let due = self.over_limit || !is_next_to_last && (full || self.unsaved_ms >= unsaved_limit_ms);
         // No later freeze would make it full.
-        let full = full || self.phase == (Phase::Draining { drained: true }) && batch == self.planned;
+        let full = full || is_drained && batch == self.planned;
         due.then_some(Frozen { batch, full, writing: false })
+    }
+
+    fn plans_with_records_after(&self, batch: BatchTime) -> usize {
+        self.plans.iter().filter(|plan| plan.last > batch && plan.records > 0).count()
     }
 
     /// Returns whether a stop has computed and committed all remaining batches.

@@ -199,8 +199,8 @@ impl ProgramState {
     }
 
     /// Begins to save frozen changes, while their batch is still being committed.
-    pub(crate) fn frozen(&mut self, frozen: Frozen, manifest: Manifest) {
-        self.writer.send(WriteJob::Save { frozen, saving: self.saving.take() });
+    pub(crate) fn frozen(&mut self, frozen: Frozen, manifest: Manifest, threads: usize) {
+        self.writer.send(WriteJob::Save { frozen, threads, saving: self.saving.take() });
         self.frozen = Some(manifest);
     }
 

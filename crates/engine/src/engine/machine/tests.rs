@@ -192,6 +192,19 @@ fn a_graceful_stop_plans_what_waits_commits_it_and_leaves_a_checkpoint() {
 }
 
 #[test]
+fn a_graceful_stop_saves_its_last_two_batches_together() {
+    let mut machine = machine(1);
+    for event in [planned(1000), planned(2000), Event::StopGracefully, Event::Waiting(false)] {
+        machine.handle(event);
+    }
+    assert_eq!(
+        machine.handle(computed(1000)),
+        [Command::Commit { batch: T(1000) }, Command::Compute { batch: T(2000) }]
+    );
+    assert!(machine.handle(computed(2000)).contains(&Command::Freeze { batch: T(2000) }));
+}
+
+#[test]
 fn a_graceful_stop_with_nothing_to_do_ends_at_once() {
     let mut machine = machine(10);
     machine.handle(Event::StopGracefully);

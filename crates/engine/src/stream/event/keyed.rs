@@ -20,8 +20,8 @@ use super::{EventStream, Origin};
 use crate::exec::{Effect, EventTime, Stage, Task};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, Held, KeyedBatch, PartitionKeys, Row, RowKey, Salts, Stateful, Times, keys, look_up,
-    look_up_encoded,
+    ComputeOnce, Entered, Entries, Held, KeyedBatch, PartitionKeys, Row, RowKey, Salts, Stateful, Times,
+    for_each_looked_up, keys, look_up_encoded,
 };
 
 /// Results with their times.
@@ -246,13 +246,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<Vec<Late<(K, V)>>> {
-        let slots = look_up(state, &buckets)?;
         let (mut late, mut made) = (Vec::new(), Vec::new());
-        let mut records = buckets.into_iter().flat_map(Bucket::into_pieces).flatten().enumerate();
-        // Unlike a `for` loop, this becomes a plain loop over each piece.
-        records.try_for_each(|(position, Keyed { key, value: (time_ms, value), .. })| {
-            state.prefetch_after(&slots, position);
-            let slot = slots[position];
+        for_each_looked_up(state, buckets, |state, Keyed { key, value: (time_ms, value), .. }, slot| {
             if self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms) {
                 late.push(Late { record: (key, value), time_ms, watermark_ms });
                 return Ok(());
@@ -266,7 +261,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 let mut key = Some(key);
                 output.add(&mut made, || key.take().map_or_else(|| codec::decode(state.key(slot)), Ok))?;
             }
-            Ok::<_, Error>(())
+            Ok(())
         })?;
         Ok(late)
     }

@@ -12,14 +12,50 @@ pub(crate) fn look_up<K: Key, V, S: Value>(
 ) -> Result<Vec<Slot>> {
     let mut slots = Vec::with_capacity(buckets.iter().map(Bucket::len).sum());
     let mut block = KeyBlock::default();
-    for piece in buckets.iter().flat_map(Bucket::pieces) {
-        for together in piece.chunks(KeyBlock::KEYS) {
-            together.iter().try_for_each(|record| block.push(record.hash, &record.key))?;
-            state.slots(&mut block, &mut slots);
-        }
-    }
+    buckets.iter().flat_map(Bucket::pieces).try_for_each(|piece| find(state, piece, &mut block, &mut slots))?;
     state.load_misses()?;
     Ok(slots)
+}
+
+/// Passes each record to `each` with its slot, in order. While all states are in memory, it looks up a piece at a time, so that they
+/// are still in the processor's cache. After the first one on disk it is like [`look_up`].
+#[inline]
+pub(crate) fn for_each_looked_up<K: Key, V, S: Value>(
+    state: &mut PartitionGuard<S>,
+    buckets: Vec<Bucket<Keyed<K, V>>>,
+    mut each: impl FnMut(&mut PartitionGuard<S>, Keyed<K, V>, Slot) -> Result<()>,
+) -> Result<()> {
+    let (mut block, mut slots, mut found) = (KeyBlock::default(), Vec::new(), Vec::new());
+    let mut pieces = buckets.into_iter().flat_map(Bucket::into_pieces).peekable();
+    while let Some(piece) = pieces.next() {
+        find(state, &piece, &mut block, &mut slots)?;
+        found.push(piece);
+        if state.has_misses() && pieces.peek().is_some() {
+            continue;
+        }
+        state.load_misses()?;
+        // Unlike a `for` loop, this becomes a plain loop over each piece.
+        found.drain(..).flatten().enumerate().try_for_each(|(position, record)| {
+            state.prefetch_after(&slots, position);
+            each(state, record, slots[position])
+        })?;
+        slots.clear();
+    }
+    Ok(())
+}
+
+/// Appends the slots of the records' keys.
+fn find<K: Key, V, S: Value>(
+    state: &mut PartitionGuard<S>,
+    records: &[Keyed<K, V>],
+    block: &mut KeyBlock,
+    slots: &mut Vec<Slot>,
+) -> Result<()> {
+    for together in records.chunks(KeyBlock::KEYS) {
+        together.iter().try_for_each(|record| block.push(record.hash, &record.key))?;
+        state.slots(block, slots);
+    }
+    Ok(())
 }
 
 /// Returns the slots of encoded keys, in order, with their states loaded.
