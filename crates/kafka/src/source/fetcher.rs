@@ -30,8 +30,8 @@ use crate::position::{Next, Position, TopicId, cluster_hash, partition_name};
 const FETCH: usize = 2048;
 /// Maximum wait for the first message of a fetch. Also the interval of the thread's other checks.
 const FETCH_WAIT: Duration = Duration::from_millis(50);
-/// Pause while the memory budget is used up.
-const FULL_WAIT: Duration = Duration::from_millis(1);
+/// Shortest and longest pause while enough records wait. A plan and a commit end it early.
+const FULL_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(16));
 /// Minimum interval between reports of the same client error.
 const REPORT_EVERY: Duration = Duration::from_secs(30);
 
@@ -184,14 +184,17 @@ impl Fetcher {
     /// Fetches until the source is stopped or an error occurs.
     pub(crate) fn run(mut self) -> Result<()> {
         let budget = Arc::clone(self.task.blocks.budget());
+        let mut wait = FULL_WAIT.0;
         while self.task.shared.goes_on() {
             serve(&self.consumer);
             self.report_errors();
             self.look_after()?;
             if !budget.has_room() || self.task.shared.queues().are_ahead() {
-                std::thread::park_timeout(FULL_WAIT);
+                std::thread::park_timeout(wait);
+                wait = FULL_WAIT.1.min(2 * wait);
                 continue;
             }
+            wait = FULL_WAIT.0;
             if !self.postponed.is_empty() {
                 let postponed = std::mem::take(&mut self.postponed);
                 self.assign(&postponed)?;

@@ -98,6 +98,7 @@ impl Running {
         let (plan, taken) = queues.plan(&limits, stored)?;
         drop(queues);
         self.batches.keep(request.time, taken);
+        self.wake_fetcher();
         Ok(plan)
     }
 
@@ -163,6 +164,11 @@ impl Running {
         if self.batches.release(committed) {
             close(self.replayer.take(), self.prefetched.take());
         }
+        self.wake_fetcher();
+    }
+
+    /// Tells the thread that there may be room for more records.
+    fn wake_fetcher(&self) {
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
