@@ -1,15 +1,18 @@
 //! Several processes that share an application in a cluster. They are killed, paused, replaced and moved at random, and readers must see
 //! every result exactly once.
 
-use std::collections::BTreeMap;
+mod network;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use millpond::{Cluster, ClusterStatus};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
-use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, read_committed, wait_until};
+use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, S3Server, read_committed, wait_until};
 
+use self::network::Network;
 use crate::victim::{Pipeline, Poison, Setup};
 
 /// How long the counts may take to be complete after the last fault. A lost process is noticed after 6 s.
@@ -34,6 +37,12 @@ pub enum Event {
     Paused,
     /// SIGKILL, and no new process for a while.
     Away,
+    /// Nothing passes between the process and Kafka for up to twice its session. Then everything arrives late.
+    CutFromKafka,
+    /// The same with the object store.
+    CutFromStore,
+    /// No process reaches the object store for minutes.
+    StoreAway,
 }
 
 const EVENTS: [Event; 8] = [
@@ -46,6 +55,13 @@ const EVENTS: [Event; 8] = [
     Event::Paused,
     Event::Away,
 ];
+
+/// In addition, if the processes have a [`Network`].
+const NETWORK_EVENTS: [Event; 3] = [Event::CutFromKafka, Event::CutFromKafka, Event::CutFromStore];
+/// The object store is away once in so many events, and for so long.
+const OUTAGE: (u64, Duration) = (150, Duration::from_secs(120));
+/// Maximum number of kinds of events that last at the same time.
+const KINDS: usize = 3;
 
 /// What has happened.
 #[derive(Debug, Default)]
@@ -88,6 +104,15 @@ struct Member {
     /// When it starts again.
     returns: Option<Instant>,
     starts: u32,
+    network: Option<Network>,
+}
+
+impl Member {
+    /// Returns the events that have not ended yet.
+    fn lasting(&self) -> impl Iterator<Item = Event> {
+        let absent = self.returns.map(|_| if self.process.is_some() { Event::Paused } else { Event::Away });
+        absent.into_iter().chain(self.network.iter().flat_map(Network::cuts))
+    }
 }
 
 /// The processes of an application, with its input and output.
@@ -114,6 +139,22 @@ impl Processes {
         copies: (usize, usize),
         seed: u64,
     ) -> Result<Processes> {
+        Processes::start_with(broker, None, processes, tasks, copies, seed)
+    }
+
+    /// Like [`start`](Self::start). With a `store`, checkpoints go there, and each process has its own links to it and to Kafka, which
+    /// further events interrupt.
+    ///
+    /// # Errors
+    /// If a process cannot be started.
+    pub fn start_with(
+        broker: &'static KafkaBroker,
+        store: Option<&S3Server>,
+        processes: usize,
+        tasks: u32,
+        copies: (usize, usize),
+        seed: u64,
+    ) -> Result<Processes> {
         let place = tempfile::tempdir()?;
         let mut setup = Setup::new(Pipeline::KafkaTasks, unique_name("shared"), place.path());
         setup.brokers = broker.bootstrap_servers().to_owned();
@@ -123,13 +164,16 @@ impl Processes {
         (setup.copies, setup.poison) = (copies, Poison::Abort);
         broker.create_topic(&setup.input, 6, &[])?;
         broker.create_topic(&setup.output, 3, &[])?;
-        let member = |number| Member {
-            directory: place.path().join(format!("machine-{number}")),
-            process: None,
-            returns: None,
-            starts: 0,
+        if let Some(store) = store {
+            setup.second_output = format!("s3://{}/checkpoints", store.create_bucket()?);
+            setup.client = store.settings().map(|(key, value)| (key.to_owned(), value)).into();
+        }
+        let member = |number| {
+            let directory = place.path().join(format!("machine-{number}"));
+            let network = store.map(|store| Network::to(broker, store)).transpose()?;
+            Ok(Member { directory, process: None, returns: None, starts: 0, network })
         };
-        let members = (0..processes).map(member).collect();
+        let members = (0..processes).map(member).collect::<Result<_>>()?;
         let producer = Producer::new(broker.bootstrap_servers())?;
         let (dice, report) = (Dice::new(seed), Report::default());
         let mut processes = Processes { broker, place, setup, members, producer, dice, report, has_poison: false };
@@ -141,7 +185,8 @@ impl Processes {
         let member = &mut self.members[at];
         member.starts += 1;
         let log = self.place.path().join(format!("machine-{at}.{}.log", member.starts));
-        let setup = Setup { directory: member.directory.clone(), ..self.setup.clone() };
+        let mut setup = Setup { directory: member.directory.clone(), ..self.setup.clone() };
+        member.network.iter().for_each(|network| network.apply(&mut setup));
         member.process = Some(Process::start(&setup, "", &log)?);
         member.returns = None;
         Ok(())
@@ -179,15 +224,32 @@ impl Processes {
             // From the middle of a start to long after it.
             let time = Duration::from_millis(self.dice.below(4_000));
             self.calm(time)?;
-            let event = EVENTS[self.dice.below(EVENTS.len() as u64) as usize];
+            let event = self.draw();
             let at = self.dice.below(self.members.len() as u64) as usize;
-            // One that is away or paused has enough.
-            if self.members[at].process.is_some() && self.members[at].returns.is_none() {
+            if self.is_possible(event, at) {
                 *self.report.events.entry(event).or_default() += 1;
                 self.happen(event, at).map_err(|finding| finding.at(format!("{event:?} of process {at}")))?;
             }
         }
         Ok(())
+    }
+
+    fn draw(&mut self) -> Event {
+        let has_network = self.members[0].network.is_some();
+        if has_network && self.dice.below(OUTAGE.0) == 0 {
+            return Event::StoreAway;
+        }
+        let events = [&EVENTS[..], if has_network { &NETWORK_EVENTS } else { &[] }].concat();
+        events[self.dice.below(events.len() as u64) as usize]
+    }
+
+    fn is_possible(&self, event: Event, at: usize) -> bool {
+        let lasting: BTreeSet<Event> = self.members.iter().flat_map(Member::lasting).collect();
+        let member = &self.members[at];
+        // A graceful stop without its servers ends with an error, as it should.
+        let is_hindered = matches!(event, Event::Replaced | Event::Upgraded) && member.lasting().next().is_some();
+        // One that is away or paused has enough.
+        member.returns.is_none() && !is_hindered && (lasting.len() < KINDS || lasting.contains(&event))
     }
 
     /// Returns what `millpond inspect` shows.
@@ -314,6 +376,16 @@ impl Processes {
                 member.returns = Some(Instant::now() + PAUSE);
                 return Ok(());
             }
+            Event::CutFromKafka | Event::CutFromStore => {
+                let time = Duration::from_millis(self.dice.below(12_000));
+                member.network.iter().for_each(|network| network.cut(event, time));
+                return Ok(());
+            }
+            Event::StoreAway => {
+                let networks = self.members.iter().flat_map(|member| &member.network);
+                networks.for_each(|network| network.cut(event, OUTAGE.1));
+                return Ok(());
+            }
         }
         self.launch(at)
     }
@@ -345,7 +417,7 @@ impl Processes {
     /// # Errors
     /// If a result is missing or came twice, or if a process does not stop gracefully.
     pub fn finish(mut self) -> Result<Report> {
-        while self.members.iter().any(|member| member.returns.is_some()) {
+        while self.members.iter().any(|member| member.lasting().next().is_some()) {
             self.look()?;
             std::thread::sleep(Duration::from_millis(50));
         }

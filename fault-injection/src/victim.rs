@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond::objects::ObjectFiles;
 use millpond::{Cluster, StateBackend, StreamingContext};
 use millpond_connector::cluster::IntoClusterStorage;
 use millpond_engine::testing::TestHooks;
@@ -161,6 +162,11 @@ pub enum Pipeline {
 }
 
 impl Setup {
+    /// Returns the objects at a URL, with the settings of [`client`](Setup::client).
+    fn object_files(&self, url: &str) -> ObjectFiles {
+        self.client.iter().fold(ObjectFiles::at(url), |files, (key, value)| files.setting(key, value))
+    }
+
     /// Creates settings with short batches, a checkpoint at every third one, and defaults for everything else.
     pub fn new(pipeline: Pipeline, application: impl Into<String>, directory: impl Into<PathBuf>) -> Self {
         Setup {
@@ -266,7 +272,11 @@ fn run(setup: &Setup) -> millpond::Result<()> {
         builder = builder.memory(bytes);
     }
     if setup.pipeline == Pipeline::KafkaTasks {
-        let cluster = Cluster::on(&setup.brokers).tasks(setup.tasks).checkpoints(&setup.second_output);
+        let cluster = Cluster::on(&setup.brokers).tasks(setup.tasks);
+        let cluster = match setup.client.is_empty() {
+            true => cluster.checkpoints(&setup.second_output),
+            false => cluster.checkpoints_in(setup.object_files(&setup.second_output)),
+        };
         let cluster = cluster
             .followers(setup.copies.0)
             .standbys(setup.copies.1)

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use millpond_chaos::S3Server;
 use millpond_chaos::broker::KafkaBroker;
 use millpond_fault_injection::Dice;
 use millpond_fault_injection::processes::Processes;
@@ -23,10 +24,13 @@ struct Arguments {
     /// Number of standbys of each task.
     #[arg(long, default_value_t = 0)]
     standbys: usize,
+    /// Upload checkpoints to an S3 server, and also interrupt the network to it and to Kafka.
+    #[arg(long)]
+    network: bool,
     /// Before the events, measure this often how long tasks pause after a kill and after a graceful stop.
     #[arg(long, default_value_t = 0)]
     pauses: u32,
-    /// Number of events. A little more than half of them are kills.
+    /// Number of events. About half of them are kills.
     #[arg(long, default_value_t = 100)]
     events: u64,
     /// Default: from the clock.
@@ -36,11 +40,13 @@ struct Arguments {
 
 fn main() -> ExitCode {
     run_if_asked();
-    let Arguments { processes, tasks, followers, standbys, pauses, events, seed } = Arguments::parse();
+    let Arguments { processes, tasks, followers, standbys, network, pauses, events, seed } = Arguments::parse();
     let seed = seed.unwrap_or_else(Dice::seed_of_now);
     println!("seed {seed}");
     let run = || {
-        let mut processes = Processes::start(KafkaBroker::shared(), processes, tasks, (followers, standbys), seed)?;
+        let store = network.then(S3Server::shared);
+        let mut processes =
+            Processes::start_with(KafkaBroker::shared(), store, processes, tasks, (followers, standbys), seed)?;
         for _ in 0..pauses {
             println!(
                 "longest pause: {:?} after SIGKILL, {:?} after SIGTERM",

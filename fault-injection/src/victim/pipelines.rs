@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond::event::{EventStream, Watermarks};
 use millpond::kafka::{OwnedRecord, StartingOffsets};
-use millpond::objects::{ObjectFiles, ObjectSink};
+use millpond::objects::ObjectSink;
 use millpond::postgres::PostgresSink;
 use millpond::prelude::*;
 use millpond::rdd::StorageLevel;
@@ -130,8 +130,7 @@ pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Opt
             graph.source("numbers", numbers).map(|number| (number, 1)).sink("out", FileSink::text(&setup.output));
         }
         Pipeline::S3 | Pipeline::Hdfs => {
-            let settings = setup.client.iter();
-            let files = settings.fold(ObjectFiles::at(&setup.output), |files, (key, value)| files.setting(key, value));
+            let files = setup.object_files(&setup.output);
             let sink = ObjectSink::text(files).object_limit_bytes(4 << 10).object_interval(Duration::from_millis(200));
             count(setup, self::files(setup, graph)).sink_records("out", sink, encode_row);
         }
