@@ -7,8 +7,8 @@ use clap::{Parser, Subcommand};
 use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
-    Failure, batchwise, checkpoint, event_count, kafka_latency, kafka_throughput, keyed_count, kill, postgres,
-    postgres_changes, reads, recover, resident, timeouts, wal, window,
+    Failure, batchwise, checkpoint, event_close, event_count, kafka_latency, kafka_throughput, keyed_count, kill,
+    postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -36,6 +36,8 @@ enum Workload {
     KeyedCount(keyed_count::Options),
     /// Count records per key and window of event time, in one process, with disorder.
     EventCount(event_count::Options),
+    /// Time of a batch in which a window of event time closes for all keys.
+    EventClose(event_close::Options),
     /// Time of a small batch with a large state in memory.
     Resident(resident::Options),
     /// Time of a batch in which a few of many keys time out.
@@ -58,6 +60,8 @@ enum Workload {
     KafkaStamp(kafka_throughput::Options),
     /// Count records per key and window of event time from Kafka to Kafka, exactly once.
     KafkaEvents(kafka_throughput::Options),
+    /// CPU time of a count that is divided into tasks, by the number of processes.
+    KafkaTasks(tasks::Options),
     /// Age of a record when a reader sees its count.
     KafkaLatency(kafka_latency::Options),
     /// Time from `kill -9` to the first new output.
@@ -75,6 +79,9 @@ enum Workload {
     /// The process that the Kafka workloads start.
     #[command(hide = true)]
     Pipeline(Pipeline),
+    /// The process that `kafka-tasks` starts.
+    #[command(hide = true)]
+    Share(tasks::Share),
 }
 
 impl Arguments {
@@ -85,6 +92,7 @@ impl Arguments {
             let report: Report = match &self.workload {
                 Workload::KeyedCount(options) => keyed_count::run(options, directory.path())?,
                 Workload::EventCount(options) => event_count::run(options, directory.path())?,
+                Workload::EventClose(options) => event_close::run(options, directory.path())?,
                 Workload::Resident(options) => resident::run(options, directory.path())?,
                 Workload::Timeouts(options) => timeouts::run(options, directory.path())?,
                 Workload::Checkpoint(options) => checkpoint::run(options, directory.path())?,
@@ -103,6 +111,8 @@ impl Arguments {
                 Workload::PostgresChanges(options) => postgres_changes::run(options, directory.path())?,
                 Workload::Reads(options) => reads::run(options, directory.path())?,
                 Workload::Kill(options) => kill::run(options, directory.path())?,
+                Workload::KafkaTasks(options) => tasks::run(options, directory.path())?,
+                Workload::Share(share) => return share.run(),
                 Workload::Pipeline(pipeline) => return pipeline.run(),
             };
             println!("{}", report.line());

@@ -22,10 +22,14 @@ const LIMIT: Duration = Duration::from_secs(300);
 
 /// Starts a broker with an empty input topic and an empty output topic.
 pub(crate) fn start() -> Result<KafkaBroker, Failure> {
+    start_with(PARTITIONS as u32)
+}
+
+/// Like [`start`], with so many partitions of the input.
+pub(crate) fn start_with(partitions: u32) -> Result<KafkaBroker, Failure> {
     let broker = KafkaBroker::builder().heap_limit_mib(1024).start()?;
-    for topic in [INPUT, OUTPUT] {
-        broker.create_topic(topic, PARTITIONS as u32, &[])?;
-    }
+    broker.create_topic(INPUT, partitions, &[])?;
+    broker.create_topic(OUTPUT, PARTITIONS as u32, &[])?;
     Ok(broker)
 }
 
@@ -89,6 +93,12 @@ impl Input {
         Ok(())
     }
 
+    /// Returns the number of records in each partition.
+    pub(crate) fn ends(&self, partitions: u32) -> Result<Vec<u64>, Failure> {
+        let end = |partition| Ok(self.0.client().fetch_watermarks(INPUT, partition, LIMIT)?.1.unsigned_abs());
+        (0..partitions as i32).map(end).collect()
+    }
+
     /// Handles delivery reports. Call it regularly.
     pub(crate) fn poll(&self) {
         self.0.poll(Duration::ZERO);
@@ -133,6 +143,20 @@ impl Output {
                 Ok(Some(of(key, message.payload().unwrap_or_default())))
             }
         }
+    }
+
+    /// Reads all records. Returns their number, and the sum of the highest count of each of `keys` keys.
+    pub(crate) fn counted(&self, keys: u64) -> Result<(u64, u64), Failure> {
+        let (mut records, mut counts) = (0_u64, vec![0_u64; keys as usize]);
+        self.read_all(|key, value| {
+            records += 1;
+            let number = key.get(3..).and_then(|number| number.parse::<usize>().ok());
+            let count = std::str::from_utf8(value).ok().and_then(|value| value.parse().ok());
+            if let (Some(number), Some(count)) = (number, count) {
+                counts[number] = counts[number].max(count);
+            }
+        })?;
+        Ok((records, counts.iter().sum()))
     }
 
     /// Reads all records up to the current committed end of each partition.

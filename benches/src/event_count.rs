@@ -35,13 +35,16 @@ pub(crate) struct Options {
     /// Time between the beginnings of windows in seconds. Default: their size.
     #[arg(long)]
     slide_s: Option<u64>,
+    /// Number of partitions of the state.
+    #[arg(long, default_value_t = 16)]
+    partitions: usize,
 }
 
 /// By how much records are out of order.
 pub(crate) const DISORDER_MS: u64 = 5000;
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
-    let Options { records, keys, batch, rate, window_s, slide_s } = *options;
+    let Options { records, keys, batch, rate, window_s, slide_s, partitions } = *options;
     let slide_s = slide_s.unwrap_or(window_s);
     let time_of = move |n: u64| 1_000_000 + n * 1000 / rate + mix(!n) % DISORDER_MS;
     let (counted, results) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
@@ -50,6 +53,7 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     let (planned_up_to, planned) = mpsc::channel();
     let context = StreamingContext::builder("event-count")
         .directory(directory.join("event-count"))
+        .partitions(partitions)
         .batch_interval(milliseconds(50))
         .checkpoint_interval(seconds(1))
         .graceful_stop_timeout(seconds(600))

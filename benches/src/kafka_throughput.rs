@@ -94,16 +94,8 @@ pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Rep
         let events = (0..records).map(|n| (key_of(n), time_of(n)));
         return Ok(report_of(check_windows(&output, events)?));
     }
-    let (mut output_records, mut counts) = (0_u64, vec![0_u64; keys as usize]);
-    output.read_all(|key, value| {
-        output_records += 1;
-        let number = key.get(3..).and_then(|number| number.parse::<usize>().ok());
-        let count = std::str::from_utf8(value).ok().and_then(|value| value.parse().ok());
-        if let (Some(number), Some(count)) = (number, count) {
-            counts[number] = counts[number].max(count);
-        }
-    })?;
-    let arrived = if matches!(kind, Kind::Pass | Kind::Stamp) { output_records } else { counts.iter().sum() };
+    let (output_records, counted) = output.counted(keys)?;
+    let arrived = if matches!(kind, Kind::Pass | Kind::Stamp) { output_records } else { counted };
     if arrived != records {
         return Err(format!("the output accounts for {arrived} of {records} records").into());
     }

@@ -100,7 +100,7 @@ impl Pipeline {
         if let Some(records) = self.records {
             command.args(["--records", &records.to_string()]);
         }
-        let mut running = Running { child: command.stdout(Stdio::piped()).spawn()?, newest: Arc::default() };
+        let mut running = Running::spawn(&mut command)?;
         if self.records.is_none() {
             running.read_numbers();
         }
@@ -203,16 +203,19 @@ impl Pipeline {
         running.stop_gracefully()?;
         let used = meter.used()?;
         let (batches_us, checkpoints_us) = running.durations_us();
-        println!(
-            "{}",
-            json!({
-                "wall_us": used.wall.as_micros() as u64, "cpu_us": used.cpu.as_micros() as u64,
-                "max_resident_bytes": used.max_resident_bytes, "bytes_written": used.bytes_written,
-                "batches_us": batches_us, "checkpoints_us": checkpoints_us,
-            })
-        );
+        print_usage(&used, &batches_us, &checkpoints_us);
         Ok(())
     }
+}
+
+/// Prints the last line of a process, which [`Running::finish`] reads.
+pub(crate) fn print_usage(used: &Used, batches_us: &[u64], checkpoints_us: &[u64]) {
+    let usage = json!({
+        "wall_us": used.wall.as_micros() as u64, "cpu_us": used.cpu.as_micros() as u64,
+        "max_resident_bytes": used.max_resident_bytes, "bytes_written": used.bytes_written,
+        "batches_us": batches_us, "checkpoints_us": checkpoints_us,
+    });
+    println!("{usage}");
 }
 
 fn text(bytes: Option<&[u8]>) -> Result<String, Failure> {
@@ -242,6 +245,10 @@ pub(crate) struct ProcessReport {
 }
 
 impl Running {
+    pub(crate) fn spawn(command: &mut Command) -> Result<Running, Failure> {
+        Ok(Running { child: command.stdout(Stdio::piped()).spawn()?, newest: Arc::default() })
+    }
+
     /// Returns the process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()

@@ -14,7 +14,7 @@ use millpond_testkit::ManualClock;
 use crate::Failure;
 use crate::disk::Discard;
 use crate::generated::{Generated, key, uniform_key};
-use crate::report::Report;
+use crate::report::{Report, spread_ms};
 use crate::usage::Meter;
 
 /// Maximum time of a batch.
@@ -85,10 +85,13 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     }
     let used = meter.used()?;
     running.stop()?;
-    let (_, checkpoints_us) = running.durations_us();
+    let (computed_us, checkpoints_us) = running.durations_us();
+    // Without the sync of the plan, which can wait for the writes of a checkpoint.
+    let computed_us = &computed_us[computed_us.len().saturating_sub(batches as usize)..];
     let mean_ms = batches_us.iter().sum::<u64>() as f64 / 1000.0 / batches_us.len().max(1) as f64;
     Ok(Report::new("window", batch * batches, &used, &checkpoints_us, &batches_us)
         .with("mean_batch_ms", mean_ms)
+        .with("computed_ms", spread_ms(computed_us))
         .with("panes", panes)
         .with("with_inverse", !without_inverse))
 }

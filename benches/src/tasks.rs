@@ -1,0 +1,137 @@
+//! `kafka-tasks`: the CPU time of a keyed count that is divided into tasks, by the number of processes that share them.
+//!
+//! The input has a partition for each task and needs no shuffle. One context without a cluster does the same work first.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use millpond::kafka::{KafkaSink, KafkaSource};
+use millpond::{Cluster, Graph, Running, StreamingContext, seconds};
+use millpond_chaos::wait_until;
+
+use crate::Failure;
+use crate::cluster::{self, Input, Output, PARTITIONS};
+use crate::generated::uniform;
+use crate::pipeline::{self, INPUT, OUTPUT};
+use crate::report::Report;
+use crate::usage::{Meter, Used};
+
+/// Maximum time of a run.
+const LIMIT: Duration = Duration::from_secs(1800);
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Number of input records.
+    #[arg(long, default_value_t = 20_000_000)]
+    records: u64,
+    /// Number of keys, uniformly distributed.
+    #[arg(long, default_value_t = 1_000_000)]
+    keys: u64,
+    /// Number of tasks, and of partitions of the input.
+    #[arg(long, default_value_t = 32)]
+    tasks: u32,
+    /// The numbers of processes to measure. 0 stands for one context without a cluster.
+    #[arg(long, value_delimiter = ',', default_value = "0,1,2,4,8")]
+    processes: Vec<u32>,
+}
+
+/// Settings of one process.
+#[derive(clap::Args, Clone)]
+pub(crate) struct Share {
+    brokers: String,
+    application: String,
+    /// Has the directories of all processes, and the uploaded checkpoints.
+    place: PathBuf,
+    /// Number of tasks of the application; 0 without a cluster.
+    tasks: u32,
+    /// The first task of this process, and the one after its last.
+    from: u32,
+    to: u32,
+    /// It stops when it has read so many.
+    records: u64,
+}
+
+pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
+    let Options { records, keys, tasks, .. } = *options;
+    let broker = cluster::start_with(tasks)?;
+    let input = Input::new(&broker, 20)?;
+    for n in 0..records {
+        input.send(&cluster::key(uniform(n, keys)), b"")?;
+        if n % 1024 == 0 {
+            input.poll();
+        }
+    }
+    input.flush()?;
+    let ends = input.ends(tasks)?;
+
+    let mut runs = Vec::new();
+    for (run, &processes) in options.processes.iter().enumerate() {
+        let (application, shares) = (format!("tasks-{run}"), processes.max(1));
+        let start = |number: u32| {
+            let (from, to) = (number * tasks / shares, (number + 1) * tasks / shares);
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(["share", broker.bootstrap_servers(), &application]).arg(directory.join(&application));
+            command.args([if processes == 0 { 0 } else { tasks }, from, to].map(|number| number.to_string()));
+            pipeline::Running::spawn(command.arg(ends[from as usize..to as usize].iter().sum::<u64>().to_string()))
+        };
+        let mut all = Used::default();
+        for process in (0..shares).map(start).collect::<Result<Vec<_>, _>>()? {
+            let used = process.finish()?.used;
+            (all.wall, all.cpu) = (all.wall.max(used.wall), all.cpu + used.cpu);
+            all.max_resident_bytes += used.max_resident_bytes;
+            all.bytes_written += used.bytes_written;
+        }
+        let counted = Output::new(&broker)?.counted(keys)?.1;
+        if counted != records {
+            return Err(format!("{processes} processes have counted {counted} of {records} records").into());
+        }
+        broker.delete_topic(OUTPUT)?;
+        broker.create_topic(OUTPUT, PARTITIONS as u32, &[])?;
+        eprintln!(
+            "{processes} processes: {:?}, CPU time {:?}, {} MiB",
+            all.wall,
+            all.cpu,
+            all.max_resident_bytes >> 20
+        );
+        runs.push(all);
+    }
+    let per_million = |used: &Used| (used.cpu.as_secs_f64() * 1e8 / records as f64).round() / 100.0;
+    Ok(Report::new("kafka-tasks", records, runs.last().ok_or("no number of processes is given")?, &[], &[])
+        .with("processes", options.processes.clone())
+        .with("cpu_seconds_per_million", runs.iter().map(per_million).collect::<Vec<_>>()))
+}
+
+impl Share {
+    /// Counts in this process. The last line of the output contains the resource usage.
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let (meter, brokers) = (Meter::start()?, self.brokers.clone());
+        let describe = move |graph: &Graph<'_>| {
+            graph
+                .source("records", KafkaSource::subscribe(&brokers, [INPUT]).utf8().co_partitioned())
+                .map_values(drop)
+                .fold_state("counts", 0_u64, |count, ()| count + 1)
+                .sink("out", KafkaSink::to(&brokers, OUTPUT));
+            Ok(())
+        };
+        let builder = StreamingContext::builder(&self.application).directory(self.place.join(self.from.to_string()));
+        let builder = builder.batch_interval(seconds(1)).graceful_stop_timeout(LIMIT);
+        let await_records = |tasks: &dyn Fn() -> Vec<Running>| {
+            let read = || tasks().iter().map(|task| task.progress().records).sum::<u64>();
+            wait_until(LIMIT, "all records", || Ok((read() >= self.records).then_some(())))
+        };
+        if self.tasks == 0 {
+            let running = builder.open(describe)?.start()?;
+            await_records(&|| vec![running.clone()])?;
+            running.stop_gracefully()?;
+        } else {
+            let cluster = Cluster::on(&self.brokers).tasks(self.tasks).only(self.from..self.to);
+            let cluster = cluster.checkpoints(self.place.join("uploaded").display().to_string());
+            let running = builder.cluster(cluster.program_version("1")).open(describe)?.start()?;
+            await_records(&|| running.tasks().into_values().collect())?;
+            running.stop_gracefully()?;
+        }
+        pipeline::print_usage(&meter.used()?, &[], &[]);
+        Ok(())
+    }
+}
