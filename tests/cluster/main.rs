@@ -5,6 +5,7 @@
 mod co_partitioned;
 mod killed;
 mod models;
+mod rescale;
 mod sinks;
 mod support;
 mod tasks;

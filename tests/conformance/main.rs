@@ -35,6 +35,7 @@ mod rdd;
 mod receivers;
 mod recovery;
 mod refusals;
+mod rescale;
 mod savepoints;
 mod signals;
 mod sink_directories;

@@ -19,10 +19,20 @@ use crate::support::LIMIT;
 const TASKS: u32 = 3;
 
 /// A key, and a time in ms.
-type Click = (u64, u64);
+pub(crate) type Click = (u64, u64);
 
 #[derive(Clone)]
-struct Clicks(Arc<Mutex<BTreeMap<String, Vec<Click>>>>);
+pub(crate) struct Clicks(Arc<Mutex<BTreeMap<String, Vec<Click>>>>);
+
+impl Clicks {
+    pub(crate) fn of(partitions: impl IntoIterator<Item = String>) -> Self {
+        Clicks(Arc::new(Mutex::new(partitions.into_iter().map(|name| (name, Vec::new())).collect())))
+    }
+
+    pub(crate) fn add(&self, partition: &str, click: Click) {
+        self.0.lock().unwrap().get_mut(partition).unwrap().push(click);
+    }
+}
 
 impl PartitionedLog for Clicks {
     fn partitions(&mut self) -> millpond::Result<Vec<String>> {
@@ -60,7 +70,7 @@ struct Application {
 impl Application {
     fn new(pipeline: Pipeline) -> Self {
         let storage = ClusterStorage { count: TASKS, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
-        let clicks = Clicks(Arc::new(Mutex::new([0, 1].map(|task| (partition_of(task), Vec::new())).into())));
+        let clicks = Clicks::of([0, 1].map(partition_of));
         Application { running: BTreeMap::new(), storage, clicks, out: Collection::new(), pipeline }
     }
 

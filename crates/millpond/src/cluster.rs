@@ -79,7 +79,8 @@ impl Cluster {
         }
     }
 
-    /// Number of tasks, from 1 to 256. Default: 1. It is fixed at the first start of the application.
+    /// Number of tasks, from 1 to 256. Default: 1. To change it after the first start, use
+    /// [`rescale_from`](crate::Builder::rescale_from).
     ///
     /// It limits how many processes can share the work. Tasks read the partitions of their inputs in turn, so a topic should have at
     /// least as many.

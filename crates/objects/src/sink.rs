@@ -361,8 +361,12 @@ where
         started.local.abort()
     }
 
+    fn finish(&mut self) -> Result<()> {
+        self.commits.take().map_or(Ok(()), |commits| commits.close(CLOSE_LIMIT))
+    }
+
     fn close(&mut self) {
-        if let Some(Err(error)) = self.commits.take().map(|commits| commits.close(CLOSE_LIMIT)) {
+        if let Err(error) = self.finish() {
             tracing::warn!(%error, "committed output is in no object yet; the next owner of the task writes it");
         }
         let Some(mut started) = self.started.take() else {

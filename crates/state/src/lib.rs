@@ -73,6 +73,7 @@ pub mod failpoints;
 mod files;
 mod freeze;
 pub mod hash;
+mod import;
 mod index;
 mod key;
 mod limits;

@@ -9,7 +9,7 @@ use crate::shared::Shared;
 use millpond_connector::codec;
 
 /// Size in bytes at which a new table file is started.
-const FILE_BYTES: u64 = 64 << 20;
+pub(crate) const FILE_BYTES: u64 = 64 << 20;
 
 pub(crate) fn migrate<V: StateValue>(
     shared: &Shared,

@@ -47,8 +47,8 @@ use crate::snapshot::{OperatorRecord, Snapshot};
 /// # Ok::<(), millpond_state::Error>(())
 /// ```
 pub struct StateReader {
-    database: Database,
-    shards: u16,
+    pub(crate) database: Database,
+    pub(crate) shards: u16,
     operators: Vec<OperatorRecord>,
 }
 
@@ -161,7 +161,7 @@ impl StateReader {
         self.record(operator).map(structures)
     }
 
-    fn record(&self, operator: &str) -> Result<&OperatorRecord> {
+    pub(crate) fn record(&self, operator: &str) -> Result<&OperatorRecord> {
         let record = self.operators.iter().find(|known| known.name == operator);
         record.ok_or_else(|| Error::misuse(format!("the snapshot has no operator `{operator}`")))
     }

@@ -11,6 +11,7 @@ use crate::clock::{Clock, SystemClock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::PartitionPosition;
 use crate::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use crate::source::partitioned::position;
 use crate::source::{OwnedRecord, PartitionedLog, PartitionedSource, RecordRef};
 use crate::time::BatchTime;
 
@@ -216,6 +217,21 @@ impl TaskLog for MemoryLog {
         };
         let source = PartitionedSource::new("shuffle", connect).decode(decode);
         Shuffle { sink: self.open(Some(name)), source: Box::new(source) }
+    }
+
+    fn read_shuffled(
+        &self,
+        name: &str,
+        positions: &[PartitionPosition],
+        visit: &mut dyn FnMut(Shuffled) -> Result<()>,
+    ) -> Result<()> {
+        let from = positions.first().map_or(Ok(0), |first| position::decode(&first.position).map(|(next, _)| next))?;
+        let mut input = MemoryInput { all: self.all.clone(), place: (name.to_owned(), self.task.number) };
+        let shuffled = |record: OwnedRecord| Shuffled {
+            key: record.key.unwrap_or_default(),
+            value: record.value.unwrap_or_default(),
+        };
+        input.fetch("", from, usize::MAX, Duration::ZERO)?.into_iter().map(shuffled).try_for_each(visit)
     }
 
     fn delete_shuffled(&self, _: &str, _: &[PartitionPosition]) -> Result<()> {

@@ -116,6 +116,15 @@ pub trait TaskLog: Send + Sync + 'static {
     /// Returns a way from each task to every other one.
     fn shuffle(&self, name: &str) -> Shuffle;
 
+    /// Passes the records of a shuffle to this task to `visit`, from these positions of its source to the end. Waits until all
+    /// open transactions are decided.
+    fn read_shuffled(
+        &self,
+        name: &str,
+        positions: &[PartitionPosition],
+        visit: &mut dyn FnMut(Shuffled) -> Result<()>,
+    ) -> Result<()>;
+
     /// Deletes the records of a shuffle to this task that are before these positions of its source.
     fn delete_shuffled(&self, name: &str, positions: &[PartitionPosition]) -> Result<()>;
 }

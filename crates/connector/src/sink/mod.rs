@@ -107,6 +107,15 @@ pub trait Sink: Send + 'static {
     /// Discards the current batch. None of its output becomes visible.
     fn abort(&mut self) -> Result<()>;
 
+    /// Completes what the commits have left for later, such as joining staged output into files. Called after the final commit of
+    /// a graceful stop in a cluster, before [`close`](Sink::close). Another application can continue the task only if this succeeds.
+    ///
+    /// # Errors
+    /// Some output is left for the next owner of the task.
+    fn finish(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Releases all resources. Called last, after the final commit.
     fn close(&mut self) {}
 }

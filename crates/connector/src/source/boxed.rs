@@ -26,6 +26,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn division(&self) -> Division {
         (**self).division()
     }
+    fn reads(&self, partition: &str) -> Result<bool> {
+        (**self).reads(partition)
+    }
     fn divide(&mut self, task: &Task) -> Result<()> {
         (**self).divide(task)
     }

@@ -98,6 +98,16 @@ pub trait Source: Send + 'static {
         Err(Error::new(ErrorKind::Configuration, what))
     }
 
+    /// Returns whether the share of this task has a partition, by its name in a plan's positions. When an application changes its
+    /// number of tasks, each new task continues at the positions of its partitions, whichever task has read them before.
+    ///
+    /// # Errors
+    /// The positions cannot be dealt out anew, which is the default.
+    fn reads(&self, partition: &str) -> Result<bool> {
+        let what = format!("a `{}` source cannot continue with another number of tasks", self.kind());
+        Err(Error::configuration(format!("{what}: no task can take over its position `{partition}`")))
+    }
+
     /// Returns how [`divide`](Source::divide) divides the input. Default: [`Division::Records`].
     fn division(&self) -> Division {
         Division::Records

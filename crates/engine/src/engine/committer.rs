@@ -168,6 +168,14 @@ impl<F: Fn(Outcome)> Work<F> {
                 let cursors = self.cursors(fence, &starts);
                 let _ = answer.send(cursors.and_then(|cursors| self.remember().map(|()| cursors)));
             }
+            Order::Finish { answer } => {
+                let finish = |named: &mut NamedSink| {
+                    let finished =
+                        named.sink.call(Place::SinkClose, |sink| sink.finish()).and_then(|finished| finished);
+                    finished.map_err(|error| error.context(format!("sink `{}`", named.name)))
+                };
+                let _ = answer.send(self.sinks.iter_mut().try_for_each(finish));
+            }
             Order::Close { done } => {
                 self.abort();
                 for named in &mut self.sinks {

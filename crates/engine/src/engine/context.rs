@@ -111,7 +111,7 @@ impl Builder {
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
         let memory = Memory::new(settings.memory, settings.resources.contexts.as_ref());
         settings.limits = memory.parts();
-        let (directory, manifest) = Directory::open(&settings, &runtime, zero)?;
+        let (directory, manifest) = Directory::open(&settings, &parts, &runtime, zero)?;
         tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");
         let log: Arc<dyn BatchLog> = Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options()));
         let log = match replace_log {

@@ -18,14 +18,15 @@ use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore, StateBackend, 
 use millpond_wal::DirectoryLock;
 
 use super::actor::Runtime;
-use super::cluster;
+use super::cluster::{self, Predecessor};
 use super::history;
 use super::manifest::Manifest;
 use super::rules;
 use super::savepoint;
 use super::settings::{SHARDS, Settings};
 use super::status_file;
-use crate::stream::Fingerprint;
+use crate::stream::{Fingerprint, GraphParts};
+use millpond_connector::cluster::Task;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
@@ -65,13 +66,19 @@ impl Directory {
     /// # Errors
     /// Fails if the directory is in use, contains foreign files or does not match the settings. A foreign directory is
     /// not changed.
-    pub(crate) fn open(settings: &Settings, runtime: &Runtime, zero: BatchTime) -> Result<(Directory, Manifest)> {
+    pub(crate) fn open(
+        settings: &Settings,
+        parts: &GraphParts,
+        runtime: &Runtime,
+        zero: BatchTime,
+    ) -> Result<(Directory, Manifest)> {
         let path = path_of(settings)?;
         look_for_strangers(&path)?;
         let lock = DirectoryLock::acquire(&path)?;
         // Delete the leftovers of a killed process.
         delete(&path.join("spill"))?;
         let storage = settings.cluster.as_ref();
+        let predecessor = settings.resources.predecessor.as_deref().zip(storage);
         let joined = storage.map(|storage| cluster::bring_up_to_date(&path, storage, settings)).transpose()?;
         let snapshots = Arc::new(LocalSnapshotStore::open(&path.join("checkpoints"))?);
         let options = StoreOptions {
@@ -91,20 +98,24 @@ impl Directory {
             Some(snapshot) => {
                 let what = format!("{} was created with", directory.name());
                 check_backend(&snapshot, settings, &what)?;
-                directory.options.partitions = partitions_of(&snapshot, settings, &what)?;
+                directory.options.partitions = partitions_of(snapshot.manifest().partitions as usize, settings, &what)?;
                 Manifest::decode(snapshot.meta())?
             }
             None => {
                 directory.check_no_log()?;
                 // The directory itself must be durable before anything external depends on it.
                 sync_above(&directory.path)?;
-                match &settings.savepoint {
-                    Some(savepoint) => directory.create_from(savepoint, settings, runtime)?,
-                    None => directory.create(settings, runtime, zero)?,
+                match (&settings.savepoint, predecessor) {
+                    (Some(savepoint), _) => directory.create_from(savepoint, settings, runtime)?,
+                    (_, Some((predecessor, storage))) => {
+                        directory.inherit(predecessor, &storage.task, settings, parts)?
+                    }
+                    _ => directory.create(settings, runtime, zero)?,
                 }
             }
         };
         rules::check_manifest(&directory.name(), &manifest, &settings.application, settings.interval_ms())?;
+        predecessor.map_or(Ok(()), |(predecessor, storage)| predecessor.check_continued(&storage.task, &manifest))?;
         directory.uploaded = joined.map(|history| history.checkpoints_before(manifest.batch)).unwrap_or_default();
         Ok((directory, manifest))
     }
@@ -219,7 +230,7 @@ impl Directory {
         let snapshot = savepoint::open(savepoint)?;
         let what = format!("the savepoint in {} has", savepoint.display());
         check_backend(&snapshot, settings, &what)?;
-        self.options.partitions = partitions_of(&snapshot, settings, &what)?;
+        self.options.partitions = partitions_of(snapshot.manifest().partitions as usize, settings, &what)?;
         let manifest = Manifest {
             application: settings.application.clone(),
             deployment: deployment(runtime)?,
@@ -230,6 +241,22 @@ impl Directory {
             ..Manifest::decode(snapshot.meta())?
         };
         snapshot.copy_to(&*self.snapshots, &self.path.join("live"), manifest.encode())?;
+        Ok(manifest)
+    }
+
+    /// Creates the first checkpoint from the state of an application with other tasks.
+    fn inherit(
+        &mut self,
+        from: &Predecessor,
+        task: &Task,
+        settings: &Settings,
+        parts: &GraphParts,
+    ) -> Result<Manifest> {
+        let (store, manifest) = from.assemble(task, settings, parts, &self.path.join(TRANSFER), |partitions| {
+            self.options.partitions = partitions;
+            Ok(StateStore::open(&self.path.join("live"), None, self.options.clone())?)
+        })?;
+        publish(&store, &*self.snapshots, &manifest)?;
         Ok(manifest)
     }
 
@@ -260,8 +287,7 @@ pub(super) fn path_of(settings: &Settings) -> Result<PathBuf> {
 
 /// Returns the number of partitions, which is fixed at creation (H13). `what` starts the error message if the settings
 /// differ.
-fn partitions_of(snapshot: &Snapshot, settings: &Settings, what: &str) -> Result<usize> {
-    let partitions = snapshot.manifest().partitions as usize;
+pub(super) fn partitions_of(partitions: usize, settings: &Settings, what: &str) -> Result<usize> {
     match settings.partitions {
         Some(wanted) if wanted != partitions => Err(Error::configuration(format!(
             "{what} {partitions} partitions, the settings say {wanted}: the number is fixed at creation"

@@ -50,6 +50,10 @@ pub(crate) enum Order {
         starts: Vec<(usize, SinkStart)>,
         answer: Sender<Result<Vec<Option<Cursor>>>>,
     },
+    /// Let all sinks complete their committed output.
+    Finish {
+        answer: Sender<Result<()>>,
+    },
     Close {
         done: Sender<()>,
     },

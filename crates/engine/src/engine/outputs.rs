@@ -200,6 +200,11 @@ impl Outputs {
         self.committer.ask(|answer| Order::Append { sink, records, cursor, answer })?
     }
 
+    /// Lets the sinks complete their committed output. No batch may follow.
+    pub(crate) fn finish(&self) -> Result<()> {
+        self.committer.ask(|answer| Order::Finish { answer })?
+    }
+
     /// Returns a digest of the output up to the last computed batch, which is the same on every machine.
     pub(crate) fn digest(&self) -> u64 {
         self.sinks

@@ -275,7 +275,8 @@ impl Driver {
         if !cursors.is_empty() {
             let joins = cursors.iter().any(|(sink, _)| self.outputs.is_for_records(*sink));
             if let Some(member) = self.member.as_mut().filter(|_| joins) {
-                let records = member.joins(snapshot == manifest.zero)?;
+                let records =
+                    member.joins(snapshot == manifest.zero || self.settings.resources.predecessor.is_some())?;
                 self.outputs.record(self.mailbox.incarnation, snapshot, records, Vec::new());
             }
             self.outputs.commit(self.mailbox.incarnation, snapshot, cursors.clone(), Vec::new(), None);

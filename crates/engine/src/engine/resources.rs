@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use super::cluster::Control;
+use super::cluster::{Control, Predecessor};
 use super::settings::Settings;
 use crate::exec::Pool;
 use millpond_connector::error::Result;
@@ -15,6 +15,8 @@ pub(crate) struct Resources {
     pub(super) pool: Option<Arc<Pool>>,
     /// Number of contexts that divide the memory among themselves.
     pub(super) contexts: Option<Arc<AtomicU64>>,
+    /// The application that this one continues with other tasks.
+    pub(super) predecessor: Option<Arc<Predecessor>>,
     /// What the process wants of the task. Each task has its own.
     pub(super) control: Arc<Control>,
 }
@@ -22,7 +24,7 @@ pub(crate) struct Resources {
 impl Resources {
     pub(super) fn shared(settings: &Settings) -> Result<Resources> {
         let pool = Pool::new(settings.threads(), &settings.application)?;
-        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), control: Arc::default() })
+        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), ..Resources::default() })
     }
 }
 

@@ -39,6 +39,15 @@ impl Fingerprint {
         }
     }
 
+    /// Returns the fingerprint with the marks of another one. That of a single task has none.
+    pub(crate) fn placed_like(&self, other: &Fingerprint) -> Fingerprint {
+        let mut placed = self.clone();
+        for name in self.0.keys().filter(|name| self.placement_of(name).is_none()) {
+            other.placement_of(name).into_iter().for_each(|placement| placed.place(name, placement));
+        }
+        placed
+    }
+
     /// Returns where the keys of an operator are, unless they are in the tasks of their shards.
     pub(crate) fn placement_of(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.split(' ').nth(1).filter(|word| [CO_PARTITIONED, GATHERED].contains(word))

@@ -88,10 +88,12 @@ pub(crate) struct GraphParts {
     /// The operators whose state can be read from outside.
     pub(crate) readable: Vec<Readable>,
     pub(crate) sinks: Vec<SinkEntry>,
-    /// Names of the sources that receive what was shuffled.
-    pub(crate) shuffles: Vec<String>,
+    /// The reading ends of the shuffles.
+    pub(crate) inboxes: Vec<Arc<super::Inbox>>,
     /// The operators whose keys are divided among the tasks of a cluster by their shards.
     pub(crate) sharded: Vec<String>,
+    /// The operators whose state is all in the first task.
+    pub(crate) gathered: Vec<String>,
     /// Parts whose results can differ between machines. `finish` adds all parts downstream.
     pub(crate) machine_dependent: Vec<Arc<str>>,
     /// An output that has effects outside of sinks, which a follower would repeat.
@@ -439,10 +441,6 @@ impl Graph<'_> {
         parts.upkeep.insert(0, upkeep);
         let slide_ms = self.described.slides.borrow().get(name).copied().unwrap_or_default();
         parts.longest_slide_ms = parts.longest_slide_ms.max(slide_ms);
-    }
-
-    pub(crate) fn add_shuffle(&self, name: &str) {
-        self.described.parts.borrow_mut().shuffles.push(name.to_owned());
     }
 
     pub(crate) fn add_output(&self, output: Box<dyn Output>) {

@@ -102,7 +102,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
             Scope::CoPartitioned => self.graph.place(operator, CO_PARTITIONED),
-            Scope::Gathered => self.graph.place(operator, GATHERED),
+            Scope::Gathered => {
+                self.graph.place(operator, GATHERED);
+                self.graph.with_parts(|parts| parts.gathered.push(operator.to_owned()));
+            }
             Scope::WholeKeys => self.graph.with_parts(|parts| parts.sharded.push(operator.to_owned())),
             Scope::Own => {}
             Scope::Partial(_) | Scope::Total(_) => self.needs_complete_results(),

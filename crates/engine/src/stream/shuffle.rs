@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::output::sink_output;
 use super::scope::Scope;
-use super::{BatchOutputs, BatchRun, DStream, Node, Output};
+use super::{BatchOutputs, BatchRun, DStream, Node, Output, Route};
 use crate::rdd::Key;
 use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled};
 use millpond_connector::codec;
@@ -62,8 +62,10 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
             |pair| serde_json::to_value(pair),
             |(key, value), _, out| encode_by_key(key, value, out),
         );
-        graph.add_shuffle(name);
-        graph.add_stream(name, source).try_map(|record| decode::<K, V>(&record)).in_scope(Scope::WholeKeys)
+        graph
+            .add_shuffle(name, source, |_| Route::ByShard)
+            .try_map(|record| decode::<K, V>(&record))
+            .in_scope(Scope::WholeKeys)
     }
 }
 
@@ -90,8 +92,10 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
             |record| serde_json::to_value(record),
             |record, _, out| encode_to_shard(0, record, out),
         );
-        graph.add_shuffle(name);
-        graph.add_stream(name, source).try_map(|record| codec::decode::<T>(&record.value)).in_scope(Scope::Gathered)
+        graph
+            .add_shuffle(name, source, |_| Route::ByShard)
+            .try_map(|record| codec::decode::<T>(&record.value))
+            .in_scope(Scope::Gathered)
     }
 
     /// Writes each batch to a sink, and then `trailer`, which is computed after all records.

@@ -34,6 +34,9 @@ pub(crate) trait AnySource: Send {
     fn name(&self) -> &Arc<str>;
     fn kind(&self) -> &'static str;
     fn replay(&self) -> Replay;
+    fn reads(&self, _partition: &str) -> Result<bool> {
+        Err(Error::configuration("it cannot continue with another number of tasks"))
+    }
     fn prefetch(&mut self, _: &Prefetch<'_>) {}
     fn can_follow(&self) -> bool {
         false
@@ -107,6 +110,9 @@ impl<S: Source> AnySource for Typed<S> {
     }
     fn replay(&self) -> Replay {
         self.replay
+    }
+    fn reads(&self, partition: &str) -> Result<bool> {
+        self.source.ask(Place::SourceStart, |source| source.reads(partition)).map_err(broken)?
     }
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         if let Err(error) = self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)) {

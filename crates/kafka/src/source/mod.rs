@@ -299,6 +299,11 @@ impl<D: Decode> Source for KafkaSource<D> {
         Ok(())
     }
 
+    fn reads(&self, partition: &str) -> Result<bool> {
+        let (_, number) = crate::position::parse_partition_name(partition)?;
+        Ok(self.options.task.as_ref().is_none_or(|task| task.has_partition(number.unsigned_abs())))
+    }
+
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         // `start` reports wrong settings.
         if self.options.check().is_ok() {

@@ -62,7 +62,7 @@ impl KafkaTaskLog {
         let mut known = self.topic.lock().unwrap_or_else(PoisonError::into_inner);
         let topic = match &mut *known {
             Some(topic) => topic,
-            none => none.insert(self.connect()?),
+            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?),
         };
         let mut shuffles = self.shuffles.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(shuffle) = shuffles.last() {
@@ -72,7 +72,8 @@ impl KafkaTaskLog {
         work(topic)
     }
 
-    fn connect(&self) -> Result<OwnTopic> {
+    /// Connects to the task's partition of one of the application's topics.
+    fn connect(&self, purpose: &'static Purpose, topic: String) -> Result<OwnTopic> {
         self.options.settings.check_sink()?;
         if self.options.brokers.trim().is_empty() {
             let what = "a cluster needs the address of a Kafka broker: `host:port`";
@@ -81,9 +82,9 @@ impl KafkaTaskLog {
         let id = self.task.id();
         let Options { brokers, settings, broker_timeout, .. } = &self.options;
         let (settings, group) = (settings.for_application(&id), self.options.offsets_group(&id));
-        let place_of = place(task_topic(&self.task.application), &self.task)?;
+        let place_of = place(topic, &self.task)?;
         let (topic, _) =
-            OwnTopic::connect(&TASK_TOPIC, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
+            OwnTopic::connect(purpose, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
         topic.create(1)?;
         Ok(topic)
     }
@@ -140,6 +141,20 @@ impl TaskLog for KafkaTaskLog {
         source.options.settings = self.options.settings.common();
         source.options.broker_timeout = self.options.broker_timeout;
         Shuffle { sink: self.sink_to(topic, Placement::ByShard { tasks: self.task.count }), source: Box::new(source) }
+    }
+
+    fn read_shuffled(
+        &self,
+        name: &str,
+        positions: &[PartitionPosition],
+        visit: &mut dyn FnMut(Shuffled) -> Result<()>,
+    ) -> Result<()> {
+        let from = decode_all(positions)?.first().map_or(0, |(.., position)| position.next);
+        self.connect(&SHUFFLE_TOPIC, self.shuffle_topic(name))?.read_all(&mut |offset, key, value| match offset >= from
+        {
+            true => visit(Shuffled { key: key.to_vec(), value: value.to_vec() }),
+            false => Ok(()),
+        })
     }
 
     fn delete_shuffled(&self, name: &str, positions: &[PartitionPosition]) -> Result<()> {

@@ -199,6 +199,15 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().divide(task)
     }
 
+    fn reads(&self, partition: &str) -> Result<bool> {
+        if self.channel.is_none() {
+            let what =
+                "a receiver cannot continue with another number of tasks, because its own positions belong to task 0";
+            return Err(Error::configuration(what));
+        }
+        self.reader().reads(partition)
+    }
+
     fn division(&self) -> Division {
         self.reader().division()
     }

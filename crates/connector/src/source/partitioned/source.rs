@@ -260,6 +260,10 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         Ok(())
     }
 
+    fn reads(&self, partition: &str) -> Result<bool> {
+        Ok(self.options.share.as_ref().is_none_or(|task| task.has_name(partition)))
+    }
+
     fn can_follow(&self) -> bool {
         true
     }

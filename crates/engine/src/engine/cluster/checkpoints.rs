@@ -102,6 +102,21 @@ impl Checkpoints {
         Stored::decode(name, &bytes)
     }
 
+    /// Refuses checkpoints of which a file is missing.
+    pub(super) fn check_files<'s>(&self, checkpoints: impl Iterator<Item = &'s Stored>) -> Result<()> {
+        let sizes: BTreeMap<PathBuf, u64> =
+            self.0.list(&mut |_| false)?.into_iter().map(|file| (file.path, file.size)).collect();
+        let mut files =
+            checkpoints.flat_map(|stored| stored.manifest.files.iter().map(|file| (&stored.objects[&file.name], file)));
+        let Some((object, _)) = files.find(|(object, file)| sizes.get(Path::new(object)) != Some(&file.bytes)) else {
+            return Ok(());
+        };
+        Err(Error::new(
+            ErrorKind::Restore,
+            format!("{} is missing or cut off. Was it deleted?", self.0.root().join(object).display()),
+        ))
+    }
+
     /// Adds the files of a checkpoint to a local store, except those that it has. `scratch` is a directory on the same file
     /// system.
     pub(super) fn fetch(&self, stored: &Stored, into: &LocalSnapshotStore, scratch: &Path) -> Result<()> {

@@ -72,6 +72,7 @@ pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Se
     let marker = path.join(RESTORING);
     delete(&path.join(TRANSFER))?;
     let mut history = TaskHistory::read(&*storage.log)?;
+    history.check_not_continued(&storage.task)?;
     let is_current = |history| {
         if settings.resources.control.goal() < Goal::Own {
             let what = format!("no other process has committed to {} yet", storage.log.describe());

@@ -66,7 +66,7 @@ impl Member {
             scratch: directory.path().join(TRANSFER).join(prefix(&journal.run)),
             run: journal.run,
             earlier_runs: Vec::new(),
-            shuffles: parts.shuffles.clone(),
+            shuffles: parts.inboxes.iter().map(|inbox| inbox.shuffle.clone()).collect(),
             stored: Vec::new(),
             unread: Vec::new(),
         };
@@ -136,7 +136,7 @@ impl Member {
     }
 
     /// Returns the first record of an application that joins, to commit with the first cursor of the sink. The state of a new
-    /// one is uploaded before. That of an existing one can be large, so it is uploaded while the application runs.
+    /// one, inherited or empty, is uploaded before. That of an existing one can be large, so it is uploaded while the application runs.
     pub(crate) fn joins(&mut self, is_new: bool) -> Result<Records> {
         if is_new && self.checkpoints.is_empty() {
             self.upload_now()?;
@@ -146,8 +146,12 @@ impl Member {
 
     /// Returns a record that belongs to no batch.
     pub(super) fn without_plan(&self) -> Records {
+        self.alone(self.record())
+    }
+
+    fn alone(&self, record: TaskRecord) -> Records {
         let mut records = Records::new();
-        records.push(Some(self.application.as_bytes()), Some(&self.record().encode()));
+        records.push(Some(self.application.as_bytes()), Some(&record.encode()));
         records
     }
 
@@ -187,7 +191,14 @@ impl Member {
             let late = |_| Err(Error::new(ErrorKind::Retry, format!("the upload takes longer than {limit:?}")));
             let named = uploaded.recv_timeout(limit).unwrap_or_else(late).and_then(|checkpoints| {
                 self.checkpoints = checkpoints;
-                outputs.append_record(self.without_plan(), Cursor { records: 0, ..cursor })
+                let finished = outputs.finish().inspect_err(|error| {
+                    tracing::warn!(%error, "some committed output is left for the next owner of the task");
+                });
+                let committed = finished.map_or(BatchTime::default(), |()| cursor.batch);
+                outputs.append_record(
+                    self.alone(TaskRecord { committed, ..self.record() }),
+                    Cursor { records: 0, ..cursor },
+                )
             });
             if let Err(error) = named {
                 tracing::warn!(%error, "the last checkpoint was not uploaded; another machine would compute some batches again");

@@ -16,6 +16,7 @@
 //! - `record` is the format of a record, and what a start finds in the log
 //! - `checkpoints` uploads and fetches checkpoints
 //! - `join` decides at a start which state counts, and makes the directory again
+//! - `rescale` makes its first state from that of an application with other tasks
 //! - `follower` computes the plans of the owner, `ownership` takes the task from it
 //! - `member` belongs to the driver: it adds records to batches, and orders uploads
 //! - `probation` finds the batch that kills every owner
@@ -36,6 +37,7 @@ mod probation;
 mod process;
 mod record;
 mod refusals;
+mod rescale;
 mod roster;
 mod running;
 mod slot;
@@ -50,6 +52,7 @@ pub(crate) use member::Member;
 pub use open::{ClusterContext, InCluster};
 pub(crate) use record::TaskRecord;
 pub(crate) use refusals::{SINK, prepare};
+pub(crate) use rescale::Predecessor;
 pub use running::RunningCluster;
 pub use state::ClusterState;
 pub use status::{ClusterStatus, MemberStatus, TaskMove, TaskStatus};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::control::Control;
 use super::placement::Policy;
 use super::process::Process;
+use super::rescale::Predecessor;
 use super::running::RunningCluster;
 use crate::engine::builder::Builder;
 use crate::engine::context::{StreamingContext, described};
@@ -25,7 +26,11 @@ use millpond_connector::guard::UserCode;
 
 /// Marks a [`Builder`] of an application in a cluster.
 #[derive(Debug)]
-pub struct InCluster(Result<ClusterStorage>);
+pub struct InCluster {
+    storage: Result<ClusterStorage>,
+    /// The id and the storage of the application to continue.
+    predecessor: Option<(String, Result<ClusterStorage>)>,
+}
 
 /// Describes the pipeline, once for each task and start.
 type Describe = dyn Fn(&Graph<'_>) -> Result<()> + Send + Sync;
@@ -57,7 +62,7 @@ impl Builder {
     /// # }
     /// ```
     pub fn cluster(self, cluster: impl IntoClusterStorage) -> Builder<InCluster> {
-        let cluster = InCluster(cluster.into_storage());
+        let cluster = InCluster { storage: cluster.into_storage(), predecessor: None };
         let Builder { settings, clock, hooks, listeners, runtime, .. } = self;
         #[cfg(feature = "console")]
         let console = self.console;
@@ -83,6 +88,30 @@ impl Builder {
 }
 
 impl Builder<InCluster> {
+    /// Continues an application that has another number of tasks, with its state, its positions and the records in its shuffles.
+    /// `cluster` is what that application had. This one needs a new id, a new directory, and at least two tasks.
+    ///
+    /// Stop all processes of the old application gracefully. The first start of this one then ends it for good, and divides its
+    /// state. Keep the call in all processes until every task has started. Readers of the output see every result once.
+    ///
+    /// A task fails, before anything is changed, if the old application still runs, or has a source or state that cannot be
+    /// divided. The error says what to do. An `ObjectSink` needs a new prefix.
+    ///
+    /// ```
+    /// # use millpond::{Builder, InCluster, StreamingContext};
+    /// # use millpond_connector::cluster::ClusterStorage;
+    /// # fn f(eight_tasks: ClusterStorage, sixteen_tasks: ClusterStorage) -> Builder<InCluster> {
+    /// StreamingContext::builder("word-count-16")
+    ///     .directory("/var/cache/word-count-16")
+    ///     .cluster(sixteen_tasks)
+    ///     .rescale_from("word-count", eight_tasks)
+    /// # }
+    /// ```
+    pub fn rescale_from(mut self, application: impl Into<String>, cluster: impl IntoClusterStorage) -> Self {
+        self.cluster.predecessor = Some((application.into(), cluster.into_storage()));
+        self
+    }
+
     /// Checks the pipeline. `describe` runs once for each task that this process starts, so it may not give away what it has captured:
     /// clone it inside.
     ///
@@ -109,7 +138,7 @@ impl Builder<InCluster> {
     /// - [`Configuration`](millpond_connector::ErrorKind::Configuration) if a setting or name is invalid, or if an operator would see only the records of
     ///   one task. The message names the operator, and the line to add.
     pub fn open(self, describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static) -> Result<ClusterContext> {
-        let Builder { settings, clock, hooks, listeners, cluster: InCluster(storage), .. } = self;
+        let Builder { settings, clock, hooks, listeners, cluster: InCluster { storage, predecessor }, .. } = self;
         let storage = storage?;
         settings.validate()?;
         directory::path_of(&settings)?;
@@ -134,11 +163,22 @@ impl Builder<InCluster> {
                 "from_savepoint: a savepoint has the state of one task, and this application has several",
             ));
         }
+        let mut resources = Resources::shared(&settings)?;
+        if let Some((application, before)) = predecessor {
+            let before = before?;
+            if count == 1 || application == settings.application || !(1..=shards).contains(&before.count) {
+                return Err(Error::configuration(format!(
+                    "rescale_from(\"{application}\", ..): this application needs another id than that one, and 2 to {shards} tasks. \
+                     That one has 1 to {shards}"
+                )));
+            }
+            resources.predecessor = Some(Arc::new(Predecessor::new(&application, before)));
+        }
         let mut tasks = Tasks {
             policy: Policy::default(),
             readable: Vec::new(),
             sharded: Vec::new(),
-            resources: Resources::shared(&settings)?,
+            resources,
             clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
             listeners: listeners
                 .into_iter()

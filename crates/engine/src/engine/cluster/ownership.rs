@@ -47,6 +47,7 @@ impl Member {
         let own = outputs.cursors_of(true, starts, |sink| outputs.is_for_records(sink))?;
         let own = outputs.without_taken_over(own, &journal.manifest, settings);
         let history = TaskHistory::read_final(&*self.storage.log)?;
+        history.check_not_continued(&self.storage.task)?;
         match self.copy {
             Some(_) => self.complete_copy(&history, journal, settings)?,
             None => self.check_newest(&history, &journal.runs)?,

@@ -2,13 +2,14 @@
 
 use super::checkpoints::batch_of;
 use millpond_connector::bytes::{Reader, Writer};
-use millpond_connector::cluster::TaskLog;
-use millpond_connector::error::Result;
+use millpond_connector::cluster::{Task, TaskLog};
+use millpond_connector::error::{Error, Result};
 use millpond_connector::log::{BatchPlan, LogEntry};
 use millpond_connector::time::BatchTime;
 
-/// Version 1 had no epoch, committed batch or digest.
-const VERSION: u32 = 2;
+/// Version 1 had no epoch, committed batch or digest. Only a record with a successor has version 3, so that older programs can run
+/// beside this one.
+const VERSION: u32 = 3;
 
 /// What a process tells its successors. Each record contains everything but the plans, so the newest one is enough.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,12 +19,15 @@ pub(crate) struct TaskRecord {
     pub(crate) run: [u8; 16],
     /// Rises with each owner.
     pub(crate) epoch: u64,
-    /// A batch that all sinks had committed before. Those on other servers commit after the record (CL18).
+    /// A batch that all sinks had committed before. Those on other servers commit after the record (CL18). In the last record of a
+    /// graceful stop it is the last batch, if the sinks have left nothing for later.
     pub(crate) committed: BatchTime,
     /// Of the program and its output up to the plan; 0 if unknown.
     pub(crate) digest: u64,
     /// The uploaded checkpoints, oldest first. None if the state has not been uploaded yet.
     pub(crate) checkpoints: Vec<String>,
+    /// The application that continues this one, which has ended for good.
+    pub(crate) successor: Option<String>,
     /// The plan of the batch that the record was committed with. A process that takes over writes a record without one.
     pub(crate) plan: Option<BatchPlan>,
 }
@@ -31,13 +35,14 @@ pub(crate) struct TaskRecord {
 impl TaskRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::new();
-        out.u32(VERSION);
+        out.u32(if self.successor.is_some() { VERSION } else { 2 });
         out.fixed(&self.deployment);
         out.fixed(&self.run);
         out.u64(self.epoch);
         out.u64(self.committed.as_ms());
         out.u64(self.digest);
         out.list(&self.checkpoints, |out, name| out.text(name));
+        self.successor.iter().for_each(|successor| out.text(successor));
         if let Some(plan) = &self.plan {
             out.rest(&LogEntry::Plan(plan.clone()).encode());
         }
@@ -56,6 +61,7 @@ impl TaskRecord {
         let (epoch, committed, digest) =
             if version == 1 { (0, 0, 0) } else { (bytes.u64()?, bytes.u64()?, bytes.u64()?) };
         let checkpoints = bytes.list(Reader::text)?;
+        let successor = (version == VERSION).then(|| bytes.text()).transpose()?;
         let plan = match bytes.rest() {
             [] => None,
             rest => match LogEntry::decode(PLAN, rest)? {
@@ -63,7 +69,16 @@ impl TaskRecord {
                 _ => None,
             },
         };
-        Ok(TaskRecord { deployment, run, epoch, committed: BatchTime::from_ms(committed), digest, checkpoints, plan })
+        Ok(TaskRecord {
+            deployment,
+            run,
+            epoch,
+            committed: BatchTime::from_ms(committed),
+            digest,
+            checkpoints,
+            successor,
+            plan,
+        })
     }
 }
 
@@ -112,6 +127,15 @@ impl TaskHistory {
         Ok(())
     }
 
+    /// Refuses to run a task that another application has continued.
+    pub(crate) fn check_not_continued(&self, task: &Task) -> Result<()> {
+        let Some(successor) = self.newest.as_ref().and_then(|newest| newest.successor.as_ref()) else { return Ok(()) };
+        Err(Error::configuration(format!(
+            "application `{successor}` has continued {task}, which cannot run again. To go back, start a third one that rescales from \
+             `{successor}`"
+        )))
+    }
+
     /// Returns the newest planned batch and the hash over all plans up to it.
     pub(crate) fn end(&self) -> Option<(BatchTime, u64)> {
         self.plans.last().map(|(_, plan)| (plan.last, plan.chain))
@@ -155,7 +179,8 @@ mod tests {
 
     #[test]
     fn a_record_comes_back_as_written_and_cut_or_newer_ones_are_errors() {
-        for record in [record(None), TaskRecord { epoch: 3, digest: 4, ..record(Some(7)) }] {
+        let sealed = TaskRecord { successor: Some("more".into()), ..record(None) };
+        for record in [record(None), sealed, TaskRecord { epoch: 3, digest: 4, ..record(Some(7)) }] {
             assert_eq!(TaskRecord::decode(&record.encode()).ok(), Some(record));
         }
         let whole = record(None).encode();

@@ -3,10 +3,10 @@
 use millpond_state::{KeyBytes, hash};
 
 use crate::rdd::{Key, Value};
-use crate::stream::DStream;
 use crate::stream::scope::Scope;
 use crate::stream::shuffle::{Boxed, encode_to_shard};
-use millpond_connector::cluster::{SHARDS, Shuffle, task_of_shard};
+use crate::stream::{DStream, Route};
+use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, task_of_shard};
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::source::{RowEdit, TableChange, TableEdit};
@@ -58,6 +58,9 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
             TableEdit::RemoveOlder(_) => first_shards.iter().try_for_each(|shard| encode_to_shard(*shard, edit, out)),
         },
     );
-    graph.add_shuffle(name);
-    graph.add_stream(name, source).try_map(|record| codec::decode(&record.value)).in_scope(Scope::WholeKeys)
+    let route = |record: &Shuffled| match codec::decode(&record.value) {
+        Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
+        _ => Route::ByShard,
+    };
+    graph.add_shuffle(name, source, route).try_map(|record| codec::decode(&record.value)).in_scope(Scope::WholeKeys)
 }

@@ -106,6 +106,13 @@ impl Progress {
     /// Adds the state of the part `name` to a graph.
     pub(super) fn register(graph: &Graph<'_>, name: &str) -> Arc<Stateful<Progress>> {
         let state = Stateful::new::<(u8, u32)>(format!("{name}/progress").into(), "watermark");
+        // Other tasks have other partitions and writers. The watermark stays until all of them have reported.
+        state.divide.get_or_init(|| {
+            |progress: &mut Progress, _| {
+                let combined = Combined { watermark_ms: progress.combined.watermark_ms, ..Combined::default() };
+                *progress = Progress { inputs: BTreeMap::new(), combined };
+            }
+        });
         graph.add_operator(state.clone());
         state
     }

@@ -21,13 +21,21 @@ use crate::rdd::{Compute, Key, Out, Rdd, RddEnv};
 use crate::stream::scope::{Scope, task_of_key};
 use crate::stream::shuffle::{Boxed, decode_key, encode_by_key, encode_to_shard};
 use crate::stream::state::Salts;
-use crate::stream::{BatchRun, DStream};
+use crate::stream::{BatchRun, DStream, Route};
 
 /// The value of a record in the topic.
 #[derive(Serialize, Deserialize)]
 enum Sent<V> {
     Record { time_ms: u64, value: V },
     Report { writer: u32, report: Report },
+}
+
+/// Reports name their writers, so other tasks have no use for them.
+fn route(record: &Shuffled) -> Route {
+    match codec::take(&mut record.value.as_slice()) {
+        Some(Sent::<()>::Report { .. }) => Route::Nowhere,
+        _ => Route::ByShard,
+    }
 }
 
 impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, (K, V)> {
@@ -102,7 +110,6 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
             },
         );
 
-        graph.add_shuffle(name);
         let origin = Origin::reported(&graph, name, InputKind::Shuffle { tasks });
         let of_reports = origin.source.clone();
         let decode = move |record: &Shuffled| {
@@ -111,9 +118,10 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
                 Sent::Report { writer, report } => Sent::Report { writer, report },
             })
         };
-        let received: DStream<'g, (u64, T)> = graph.add_stream(name, source).apply("times", move |parent, _, run| {
-            Ok(Rdd::new(run.env.clone(), ReceivedRdd { parent, decode, reading: (of_reports.reading)(run)? }))
-        });
+        let received: DStream<'g, (u64, T)> =
+            graph.add_shuffle(name, source, route).apply("times", move |parent, _, run| {
+                Ok(Rdd::new(run.env.clone(), ReceivedRdd { parent, decode, reading: (of_reports.reading)(run)? }))
+            });
         let origins = if graph.is_elsewhere(&scope) { Vec::new() } else { vec![origin] };
         EventStream { records: received.in_scope(scope), origins, lates: None }
     }

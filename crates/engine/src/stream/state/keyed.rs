@@ -20,7 +20,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 const TIMES: &str = "/times";
 
 /// Suffix of the operator's name for the timers of its keys.
-const TIMERS: &str = "/timers";
+pub(super) const TIMERS: &str = "/timers";
 
 /// Suffix of the operator's kind if its states are stored with their times.
 pub(crate) const TIMED: &str = ", timeout";

@@ -13,7 +13,7 @@ mod times;
 use millpond_connector::codec;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use millpond_state::{Operator, OperatorSpec, PartitionGuard, StateStore};
 
@@ -39,6 +39,10 @@ pub(crate) trait AnyOperator: Send + Sync {
     fn close(&self);
     /// Sets the schema version of the state's type (a boxed [`SchemaStep`]). Returns false if the type does not match.
     fn set_schema(&self, step: Box<dyn Any>) -> bool;
+    /// Adapts the rows that are stored by partition to a task that has inherited them. `is_own` accepts the hashes of its keys.
+    fn divide(&self, _store: &StateStore, _is_own: IsOwn<'_>) -> Result<()> {
+        Ok(())
+    }
     /// Sets a timeout. Returns the reason if the operator cannot have one.
     fn set_timeout(&self, _timeout_ms: u64) -> Result<(), String> {
         Err("it has no timeouts: only map_with_state has".into())
@@ -61,6 +65,14 @@ pub(crate) trait AnyOperator: Send + Sync {
     }
 }
 
+/// Returns whether the key with a hash belongs to this task.
+pub(crate) type IsOwn<'a> = &'a dyn Fn(u64) -> bool;
+
+/// Returns whether a stored operator has rows for each partition, such as a schedule or panes, instead of a row for each key.
+pub(crate) fn is_by_partition(stored: &str) -> bool {
+    stored.contains('/') && !stored.ends_with(keyed::TIMERS)
+}
+
 /// Adds a version and a migration to an operator's spec.
 pub(crate) type Step<V> = Box<dyn Fn(OperatorSpec<V>) -> OperatorSpec<V> + Send + Sync>;
 
@@ -71,6 +83,8 @@ pub(crate) struct Stateful<V> {
     /// Adds the type of its keys to a spec.
     keys: fn(OperatorSpec<V>) -> OperatorSpec<V>,
     schema: Mutex<Option<Step<V>>>,
+    /// Adapts a row in [`AnyOperator::divide`].
+    pub(crate) divide: OnceLock<fn(&mut V, IsOwn<'_>)>,
     access: Arc<Access>,
     open: RwLock<Option<Operator<V>>>,
 }
@@ -84,6 +98,7 @@ impl<V: Value> Stateful<V> {
             kind,
             keys,
             schema: Mutex::default(),
+            divide: OnceLock::new(),
             access: Arc::default(),
             open: RwLock::default(),
         })
@@ -113,6 +128,21 @@ impl<V: Value> AnyOperator for Stateful<V> {
 
     fn close(&self) {
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    fn divide(&self, store: &StateStore, is_own: IsOwn<'_>) -> Result<()> {
+        let Some(divide) = self.divide.get() else { return Ok(()) };
+        self.open(store)?;
+        let operator = self.operator()?;
+        self.close();
+        (0..store.options().partitions).try_for_each(|partition| {
+            let mut rows = operator.partition(partition);
+            rows.visit_all(|row| {
+                row.get_mut().iter_mut().for_each(|row| divide(row, is_own));
+                Ok::<_, Error>(())
+            })?;
+            Ok(rows.commit_task()?)
+        })
     }
 
     fn set_schema(&self, step: Box<dyn Any>) -> bool {

@@ -40,6 +40,10 @@ where
 {
     type Output = (K, V);
 
+    fn hash_of((key, _): &(K, V)) -> Option<u64> {
+        millpond_state::hash::hash_of(key).ok()
+    }
+
     fn slide(
         &self,
         panes: &mut Panes<(K, V)>,

@@ -24,6 +24,7 @@ use std::time::Duration;
 use run::Place;
 
 use super::DStream;
+use super::scope::Scope;
 use super::state::{Stateful, WindowValues};
 use crate::rdd::{Key, Value};
 
@@ -70,6 +71,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         T: Value,
     {
         let place = self.place(name, "window", length, slide);
+        if self.scope == Scope::Gathered {
+            self.graph.with_parts(|parts| parts.gathered.push(name.to_owned()));
+        }
         let scope = self.scope.clone();
         let spread = self.apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
         run::stream(spread, place, records::AsTheyAre).in_scope(scope)

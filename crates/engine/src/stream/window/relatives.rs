@@ -126,6 +126,10 @@ struct Groups;
 impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
     type Output = (K, Vec<V>);
 
+    fn hash_of((key, _): &(K, Vec<V>)) -> Option<u64> {
+        millpond_state::hash::hash_of(key).ok()
+    }
+
     fn slide(
         &self,
         panes: &mut Panes<(K, Vec<V>)>,

@@ -27,6 +27,11 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
         Ok(UNGROUPED)
     }
 
+    /// Returns the hash of a record's key, if it has one.
+    fn hash_of(_: &T) -> Option<u64> {
+        None
+    }
+
     /// Outputs the window of the batches after `start_ms` up to `end_ms`, and deletes the panes that have left it.
     /// Returns additional changes to stage, if any.
     fn slide(
@@ -62,6 +67,13 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
 ) -> DStream<'g, W::Output> {
     let Place { name, kind, window_ms } = place;
     let panes = Stateful::<Row<T>>::new::<(u64, u32, u32)>(format!("{name}/panes").into(), kind);
+    panes.divide.get_or_init(|| {
+        |row, is_own| {
+            if let Row::Chunk(records) = row {
+                records.retain(|record| W::hash_of(record).is_none_or(is_own));
+            }
+        }
+    });
     parent.graph.add_operator(panes.clone());
     let asked = parent.graph.next_memo();
     let parent_slide_ms = parent.slide_ms;

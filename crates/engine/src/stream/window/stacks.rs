@@ -59,6 +59,10 @@ where
         Ok(1 + (hash::hash_of(key)? >> 40) as u32 % GROUPS)
     }
 
+    fn hash_of((key, _): &(K, Option<V>)) -> Option<u64> {
+        hash::hash_of(key).ok()
+    }
+
     fn slide(
         &self,
         panes: &mut Panes<(K, Option<V>)>,
