@@ -13,6 +13,8 @@ use millpond_connector::{Error, ErrorKind, Result, controls};
 const QUICK_PRODUCERS: usize = 4;
 /// Time after which no further one asks. librdkafka lets the first one ask again after half a second.
 const QUICK_LIMIT: Duration = Duration::from_millis(250);
+/// Time after which the first one may be about to ask again.
+const REPEAT_LIMIT: Duration = Duration::from_millis(400);
 
 /// Returns a producer that has fenced every earlier one of its id. `new` creates producers. If the last transaction of an
 /// earlier one is open, several ask one after the other, which is faster than one that asks again.
@@ -30,6 +32,8 @@ pub(crate) fn fence(
         }
         let mut producer = new()?;
         match producer.init(limit, is_quick) {
+            // The broker was slow. An earlier producer may have asked again meanwhile, and fenced this one.
+            Ok(true) if !answered.is_empty() && cluster.now() - since >= REPEAT_LIMIT => {}
             Ok(true) => return Ok(Ok(producer)),
             Ok(false) => answered.push(producer),
             Err(failure) => return Ok(Err(failure)),
