@@ -81,5 +81,8 @@ struct MalformedRecords;
 #[doc = include_str!("../docs/how-to/personal-data.md")]
 struct PersonalData;
 
+#[doc = include_str!("../docs/how-to/rescale.md")]
+struct Rescale;
+
 #[doc = include_str!("first_guesses.md")]
 struct FirstGuesses;
