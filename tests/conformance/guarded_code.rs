@@ -71,9 +71,7 @@ fn what_is_kept_of_the_program_stands_behind_the_guard() {
         for line in code.lines().filter(is_field) {
             // A source within a source, whose own methods are called through the guard.
             let is_nested = path == "local/src/receiver/through.rs" && line.contains("reader: ");
-            // A parameter of `add_shuffle`, which passes it to `add_stream`. That puts it behind the guard.
-            let is_passed_on = path == "engine/src/stream/inbox.rs" && line.starts_with("        source: ");
-            let is_guarded = is_nested || is_passed_on || line.contains("UserCode<") || line.contains("Fn(");
+            let is_guarded = is_nested || line.contains("UserCode<") || line.contains("Fn(");
             assert!(is_guarded || !traits.iter().any(|name| line.contains(name)), "{path}: not UserCode: {line}");
         }
         for function in code.split("pub fn ").skip(1) {

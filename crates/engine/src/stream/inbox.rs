@@ -129,7 +129,7 @@ impl<'g> Graph<'g> {
     pub(super) fn add_shuffle(
         &self,
         name: &str,
-        source: Box<dyn Source<Item = Shuffled>>,
+        source: impl Source<Item = Shuffled>,
         route: fn(&Shuffled) -> Route,
     ) -> DStream<'g, Shuffled> {
         let inbox =
