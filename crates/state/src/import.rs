@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use crate::bulk_load::BulkLoad;
 use crate::error::{Error, ErrorKind, Result};
-use crate::migrate::FILE_BYTES;
 use crate::reader::StateReader;
 use crate::snapshot::OperatorRecord;
 use crate::store::{StateStore, lock};
@@ -44,20 +44,15 @@ impl StateStore {
             if known.is_none() {
                 shared.database.create_operator(operator)?;
             }
-            let (mut files, mut file) = (Vec::new(), shared.database.table_file(shared.spill_file()));
+            let mut load = BulkLoad::new(shared);
             for Range { start, end } in shards {
                 from.database.scan(operator, &start.to_be_bytes(), Some(end.to_be_bytes().into()), |key, stored| {
-                    file.put(key, Some(stored))?;
+                    load.put(key, stored)?;
                     keys += 1;
-                    if file.file_bytes() >= FILE_BYTES {
-                        let next = shared.database.table_file(shared.spill_file());
-                        files.extend(std::mem::replace(&mut file, next).finish()?);
-                    }
                     Ok::<_, Error>(true)
                 })?;
             }
-            files.extend(file.finish()?);
-            shared.database.ingest(operator, files)
+            load.ingest(operator)
         };
         shared.guard(copy())?;
         lock(&self.inner.disk).keys.insert(operator.to_owned(), keys);

@@ -63,6 +63,7 @@
 //! # }
 //! ```
 
+mod bulk_load;
 mod checkpoint;
 pub mod conformance;
 mod database;

@@ -3,13 +3,11 @@
 //! again from the old snapshot.
 
 use crate::StateValue;
+use crate::bulk_load::BulkLoad;
 use crate::error::{Error, Result};
 use crate::rows::{encode_stored, split_stored};
 use crate::shared::Shared;
 use millpond_connector::codec;
-
-/// Size in bytes at which a new table file is started.
-pub(crate) const FILE_BYTES: u64 = 64 << 20;
 
 pub(crate) fn migrate<V: StateValue>(
     shared: &Shared,
@@ -18,8 +16,7 @@ pub(crate) fn migrate<V: StateValue>(
     to: u32,
     convert: &dyn Fn(&[u8]) -> Result<V>,
 ) -> Result<()> {
-    let mut files = Vec::new();
-    let mut file = shared.database.table_file(shared.spill_file());
+    let mut load = BulkLoad::new(shared);
     let mut migrated = Vec::new();
     let mut rows = 0_u64;
     shared.database.scan(operator, &[], None, |key, stored| -> Result<bool> {
@@ -36,16 +33,11 @@ pub(crate) fn migrate<V: StateValue>(
             codec::check_bytes_round_trip::<V>(split_stored(&migrated)?.1)
                 .map_err(|error| error.context(format_args!("operator `{operator}`")))?;
         }
-        file.put(key, Some(&migrated))?;
+        load.put(key, &migrated)?;
         rows += 1;
-        if file.file_bytes() >= FILE_BYTES {
-            let next = shared.database.table_file(shared.spill_file());
-            files.extend(std::mem::replace(&mut file, next).finish()?);
-        }
         Ok(true)
     })?;
-    files.extend(file.finish()?);
-    shared.database.ingest(operator, files)?;
+    load.ingest(operator)?;
     tracing::info!(operator, from, to, rows, "migrated stored values");
     Ok(())
 }
