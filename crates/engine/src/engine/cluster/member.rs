@@ -146,13 +146,7 @@ impl Member {
 
     /// Returns a record that belongs to no batch.
     pub(super) fn without_plan(&self) -> Records {
-        self.alone(self.record())
-    }
-
-    fn alone(&self, record: TaskRecord) -> Records {
-        let mut records = Records::new();
-        records.push(Some(self.application.as_bytes()), Some(&record.encode()));
-        records
+        self.record().alone(&self.application)
     }
 
     /// Returns the digest of a record, from that of the output.
@@ -173,7 +167,7 @@ impl Member {
         for plan in plans.filter(|plan| plan.last > self.recorded && plan.last <= batch) {
             let digest = if plan.last == batch { self.digest(output) } else { 0 };
             let record = TaskRecord { committed, digest, plan: Some(plan.clone()), ..self.record() };
-            records.push(Some(self.application.as_bytes()), Some(&record.encode()));
+            record.push_to(&mut records, &self.application);
         }
         if !records.is_empty() {
             self.recorded = batch;
@@ -195,10 +189,8 @@ impl Member {
                     tracing::warn!(%error, "some committed output is left for the next owner of the task");
                 });
                 let committed = finished.map_or(BatchTime::default(), |()| cursor.batch);
-                outputs.append_record(
-                    self.alone(TaskRecord { committed, ..self.record() }),
-                    Cursor { records: 0, ..cursor },
-                )
+                let record = TaskRecord { committed, ..self.record() };
+                outputs.append_record(record.alone(&self.application), Cursor { records: 0, ..cursor })
             });
             if let Err(error) = named {
                 tracing::warn!(%error, "the last checkpoint was not uploaded; another machine would compute some batches again");

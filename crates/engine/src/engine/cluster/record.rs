@@ -5,6 +5,7 @@ use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::cluster::{Task, TaskLog};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::{BatchPlan, LogEntry};
+use millpond_connector::sink::Records;
 use millpond_connector::time::BatchTime;
 
 /// Version 1 had no epoch, committed batch or digest. Only a record with a successor has version 3, so that older programs can run
@@ -33,6 +34,18 @@ pub(crate) struct TaskRecord {
 }
 
 impl TaskRecord {
+    /// Appends the record to the output for the task log. Its key is the id of the task.
+    pub(crate) fn push_to(&self, records: &mut Records, task_id: &str) {
+        records.push(Some(task_id.as_bytes()), Some(&self.encode()));
+    }
+
+    /// Returns output that has only this record.
+    pub(crate) fn alone(&self, task_id: &str) -> Records {
+        let mut records = Records::new();
+        self.push_to(&mut records, task_id);
+        records
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::new();
         out.u32(if self.successor.is_some() { VERSION } else { 2 });

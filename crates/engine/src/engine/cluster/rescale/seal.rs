@@ -11,7 +11,7 @@ use crate::engine::cluster::record::{TaskHistory, TaskRecord};
 use crate::engine::manifest::Manifest;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::sink::{Cursor, Records, SinkStart};
+use millpond_connector::sink::{Cursor, SinkStart};
 
 /// The run of a seal. No process has it, so one that still runs the task notices that it was replaced.
 const RUN: [u8; 16] = [0; 16];
@@ -43,10 +43,8 @@ pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Re
     let (old, newest) = ended(storage, TaskHistory::read_final(&*storage.log)?, successor)?;
     if !old.is_sealed {
         let record = TaskRecord { run: RUN, successor: Some(successor.to_owned()), ..newest };
-        let mut records = Records::new();
-        records.push(Some(start.application.as_bytes()), Some(&record.encode()));
         let committed = sink.begin(cursor.batch, &[]).and_then(|()| {
-            sink.write(cursor.batch, records)?;
+            sink.write(cursor.batch, record.alone(&start.application))?;
             sink.prepare(&Cursor { records: 0, ..cursor })?;
             sink.commit()
         });
