@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;
@@ -16,7 +15,7 @@ use millpond_testkit::{CollectingSink, Collection};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-use crate::support::LIMIT;
+use crate::support::{LIMIT, until};
 use crate::task_times::{Click, Clicks};
 
 const KEYS: u64 = 40;
@@ -117,25 +116,17 @@ impl Application {
     }
 }
 
-fn wait(what: &str, is_done: impl Fn() -> bool) {
-    let since = Instant::now();
-    while !is_done() {
-        assert!(since.elapsed() < LIMIT, "waited for {what}");
-        std::thread::sleep(milliseconds(10));
-    }
-}
-
 /// Runs an application, and stops it while records are on their way to all tasks but the last.
 fn stopped(count: u32, pipeline: Pipeline) -> Application {
     let old = Application::new(count, pipeline);
     let (others, last) = ((count > 1).then(|| old.start(0..count - 1, "one")), old.start(count - 1..count, "two"));
     old.write(1);
-    wait("the first clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 == KEYS);
+    until("the first clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 == KEYS);
     others.into_iter().for_each(|others| others.stop_gracefully().unwrap());
     let read = || last.tasks()[&(count - 1)].progress().records;
     let before = read();
     old.write(2);
-    wait("further clicks", || read() > before + KEYS / PARTITIONS);
+    until("further clicks", || read() > before + KEYS / PARTITIONS);
     last.stop_gracefully().unwrap();
     old
 }
@@ -148,9 +139,9 @@ fn continued(old: &Application, count: u32) -> Application {
     let running = new.start_all("three");
     new.write(HOUR);
     let numbered = || [old.output::<(u64, u64, u64)>("numbered"), new.output("numbered")].concat();
-    wait("all clicks", || numbered().len() as u64 >= 4 * KEYS);
-    wait("the total", || new.output::<((), u64)>("totals").last().is_some_and(|(_, total)| *total >= 4 * KEYS));
-    wait("the first hour", || new.output::<(u64, u64, u64)>("per-hour").len() as u64 >= KEYS);
+    until("all clicks", || numbered().len() as u64 >= 4 * KEYS);
+    until("the total", || new.output::<((), u64)>("totals").last().is_some_and(|(_, total)| *total >= 4 * KEYS));
+    until("the first hour", || new.output::<(u64, u64, u64)>("per-hour").len() as u64 >= KEYS);
     running.stop_gracefully().unwrap();
 
     let (mut numbered, mut per_hour) = (numbered(), new.output::<(u64, u64, u64)>("per-hour"));
@@ -180,7 +171,7 @@ fn tasks_are_divided_inside_of_their_partitions_and_the_old_ones_cannot_run_agai
     let running = new.start_all("three");
     let recent = || new.output::<(u64, u64)>("recent-out").into_iter().collect::<BTreeMap<_, _>>();
     // Later tasks overwrite earlier ones here, so a key that two of them have shows its old count in one.
-    wait("a slide", || recent() == (0..KEYS).map(|key| (key, 4)).collect());
+    until("a slide", || recent() == (0..KEYS).map(|key| (key, 4)).collect());
     running.stop_gracefully().unwrap();
 
     let error = old.refusal();
@@ -195,7 +186,7 @@ fn a_refusal_leaves_the_old_application_as_it_was() {
     assert!(old.successor(4).refusal().contains("has never run"));
     let running = old.start_all("one");
     old.write(1);
-    wait("the clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 == KEYS);
+    until("the clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 == KEYS);
     let error = old.successor(4).refusal();
     assert!(error.contains("still runs, or was not stopped gracefully"), "{error}");
     running.stop_gracefully().unwrap();
@@ -285,7 +276,7 @@ fn state_that_each_task_has_for_itself_is_refused() {
     });
     let running = old.start_all("one");
     old.write(1);
-    wait("the clicks", || old.output::<Click>("out").len() as u64 == KEYS);
+    until("the clicks", || old.output::<Click>("out").len() as u64 == KEYS);
     running.stop_gracefully().unwrap();
     let error = old.successor(4).refusal();
     assert!(error.contains("the state of `own` cannot be divided"), "{error}");

@@ -1,7 +1,7 @@
 //! Runs given batches through a pipeline on a manual clock, and returns the output of each batch.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millpond::source::{Queue, QueueSource};
 use millpond::{BatchTime, Builder, DStream, Graph, Result, Running, StreamingContext};
@@ -143,4 +143,13 @@ pub(crate) fn keyed(text: &str) -> Vec<Vec<(String, i64)>> {
     };
     let batch = |batch: &str| batch.split_whitespace().filter(|text| *text != "·").map(pair).collect();
     sorted(text.split('|').map(batch).collect())
+}
+
+/// Waits until a condition holds. Panics after [`LIMIT`].
+pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let since = Instant::now();
+    while !holds() {
+        assert!(since.elapsed() < LIMIT, "waited for {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Instant;
 
 use millpond::prelude::*;
 use millpond::sink::{Sink, SinkStart};
@@ -12,16 +11,8 @@ use millpond_connector::cluster::{ClusterStorage, MemberSettings};
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 
-use crate::support::LIMIT;
+use crate::support::{LIMIT, until};
 use crate::tasks::{TASKS, WordCount, await_shares};
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let since = Instant::now();
-    while !holds() {
-        assert!(since.elapsed() < LIMIT, "waited for {what}");
-        std::thread::sleep(milliseconds(5));
-    }
-}
 
 /// A process that is only slow must not count as dead here.
 fn member(address: &str) -> MemberSettings {

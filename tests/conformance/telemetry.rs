@@ -128,14 +128,6 @@ impl Source for Stuck {
     fn release(&mut self, _: BatchTime) {}
 }
 
-fn wait(what: &str, condition: impl Fn() -> bool) {
-    let deadline = std::time::Instant::now() + LIMIT;
-    while !condition() {
-        assert!(std::time::Instant::now() < deadline, "{what} did not come");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// Returns the kind and the label of each metric in the table of the operators' manual.
 fn documented() -> BTreeMap<String, (String, String)> {
     let text = include_str!("../../docs/metrics.md");
@@ -223,35 +215,35 @@ fn metrics_and_spans_are_those_that_the_manual_names() {
         assert!(first.contains(series), "no {series} in {first}");
     }
     let get = |name: &str, label: &str| Page::of(&running).get(name, label);
-    wait("the error of the receiver", || get("millpond_source_errors_total", "source=\"silent\"") == 1.0);
+    until("the error of the receiver", || get("millpond_source_errors_total", "source=\"silent\"") == 1.0);
     assert_eq!(get("millpond_unreadable_partitions", "source=\"stuck\""), 2.0);
-    wait("the lag", || get("millpond_lag_records", "source=\"stuck\"") == 7.0);
-    wait("its age", || get("millpond_lag_seconds", "source=\"stuck\"") > 0.0);
+    until("the lag", || get("millpond_lag_records", "source=\"stuck\"") == 7.0);
+    until("its age", || get("millpond_lag_seconds", "source=\"stuck\"") > 0.0);
     queue.push((10..500).collect());
-    wait("records", || get("millpond_records_total", "source=\"numbers\"") == 490.0);
+    until("records", || get("millpond_records_total", "source=\"numbers\"") == 490.0);
     queue.push((1..2).chain(10..99).collect());
-    wait("a task that is tried again", || get("millpond_task_retries_total", "") >= 1.0);
+    until("a task that is tried again", || get("millpond_task_retries_total", "") >= 1.0);
     queue.push((2..3).chain(10..99).collect());
-    wait("a task that is started twice", || get("millpond_speculative_tasks_total", "") >= 1.0);
+    until("a task that is started twice", || get("millpond_speculative_tasks_total", "") >= 1.0);
     collection.fail_next_commit("sums-out");
     queue.push(vec![20]);
-    wait("a recovery", || get("millpond_recoveries_total", "") == 1.0);
-    wait("checkpoints", || get("millpond_checkpoint_duration_seconds_count", "") >= 2.0);
-    wait("a rate", || {
+    until("a recovery", || get("millpond_recoveries_total", "") == 1.0);
+    until("checkpoints", || get("millpond_checkpoint_duration_seconds_count", "") >= 2.0);
+    until("a rate", || {
         let rate = get("millpond_rate_limit_records_per_second", "source=\"numbers\"");
         rate.is_finite() && rate > 0.0 || {
             queue.push((10..500).collect());
             false
         }
     });
-    wait("event time", || get("millpond_watermark_timestamp_seconds", "operator=\"newest-click\"") >= 1.0);
-    wait("the awaited partition", || get("millpond_watermark_waits_for_partition", "partition=\"click-time\"") >= 1.0);
+    until("event time", || get("millpond_watermark_timestamp_seconds", "operator=\"newest-click\"") >= 1.0);
+    until("the awaited partition", || get("millpond_watermark_waits_for_partition", "partition=\"click-time\"") >= 1.0);
     assert_eq!(get("millpond_late_records_total", "operator=\"newest-click\""), 0.0);
     for cursor in ["planned", "committed", "checkpoint"] {
-        wait(cursor, || get("millpond_cursor_timestamp_seconds", &format!("cursor=\"{cursor}\"")) > 1.6e9);
+        until(cursor, || get("millpond_cursor_timestamp_seconds", &format!("cursor=\"{cursor}\"")) > 1.6e9);
     }
-    wait("state", || get("millpond_state_memory_bytes", "") > 0.0);
-    wait("keys", || get("millpond_state_keys", "operator=\"sums\"") == 3.0);
+    until("state", || get("millpond_state_memory_bytes", "") > 0.0);
+    until("keys", || get("millpond_state_keys", "operator=\"sums\"") == 3.0);
     assert!(get("millpond_disk_free_bytes", "") > 0.0);
     // Of one moment, because batches go on.
     let page = Page::of(&running);
@@ -263,7 +255,7 @@ fn metrics_and_spans_are_those_that_the_manual_names() {
     }
     assert!(get("millpond_operator_duration_seconds_sum", "operator=\"sums\"") > 0.0);
     assert!(get("millpond_sink_duration_seconds_sum", "sink=\"sums-out\"") > 0.0);
-    wait("batches", || get("millpond_batches_total", "outcome=\"committed\"") >= 5.0);
+    until("batches", || get("millpond_batches_total", "outcome=\"committed\"") >= 5.0);
 
     // Another context in the same process has metrics of its own.
     let beside = StreamingContext::builder("beside").directory(place.path().join("beside")).open(|graph| {
