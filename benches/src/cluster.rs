@@ -25,7 +25,7 @@ pub(crate) fn start() -> Result<KafkaBroker, Failure> {
     start_with(PARTITIONS as u32)
 }
 
-/// Like [`start`], with so many partitions of the input.
+/// Like [`start`], with another number of input partitions.
 pub(crate) fn start_with(partitions: u32) -> Result<KafkaBroker, Failure> {
     let broker = KafkaBroker::builder().heap_limit_mib(1024).start()?;
     broker.create_topic(INPUT, partitions, &[])?;

@@ -48,7 +48,7 @@ pub(crate) struct Share {
     /// The first task of this process, and the one after its last.
     from: u32,
     to: u32,
-    /// It stops when it has read so many.
+    /// Number of records after which the process stops.
     records: u64,
 }
 

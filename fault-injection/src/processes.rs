@@ -58,7 +58,7 @@ const EVENTS: [Event; 8] = [
 
 /// In addition, if the processes have a [`Network`].
 const NETWORK_EVENTS: [Event; 3] = [Event::CutFromKafka, Event::CutFromKafka, Event::CutFromStore];
-/// The object store is away once in so many events, and for so long.
+/// Mean number of events between outages of the object store, and the length of an outage.
 const OUTAGE: (u64, Duration) = (150, Duration::from_secs(120));
 /// Maximum number of kinds of events that last at the same time.
 const KINDS: usize = 3;

@@ -119,7 +119,7 @@ impl Shared {
         self.is_over_with(0)
     }
 
-    /// Like [`is_over`](Self::is_over), if so many bytes were added.
+    /// Like [`is_over`](Self::is_over), if `more_bytes` were added.
     pub(crate) fn is_over_with(&self, more_bytes: u64) -> bool {
         self.meter.bytes().saturating_add(more_bytes) > self.limit_bytes() / 8 * 7
     }

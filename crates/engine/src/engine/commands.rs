@@ -14,7 +14,7 @@ use millpond_connector::time::BatchTime;
 
 /// Fraction of the remaining graceful stop timeout that a source may use.
 const SHARE_OF_SOURCES: f64 = 0.75;
-/// A commit waits for a save that has at most the records of so many batches like its own.
+/// Maximum size of a save that a commit waits for, as a multiple of the records in the commit's batch.
 const AWAITED_BATCHES: u64 = 3;
 
 impl Driver {

@@ -21,7 +21,7 @@ use millpond_connector::source::BlockId;
 const IN_FLIGHT_LIMIT_BYTES: usize = 64 << 20;
 
 impl Predecessor {
-    /// Returns the state of a new task, and the manifest for its first checkpoint. `open` creates an empty store with so many
+    /// Returns the state of a new task, and the manifest for its first checkpoint. `open` creates an empty store with the given number of
     /// partitions. `scratch` is deleted afterwards.
     ///
     /// # Errors
@@ -66,7 +66,7 @@ impl Assembly<'_> {
             let divide = || match heirs_of(operator.name(), self.parts) {
                 Heirs::ByShard => operator.divide(self.store, &is_own),
                 Heirs::First => operator.divide(self.store, &|_| true),
-                Heirs::Nobody => Ok(()),
+                Heirs::None => Ok(()),
             };
             guard::call(Place::OpenState, divide)?
                 .map_err(|error| error.context(format!("operator `{}`", operator.name())))?;
@@ -104,7 +104,7 @@ impl Assembly<'_> {
         let before = self.predecessor.storage.count;
         match heirs_of(stored, self.parts) {
             Heirs::First if (self.own.start, parent) == (0, 0) => vec![shards_of(0, 1)],
-            Heirs::First | Heirs::Nobody => Vec::new(),
+            Heirs::First | Heirs::None => Vec::new(),
             Heirs::ByShard if !is_by_partition(stored) => vec![self.own.clone()],
             // A partition without keys of this task still has a watermark. What it says of other keys has no effect.
             Heirs::ByShard => {

@@ -38,8 +38,8 @@ pub(super) enum Heirs {
     /// Each key to the task of its shard.
     ByShard,
     First,
-    /// Nobody needs it.
-    Nobody,
+    /// No task inherits it.
+    None,
 }
 
 /// Returns the operator of the program that a stored one belongs to: `counts` for `counts/times`.
@@ -52,7 +52,7 @@ pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
     match (is_in(&parts.sharded), is_in(&parts.gathered)) {
         (true, _) => Heirs::ByShard,
         (_, true) => Heirs::First,
-        _ => Heirs::Nobody,
+        _ => Heirs::None,
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
             let name = base_of(&operator.name);
             // The watermark of a shuffle's writer follows from the next records.
             let is_needless = is_shuffle(name, parts) && !operator.name.ends_with(INHERITED);
-            if heirs_of(&operator.name, parts) == Heirs::Nobody && !is_needless && !is_removed(name) {
+            if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle(), or any \
                      after gather(), with its old name. To begin it anew, call .removed(\"{name}\") on the builder"
