@@ -4,6 +4,7 @@ use crate::StateValue;
 use crate::error::{Error, Result};
 use crate::freeze::FrozenPart;
 use crate::operator::OperatorCore;
+use crate::shared::Eviction;
 use crate::shared::{OperatorShared, PoisonOnPanic};
 use millpond_connector::guard::{self, Place};
 use parking_lot::MutexGuard;
@@ -16,7 +17,8 @@ pub(crate) trait ErasedOperator: Send + Sync {
     /// Encodes the next frozen changes, and moves all to `part` at the end. Returns false if a task has locked the partition,
     /// unless `waits` is set.
     fn encode_partition(&self, index: usize, freeze: u64, part: &mut FrozenPart, waits: bool) -> Result<bool>;
-    fn evict_partition(&self, index: usize);
+    /// Evicts a partition's share, unless a task holds it.
+    fn evict_partition(&self, index: usize, eviction: Eviction);
     /// Returns the number of keys in memory and their size in bytes.
     fn resident(&self) -> (u64, u64);
     /// Collects the changes of a batch for the view, if there is one.
@@ -62,11 +64,11 @@ impl<V: StateValue> ErasedOperator for OperatorCore<V> {
         Ok(true)
     }
 
-    fn evict_partition(&self, index: usize) {
+    fn evict_partition(&self, index: usize, eviction: Eviction) {
         // If a task holds the partition, that task frees memory when it ends.
         if let Some(mut partition) = self.partitions[index].try_lock() {
             let _poison = PoisonOnPanic(&self.shared.shared);
-            partition.evict_share();
+            partition.evict_share(eviction);
         }
     }
 

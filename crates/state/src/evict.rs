@@ -5,9 +5,10 @@
 
 use crate::StateValue;
 use crate::error::Result;
+use crate::hash::key_hash;
 use crate::partition::Partition;
 use crate::rows::Rows;
-use crate::shared::Shared;
+use crate::shared::{Eviction, Shared};
 use crate::table::{DIRTY, OCCUPIED, REFERENCED, STORED};
 use crate::unsaved::check_sample;
 use std::path::PathBuf;
@@ -16,8 +17,8 @@ use std::sync::atomic::Ordering;
 impl<V: StateValue> Partition<V> {
     /// Frees memory at the end of a task, when all tables together exceed the limit.
     pub(crate) fn free_memory(&mut self) -> Result<()> {
-        self.evict_share();
         let shared = self.operator.shared.clone();
+        self.evict_share(shared.eviction(0));
         if shared.is_over() && self.bytes() > shared.share_bytes() && !self.dirty.is_empty() && shared.may_spill() {
             let outcome = self.spill_changes();
             shared.guard(outcome)?;
@@ -27,28 +28,22 @@ impl<V: StateValue> Partition<V> {
         Ok(())
     }
 
-    /// Evicts this partition's share of clean keys, so that all tables together reach the eviction target. Does nothing
-    /// while a freeze is pending.
-    pub(crate) fn evict_share(&mut self) {
-        let shared = self.operator.shared.clone();
-        if shared.is_frozen() || self.task_open() {
+    /// Evicts this partition's share of clean keys. Does nothing while a freeze is pending.
+    pub(crate) fn evict_share(&mut self, Eviction { from_bytes, to_bytes }: Eviction) {
+        if self.operator.shared.is_frozen() || self.task_open() || from_bytes <= to_bytes {
             return;
         }
-        let (bytes, all) = (self.bytes(), shared.meter.bytes().max(1));
-        let aim = u128::from(shared.eviction_target_bytes());
-        if u128::from(all) <= aim {
-            return;
-        }
+        let target_bytes = u128::from(self.bytes()) * u128::from(to_bytes) / u128::from(from_bytes);
         self.shrink_lists();
-        self.evict_to((u128::from(bytes) * aim / u128::from(all)) as u64);
+        self.evict_to(target_bytes as u64);
         self.report();
     }
 
     fn evict_to(&mut self, target_bytes: u64) {
         debug_assert!(self.unsaved.is_empty(), "evictions wait until frozen changes are written");
-        let each = (self.bytes() / self.table.len().max(1) as u64).max(1);
+        let each = ((self.bytes() - self.evicted.bytes() as u64) / self.table.len().max(1) as u64).max(1);
         let mut excess = self.bytes().saturating_sub(target_bytes).div_ceil(each);
-        let mut forgotten = 0;
+        let mut forgotten = Vec::new();
         let second_pass = {
             let idle =
                 self.table.entries.iter().filter(|entry| entry.flags & (OCCUPIED | DIRTY | REFERENCED) == OCCUPIED);
@@ -65,14 +60,12 @@ impl<V: StateValue> Partition<V> {
             entry.flags &= !REFERENCED;
             if excess > 0 && !spared {
                 excess -= 1;
-                forgotten += 1;
+                forgotten.push(key_hash(entry.key.as_bytes()));
                 return false;
             }
             true
         });
-        if forgotten > 0 {
-            self.complete = false;
-        }
+        self.evicted.add(&forgotten, self.operator.shared.filter_bytes());
         self.removed = Vec::new();
         self.find_dirty_again();
     }
@@ -89,12 +82,13 @@ impl<V: StateValue> Partition<V> {
         // Slots change their numbers.
         self.encode_frozen()?;
         let mut rows = Rows::with_capacity(self.dirty.len());
-        let version = self.operator.schema.version;
+        let (version, mut forgotten) = (self.operator.schema.version, Vec::new());
         for slot in self.dirty.drain(..) {
             let entry = &mut self.table.entries[slot as usize];
             if entry.flags & OCCUPIED != 0 && entry.flags & DIRTY != 0 {
                 rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), version)?;
                 entry.flags &= !OCCUPIED;
+                forgotten.push(key_hash(entry.key.as_bytes()));
             }
         }
         check_sample::<V>(&rows, &self.operator.name)?;
@@ -115,7 +109,7 @@ impl<V: StateValue> Partition<V> {
             .filter(|(_, entry)| entry.value.is_none() && entry.flags & (DIRTY | STORED) == STORED)
             .map(|(position, _)| position as u32)
             .collect();
-        self.complete = false;
+        self.evicted.add(&forgotten, self.operator.shared.filter_bytes());
         self.note_spill();
         Ok(())
     }

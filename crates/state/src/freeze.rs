@@ -14,10 +14,13 @@ use std::sync::{Arc, Mutex, Weak};
 /// Number of rows per operator from which the database takes over the table file. It merges fewer rows in memory, because
 /// each file that it takes over makes lookups slower until it is compacted.
 const TABLE_FILE_ROWS: usize = 100_000;
+/// The same if the rows are at least a tenth of all keys. Merging a few such files costs less than inserting their rows.
+const LARGE_SHARE_ROWS: usize = 2000;
 /// The same for large rows, which the database would only compress and write a second time.
 const TABLE_FILE_BYTES: u64 = 4 << 20;
 
 /// A table file with changes of one operator.
+#[derive(Clone)]
 pub(crate) struct ChangeFile {
     pub(crate) operator: String,
     pub(crate) path: PathBuf,
@@ -214,8 +217,9 @@ impl Frozen {
                 continue;
             }
             let bytes: usize = parts.iter().map(|part| part.rows.memory_bytes()).sum();
-            let is_large =
-                rows >= TABLE_FILE_ROWS || bytes as u64 >= self.shared.options.write_buffer_bytes.min(TABLE_FILE_BYTES);
+            let keys = self.keys.get(name).map_or(0, |keys| *keys as usize);
+            let is_large = rows >= (keys / 10).clamp(LARGE_SHARE_ROWS, TABLE_FILE_ROWS)
+                || bytes as u64 >= self.shared.options.write_buffer_bytes.min(TABLE_FILE_BYTES);
             let parts_per_file = parts.len().div_ceil(if is_large { files.max(1) } else { 1 });
             let jobs: Vec<_> = parts.chunks_mut(parts_per_file).map(|parts| Mutex::new((parts, None))).collect();
             run(jobs.len(), &|job| {
@@ -231,33 +235,39 @@ impl Frozen {
         Ok(())
     }
 
-    /// Writes all changes to the database. Returns the table files that contain them.
-    pub(crate) fn write(&mut self) -> Result<Vec<ChangeFile>> {
+    /// Returns the table files with the changes, after [`save`](Self::save). What was spilled is older, and comes first.
+    pub(crate) fn files(&self) -> Vec<ChangeFile> {
+        let mut files = Vec::new();
+        for FrozenOperator { name, parts, .. } in &self.operators {
+            let spilled = parts.iter().flat_map(|part| &part.files);
+            files.extend(spilled.map(|path| ChangeFile { operator: name.clone(), path: path.clone() }));
+            files.extend(self.saved.iter().filter(|saved| saved.operator == *name).cloned());
+        }
+        files
+    }
+
+    /// Writes all changes to the database.
+    pub(crate) fn write(&mut self) -> Result<()> {
         self.save_rows(1, &on_this_thread)?;
-        let database = &self.shared.database;
-        let (mut small, mut changes) = (Vec::new(), Vec::new());
-        for FrozenOperator { name, parts, .. } in &mut self.operators {
-            // What was spilled is older than the rows.
-            let mut files: Vec<PathBuf> = parts.iter_mut().flat_map(|part| std::mem::take(&mut part.files)).collect();
-            let spilled = files.len();
-            files.extend(self.saved.iter().filter(|saved| saved.operator == *name).map(|saved| saved.path.clone()));
+        let (database, files, mut small) = (&self.shared.database, self.files(), Vec::new());
+        for FrozenOperator { name, parts, .. } in &self.operators {
             let left = small.len();
             small.extend(parts.iter().filter(|part| !part.rows.is_empty()).map(|part| (name.as_str(), &part.rows)));
             // Rows that are still in memory are merged there. Their file is for the next snapshot only.
-            let ingested = if small.len() == left { files.len() } else { spilled };
+            let spilled = parts.iter().map(|part| part.files.len()).sum();
+            let ingested = if small.len() == left { usize::MAX } else { spilled };
             // The database moves the files, so it gets links of its own.
-            let links = files[..ingested].iter().map(|path| {
-                let link = path.with_extension("link.sst");
-                files::link_or_copy(path, &link, true, false).map(|()| link)
+            let links = files.iter().filter(|file| file.operator == *name).take(ingested).map(|file| {
+                let link = file.path.with_extension("link.sst");
+                files::link_or_copy(&file.path, &link, true, false).map(|()| link)
             });
             database.ingest(name, links.collect::<Result<_>>()?)?;
-            changes.extend(files.into_iter().map(|path| ChangeFile { operator: name.clone(), path }));
         }
         if !small.is_empty() {
             database.write(small.into_iter())?;
         }
         fail::fail_point!(crate::failpoints::STATE_WRITTEN);
-        Ok(changes)
+        Ok(())
     }
 }
 

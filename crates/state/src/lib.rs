@@ -18,6 +18,7 @@
 //!    thread can call it, in the order of the freezes. If the batch does not commit, drop everything and open the
 //!    newest snapshot again: a freeze cannot be undone.
 //! 5. Call [`StateStore::checkpoint`] to publish the batch, before writing behind anything of a later batch.
+//!    [`StateStore::checkpoint_changes`] does steps 4 and 5 for an incremental snapshot.
 //! 6. If [`StateStore::over_limit`] returns true after a batch, freeze it, wait for its commit, write behind and call
 //!    [`StateStore::evict`] before running the next batch.
 //!
@@ -70,6 +71,7 @@ mod database;
 mod erased;
 mod error;
 mod evict;
+mod evicted;
 pub mod failpoints;
 mod files;
 mod freeze;

@@ -57,11 +57,13 @@ impl StateStore {
         let shared = &self.inner.shared;
         let changed = shared.changed_keys.swap(0, Ordering::Relaxed);
         let unread = changed.saturating_sub(shared.read_keys.swap(0, Ordering::Relaxed));
+        let new = shared.new_keys.swap(0, Ordering::Relaxed).min(unread);
         let keys: i64 =
             lock(&self.inner.operators).open.iter().map(|core| core.operator().keys.load(Ordering::Relaxed)).sum();
         // Measured: 1 to 2 us with a million keys, 3 to 4 with ten millions.
         let read = Duration::from_nanos(1000 + 200 * (keys.max(0) as u64 / 1_000_000).min(15));
-        read.mul_f64(unread as f64)
+        // The filters of the table files answer for a key that does not exist.
+        read.mul_f64((unread - new) as f64) + Duration::from_nanos(1000).mul_f64(new as f64)
     }
 
     /// Returns the size of decoded state in memory in bytes, including frozen changes.
@@ -78,22 +80,23 @@ impl StateStore {
     }
 
     /// If memory is [over the limit](Self::over_limit), or grows so fast that it would be before the next call, evicts keys that
-    /// are in the database, until all tables together use five eighths of the limit.
+    /// are in the database, until all tables together use five eighths of the limit, or as little as three to leave room for that growth.
     ///
     /// Does nothing while a freeze has not been written behind. Skips partitions that are locked by tasks.
     pub fn evict(&self) {
         let shared = &self.inner.shared;
         let open = lock(&self.inner.operators).open.clone();
-        // Each partition evicts its share of the current usage. Far above the limit, as after held changes, this takes
-        // several rounds.
+        // Each partition evicts its share. If some have mostly changes, this takes several rounds.
         let mut before = u64::MAX;
         // Over the limit, batches would wait, and each partition would spill a file that the database has to merge.
-        let mut coming_bytes = 2 * shared.meter.bytes().saturating_sub(shared.kept_bytes.load(Ordering::Relaxed));
+        let expected_bytes = 2 * shared.meter.bytes().saturating_sub(shared.kept_bytes.load(Ordering::Relaxed));
+        let mut coming_bytes = expected_bytes;
         while shared.is_over_with(std::mem::take(&mut coming_bytes)) && shared.meter.bytes() < before {
             before = shared.meter.bytes();
+            let eviction = shared.eviction(expected_bytes);
             for operator in &open {
                 for index in 0..shared.options.partitions {
-                    operator.evict_partition(index);
+                    operator.evict_partition(index, eviction);
                 }
             }
         }

@@ -103,8 +103,6 @@ impl<V: StateValue> Operator<V> {
             let hash = hash::key_hash(key.as_bytes());
             (hash::partition_of(hash, options.shards, options.partitions), hash, number)
         };
-        // These reads say nothing about what a restart would have to read.
-        let read_keys = self.core.shared.shared.read_keys.load(Ordering::Relaxed);
         let mut places: Vec<(usize, u64, usize)> = keys.iter().enumerate().map(place).collect();
         places.sort_unstable();
         for places in places.chunk_by(|one, other| one.0 == other.0) {
@@ -120,10 +118,9 @@ impl<V: StateValue> Operator<V> {
             // An eviction meanwhile has left this partition out.
             if self.core.shared.shared.is_over() {
                 let _poison = PoisonOnPanic(&self.core.shared.shared);
-                partition.evict_share();
+                partition.evict_share(self.core.shared.shared.eviction(0));
             }
         }
-        self.core.shared.shared.read_keys.store(read_keys, Ordering::Relaxed);
         Ok(true)
     }
 

@@ -8,6 +8,7 @@
 
 use crate::StateValue;
 use crate::error::{Error, Result};
+use crate::evicted::Evicted;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
@@ -43,8 +44,8 @@ pub struct Partition<V> {
     pub(crate) operator: Arc<OperatorShared>,
     pub(crate) index: usize,
     pub(crate) table: Table<V>,
-    /// Whether the table contains every key of the partition.
-    pub(crate) complete: bool,
+    /// The keys of the partition that the table lacks.
+    pub(crate) evicted: Evicted,
     /// Slots whose values have not been read yet.
     misses: Vec<u32>,
     /// Slots created by the current task.
@@ -58,6 +59,8 @@ pub struct Partition<V> {
     dirty_before_task: usize,
     /// Number of changes made by the last finished task.
     pub(crate) task_changes: usize,
+    /// Number of keys that the current task has looked for in the database.
+    task_reads: usize,
     /// Frozen changes that are not saved yet, oldest first. Only the newest can have some that are not encoded.
     pub(crate) unsaved: Vec<Unsaved>,
     /// Slots without a value whose removal has been frozen.
@@ -78,12 +81,12 @@ pub struct Partition<V> {
 }
 
 impl<V: StateValue> Partition<V> {
-    pub(crate) fn new(operator: Arc<OperatorShared>, index: usize, complete: bool, is_served: bool) -> Self {
+    pub(crate) fn new(operator: Arc<OperatorShared>, index: usize, is_empty: bool, is_served: bool) -> Self {
         Partition {
             operator,
             index,
             table: Table::new(),
-            complete,
+            evicted: if is_empty { Evicted::Nothing } else { Evicted::Unknown },
             misses: Vec::new(),
             fresh: Vec::new(),
             undo: Vec::new(),
@@ -92,6 +95,7 @@ impl<V: StateValue> Partition<V> {
             dirty_flag: DIRTY_FIRST,
             dirty_before_task: 0,
             task_changes: 0,
+            task_reads: 0,
             unsaved: Vec::new(),
             removed: Vec::new(),
             spills: Vec::new(),
@@ -107,7 +111,7 @@ impl<V: StateValue> Partition<V> {
 
     /// Returns the slot of a key, creating it if necessary. `hash` is the [`hash::key_hash`] of the encoded `key`.
     ///
-    /// A key that is not in memory becomes a miss. Call [`load_misses`](Self::load_misses) before using its value.
+    /// A key that may be in the database and is not in memory becomes a miss. Call [`load_misses`](Self::load_misses) before using its value.
     #[inline]
     pub fn slot(&mut self, hash: u64, key: &[u8]) -> Slot {
         match self.table.find(hash, key) {
@@ -124,6 +128,7 @@ impl<V: StateValue> Partition<V> {
     pub fn slots(&mut self, block: &mut KeyBlock, slots: &mut Vec<Slot>) {
         let keys = &mut block.keys[..std::mem::take(&mut block.len)];
         self.table.find_all(keys, &mut block.found);
+        self.evicted.prefetch(keys.iter().zip(&block.found).filter(|(_, found)| found.is_none()).map(|(key, _)| key.0));
         for ((hash, key), found) in keys.iter_mut().zip(&block.found) {
             // An earlier key of this block may have created the slot.
             let found = found.or_else(|| self.table.find(*hash, key.as_bytes()));
@@ -141,10 +146,10 @@ impl<V: StateValue> Partition<V> {
     fn make_slot(&mut self, hash: u64, key: KeyBytes) -> Slot {
         self.open_task();
         let shard = hash::shard_of(hash, self.operator.shared.options.shards);
-        let unknown = if self.complete { 0 } else { UNLOADED };
-        let slot = self.table.insert(hash, key, shard, REFERENCED | unknown);
+        let is_miss = self.evicted.may_contain(hash);
+        let slot = self.table.insert(hash, key, shard, REFERENCED | if is_miss { UNLOADED } else { 0 });
         self.fresh.push(slot);
-        if !self.complete {
+        if is_miss {
             self.misses.push(slot);
         }
         Slot(slot)
@@ -175,7 +180,7 @@ impl<V: StateValue> Partition<V> {
             let entry = &table.entries[slot as usize];
             wanted.push(entry.shard, entry.key.as_bytes(), None::<&V>, 0)?;
         }
-        self.operator.shared.read_keys.fetch_add(wanted.len() as u64, Ordering::Relaxed);
+        self.task_reads += wanted.len();
         let (keys, slots): (Vec<&[u8]>, Vec<u32>) = sorted(wanted.len(), |miss| wanted.key_of(miss))
             .map(|miss| (wanted.key_of(miss), self.misses[miss]))
             .unzip();
@@ -296,7 +301,8 @@ impl<V: StateValue> Partition<V> {
         self.operator.shared.check_poison()?;
         let mut keys = -self.task_removed;
         self.task_changes = self.undo.len();
-        self.operator.shared.changed_keys.fetch_add(self.task_changes as u64, Ordering::Relaxed);
+        let new_keys = self.fresh.len().saturating_sub(self.task_reads);
+        self.operator.shared.count_keys(self.task_changes, self.task_reads, new_keys);
         let undo = std::mem::take(&mut self.undo);
         let mut served = self.served.as_mut().map(|served| (served, self.operator.shared.collected_limit_bytes()));
         for (number, change) in undo.iter().enumerate() {
@@ -333,7 +339,6 @@ impl<V: StateValue> Partition<V> {
         }
         self.operator.keys.fetch_add(keys, Ordering::Relaxed);
         if !self.task_spills.is_empty() {
-            self.complete = false;
             self.spills.append(&mut self.task_spills);
             self.note_spill();
         }
@@ -393,7 +398,7 @@ impl<V: StateValue> Partition<V> {
         self.undo.clear();
         self.undo_bytes.clear();
         self.visiting = Progress::default();
-        self.task_removed = 0;
+        (self.task_removed, self.task_reads) = (0, 0);
         self.task_open = false;
         self.report();
     }
@@ -428,6 +433,7 @@ impl<V: StateValue> Partition<V> {
     pub(crate) fn bytes(&self) -> u64 {
         let lists = self.misses.capacity() + self.fresh.capacity() + self.dirty.capacity();
         (self.table.bytes()
+            + self.evicted.bytes()
             + lists * size_of::<u32>()
             + self.undo.capacity() * size_of::<Undo<V>>()
             + self.undo_bytes.capacity()

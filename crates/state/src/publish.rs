@@ -5,11 +5,11 @@ use crate::checkpoint::CHANGES_LIMIT;
 use crate::checkpoint::SnapshotInfo;
 use crate::error::{Error, Result};
 use crate::files;
-use crate::freeze::ChangeFile;
+use crate::freeze::{ChangeFile, Frozen};
 #[cfg(doc)]
 use crate::options::StoreOptions;
 use crate::snapshot::{OperatorRecord, SnapshotStore};
-use crate::store::{StateStore, lock};
+use crate::store::{Disk, StateStore, lock};
 
 impl StateStore {
     /// Publishes the state after `batch` as a snapshot, replacing an existing one of the same batch. `meta` is for the
@@ -26,11 +26,28 @@ impl StateStore {
     /// [`Misuse`](crate::ErrorKind::Misuse) if the database contains another batch. [`Corrupt`](crate::ErrorKind::Corrupt) if
     /// the snapshot would contain a file that is marked bad.
     pub fn checkpoint(&self, batch: u64, snapshots: &dyn SnapshotStore, meta: Vec<u8>) -> Result<SnapshotInfo> {
-        self.publish(batch, snapshots, meta, false)
+        let shared = &self.inner.shared;
+        shared.check_poison()?;
+        let mut checkpoints = lock(&self.inner.checkpoints);
+        let mut records = self.records();
+        let (content, covered) = {
+            let disk = lock(&self.inner.disk);
+            if disk.batch != Some(batch) {
+                return Err(Error::misuse(match disk.batch {
+                    Some(other) => format!("batch {batch} cannot be checkpointed: the database holds batch {other}"),
+                    None => format!("batch {batch} cannot be checkpointed: nothing has been written behind"),
+                }));
+            }
+            records.iter_mut().for_each(|record| record.keys = disk.keys.get(&record.name).copied().unwrap_or(0));
+            (shared.guard(checkpoints.link(&shared.database, &self.inner.live, &mut records))?, disk.changes.len())
+        };
+        let info = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta)?;
+        self.forget_changes(covered).map(|()| info)
     }
 
-    /// Like [`checkpoint`](Self::checkpoint), but publishes the newest snapshot with the changes since. This takes time in
-    /// proportion to the changes, whatever the database does meanwhile.
+    /// Publishes the newest snapshot with the changes since, up to those of a committed batch, and then
+    /// [writes them behind](Self::write_behind). Publishing does not wait for the database, so a crash soon after a commit finds
+    /// its changes.
     ///
     /// A restart applies the changes, so this makes a full snapshot after [`CHANGES_LIMIT`] of these, and if there is no
     /// snapshot yet or operators have been added, removed or migrated.
@@ -45,44 +62,51 @@ impl StateStore {
     /// let store = StateStore::open(&live, None, StoreOptions::default())?;
     /// store.operator(OperatorSpec::<u64>::new("counts", "count"))?;
     /// for batch in 1..=3 {
-    ///     store.write_behind(store.freeze(batch, &on_this_thread)?)?;
-    ///     let info = store.checkpoint_changes(batch, &snapshots, Vec::new())?;
+    ///     let frozen = store.freeze(batch, &on_this_thread)?;
+    ///     let info = store.checkpoint_changes(frozen, &snapshots, Vec::new())?;
     ///     assert_eq!(info.incremental, batch > 1);
     /// }
     /// # Ok::<(), millpond_state::Error>(())
     /// ```
     ///
     /// # Errors
-    /// As for [`checkpoint`](Self::checkpoint).
-    pub fn checkpoint_changes(&self, batch: u64, snapshots: &dyn SnapshotStore, meta: Vec<u8>) -> Result<SnapshotInfo> {
-        self.publish(batch, snapshots, meta, true)
+    /// As for [`write_behind`](Self::write_behind) and [`checkpoint`](Self::checkpoint).
+    pub fn checkpoint_changes(
+        &self,
+        mut frozen: Frozen,
+        snapshots: &dyn SnapshotStore,
+        meta: Vec<u8>,
+    ) -> Result<SnapshotInfo> {
+        let (shared, batch) = (&self.inner.shared, frozen.batch);
+        self.check_due(&frozen)?;
+        frozen.save()?;
+        let mut checkpoints = lock(&self.inner.checkpoints);
+        let mut records = self.records();
+        let changes = {
+            let Disk { keys, changes, .. } = &*lock(&self.inner.disk);
+            let keys_of = |name: &str| frozen.keys.get(name).or(keys.get(name)).copied().unwrap_or(0);
+            records.iter_mut().for_each(|record| record.keys = keys_of(&record.name));
+            [changes.clone(), frozen.files()].concat()
+        };
+        let Some(content) = checkpoints.add(&changes, &mut records) else {
+            drop(checkpoints);
+            self.write_behind(frozen)?;
+            return self.checkpoint(batch, snapshots, meta);
+        };
+        let published = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta);
+        // Also if that has failed, so that the store stays usable.
+        let written = self.write_behind(frozen);
+        let info = published?;
+        written.and_then(|()| self.forget_changes(changes.len())).map(|()| info)
     }
 
-    fn publish(&self, batch: u64, snapshots: &dyn SnapshotStore, meta: Vec<u8>, changes: bool) -> Result<SnapshotInfo> {
-        let shared = &self.inner.shared;
-        shared.check_poison()?;
-        let mut checkpoints = lock(&self.inner.checkpoints);
-        let (content, covered) = {
-            let mut records: Vec<OperatorRecord> = lock(&self.inner.operators).stored.values().cloned().collect();
-            let disk = lock(&self.inner.disk);
-            if disk.batch != Some(batch) {
-                return Err(Error::misuse(match disk.batch {
-                    Some(other) => format!("batch {batch} cannot be checkpointed: the database holds batch {other}"),
-                    None => format!("batch {batch} cannot be checkpointed: nothing has been written behind"),
-                }));
-            }
-            records.iter_mut().for_each(|record| record.keys = disk.keys.get(&record.name).copied().unwrap_or(0));
-            let added = if changes { checkpoints.add(&disk.changes, &mut records) } else { None };
-            let content = match added {
-                Some(added) => added,
-                None => shared.guard(checkpoints.link(&shared.database, &self.inner.live, &mut records))?,
-            };
-            (content, disk.changes.len())
-        };
-        let info = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta)?;
-        // Only now, because the next snapshot needs them if this one failed.
-        let covered: Vec<ChangeFile> = lock(&self.inner.disk).changes.drain(..covered).collect();
-        covered.iter().try_for_each(|change| files::remove_file(&change.path))?;
-        Ok(info)
+    fn records(&self) -> Vec<OperatorRecord> {
+        lock(&self.inner.operators).stored.values().cloned().collect()
+    }
+
+    /// Deletes the oldest files with changes, which a snapshot has now. Until then, the next one might need them.
+    fn forget_changes(&self, count: usize) -> Result<()> {
+        let covered: Vec<ChangeFile> = lock(&self.inner.disk).changes.drain(..count).collect();
+        covered.iter().try_for_each(|change| files::remove_file(&change.path))
     }
 }

@@ -32,15 +32,23 @@ pub(crate) struct Shared {
     holding: AtomicBool,
     /// Whether the warning about the exceeded limit was logged.
     excess_said: AtomicBool,
-    /// Numbers of keys that tasks have changed, and read from the database, since they were last asked for.
+    /// Numbers of keys that tasks have changed, read from the database, and known to be new, since they were last asked for.
     pub(crate) changed_keys: AtomicU64,
     pub(crate) read_keys: AtomicU64,
+    pub(crate) new_keys: AtomicU64,
     /// Number of open operators, and of those with a view.
     pub(crate) operators: AtomicU64,
     pub(crate) served: AtomicU64,
     /// Number of partitions locked by tasks.
     pub(crate) tasks: AtomicU64,
     poison: OnceLock<String>,
+}
+
+/// The memory of all tables together before and after an eviction.
+#[derive(Clone, Copy)]
+pub(crate) struct Eviction {
+    pub(crate) from_bytes: u64,
+    pub(crate) to_bytes: u64,
 }
 
 impl Shared {
@@ -61,6 +69,7 @@ impl Shared {
             excess_said: AtomicBool::new(false),
             changed_keys: AtomicU64::new(0),
             read_keys: AtomicU64::new(0),
+            new_keys: AtomicU64::new(0),
             operators: AtomicU64::new(0),
             served: AtomicU64::new(0),
             tasks: AtomicU64::new(0),
@@ -81,6 +90,13 @@ impl Shared {
     /// Looks up how much the database uses for indexes, which grow with the number of keys.
     pub(crate) fn measure_indexes(&self) {
         self.index_bytes.store(self.database.index_bytes(), Ordering::Relaxed);
+    }
+
+    /// Records the keys of a finished task.
+    pub(crate) fn count_keys(&self, changed: usize, read: usize, new: usize) {
+        for (counter, keys) in [(&self.changed_keys, changed), (&self.read_keys, read), (&self.new_keys, new)] {
+            counter.fetch_add(keys as u64, Ordering::Relaxed);
+        }
     }
 
     /// Whether a freeze is not in the database yet. Its keys must stay in memory until then.
@@ -124,9 +140,11 @@ impl Shared {
         self.meter.bytes().saturating_add(more_bytes) > self.limit_bytes() / 8 * 7
     }
 
-    /// Returns the memory usage to reach by eviction, for all tables together.
-    pub(crate) fn eviction_target_bytes(&self) -> u64 {
-        self.limit_bytes() / 8 * 5
+    /// Plans an eviction down to five eighths of the limit, or as far as three if that makes room for `coming_bytes`.
+    pub(crate) fn eviction(&self, coming_bytes: u64) -> Eviction {
+        let eighth = self.limit_bytes() / 8;
+        let to_bytes = (7 * eighth).saturating_sub(coming_bytes).clamp(3 * eighth, 5 * eighth);
+        Eviction { from_bytes: self.meter.bytes(), to_bytes }
     }
 
     /// Whether tables may grow by reading ahead. The remaining memory is reserved for changes.
@@ -138,6 +156,11 @@ impl Shared {
     pub(crate) fn share_bytes(&self) -> u64 {
         let parts = self.operators.load(Ordering::Relaxed).max(1) * self.options.partitions as u64;
         self.limit_bytes() / 8 * 7 / parts
+    }
+
+    /// Returns the memory for a partition's filter of evicted keys.
+    pub(crate) fn filter_bytes(&self) -> u64 {
+        self.share_bytes() / 16
     }
 
     /// Returns the memory share of a view. All views together get a quarter.

@@ -372,22 +372,28 @@ impl StateStore {
     /// both cases the store becomes unusable.
     pub fn write_behind(&self, mut frozen: Frozen) -> Result<()> {
         let shared = &self.inner.shared;
-        shared.check_poison()?;
         let open = lock(&self.inner.operators).open.clone();
         let mut disk = lock(&self.inner.disk);
-        let due = shared.written.load(Ordering::Acquire) + 1;
-        if !Arc::ptr_eq(&frozen.shared, shared) || frozen.number != due {
-            return Err(Error::misuse(format!("batch {} is written behind out of order", frozen.batch)));
-        }
+        self.check_due(&frozen)?;
         open.iter().for_each(|operator| operator.will_store(frozen.batch));
-        let changes = shared.guard(frozen.write())?;
-        disk.changes.extend(changes);
+        shared.guard(frozen.write())?;
+        disk.changes.extend(frozen.files());
         frozen.written = true;
         disk.batch = Some(frozen.batch);
         disk.keys.append(&mut frozen.keys);
         shared.written.store(frozen.number, Ordering::Release);
         shared.measure_indexes();
         open.iter().for_each(|operator| operator.stored());
+        Ok(())
+    }
+
+    /// Fails unless these changes are the next to be written.
+    pub(crate) fn check_due(&self, frozen: &Frozen) -> Result<()> {
+        let shared = &self.inner.shared;
+        shared.check_poison()?;
+        if !Arc::ptr_eq(&frozen.shared, shared) || frozen.number != shared.written.load(Ordering::Acquire) + 1 {
+            return Err(Error::misuse(format!("batch {} is written behind out of order", frozen.batch)));
+        }
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 
 use crate::StateValue;
 use crate::error::{Error, Result};
+use crate::evicted::Evicted;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
@@ -146,7 +147,7 @@ impl<V: StateValue> Partition<V> {
                 self.visit_slot(slot, &mut scratch, &mut visit)?;
             }
         }
-        if !self.complete {
+        if !matches!(self.evicted, Evicted::Nothing) {
             self.visit_stored(&mut scratch, &mut visit)?;
         }
         self.report();
@@ -290,7 +291,7 @@ impl<V: StateValue> Partition<V> {
         outcome?;
         finished?;
         if streamed == 0 {
-            self.complete = true;
+            self.evicted = Evicted::Nothing;
         }
         Ok(())
     }

@@ -13,8 +13,7 @@ use std::fs;
 
 impl Pond {
     fn save(&self, store: &StateStore, batch: u64) -> SnapshotInfo {
-        store.write_behind(freeze(store, batch)).unwrap();
-        store.checkpoint_changes(batch, &*self.snapshots, b"meta".to_vec()).unwrap()
+        store.checkpoint_changes(freeze(store, batch), &*self.snapshots, b"meta".to_vec()).unwrap()
     }
 }
 

@@ -88,11 +88,10 @@ fn victim() {
         let (to, publish) = (store.clone(), snapshots.clone());
         let wait = store.over_limit();
         let thread = std::thread::spawn(move || {
-            to.write_behind(frozen).unwrap();
             let meta = batch.to_le_bytes().to_vec();
             match batch % 4 {
-                0 => to.checkpoint(batch, &*publish, meta).unwrap(),
-                _ => to.checkpoint_changes(batch, &*publish, meta).unwrap(),
+                0 => to.write_behind(frozen).and_then(|()| to.checkpoint(batch, &*publish, meta)).unwrap(),
+                _ => to.checkpoint_changes(frozen, &*publish, meta).unwrap(),
             };
         });
         if wait {

@@ -77,8 +77,7 @@ fn changes_that_are_saved_while_tasks_run_are_those_of_the_freeze() {
             std::thread::scope(|threads| {
                 let saving = threads.spawn(|| {
                     frozen.save().unwrap();
-                    store.write_behind(frozen).unwrap();
-                    store.checkpoint_changes(batch, &*pond.snapshots, Vec::new()).unwrap();
+                    store.checkpoint_changes(frozen, &*pond.snapshots, Vec::new()).unwrap();
                 });
                 run_batch(&store, &counts, &mut state, &mut seed);
                 saving.join().unwrap();
@@ -99,8 +98,7 @@ fn changes_that_are_saved_in_several_files_are_all_in_the_next_snapshot() {
     put(&store, &counts, &state.iter().map(|(key, value)| (key.as_str(), Some(*value))).collect::<Vec<_>>());
     let mut frozen = freeze(&store, 2);
     frozen.save_in(3, &|files, save| (0..files).rev().for_each(save)).unwrap();
-    store.write_behind(frozen).unwrap();
-    assert_eq!(store.checkpoint_changes(2, &*pond.snapshots, Vec::new()).unwrap().new_files, 3);
+    assert_eq!(store.checkpoint_changes(frozen, &*pond.snapshots, Vec::new()).unwrap().new_files, 3);
     drop((store, counts));
     assert!(all(&pond.open_with::<u64>("counts").1) == state);
 }

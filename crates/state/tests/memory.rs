@@ -262,3 +262,40 @@ fn values_that_grow_are_counted() {
     assert!(store.memory_bytes() < before + 10_000);
     drop(lists);
 }
+
+#[test]
+fn evicted_keys_are_read_again_and_new_ones_are_hardly_ever_looked_for() {
+    let pond = limited(4 << 20);
+    let (store, sums) = pond.open_with::<(u64, String)>("sums");
+    for batch in 0..20 {
+        touch(&store, &sums, batch * 4000..(batch + 1) * 4000);
+        end_batch(&pond, &store, batch + 1, false);
+    }
+    end_batch(&pond, &store, 21, true);
+    let look_up = |n: u64| {
+        let key = encode_key(&n.to_string());
+        let hash = hash::key_hash(&key);
+        let mut partition = sums.partition(hash::partition_of(hash, 64, PARTITIONS));
+        let slot = partition.slot(hash, &key);
+        let is_miss = partition.has_misses();
+        partition.load_misses().unwrap();
+        assert_eq!(partition.get(slot).is_some(), n < 80_000, "key {n}");
+        is_miss
+    };
+    assert!((0..80_000).filter(|n| look_up(*n)).count() > 50_000, "most keys were evicted");
+    let in_vain = (80_000..90_000).filter(|n| look_up(*n)).count();
+    assert!(in_vain < 100, "{in_vain}");
+}
+
+#[test]
+fn an_eviction_frees_memory_down_to_five_eighths_of_the_limit() {
+    let pond = limited(64 << 20);
+    let (store, sums) = pond.open_with::<(u64, String)>("sums");
+    touch(&store, &sums, 0..100_000);
+    end_batch(&pond, &store, 1, true);
+    // Just over the limit, and without growth since the last eviction.
+    let limit_bytes = store.memory_bytes();
+    store.set_memory_limit(limit_bytes);
+    store.evict();
+    assert!(store.memory_bytes() < limit_bytes / 100 * 67, "{} of {limit_bytes}", store.memory_bytes());
+}

@@ -76,12 +76,14 @@ impl CheckpointWriter {
     fn write(&mut self, write: Write) -> Result<SnapshotInfo> {
         let Write { store, batch, manifest, full, .. } = write;
         let nothing = || Error::new(ErrorKind::Restart, format!("nothing was saved of batch {batch}"));
-        store.write_behind(self.saved.take().ok_or_else(nothing)?)?;
-        guard::call(Place::Evict, || store.evict())?;
-        let (batch, snapshots) = (batch.as_ms(), &*self.snapshots);
-        Ok(match full {
-            true => store.checkpoint(batch, snapshots, manifest)?,
-            false => store.checkpoint_changes(batch, snapshots, manifest)?,
-        })
+        let frozen = self.saved.take().ok_or_else(nothing)?;
+        let evict = || guard::call(Place::Evict, || store.evict());
+        if full {
+            store.write_behind(frozen)?;
+            evict()?;
+            return Ok(store.checkpoint(batch.as_ms(), &*self.snapshots, manifest)?);
+        }
+        let published = store.checkpoint_changes(frozen, &*self.snapshots, manifest)?;
+        evict().map(|()| published)
     }
 }
