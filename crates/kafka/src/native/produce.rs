@@ -79,6 +79,14 @@ impl Outputs {
         (0..waiting).for_each(|_| self.producer.poll(Duration::ZERO));
     }
 
+    /// Sends all records now, and returns as soon as they are acknowledged, or at the limit. rdkafka's own `flush` looks only every
+    /// 100 ms.
+    pub(crate) fn flush(&self, limit: Duration) {
+        let limit_ms = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX);
+        // SAFETY: the client is alive.
+        unsafe { rd::rd_kafka_flush(self.producer.client().native_ptr(), limit_ms) };
+    }
+
     pub(crate) fn producer(&self) -> &Arc<Connected<BaseProducer<Reports>>> {
         &self.producer
     }

@@ -247,6 +247,11 @@ impl Producer for ModelProducer {
         self.lock().queue.len()
     }
 
+    fn flush(&self, limit: Duration) {
+        // `serve` sends them.
+        self.cluster.sleep(limit.min(Duration::from_millis(1)));
+    }
+
     fn send_offsets(
         &self,
         offsets: &[(&str, i32, i64)],

@@ -40,6 +40,8 @@ pub(crate) trait Producer: Send {
     fn produce(&self, topic: &str, records: &Records, from: usize) -> (usize, Option<Code>);
     /// Returns the number of accepted records that are not acknowledged yet.
     fn in_flight(&self) -> usize;
+    /// Sends the accepted records without waiting for more, and waits up to `limit` for their acknowledgements.
+    fn flush(&self, limit: Duration);
     /// Adds a group's offsets to the transaction: the next offset by topic and partition.
     fn send_offsets(
         &self,

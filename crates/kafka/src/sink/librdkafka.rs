@@ -46,8 +46,11 @@ impl Time for Librdkafka {
 impl Cluster for Librdkafka {
     fn producer(&self, brokers: &str, id: &str, settings: &Settings, reports: &Reports) -> Result<Box<dyn Producer>> {
         let ours = [
-            // Records arrive in bursts, a task's output at a time, so lingering gains nothing.
-            ("linger.ms", "1"),
+            // The commit flushes, so this delays no result. librdkafka spins while records have lingered long enough and their
+            // partition waits for an acknowledgement.
+            ("linger.ms", "500"),
+            // Records without a key move on to another partition this often. The default is twice the linger.
+            ("sticky.partitioning.linger.ms", "2"),
             // Interval for retrying requests that wait for the previous transaction's markers.
             ("retry.backoff.ms", "1"),
         ];
@@ -124,6 +127,10 @@ impl Producer for Outputs {
 
     fn in_flight(&self) -> usize {
         self.producer().in_flight_count().max(0) as usize
+    }
+
+    fn flush(&self, limit: Duration) {
+        Outputs::flush(self, limit);
     }
 
     fn send_offsets(

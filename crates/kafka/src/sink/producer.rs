@@ -28,7 +28,10 @@ const OFFSETS_LIMIT: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(5);
 /// How long it looks that often.
 const LOOK_LIMIT: Duration = Duration::from_millis(500);
-/// Maximum pause between checks for acknowledgements. The first pauses are shorter.
+/// First and longest time between checks for errors while records wait for their acknowledgements. Each check wakes all threads
+/// of the client.
+const FLUSH: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+/// Pause before a call is repeated.
 const REST: Duration = Duration::from_millis(1);
 
 /// Why a call failed, by the required reaction.
@@ -196,7 +199,7 @@ impl TransactionalProducer {
                     if self.now() >= deadline {
                         return Err(Failure::Abort(self.too_slow("the producer's queue is full")));
                     }
-                    self.cluster.sleep(REST);
+                    self.client.flush(FLUSH.0);
                 }
                 Some(code) => {
                     self.check_alive()?;
@@ -215,7 +218,7 @@ impl TransactionalProducer {
     /// Waits until every record is acknowledged.
     pub(crate) fn drain(&mut self) -> Outcome<()> {
         let deadline = self.now() + self.transaction_timeout;
-        let mut rest = Duration::from_micros(50);
+        let mut step = FLUSH.0;
         loop {
             self.client.serve();
             self.check_delivery()?;
@@ -228,8 +231,8 @@ impl TransactionalProducer {
             if self.now() >= deadline {
                 return Err(Failure::Abort(self.too_slow("the broker has not acknowledged all records")));
             }
-            self.cluster.sleep(rest);
-            rest = (rest * 2).min(REST);
+            self.client.flush(step);
+            step = FLUSH.1.min(4 * step);
         }
     }
 
