@@ -55,6 +55,23 @@ fn a_record_comes_whole() {
 }
 
 #[test]
+fn several_consumers_read_each_partition_once_and_in_order() {
+    let records = |numbers: std::ops::Range<i32>| numbers.map(|n| Outgoing::value(n.to_string()).partition(n % 7));
+    let topic = topic_with(7, records(0..7000));
+    let source = || KafkaSource::subscribe(brokers(), [&topic]).consumers(3).json::<i32>();
+    let mut input = Input::start(source()).expect("a start");
+    let mut read = input.take(7000);
+    // These arrive while the consumers wait.
+    Producer::new(brokers()).expect("a producer").produce(&topic, records(7000..7014)).expect("records");
+    read.extend(input.take(14));
+    for partition in 0..7 {
+        assert!(read.iter().copied().filter(|n| n % 7 == partition).eq((partition..7014).step_by(7)));
+    }
+    let refused = expect_error(Input::start(source().consumers(0)));
+    assert!(refused.to_string().contains("at least one consumer"), "{refused}");
+}
+
+#[test]
 fn a_decoder_sees_a_borrowed_record() {
     let topic = topic_with(1, [Outgoing::value("value").key("key").header("n", "7").partition(0)]);
     let source = KafkaSource::subscribe(brokers(), [&topic]).decode(|record| {

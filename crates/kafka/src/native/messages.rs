@@ -6,15 +6,18 @@
 //! Why this is sound:
 //! - A message returned by the queue is owned by the caller until `rd_kafka_message_destroy`. [`Messages`] holds each
 //!   pointer once, moves but never copies it, and destroys it on drop.
-//! - A message must not outlive its client, so every [`Messages`] holds the consumer.
+//! - A message must not outlive its client, so every [`Messages`] holds the consumers of its messages.
 //! - The fields of a returned message never change, so several threads may read it. The exception is headers, which are
 //!   parsed on first access. That happens once per message, under a lock, and the parsed headers never change.
 //! - Destroying a message is thread-safe: reference counts are atomic.
+//! - librdkafka calls a queue's callback, and replaces it, under the queue's lock. The callback is removed before its sender is
+//!   dropped, so no call outlasts the sender.
 
 use std::ffi::{CStr, CString, c_void};
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 use std::slice;
+use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -42,6 +45,8 @@ pub(crate) struct FetchQueue {
     queue: NonNull<rd::rd_kafka_queue_t>,
     consumer: Arc<Consumer>,
     headers: Arc<Mutex<()>>,
+    /// Boxed, because librdkafka has its address.
+    arrivals: Option<Box<SyncSender<()>>>,
 }
 
 // SAFETY: librdkafka's queues are thread-safe.
@@ -51,17 +56,30 @@ unsafe impl Sync for FetchQueue {}
 
 impl Drop for FetchQueue {
     fn drop(&mut self) {
+        if self.arrivals.is_some() {
+            // SAFETY: the queue is alive. Partitions that forward to it keep it so for longer than the sender.
+            unsafe { rd::rd_kafka_queue_cb_event_enable(self.queue.as_ptr(), None, ptr::null_mut()) }
+        }
         // SAFETY: destroyed once, before the client, which `consumer` still holds.
         unsafe { rd::rd_kafka_queue_destroy(self.queue.as_ptr()) }
     }
 }
 
 impl FetchQueue {
-    pub(crate) fn new(consumer: Arc<Consumer>) -> Self {
+    /// Returns a queue that sends to `arrivals`, if that has room, whenever it is no longer empty.
+    pub(crate) fn new(consumer: Arc<Consumer>, arrivals: SyncSender<()>) -> Self {
+        unsafe extern "C" fn arrived(_: *mut rd::rd_kafka_t, sender: *mut c_void) {
+            // SAFETY: the boxed sender of a live queue; see the module docs.
+            let _ = unsafe { &*sender.cast::<SyncSender<()>>() }.try_send(());
+        }
         // SAFETY: the client is alive. The function aborts on allocation failure and never returns null.
         let queue = unsafe { rd::rd_kafka_queue_new(consumer.client().native_ptr()) };
         let queue = NonNull::new(queue).expect("rd_kafka_queue_new never returns null");
-        FetchQueue { queue, consumer, headers: Arc::default() }
+        let queue = FetchQueue { queue, consumer, headers: Arc::default(), arrivals: Some(Box::new(arrivals)) };
+        let sender = queue.arrivals.as_deref().map_or(ptr::null(), ptr::from_ref).cast_mut().cast();
+        // SAFETY: the queue is alive, and the sender stays at its address until the callback is removed.
+        unsafe { rd::rd_kafka_queue_cb_event_enable(queue.queue.as_ptr(), Some(arrived), sender) }
+        queue
     }
 
     /// Returns the separate queue of one partition. Call it before the partition is assigned.
@@ -69,7 +87,7 @@ impl FetchQueue {
         let queue = partition_queue(&consumer, topic, partition)?;
         // SAFETY: the queue is alive. Forwarding to null keeps messages in it.
         unsafe { rd::rd_kafka_queue_forward(queue.as_ptr(), ptr::null_mut()) }
-        Ok(FetchQueue { queue, consumer, headers: Arc::default() })
+        Ok(FetchQueue { queue, consumer, headers: Arc::default(), arrivals: None })
     }
 
     /// Forwards the messages of a partition to this queue. Call it before the partition is assigned.
@@ -96,7 +114,7 @@ impl FetchQueue {
             count += self.consume(&mut list[1..], Duration::ZERO);
         }
         list.truncate(count);
-        let owned = Messages { list, headers: Arc::clone(&self.headers), consumer: Arc::clone(&self.consumer) };
+        let owned = Messages { list, headers: Arc::clone(&self.headers), consumers: vec![Arc::clone(&self.consumer)] };
         owned.into_runs(&mut out);
     }
 
@@ -125,7 +143,8 @@ fn partition_queue(
 pub(crate) struct Messages {
     list: Vec<*mut rd::rd_kafka_message_t>,
     headers: Arc<Mutex<()>>,
-    consumer: Arc<Consumer>,
+    /// More than one if the source has replaced its consumer between two messages.
+    consumers: Vec<Arc<Consumer>>,
 }
 
 // SAFETY: see the module docs: owned, and thread-safe to destroy.
@@ -136,7 +155,7 @@ unsafe impl Sync for Messages {}
 impl Drop for Messages {
     fn drop(&mut self) {
         for message in self.list.drain(..) {
-            // SAFETY: owned by this list only. `consumer` still holds the client.
+            // SAFETY: owned by this list only. `consumers` still holds its client.
             unsafe { rd::rd_kafka_message_destroy(message) }
         }
     }
@@ -180,12 +199,14 @@ impl Messages {
     /// Keeps the first `count` messages and returns the rest.
     pub(crate) fn split_off(&mut self, count: usize) -> Messages {
         let list = self.list.split_off(count);
-        Messages { list, headers: Arc::clone(&self.headers), consumer: Arc::clone(&self.consumer) }
+        Messages { list, headers: Arc::clone(&self.headers), consumers: self.consumers.clone() }
     }
 
     /// Appends the messages that follow these.
     pub(crate) fn append(&mut self, mut next: Messages) {
         self.list.append(&mut next.list);
+        self.consumers.append(&mut next.consumers);
+        self.consumers.dedup_by(|one, other| Arc::ptr_eq(one, other));
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = MessageView<'_>> {
@@ -200,7 +221,7 @@ impl Messages {
     /// Splits fetched messages into runs of one partition each, and events.
     fn into_runs(mut self, out: &mut impl FnMut(Fetched)) {
         let list = std::mem::take(&mut self.list);
-        let owned = |list| Messages { list, headers: Arc::clone(&self.headers), consumer: Arc::clone(&self.consumer) };
+        let owned = |list| Messages { list, headers: Arc::clone(&self.headers), consumers: self.consumers.clone() };
         // Owned from here on, so that nothing leaks if `out` panics.
         let mut rest = owned(list);
         while let Some(&first) = rest.list.first() {
@@ -278,7 +299,7 @@ impl<'a> MessageView<'a> {
         let mut headers = ptr::null_mut();
         let code = {
             let _parsing = self.headers.lock().unwrap_or_else(PoisonError::into_inner);
-            // SAFETY: a live message. All messages of this consumer share the lock that guards parsing.
+            // SAFETY: a live message. All messages of a list share the lock that guards parsing.
             unsafe { rd::rd_kafka_message_headers(self.message, &mut headers) }
         };
         let found = code == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;

@@ -9,21 +9,19 @@ use millpond_connector::log::{BlockLog, Budget};
 use millpond_connector::source::partitioned::run::Lease;
 use millpond_connector::source::{BlockId, SourceEvents};
 use millpond_connector::{Error, ErrorKind, Result};
-use rdkafka::consumer::Consumer as _;
 use rdkafka::error::RDKafkaErrorCode as Code;
-use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::blocks::log_run;
+use super::consumers::Consumers;
 use super::damage::is_damage;
 use super::discovery::Discovery;
 use super::metrics::{KafkaSourceMetrics, add};
 use super::options::Options;
 use super::queues::{Key, Queues, Run, Shared};
 use super::refusal::Refusal;
-use crate::client::{Consumer, Reports, after, client_of, serve, wait_for_cluster};
-use crate::create::create;
-use crate::error::{failed, is_refusal, kind_of};
-use crate::native::{FetchQueue, Fetched, Messages};
+use crate::client::{after, client_of, serve, wait_for_cluster};
+use crate::error::{is_refusal, kind_of};
+use crate::native::{Fetched, Messages};
 use crate::position::{Next, Position, TopicId, cluster_hash, partition_name};
 
 /// Maximum number of messages per fetch.
@@ -31,7 +29,9 @@ const FETCH: usize = 2048;
 /// Maximum wait for the first message of a fetch. Also the interval of the thread's other checks.
 const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// Shortest and longest pause while enough records wait. A plan and a commit end it early.
-const FULL_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(16));
+const FULL_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+/// Pause while a replay runs.
+const REPLAY_WAIT: Duration = Duration::from_millis(5);
 /// Minimum interval between reports of the same client error.
 const REPORT_EVERY: Duration = Duration::from_secs(30);
 
@@ -45,23 +45,37 @@ pub(crate) struct Task {
     pub(crate) first_start: bool,
     /// Start time in milliseconds since the epoch.
     pub(crate) started_ms: u64,
+    pub(crate) batch_interval: Duration,
     pub(crate) shared: Arc<Shared>,
     pub(crate) blocks: BlockLog,
     pub(crate) events: SourceEvents,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
 }
 
+impl Task {
+    /// Returns the longest pause while enough records wait.
+    fn full_wait(&self) -> Duration {
+        (self.batch_interval / 20).clamp(FULL_WAIT.0, FULL_WAIT.1)
+    }
+
+    /// Returns how long a consumer rests after a response has filled its queue. That slows it down, but the many consumers of a
+    /// process with many tasks would otherwise spend more on waking up.
+    fn consumer_wait(&self) -> Duration {
+        let tasks = self.options.task.as_ref().map_or(1, |task| task.count);
+        self.full_wait().min(FULL_WAIT.0 * tasks)
+    }
+}
+
 pub(crate) struct Fetcher {
     pub(super) task: Task,
     pub(super) discovery: Discovery,
-    pub(super) consumer: Arc<Consumer>,
-    pub(super) queue: FetchQueue,
+    pub(super) consumers: Consumers,
     pub(super) cluster: u64,
     pub(super) partitions: HashMap<Key, Watched>,
     pub(super) topics: HashMap<String, WatchedTopic>,
     /// Partitions to assign when fetching may begin.
     pub(super) postponed: Vec<Key>,
-    /// A partition was unassigned from the consumer.
+    /// A partition was unassigned from its consumer.
     pub(super) given_up: bool,
     /// Partitions that currently have no leader.
     pub(super) leaderless: HashSet<Key>,
@@ -98,19 +112,18 @@ impl Fetcher {
     pub(crate) fn connect(task: Task) -> Result<Self> {
         let options = Arc::clone(&task.options);
         let discovery = Discovery::new(&options)?;
-        let consumer = open(&task)?;
+        let consumers = open(&task)?;
         let goes_on = || task.shared.goes_on();
         let id = wait_for_cluster(
-            client_of(&consumer),
+            client_of(consumers.first()),
             &options.brokers,
             options.broker_timeout,
-            || serve(&consumer),
+            || serve(consumers.first()),
             goes_on,
         )?;
         let mut fetcher = Fetcher {
             discovery,
-            queue: FetchQueue::new(Arc::clone(&consumer)),
-            consumer,
+            consumers,
             cluster: cluster_hash(&id),
             partitions: HashMap::new(),
             topics: HashMap::new(),
@@ -136,33 +149,22 @@ impl Fetcher {
             self.postponed.extend_from_slice(keys);
             return Ok(());
         }
-        let mut list = TopicPartitionList::with_capacity(keys.len());
+        let mut offsets = HashMap::new();
         for key in keys {
-            let watched = self.partitions.entry(key.clone()).or_default();
-            if watched.assigned {
-                continue;
+            if !std::mem::replace(&mut self.partitions.entry(key.clone()).or_default().assigned, true) {
+                offsets.insert(key, self.task.shared.queues().partitions.get(key).map_or(0, |queue| queue.fetched));
             }
-            let fetched = self.task.shared.queues().partitions.get(key).map_or(0, |queue| queue.fetched);
-            let place = || format!("cannot read {} from offset {fetched}", partition_name(&key.0, key.1));
-            self.queue.forward(&key.0, key.1).map_err(|error| failed(place(), error))?;
-            list.add_partition_offset(&key.0, key.1, Offset::Offset(fetched))
-                .map_err(|error| failed(place(), error))?;
-            watched.assigned = true;
         }
-        if list.count() == 0 {
-            return Ok(());
-        }
-        self.consumer.incremental_assign(&list).map_err(|error| failed("cannot assign partitions", error))
+        self.consumers.assign(&offsets)
     }
 
-    /// Replaces the consumer and continues at the next offsets. A consumer cannot be assigned a partition again after
-    /// giving it up (see [`FetchQueue::forward`]).
+    /// Replaces the consumers and continues at the next offsets. A consumer cannot be assigned a partition again after
+    /// giving it up (see [`Consumers::assign`]).
     pub(super) fn reopen(&mut self) -> Result<()> {
         let mut keys: Vec<Key> =
             self.partitions.iter().filter(|(_, w)| w.assigned).map(|(key, _)| key.clone()).collect();
         keys.sort();
-        self.consumer = open(&self.task)?;
-        self.queue = FetchQueue::new(Arc::clone(&self.consumer));
+        self.consumers = open(&self.task)?;
         self.partitions.clear();
         self.given_up = false;
         self.assign(&keys)
@@ -176,9 +178,7 @@ impl Fetcher {
         }
         *watched = Watched::default();
         self.given_up = true;
-        let mut list = TopicPartitionList::new();
-        list.add_partition(&key.0, key.1);
-        self.consumer.incremental_unassign(&list).map_err(|error| failed("cannot unassign a partition", error))
+        self.consumers.unassign(key)
     }
 
     /// Fetches until the source is stopped or an error occurs.
@@ -186,12 +186,12 @@ impl Fetcher {
         let budget = Arc::clone(self.task.blocks.budget());
         let mut wait = FULL_WAIT.0;
         while self.task.shared.goes_on() {
-            serve(&self.consumer);
             self.report_errors();
             self.look_after()?;
             if !budget.has_room() || self.task.shared.queues().are_ahead() {
                 std::thread::park_timeout(wait);
-                wait = FULL_WAIT.1.min(2 * wait);
+                // Nothing announces the end of a replay.
+                wait = if budget.is_paused() { REPLAY_WAIT } else { self.task.full_wait().min(2 * wait) };
                 continue;
             }
             wait = FULL_WAIT.0;
@@ -199,8 +199,7 @@ impl Fetcher {
                 let postponed = std::mem::take(&mut self.postponed);
                 self.assign(&postponed)?;
             }
-            let mut fetched = Vec::new();
-            self.queue.fetch(FETCH, FETCH_WAIT, |part| fetched.push(part));
+            let fetched = self.consumers.fetch(FETCH, FETCH_WAIT);
             self.hand_over(fetched, &budget)?;
         }
         Ok(())
@@ -329,7 +328,7 @@ impl Fetcher {
     /// Pauses partitions that are far behind if there is a record limit per batch, so that they do not use up the
     /// budget of the others.
     fn pause_and_resume(&mut self) -> Result<()> {
-        let (mut pause, mut resume) = (TopicPartitionList::new(), TopicPartitionList::new());
+        let (mut pause, mut resume) = (Vec::new(), Vec::new());
         {
             let queues = self.task.shared.queues();
             let limit = queues.ahead_limit(&self.task.options.limits);
@@ -341,25 +340,20 @@ impl Fetcher {
                 let Some(queue) = queues.partitions.get(key).filter(|_| watched.assigned) else { continue };
                 let ahead = queue.ahead_limit(ahead);
                 if !watched.paused && queue.waiting_records() > ahead {
-                    pause.add_partition(&key.0, key.1);
+                    pause.push(key.clone());
                     watched.paused = true;
                 } else if watched.paused && queue.waiting_records() <= ahead / 2 {
-                    resume.add_partition(&key.0, key.1);
+                    resume.push(key.clone());
                     watched.paused = false;
                 }
             }
         }
-        if pause.count() > 0 {
-            self.consumer.pause(&pause).map_err(|error| failed("cannot pause partitions", error))?;
-        }
-        if resume.count() > 0 {
-            self.consumer.resume(&resume).map_err(|error| failed("cannot resume partitions", error))?;
-        }
-        Ok(())
+        self.consumers.pause(&pause)?;
+        self.consumers.resume(&resume)
     }
 
     fn report_errors(&mut self) {
-        for (code, text) in client_of(&self.consumer).context().take_errors() {
+        for (code, text) in self.consumers.serve() {
             if is_refusal(code, &text) {
                 self.refusal.refused(Instant::now(), &text);
             }
@@ -380,9 +374,8 @@ impl Fetcher {
     }
 }
 
-fn open(task: &Task) -> Result<Arc<Consumer>> {
-    let reports = Reports::new(format!("source `{}`", task.name));
-    Ok(Arc::new(create(&task.options.client(&task.group, task.blocks.budget().limit_bytes() / 8), reports)?))
+fn open(task: &Task) -> Result<Consumers> {
+    Consumers::new(&task.options, &task.name, &task.group, task.blocks.budget().limit_bytes() / 8, task.consumer_wait())
 }
 
 /// Adds fetched records to the queue of their partition.

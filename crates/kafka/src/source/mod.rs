@@ -1,6 +1,7 @@
 //! [`KafkaSource`]: records of Kafka topics, replayed by offset or from the log.
 
 mod blocks;
+mod consumers;
 pub(crate) mod content;
 mod damage;
 mod discovery;
@@ -240,6 +241,19 @@ impl<D> KafkaSource<D> {
     /// If a broker becomes unavailable while the source runs, the source reports the error and waits without limit.
     pub fn broker_timeout(mut self, limit: Duration) -> Self {
         self.options.broker_timeout = limit;
+        self
+    }
+
+    /// Maximum number of consumers that share the partitions. A consumer checks and decompresses all records of a broker on one
+    /// thread, so more of them read faster if there are cores to spare. Each has its own connections.
+    ///
+    /// Default: one for every four cores, and at most four; one in a task of a cluster. The start fails if `count` is 0.
+    ///
+    /// ```
+    /// let source = millpond_kafka::KafkaSource::subscribe("kafka:9092", ["clicks"]).consumers(3);
+    /// ```
+    pub fn consumers(mut self, count: usize) -> Self {
+        self.options.consumers = Some(count);
         self
     }
 

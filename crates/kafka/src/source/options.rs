@@ -43,8 +43,12 @@ pub(crate) enum Subscription {
     Assigned(Vec<(String, i32)>),
 }
 
-/// Maximum size of a fetch response, in bytes.
-const FETCH_BYTES: &str = "4194304";
+/// Smallest and largest limit of a fetch response, in bytes.
+const FETCH_BYTES: (u64, u64) = (1 << 20, 4 << 20);
+/// A keyed count spends about a quarter of its CPU time on fetching.
+const CORES_PER_CONSUMER: usize = 4;
+/// Maximum number of consumers, unless the program asks for more.
+const CONSUMERS_LIMIT: usize = 4;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -59,6 +63,8 @@ pub(crate) struct Options {
     pub(crate) broker_timeout: Duration,
     pub(crate) discovery_interval: Duration,
     pub(crate) lost: DataLoss,
+    /// `None`: as many as the cores suggest.
+    pub(crate) consumers: Option<usize>,
     /// Whose partitions are read. `None`: all are.
     pub(crate) task: Option<Task>,
     pub(crate) is_co_partitioned: bool,
@@ -78,6 +84,7 @@ impl Options {
             broker_timeout: Duration::from_secs(5 * 60),
             discovery_interval: Duration::from_secs(10),
             lost: DataLoss::default(),
+            consumers: None,
             task: None,
             is_co_partitioned: false,
         }
@@ -89,6 +96,9 @@ impl Options {
         self.settings.check_source()?;
         if self.brokers.trim().is_empty() {
             return wrong("a Kafka source needs the address of a broker: `host:port`".into());
+        }
+        if self.consumers == Some(0) {
+            return wrong("a Kafka source needs at least one consumer: consumers(1)".into());
         }
         match &self.subscription {
             Subscription::Topics(topics) if topics.is_empty() => wrong("a Kafka source needs a topic".into()),
@@ -107,17 +117,29 @@ impl Options {
         }
     }
 
-    /// Returns the settings of a consumer, which may fetch `queue_bytes` ahead.
-    pub(crate) fn client(&self, group: &str, queue_bytes: u64) -> rdkafka::ClientConfig {
+    /// Returns the maximum number of consumers. The tasks of a cluster have one each, which already spreads them over the cores.
+    pub(crate) fn consumers(&self) -> usize {
+        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+        let by_default = || if self.task.is_some() { 1 } else { (cores() / CORES_PER_CONSUMER).min(CONSUMERS_LIMIT) };
+        self.consumers.unwrap_or_else(by_default).max(1)
+    }
+
+    /// Returns the settings of a consumer, which may fetch `queue_bytes` ahead. When it has, it looks for room every `pause`.
+    pub(crate) fn client(&self, group: &str, queue_bytes: u64, pause: Duration) -> rdkafka::ClientConfig {
+        let pause_ms = pause.as_millis().max(1).to_string();
         let queue_kbytes = (queue_bytes >> 10).clamp(1024, 16 << 10).to_string();
+        // Parsed, a response of very small records takes up to sixteen times its size.
+        let fetch_bytes = (queue_bytes / 16).clamp(FETCH_BYTES.0, FETCH_BYTES.1).to_string();
         let ours = [
             // With the default, fetching pauses for a second after the local queue was full, and the pipeline starves.
-            ("fetch.queue.backoff.ms", "1"),
+            ("fetch.queue.backoff.ms", &*pause_ms),
             // Read ahead in librdkafka, on top of the engine's memory budget.
             ("queued.max.messages.kbytes", &*queue_kbytes),
+            // With the default of 100,000, the replay of a small batch parses many times its records.
+            ("queued.min.messages", "10000"),
             ("check.crcs", "true"),
             // Limits compressed bytes, on top of what is queued. The default of 50 MB may decompress to gigabytes.
-            ("fetch.max.bytes", FETCH_BYTES),
+            ("fetch.max.bytes", &*fetch_bytes),
         ];
         // librdkafka rejects a value below `message.max.bytes` and raises its own default accordingly.
         let ours = if self.settings.get("message.max.bytes").is_some() { &ours[..ours.len() - 1] } else { &ours };

@@ -103,7 +103,7 @@ impl Replayer {
         goes_on: impl Fn() -> bool,
     ) -> Result<Self> {
         let reports = Reports::new(of);
-        let mut config = options.client(group, QUEUE_BYTES);
+        let mut config = options.client(group, QUEUE_BYTES, Duration::from_millis(1));
         config.set("fetch.wait.max.ms", wait_ms.to_string());
         let consumer = Arc::new(create(&config, reports)?);
         let serve = || serve(&consumer);

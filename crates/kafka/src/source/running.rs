@@ -75,6 +75,7 @@ impl Running {
             group: start.application.clone(),
             first_start,
             started_ms: start.clock.wall_ms(),
+            batch_interval: start.batch_interval,
             shared: Arc::clone(&shared),
             blocks: start.blocks.clone(),
             events: start.events.clone(),

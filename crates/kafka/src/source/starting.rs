@@ -30,10 +30,10 @@ impl Fetcher {
         }
         let (mut new, others): (Vec<Key>, Vec<Key>) =
             new.into_iter().partition(|key| self.by_starting_offsets.contains(key));
-        let mut offsets = starting_offsets(&self.consumer, &new, &self.task.options.starting, limit)?;
-        offsets.extend(starting_offsets(&self.consumer, &others, &StartingOffsets::Earliest, limit)?);
+        let mut offsets = starting_offsets(self.consumers.first(), &new, &self.task.options.starting, limit)?;
+        offsets.extend(starting_offsets(self.consumers.first(), &others, &StartingOffsets::Earliest, limit)?);
         new.extend(others);
-        let found = ends(&self.consumer, &new, limit)?;
+        let found = ends(self.consumers.first(), &new, limit)?;
         for ((key, next), ends) in new.iter().zip(offsets).zip(found) {
             self.add(key, next, if next <= ends.high { Next::Offset } else { Next::Ahead });
         }
@@ -81,7 +81,7 @@ impl Fetcher {
         }
         for (time_ms, keys) in by_time {
             let starting = StartingOffsets::ByTimestamp(time_ms as u64);
-            let offsets = starting_offsets(&self.consumer, &keys, &starting, WHILE_FETCHING)?;
+            let offsets = starting_offsets(self.consumers.first(), &keys, &starting, WHILE_FETCHING)?;
             let mut queues = self.task.shared.queues();
             for (key, offset) in keys.iter().zip(offsets) {
                 if let Some(queue) = queues.partitions.get_mut(key) {

@@ -22,7 +22,7 @@ const GONE_AFTER: u32 = 3;
 impl Fetcher {
     /// Finds new and deleted topics and partitions.
     pub(super) fn discover(&mut self) -> Result<()> {
-        let topics = match self.discovery.topics(&self.consumer, METADATA_LIMIT) {
+        let topics = match self.discovery.topics(self.consumers.first(), METADATA_LIMIT) {
             Ok(topics) => topics,
             Err(error) if error.source().is_some_and(|cause| cause.is::<Uneven>()) => return Err(error),
             // The broker is unavailable. Try again at the next discovery.

@@ -14,7 +14,7 @@ use super::queues::{Key, is_reached, position_of, queue_at};
 use super::replay::{METADATA_LIMIT, another_cluster, lost, lost_unseen};
 use super::topics::keys;
 use crate::client::{REQUEST_LIMIT, after};
-use crate::native::{TopicInfo, cached_high_watermark};
+use crate::native::TopicInfo;
 use crate::position::{Next, Position, TopicId, partition_name};
 use millpond_connector::source::DataLoss;
 
@@ -35,7 +35,7 @@ impl Fetcher {
                 return Err(another_cluster(&partition_name(&key.0, key.1), &self.task.options.brokers));
             }
             let is_known = |topic: &str| known.iter().any(|(key, _)| &*key.0 == topic);
-            let topics = self.discovery.first(&self.consumer, limit, self.task.first_start, is_known)?;
+            let topics = self.discovery.first(self.consumers.first(), limit, self.task.first_start, is_known)?;
             match self.settle(&topics, &known) {
                 // A broker that has just died is still listed as the leader. Soon its partitions have no leader and are
                 // left out.
@@ -159,7 +159,7 @@ impl Fetcher {
     pub(super) fn stable_ends(&self, keys: &[Key]) -> Result<Vec<Ends>> {
         let deadline = Instant::now() + METADATA_LIMIT;
         loop {
-            let found = ends(&self.consumer, keys, METADATA_LIMIT)?;
+            let found = ends(self.consumers.first(), keys, METADATA_LIMIT)?;
             let queues = self.task.shared.queues();
             let short = |(key, ends): (&Key, &Ends)| {
                 queues.partitions.get(key).is_some_and(|queue| is_reached(queue) && ends.high < queue.fetched)
@@ -255,8 +255,7 @@ impl Fetcher {
     fn look_at_ends(&mut self, now: Instant) -> Result<()> {
         let mut held_back = 0;
         for (key, watched) in &mut self.partitions {
-            // From the latest fetch response, without a request.
-            let cached = cached_high_watermark(&self.consumer, &key.0, key.1);
+            let cached = self.consumers.high_watermark(key);
             // Before the first response, the end that the start has asked for stays valid. Missed batches wait for the
             // records before it.
             if let (Some(end), Some(queue)) = (cached, self.task.shared.queues().partitions.get_mut(key)) {
@@ -295,7 +294,8 @@ impl Fetcher {
         if unreached.is_empty() {
             return Ok(());
         }
-        let found = self.resolve_times(&unreached).and_then(|()| ends(&self.consumer, &unreached, WHILE_FETCHING));
+        let found =
+            self.resolve_times(&unreached).and_then(|()| ends(self.consumers.first(), &unreached, WHILE_FETCHING));
         match found {
             Ok(found) => {
                 for (key, ends) in unreached.iter().zip(found) {
