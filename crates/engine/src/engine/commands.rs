@@ -99,13 +99,14 @@ impl Driver {
 
     pub(super) fn computed(&mut self, report: Computed) -> Event {
         match report {
-            Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
+            Computed::Batch { batch, digests, added, over_limit, unread, sharing, reported, state } => {
                 let took = self.state.computing_for(self.clock.now());
                 self.reporting.computed(took);
                 self.member.iter_mut().for_each(|member| member.probation.passed());
                 tracing::debug!(%batch, ?took, "computed");
+                let unread = unread / self.settings.threads() as u32;
                 if let Some(plan) = self.journal.plans.get(batch) {
-                    self.inputs.pace.computed(plan.records(), took + unread / self.settings.threads() as u32);
+                    self.inputs.pace.computed(plan.records(), took + unread, sharing);
                 }
                 if batch > self.machine.committed || self.machine.waiting_records() == 0 {
                     self.replayed();
@@ -118,7 +119,12 @@ impl Driver {
                 if let Some(state) = state {
                     self.reporting.state(state);
                 }
-                Event::Computed { batch, took_ms: self.state.computing_ms(self.clock.now_ms()), over_limit }
+                let took_ms = self.state.computing_ms(self.clock.now_ms()) + unread.as_millis() as u64;
+                Event::Computed {
+                    batch,
+                    took_ms: took_ms.saturating_sub(sharing.queued.as_millis() as u64),
+                    over_limit,
+                }
             }
             Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),
             Computed::Failed { batch, attempts, error } => {

@@ -52,6 +52,8 @@ pub(crate) struct Driver {
     pub(super) is_freezing_next: bool,
     /// A batch after C has to be computed again before anything else.
     pub(super) is_replaying: bool,
+    /// After a replay: the time in ms until which compaction and verification still wait.
+    pub(super) quiet_until_ms: Option<u64>,
     /// The checksums of the checkpoint that this process began with have not been verified.
     pub(super) is_unverified: bool,
 }

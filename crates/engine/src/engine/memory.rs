@@ -70,9 +70,9 @@ impl Parts {
     pub(crate) fn of(bytes: u64) -> Self {
         let percent = |percent: u64| bytes / 100 * percent;
         Parts {
-            state: bytes / 2,
-            // More input than this only becomes older.
-            input: percent(15).clamp(1 << 20, 1 << 30),
+            state: percent(43),
+            // A batch takes at most half of it, which limits the speed. More than the maximum only becomes older.
+            input: percent(20).clamp(1 << 20, 1 << 30),
             output: percent(4).clamp(1 << 20, 128 << 20),
             block_cache: percent(4).clamp(1 << 20, 1 << 30),
             write_buffer: percent(1).clamp(64 << 10, 16 << 20),

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::time::BatchTime;
 
+use crate::exec::Sharing;
+
 /// Target duration for a plan of several missed batches, up to its commit. The cost can grow eightfold from one plan to
 /// the next and still stay within a quarter of Kafka's default transaction timeout of 60 s.
 const MISSED_TARGET: Duration = Duration::from_millis(1500);
@@ -27,6 +29,8 @@ const LEAST_RECORDS: u64 = 1000;
 const LEAST_BATCH: Duration = Duration::from_millis(100);
 /// Share of an interval that a restart may take to compute a backlog batch. It also has to begin and to commit.
 const RESTART_SHARE: f64 = 0.9;
+/// A plan takes a little more than fits, because the compute thread would idle otherwise.
+const PLANNED_PERCENT: u64 = 115;
 /// Maximum growth from one backlog batch to the next.
 const MOST_GROWTH: f64 = 32.0;
 /// Maximum time of a backlog batch up to its commit, if the batch interval is short. A batch may wait for the commit of
@@ -85,18 +89,24 @@ impl Pace {
     /// A restart computes a batch of a backlog within about one interval, so that a crash costs little more than that. What waits in
     /// addition would only be more to compute again.
     pub(crate) fn records(&self, waiting: u64) -> u64 {
-        // A little more than fits, because the compute thread would idle otherwise.
-        (self.records / 100 * 115).saturating_sub(waiting).max(LEAST_RECORDS)
+        (self.records / 100 * PLANNED_PERCENT).saturating_sub(waiting).max(LEAST_RECORDS)
     }
 
-    /// Records how long a batch would take to compute after a restart.
-    pub(crate) fn computed(&mut self, records: u64, took: Duration) {
+    /// Records how long a batch would take to compute after a restart, including the time that it waited for other tasks.
+    pub(crate) fn computed(&mut self, records: u64, took: Duration, sharing: Sharing) {
         if records > 0 {
             // The mean of the last batches.
             self.per_record = (self.per_record + took.div_f64(records as f64)) / 2;
         }
+        let mut target = self.batch_interval.max(LEAST_BATCH).mul_f64(RESTART_SHARE);
+        let took = took.saturating_sub(sharing.queued);
+        if sharing.contexts > 1 {
+            // The tasks of a process grow and shrink together, by the load of its threads. Each keeps at least an equal share.
+            let planned_load = sharing.load.max(1.0 / MOST_GROWTH) * PLANNED_PERCENT as f64 / 100.0;
+            let scaled = took.mul_f64(RESTART_SHARE / planned_load);
+            target = scaled.clamp(target / sharing.contexts, target);
+        }
         // Ignore small batches: their duration is mostly fixed cost.
-        let target = self.batch_interval.max(LEAST_BATCH).mul_f64(RESTART_SHARE);
         if took > target || records >= self.records / 2 {
             self.limit(fitting(records, took, target, MOST_GROWTH));
         }
@@ -190,21 +200,38 @@ mod tests {
     #[test]
     fn a_backlog_comes_in_batches_that_take_an_interval_to_compute() {
         let mut pace = Pace::new(ms(1000), None);
-        pace.computed(100_000, ms(500));
+        pace.computed(100_000, ms(500), Sharing::ALONE);
         assert_eq!(pace.records(0), 207_000);
         assert_eq!((pace.records(200_000), pace.records(500_000)), (7000, 1000), "what waits counts");
-        pace.computed(10, ms(5));
+        pace.computed(10, ms(5), Sharing::ALONE);
         assert_eq!(pace.records(0), 207_000, "a quiet time changes nothing");
-        pace.computed(200_000, ms(4000));
+        pace.computed(200_000, ms(4000), Sharing::ALONE);
         assert_eq!(pace.records(0), 51_750);
-        pace.computed(10, Duration::from_secs(100));
+        pace.computed(10, Duration::from_secs(100), Sharing::ALONE);
         assert_eq!(pace.records(0), 6440, "a machine that was busy once makes it an eighth at most");
+    }
+
+    #[test]
+    fn tasks_that_wait_for_each_other_keep_an_equal_share_of_the_interval() {
+        let mut pace = Pace::new(ms(1000), None);
+        // Each record takes 1 µs, after the other tasks have taken all the time.
+        for _ in 0..20 {
+            let records = pace.records(0);
+            pace.computed(
+                records,
+                ms(950) + Duration::from_micros(records),
+                Sharing { queued: ms(950), contexts: 30, load: 1.0 },
+            );
+        }
+        assert!(pace.records(0).abs_diff(34_500) <= 115, "{}", pace.records(0));
+        pace.computed(30_000, ms(130), Sharing { queued: ms(100), contexts: 30, load: 0.1 });
+        assert!(pace.records(0) > 250_000, "what the others leave is not wasted");
     }
 
     #[test]
     fn a_slow_sink_gets_smaller_batches() {
         let mut pace = Pace::new(ms(1000), None);
-        pace.computed(100_000, ms(1000));
+        pace.computed(100_000, ms(1000), Sharing::ALONE);
         pace.done(Done { plans: 2, batches: 2, records: 200_000, took: ms(3000) });
         assert_eq!(pace.records(0), 103_500, "it keeps up");
         pace.done(Done { plans: 1, batches: 1, records: 100_000, took: ms(16_000) });
@@ -216,7 +243,7 @@ mod tests {
         for interval in [ms(10), ms(100), Duration::from_secs(1), Duration::from_secs(60)] {
             let mut pace = Pace::new(interval, None);
             for _ in 0..100 {
-                pace.computed(90_000, interval.mul_f64(0.95));
+                pace.computed(90_000, interval.mul_f64(0.95), Sharing::ALONE);
                 pace.done(Done { plans: 1, batches: 1, records: 90_000, took: interval.mul_f64(1.9) });
             }
             assert!(pace.records(0) >= 90_000, "{interval:?}: {}", pace.records(0));

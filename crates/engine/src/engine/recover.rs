@@ -22,6 +22,9 @@ use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
+/// The time after a replay whose batches have the processors to themselves. They find none of their keys in memory.
+const QUIET_MS: u64 = 800;
+
 impl Driver {
     /// The second half of a start: sinks, state and sources. `unplanned` are the blocks in the log that are in no plan,
     /// with their sources.
@@ -159,12 +162,13 @@ impl Driver {
     }
 
     /// Leaves the processors to the batches that must be computed again, up to the first that is not committed. Reading
-    /// further input, compacting state and verifying files wait until then.
+    /// further input waits until then. Compacting state and verifying files wait up to [`QUIET_MS`] more.
     pub(super) fn begin_replay(&mut self) {
-        self.is_replaying = true;
-        self.inputs.pause_polling(self.has_records_to_replay());
-        if !self.has_records_to_replay() {
-            self.replayed();
+        let has_records = self.has_records_to_replay();
+        (self.is_replaying, self.quiet_until_ms) = (has_records, None);
+        self.inputs.pause_polling(has_records);
+        if !has_records {
+            self.start_upkeep();
         }
     }
 
@@ -172,12 +176,20 @@ impl Driver {
         self.journal.plans.iter().any(|plan| plan.records() > 0)
     }
 
-    /// Ends a replay, if there is one.
+    /// Called at the end of a replay, and after each later batch.
     pub(super) fn replayed(&mut self) {
-        if !std::mem::take(&mut self.is_replaying) {
-            return;
+        let now_ms = self.clock.now_ms();
+        if std::mem::take(&mut self.is_replaying) {
+            self.inputs.pause_polling(false);
+            self.quiet_until_ms = Some(now_ms + QUIET_MS);
         }
-        self.inputs.pause_polling(false);
+        // The next call comes an interval later.
+        if self.quiet_until_ms.take_if(|until_ms| *until_ms < now_ms + self.settings.interval_ms()).is_some() {
+            self.start_upkeep();
+        }
+    }
+
+    fn start_upkeep(&mut self) {
         if let Err(error) = self.state.store().and_then(|store| Ok(store.start_compaction()?)) {
             tracing::warn!(%error, "the state is not compacted");
         }

@@ -107,6 +107,7 @@ impl Opened {
             start_took: Duration::ZERO,
             is_freezing_next: false,
             is_replaying: false,
+            quiet_until_ms: None,
             is_unverified: true,
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());

@@ -4,9 +4,11 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::thread::{JoinHandle, ThreadId};
+use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use super::sharing::{Callers, Sharing};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_wal::Process;
@@ -43,6 +45,7 @@ pub(crate) struct Pool {
     name: String,
     threads: Mutex<Vec<JoinHandle<()>>>,
     count: usize,
+    callers: Callers,
     /// The process in which the threads were started.
     started: OnceLock<Process>,
 }
@@ -53,6 +56,8 @@ struct Job {
     run: RwLock<Option<RunTask>>,
     count: usize,
     next: AtomicUsize,
+    /// When the first task began.
+    began: OnceLock<Instant>,
     finished: Mutex<usize>,
     all_finished: Condvar,
     /// The first panic in a task.
@@ -74,8 +79,8 @@ impl Pool {
     /// Like [`new`](Pool::new), but starts the threads with the first tasks.
     pub(crate) fn idle(threads: usize, name: &str) -> Self {
         let (jobs, queue) = unbounded::<Arc<Job>>();
-        let (threads, count) = (Mutex::default(), threads);
-        Pool { jobs: Some(jobs), queue, name: name.to_owned(), threads, count, started: OnceLock::new() }
+        let (threads, count, callers) = (Mutex::default(), threads, Callers::default());
+        Pool { jobs: Some(jobs), queue, name: name.to_owned(), threads, count, callers, started: OnceLock::new() }
     }
 
     fn start(&self) -> Result<()> {
@@ -110,6 +115,11 @@ impl Pool {
 
     pub(crate) fn threads(&self) -> usize {
         self.count
+    }
+
+    /// Returns how this thread's calls of [`for_each`](Pool::for_each) have shared the pool since it last asked.
+    pub(crate) fn take_sharing(&self) -> Sharing {
+        self.callers.take()
     }
 
     /// Replaces a thread whose task no longer counts and may never end.
@@ -162,12 +172,14 @@ impl Pool {
             return job.outcome();
         }
         self.start()?;
-        self.send(&job);
-        let mut finished = job.finished.lock().unwrap_or_else(PoisonError::into_inner);
-        while *finished < count {
-            finished = job.all_finished.wait(finished).unwrap_or_else(PoisonError::into_inner);
-        }
-        drop(finished);
+        self.callers.call(|| {
+            self.send(&job);
+            let mut finished = job.finished.lock().unwrap_or_else(PoisonError::into_inner);
+            while *finished < count {
+                finished = job.all_finished.wait(finished).unwrap_or_else(PoisonError::into_inner);
+            }
+            job.began.get().copied()
+        });
         // Waits for threads that are about to find that no task is left.
         let run = job.run.write().unwrap_or_else(PoisonError::into_inner).take();
         drop(run);
@@ -192,6 +204,7 @@ impl Job {
             run: RwLock::new(Some(Box::new(run))),
             count,
             next: AtomicUsize::new(0),
+            began: OnceLock::new(),
             finished: Mutex::new(0),
             all_finished: Condvar::new(),
             panic: Mutex::new(None),
@@ -205,6 +218,7 @@ impl Job {
     fn work(&self) {
         let run = self.run.read().unwrap_or_else(PoisonError::into_inner);
         let Some(run) = &*run else { return };
+        self.began.get_or_init(Instant::now);
         while !LEAVES.get() {
             let index = self.next.fetch_add(1, Ordering::Relaxed);
             if index >= self.count {
