@@ -103,7 +103,7 @@ proptest! {
 
     /// Without any bound, each event is in its window or late.
     #[test]
-    fn each_event_is_counted_or_late(
+    fn et18_each_event_is_counted_or_late(
         batches in vec(vec((0..4_u8, 10_000..40_000_u64), 0..8), 1..12),
         crash_every in prop_oneof![Just(2), Just(11), Just(usize::MAX)],
     ) {
