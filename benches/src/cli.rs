@@ -8,7 +8,7 @@ use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
     Failure, batchwise, checkpoint, event_close, event_count, kafka_latency, kafka_throughput, keyed_count, kill,
-    postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
+    moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -62,6 +62,8 @@ enum Workload {
     KafkaEvents(kafka_throughput::Options),
     /// CPU time of a count that is divided into tasks, by the number of processes.
     KafkaTasks(tasks::Options),
+    /// Pauses of tasks with large state when processes are killed, stopped and added.
+    KafkaMoves(moves::Options),
     /// Age of a record when a reader sees its count.
     KafkaLatency(kafka_latency::Options),
     /// Time from `kill -9` to the first new output.
@@ -82,6 +84,9 @@ enum Workload {
     /// The process that `kafka-tasks` starts.
     #[command(hide = true)]
     Share(tasks::Share),
+    /// The process that `kafka-moves` starts.
+    #[command(hide = true)]
+    Member(moves::Member),
 }
 
 impl Arguments {
@@ -112,6 +117,8 @@ impl Arguments {
                 Workload::Reads(options) => reads::run(options, directory.path())?,
                 Workload::Kill(options) => kill::run(options, directory.path())?,
                 Workload::KafkaTasks(options) => tasks::run(options, directory.path())?,
+                Workload::KafkaMoves(options) => moves::run(options, directory.path())?,
+                Workload::Member(member) => return member.run(),
                 Workload::Share(share) => return share.run(),
                 Workload::Pipeline(pipeline) => return pipeline.run(),
             };

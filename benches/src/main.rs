@@ -16,6 +16,7 @@ mod kafka_latency;
 mod kafka_throughput;
 mod keyed_count;
 mod kill;
+mod moves;
 mod pipeline;
 mod postgres;
 mod postgres_changes;

@@ -260,6 +260,11 @@ impl Running {
         Ok(())
     }
 
+    /// Closes the standard input of the process, if it is a pipe.
+    pub(crate) fn close_input(&mut self) {
+        drop(self.child.stdin.take());
+    }
+
     /// Reads what the process prints, so that it never waits for a reader.
     fn read_numbers(&mut self) {
         let Some(stdout) = self.child.stdout.take() else { return };

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use millpond::kafka::{KafkaSink, KafkaSource};
-use millpond::{Cluster, Graph, Running, StreamingContext, seconds};
+use millpond::{Cluster, Graph, Running, StreamingContext, milliseconds};
 use millpond_chaos::wait_until;
 
 use crate::Failure;
@@ -31,6 +31,9 @@ pub(crate) struct Options {
     /// Number of tasks, and of partitions of the input.
     #[arg(long, default_value_t = 32)]
     tasks: u32,
+    /// Time between two batches in ms.
+    #[arg(long, default_value_t = 1000)]
+    batch_ms: u64,
     /// The numbers of processes to measure. 0 stands for one context without a cluster.
     #[arg(long, value_delimiter = ',', default_value = "0,1,2,4,8")]
     processes: Vec<u32>,
@@ -50,6 +53,7 @@ pub(crate) struct Share {
     to: u32,
     /// Number of records after which the process stops.
     records: u64,
+    batch_ms: u64,
 }
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
@@ -73,7 +77,8 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
             let mut command = Command::new(std::env::current_exe()?);
             command.args(["share", broker.bootstrap_servers(), &application]).arg(directory.join(&application));
             command.args([if processes == 0 { 0 } else { tasks }, from, to].map(|number| number.to_string()));
-            pipeline::Running::spawn(command.arg(ends[from as usize..to as usize].iter().sum::<u64>().to_string()))
+            let records: u64 = ends[from as usize..to as usize].iter().sum();
+            pipeline::Running::spawn(command.args([records, options.batch_ms].map(|number| number.to_string())))
         };
         let mut all = Used::default();
         for process in (0..shares).map(start).collect::<Result<Vec<_>, _>>()? {
@@ -115,7 +120,7 @@ impl Share {
             Ok(())
         };
         let builder = StreamingContext::builder(&self.application).directory(self.place.join(self.from.to_string()));
-        let builder = builder.batch_interval(seconds(1)).graceful_stop_timeout(LIMIT);
+        let builder = builder.batch_interval(milliseconds(self.batch_ms)).graceful_stop_timeout(LIMIT);
         let await_records = |tasks: &dyn Fn() -> Vec<Running>| {
             let read = || tasks().iter().map(|task| task.progress().records).sum::<u64>();
             wait_until(LIMIT, "all records", || Ok((read() >= self.records).then_some(())))
