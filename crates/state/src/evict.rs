@@ -5,6 +5,7 @@
 
 use crate::StateValue;
 use crate::error::Result;
+use crate::evicted::Evicted;
 use crate::hash::key_hash;
 use crate::partition::Partition;
 use crate::rows::Rows;
@@ -43,7 +44,7 @@ impl<V: StateValue> Partition<V> {
         debug_assert!(self.unsaved.is_empty(), "evictions wait until frozen changes are written");
         let each = ((self.bytes() - self.evicted.bytes() as u64) / self.table.len().max(1) as u64).max(1);
         let mut excess = self.bytes().saturating_sub(target_bytes).div_ceil(each);
-        let mut forgotten = Vec::new();
+        let (mut forgotten, is_noted) = (Vec::new(), !matches!(self.evicted, Evicted::Unknown));
         let second_pass = {
             let idle =
                 self.table.entries.iter().filter(|entry| entry.flags & (OCCUPIED | DIRTY | REFERENCED) == OCCUPIED);
@@ -60,7 +61,7 @@ impl<V: StateValue> Partition<V> {
             entry.flags &= !REFERENCED;
             if excess > 0 && !spared {
                 excess -= 1;
-                forgotten.push(key_hash(entry.key.as_bytes()));
+                forgotten.extend(is_noted.then(|| key_hash(entry.key.as_bytes())));
                 return false;
             }
             true
