@@ -195,7 +195,9 @@ impl Settings {
         config.set_log_level(RDKafkaLogLevel::Info);
         config.set("client.id", "millpond");
         // Reconnects to a returning broker within 1 second instead of 10.
-        config.set("reconnect.backoff.ms", "50").set("reconnect.backoff.max.ms", "1000");
+        config.set("reconnect.backoff.max.ms", "1000");
+        // Each new client waits half of this for its first connection, and at least 11 ms.
+        config.set("reconnect.backoff.ms", "20");
         for (key, value) in ours {
             config.set(*key, *value);
         }

@@ -103,6 +103,10 @@ impl TopicReader for ModelReader {
 
     fn serve(&self) {}
 
+    fn move_to(&mut self, partition: i32) {
+        assert_eq!(partition, 0, "the model has one partition per topic");
+    }
+
     fn group(&self) -> Option<GroupMetadata> {
         Some(GroupMetadata::Named(self.group.clone()))
     }

@@ -2,51 +2,36 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use millpond_connector::Result;
-use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
+use super::client::CallError;
+use super::on_demand::OnDemand;
 use crate::client::{REQUEST_LIMIT, Reports};
-use crate::create::{Connected, create};
 
 /// An admin client that is recreated after each failure. librdkafka (2.12) keeps sending requests to the first
 /// controller that it knew, and waits forever if that one has died.
-pub(super) struct Admin {
-    config: ClientConfig,
-    reports: Reports,
-    client: Mutex<Connected<AdminClient<Reports>>>,
-}
+pub(super) type Admin = OnDemand<AdminClient<Reports>>;
 
 impl Admin {
-    pub(super) fn new(config: ClientConfig, reports: Reports) -> Result<Self> {
-        let client = Mutex::new(create(&config, reports.clone())?);
-        Ok(Admin { config, reports, client })
-    }
-
     /// Sends one request.
     pub(super) fn ask<T, F>(
         &self,
         limit: Duration,
         request: impl FnOnce(&AdminClient<Reports>, &AdminOptions) -> F,
-    ) -> Result<T, KafkaError>
+    ) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, KafkaError>>,
     {
         let options = AdminOptions::new().request_timeout(Some(limit)).operation_timeout(Some(REQUEST_LIMIT));
-        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let client = self.get()?;
         let result = block_on(limit, request(&client, &options));
-        if result.is_err()
-            && let Ok(new) = create(&self.config, self.reports.clone())
-        {
-            *client = new;
-        }
-        result
+        Ok(result.inspect_err(|_| self.close())?)
     }
 }
 

@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_connector::Result;
 use millpond_connector::sink::Records;
+use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::consumer::ConsumerGroupMetadata;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
@@ -104,6 +104,10 @@ pub(crate) trait TopicReader: Send + Sync {
     fn poll(&self, limit: Duration) -> Option<Polled>;
     /// Handles all pending events of the clients.
     fn serve(&self);
+    /// Continues with another partition of the topic. Nothing is assigned.
+    fn move_to(&mut self, partition: i32);
+    /// Closes the clients. The next call creates those that it needs.
+    fn rest(&self) {}
     /// Returns the group that offsets are committed to. The reader has not joined it.
     fn group(&self) -> Option<GroupMetadata>;
 }
@@ -159,6 +163,14 @@ impl From<KafkaError> for CallError {
         };
         let is_flush = matches!(error, KafkaError::Flush(_));
         CallError { code: error.rdkafka_error_code(), flags, is_flush, text: error.to_string() }
+    }
+}
+
+/// A client could not be created.
+impl From<Error> for CallError {
+    fn from(error: Error) -> Self {
+        let code = if error.kind() == ErrorKind::Configuration { Code::InvalidConfig } else { Code::Fail };
+        CallError { text: error.to_string(), ..code.into() }
     }
 }
 

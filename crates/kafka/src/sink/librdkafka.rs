@@ -1,9 +1,9 @@
 //! Implements the sink's calls with librdkafka. An abort runs on a second thread, because it blocks until its delivery
 //! reports are served.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,15 +11,16 @@ use millpond_connector::Result;
 use millpond_connector::sink::Records;
 use rdkafka::Message as _;
 use rdkafka::admin::{ConfigResourceResult, NewTopic, ResourceSpecifier, TopicReplication};
-use rdkafka::consumer::Consumer as _;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::admin::Admin;
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, Producer, TopicReader};
+use super::on_demand::OnDemand;
 use super::partitioner::Placement;
-use crate::client::{Consumer, Reports, Time, client_of, serve, wait_for_cluster};
+use crate::client::{Reports, Time, client_of, serve, wait_for_cluster};
 use crate::create::create;
 use crate::native::{Outputs, TopicInfo, describe_topics, has_members};
 use crate::settings::Settings;
@@ -86,11 +87,11 @@ impl Cluster for Librdkafka {
             ];
             settings.client(brokers, &ours, &must)
         };
-        let uncommitted = create(&config("read_uncommitted"), Reports::new(of.clone()))?;
-        let committed = create(&config("read_committed"), Reports::new(of.clone()))?;
-        let admin = Admin::new(settings.client(brokers, &[], &[]), Reports::new(of))?;
+        let uncommitted = OnDemand::new(config("read_uncommitted"), Reports::new(of.clone()));
+        let committed = OnDemand::new(config("read_committed"), Reports::new(of.clone()));
+        let admin = Admin::new(settings.client(brokers, &[], &[]), Reports::new(of));
         let (place, brokers, group) = (place.clone(), brokers.to_owned(), group.to_owned());
-        Ok(Box::new(Reader { uncommitted, committed, admin, place, brokers, group }))
+        Ok(Box::new(Reader { uncommitted, committed, admin, place, brokers, group, metadata: OnceLock::new() }))
     }
 
     fn write_outside(&self, brokers: &str, topic: &str, records: &Records) -> Result<(), CallError> {
@@ -206,23 +207,27 @@ fn within<T: Send + Sync + 'static>(
 /// The clients that read a partition and query the cluster.
 struct Reader {
     /// Sees the high watermark. Its consumer group is the one that offsets are committed to.
-    uncommitted: Consumer,
+    uncommitted: OnDemand<BaseConsumer<Reports>>,
     /// Sees committed records only.
-    committed: Consumer,
+    committed: OnDemand<BaseConsumer<Reports>>,
     admin: Admin,
     place: Place,
     brokers: String,
     group: String,
+    metadata: OnceLock<GroupMetadata>,
 }
 
 impl TopicReader for Reader {
     fn wait_for_cluster(&self, limit: Duration) -> Result<String> {
-        let consumer = &self.uncommitted;
+        let consumer = &self.uncommitted.get()?;
+        // They connect meanwhile.
+        self.committed.get()?;
+        self.admin.get()?;
         wait_for_cluster(client_of(consumer), &self.brokers, limit, || serve(consumer), || true)
     }
 
     fn describe(&self, topic: &str, limit: Duration) -> Result<Vec<TopicInfo>, CallError> {
-        Ok(describe_topics(client_of(&self.uncommitted), &[topic.to_owned()], limit)?)
+        Ok(describe_topics(client_of(&*self.uncommitted.get()?), &[topic.to_owned()], limit)?)
     }
 
     fn cleanup_policy(&self, topic: &str, limit: Duration) -> Result<Option<String>, CallError> {
@@ -232,7 +237,7 @@ impl TopicReader for Reader {
     }
 
     fn group_has_members(&self, limit: Duration) -> Result<bool, CallError> {
-        Ok(has_members(client_of(&self.uncommitted), &self.group, limit)?)
+        Ok(has_members(client_of(&*self.uncommitted.get()?), &self.group, limit)?)
     }
 
     fn create_topic(
@@ -259,7 +264,7 @@ impl TopicReader for Reader {
             Isolation::Uncommitted => &self.uncommitted,
             Isolation::Committed => &self.committed,
         };
-        Ok(consumer.fetch_watermarks(&self.place.topic, self.place.partition, limit)?)
+        Ok(consumer.get()?.fetch_watermarks(&self.place.topic, self.place.partition, limit)?)
     }
 
     fn delete_before(&self, topic: &str, partition: i32, offset: i64, limit: Duration) -> Result<(), CallError> {
@@ -273,15 +278,15 @@ impl TopicReader for Reader {
     fn assign(&self, offset: i64) -> Result<(), CallError> {
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(&self.place.topic, self.place.partition, Offset::Offset(offset))?;
-        Ok(self.committed.assign(&list)?)
+        Ok(self.committed.get()?.assign(&list)?)
     }
 
     fn unassign(&self) -> Result<(), CallError> {
-        Ok(self.committed.unassign()?)
+        Ok(self.committed.get()?.unassign()?)
     }
 
     fn poll(&self, limit: Duration) -> Option<Polled> {
-        Some(match self.committed.poll(limit)? {
+        Some(match self.committed.open()?.poll(limit)? {
             Ok(message) => Polled::Record {
                 offset: message.offset(),
                 key: message.key().unwrap_or_default().to_vec(),
@@ -293,11 +298,24 @@ impl TopicReader for Reader {
     }
 
     fn serve(&self) {
-        serve(&self.uncommitted);
+        self.uncommitted.open().iter().for_each(|consumer| serve(consumer));
+    }
+
+    fn move_to(&mut self, partition: i32) {
+        self.place.partition = partition;
+    }
+
+    fn rest(&self) {
+        // Transactions need it.
+        self.group();
+        self.uncommitted.close();
+        self.committed.close();
+        self.admin.close();
     }
 
     fn group(&self) -> Option<GroupMetadata> {
-        Some(GroupMetadata::Librdkafka(Arc::new(self.uncommitted.group_metadata()?)))
+        let ask = || Some(GroupMetadata::Librdkafka(Arc::new(self.uncommitted.get().ok()?.group_metadata()?)));
+        self.metadata.get().cloned().or_else(|| ask().inspect(|metadata| drop(self.metadata.set(metadata.clone()))))
     }
 }
 

@@ -8,6 +8,7 @@ mod group;
 mod join;
 mod librdkafka;
 mod offsets;
+mod on_demand;
 pub(crate) mod own_topic;
 mod partitioner;
 mod producer;

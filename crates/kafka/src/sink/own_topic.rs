@@ -61,6 +61,17 @@ impl OwnTopic {
         self.reader.wait_for_cluster(self.limit)
     }
 
+    /// Continues with the partition of another task.
+    pub(crate) fn move_to(&mut self, partition: i32) {
+        self.place.partition = partition;
+        self.reader.move_to(partition);
+    }
+
+    /// Closes the clients until the next request.
+    pub(crate) fn rest(&self) {
+        self.reader.rest();
+    }
+
     /// Retries a request until it succeeds, fails permanently, or the time limit is reached.
     fn retry<T>(&self, request: impl FnMut(Duration) -> Result<T, CallError>) -> Result<T, CallError> {
         retry_by(&*self.cluster, self.limit, request, || self.reader.serve())
@@ -291,13 +302,8 @@ impl OwnTopic {
         }
     }
 
-    /// Deletes the records before an offset.
-    pub(crate) fn delete_before(&self, offset: i64) -> Result<()> {
-        self.delete_other(&self.place.topic, self.place.partition, offset)
-    }
-
     /// Deletes the records of a partition of any topic before an offset.
-    pub(crate) fn delete_other(&self, topic: &str, partition: i32, offset: i64) -> Result<()> {
+    pub(crate) fn delete_before(&self, topic: &str, partition: i32, offset: i64) -> Result<()> {
         self.retry(|limit| self.reader.delete_before(topic, partition, offset, limit))
             .map_err(|error| failed(format!("cannot delete old records of topic {topic}"), error))
     }

@@ -1,7 +1,7 @@
 //! The consumers of a source. librdkafka checks, decompresses and parses all that a broker sends on one thread. Several consumers
 //! have a thread each, so the source deals its partitions out to them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
@@ -62,21 +62,19 @@ impl Consumers {
     }
 
     /// Begins to fetch partitions at their offsets. None of them may have been assigned before (see [`FetchQueue::forward`]).
-    pub(super) fn assign(&mut self, offsets: &HashMap<&Key, i64>) -> Result<()> {
-        let mut keys: Vec<&Key> = offsets.keys().copied().collect();
-        keys.sort();
-        for &key in &keys {
+    pub(super) fn assign(&mut self, offsets: &BTreeMap<&Key, i64>) -> Result<()> {
+        for (&key, offset) in offsets {
             let next = self.numbers.len() % self.limit;
             let number = *self.numbers.entry(key.clone()).or_insert(next);
             while self.open.len() <= number {
                 self.add()?;
             }
-            let place = || format!("cannot read {} from offset {}", partition_name(&key.0, key.1), offsets[key]);
+            let place = || format!("cannot read {} from offset {offset}", partition_name(&key.0, key.1));
             self.open[number].1.forward(&key.0, key.1).map_err(|error| failed(place(), error))?;
         }
         self.call(
             "assign",
-            keys,
+            offsets.keys().copied(),
             |key| Offset::Offset(offsets[key]),
             |consumer, list| consumer.incremental_assign(list),
         )

@@ -1,7 +1,7 @@
 //! The thread of a source. It fetches records, adds them to the queues, optionally writes them to the log, and watches
 //! for partitions that appear, disappear, end or are held back.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,6 +30,9 @@ const FETCH: usize = 2048;
 const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// Shortest and longest pause while enough records wait. A plan and a commit end it early.
 const FULL_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+/// These waits grow by their own length with so many tasks, up to a multiple.
+const TASKS_PER_STRETCH: u32 = 8;
+const STRETCH_LIMIT: u32 = 4;
 /// Pause while a replay runs.
 const REPLAY_WAIT: Duration = Duration::from_millis(5);
 /// Minimum interval between reports of the same client error.
@@ -55,14 +58,22 @@ pub(crate) struct Task {
 impl Task {
     /// Returns the longest pause while enough records wait.
     fn full_wait(&self) -> Duration {
-        (self.batch_interval / 20).clamp(FULL_WAIT.0, FULL_WAIT.1)
+        self.stretched((self.batch_interval / 20).clamp(FULL_WAIT.0, FULL_WAIT.1))
+    }
+
+    /// Lengthens a wait that events end early, so that the threads of many tasks together do not wake up too often.
+    fn stretched(&self, wait: Duration) -> Duration {
+        wait * self.tasks().div_ceil(TASKS_PER_STRETCH).min(STRETCH_LIMIT)
+    }
+
+    fn tasks(&self) -> u32 {
+        self.options.task.as_ref().map_or(1, |task| task.count)
     }
 
     /// Returns how long a consumer rests after a response has filled its queue. That slows it down, but the many consumers of a
     /// process with many tasks would otherwise spend more on waking up.
     fn consumer_wait(&self) -> Duration {
-        let tasks = self.options.task.as_ref().map_or(1, |task| task.count);
-        self.full_wait().min(FULL_WAIT.0 * tasks)
+        self.full_wait().min(FULL_WAIT.0 * self.tasks()).min(FULL_WAIT.1)
     }
 }
 
@@ -149,7 +160,7 @@ impl Fetcher {
             self.postponed.extend_from_slice(keys);
             return Ok(());
         }
-        let mut offsets = HashMap::new();
+        let mut offsets = BTreeMap::new();
         for key in keys {
             if !std::mem::replace(&mut self.partitions.entry(key.clone()).or_default().assigned, true) {
                 offsets.insert(key, self.task.shared.queues().partitions.get(key).map_or(0, |queue| queue.fetched));
@@ -199,7 +210,7 @@ impl Fetcher {
                 let postponed = std::mem::take(&mut self.postponed);
                 self.assign(&postponed)?;
             }
-            let fetched = self.consumers.fetch(FETCH, FETCH_WAIT);
+            let fetched = self.consumers.fetch(FETCH, self.task.stretched(FETCH_WAIT));
             self.hand_over(fetched, &budget)?;
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! The plans of a task, in its partition of the task topic, from which another machine continues; and the topics of shuffles.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_connector::cluster::{Shuffle, Shuffled, Tail, Task, TaskLog, Visit};
@@ -34,24 +35,32 @@ const SHUFFLE_TOPIC: Purpose = Purpose {
     settings: KEPT,
 };
 
+/// The clients that the running tasks of a process share, to find and delete old records.
+pub(super) type SharedTopic = Arc<Mutex<Option<OwnTopic>>>;
+
 /// The log of one task.
 pub(super) struct KafkaTaskLog {
     options: Options,
     clients: Arc<dyn Cluster>,
     task: Task,
     topic: Mutex<Option<OwnTopic>>,
+    shared: SharedTopic,
+    /// The task has been claimed, so its own clients are closed.
+    is_claimed: AtomicBool,
     /// The topics that have yet to be created, before the first sink starts.
     shuffles: Mutex<Vec<String>>,
 }
 
 impl KafkaTaskLog {
-    pub(super) fn new(options: &Options, clients: &Arc<dyn Cluster>, task: Task) -> Self {
+    pub(super) fn new(options: &Options, clients: &Arc<dyn Cluster>, shared: &SharedTopic, task: Task) -> Self {
         let options = Options { task: Some(task.clone()), ..options.clone() };
         KafkaTaskLog {
             options,
             clients: Arc::clone(clients),
             task,
             topic: Mutex::default(),
+            shared: Arc::clone(shared),
+            is_claimed: AtomicBool::new(false),
             shuffles: Mutex::default(),
         }
     }
@@ -89,6 +98,17 @@ impl KafkaTaskLog {
         Ok(topic)
     }
 
+    /// Like [`with_topic`](Self::with_topic), with the shared clients.
+    fn with_shared<R>(&self, work: impl FnOnce(&OwnTopic) -> Result<R>) -> Result<R> {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let topic = match &mut *shared {
+            Some(topic) => topic,
+            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?),
+        };
+        topic.move_to(self.task.number as i32);
+        work(topic)
+    }
+
     fn sink_to(&self, topic: String, placement: Placement) -> Box<dyn Sink> {
         let options = Options { topic, placement, ..self.options.clone() };
         Box::new(KafkaSink::of(options, Arc::clone(&self.clients)))
@@ -109,11 +129,19 @@ impl TaskLog for KafkaTaskLog {
     }
 
     fn read(&self, visit: &mut Visit<'_>) -> Result<()> {
-        self.with_topic(|topic| topic.read_committed(&mut |offset, _, record| visit(offset.unsigned_abs(), record)))
+        let read =
+            |topic: &OwnTopic| topic.read_committed(&mut |offset, _, record| visit(offset.unsigned_abs(), record));
+        if self.is_claimed.load(Ordering::Relaxed) { self.with_shared(read) } else { self.with_topic(read) }
     }
 
     fn read_final(&self, visit: &mut Visit<'_>) -> Result<()> {
-        self.with_topic(|topic| topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record)))
+        self.with_topic(|topic| {
+            topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record))?;
+            // An owner does this again only after a failure.
+            self.is_claimed.store(true, Ordering::Relaxed);
+            topic.rest();
+            Ok(())
+        })
     }
 
     fn tail(&self) -> Result<Box<dyn Tail>> {
@@ -126,7 +154,7 @@ impl TaskLog for KafkaTaskLog {
 
     fn delete_before(&self, position: u64) -> Result<()> {
         let offset = i64::try_from(position).unwrap_or(i64::MAX);
-        self.with_topic(|topic| topic.delete_before(offset))
+        self.with_shared(|topic| topic.delete_before(topic.topic(), self.task.number as i32, offset))
     }
 
     fn shuffle(&self, name: &str) -> Shuffle {
@@ -161,7 +189,7 @@ impl TaskLog for KafkaTaskLog {
         let shuffle = self.shuffle_topic(name);
         for (topic, partition, position) in decode_all(positions)? {
             if topic == shuffle {
-                self.with_topic(|own| own.delete_other(&topic, partition, position.next))?;
+                self.with_shared(|shared| shared.delete_before(&topic, partition, position.next))?;
             }
         }
         Ok(())

@@ -18,7 +18,7 @@ use millpond_connector::cluster::{MemberLog, Membership, Task, TaskLog, Tasks};
 use millpond_connector::{Error, ErrorKind, Result};
 
 use self::heartbeats::{Heartbeats, MEMBER_TOPIC};
-use self::log::KafkaTaskLog;
+use self::log::{KafkaTaskLog, SharedTopic};
 use self::member::Member;
 use crate::sink::client::{Cluster, Place};
 use crate::sink::{KafkaSink, Librdkafka, Options};
@@ -34,13 +34,14 @@ pub struct KafkaTasks {
     options: Options,
     session: Duration,
     clients: Arc<dyn Cluster>,
+    shared: SharedTopic,
 }
 
 impl KafkaTasks {
     /// Names the cluster: a comma-separated list of `host:port`. Does not connect.
     pub fn on(brokers: impl Into<String>) -> Self {
         let options = KafkaSink::to(brokers, "").options;
-        KafkaTasks { options, session: SESSION, clients: Arc::new(Librdkafka) }
+        KafkaTasks { options, session: SESSION, clients: Arc::new(Librdkafka), shared: SharedTopic::default() }
     }
 
     /// Sets a librdkafka property, as [`KafkaSink::setting`] does.
@@ -72,14 +73,14 @@ impl KafkaTasks {
 
 impl Tasks for KafkaTasks {
     fn log(&self, task: &Task) -> Arc<dyn TaskLog> {
-        Arc::new(KafkaTaskLog::new(&self.options, &self.clients, task.clone()))
+        Arc::new(KafkaTaskLog::new(&self.options, &self.clients, &self.shared, task.clone()))
     }
 
     fn create(&self, application: &str, tasks: u32) -> Result<()> {
         let first = Task { application: application.to_owned(), number: 0, count: tasks };
         let members = place(members_name(application), &Task::only(application))?;
         // Connecting creates the task topic, and checks the number of tasks.
-        let log = KafkaTaskLog::new(&self.options, &self.clients, first);
+        let log = KafkaTaskLog::new(&self.options, &self.clients, &self.shared, first);
         log.with_topic(|topic| topic.create_other(&MEMBER_TOPIC, &members, 1))
     }
 
