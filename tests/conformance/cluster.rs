@@ -19,7 +19,7 @@ use millpond_connector::files::{FileReader, FileStore, FileWriter, MemoryFiles, 
 use crate::support::{Bench, LIMIT, queue_of, source, words};
 
 /// Machines that share a task log and an object store.
-struct Machines {
+pub(crate) struct Machines {
     bench: Bench,
     log: MemoryTasks,
     objects: Objects,
@@ -85,7 +85,7 @@ const APPLICATION: &str = "conformance";
 const INPUT: &str = "a,b | a | · | b,c,a | c | a,a | b | · | c,b | a | b,b | c";
 
 impl Machines {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (log, objects) = (MemoryTasks::new(), Objects::default());
         Machines { bench: Bench::new(), log, objects, input: queue_of(words(INPUT)) }
     }
@@ -103,7 +103,7 @@ impl Machines {
         self.bench.builder().directory(self.directory(machine)).checkpoint_interval(seconds(2))
     }
 
-    fn builder(&self, machine: &str) -> Builder {
+    pub(crate) fn builder(&self, machine: &str) -> Builder {
         self.alone(machine).one_task(self.storage().of_task(APPLICATION, 0))
     }
 
@@ -120,15 +120,15 @@ impl Machines {
         }
     }
 
-    fn open(&self, builder: Builder) -> Result<Running> {
+    pub(crate) fn open(&self, builder: Builder) -> Result<Running> {
         builder.open(self.pipeline())?.start()
     }
 
-    fn start(&self, machine: &str) -> Running {
+    pub(crate) fn start(&self, machine: &str) -> Running {
         self.open(self.builder(machine)).expect("it starts")
     }
 
-    fn ticks(&self, running: &Running, count: u64) {
+    pub(crate) fn ticks(&self, running: &Running, count: u64) {
         (0..count).for_each(|_| self.bench.tick(running));
     }
 
@@ -144,7 +144,7 @@ impl Machines {
     }
 
     /// Compares the output with that of one machine that nothing happened to.
-    fn check(&self, batches: u64) {
+    pub(crate) fn check(&self, batches: u64) {
         let undisturbed = Machines::new();
         let running = undisturbed.open(undisturbed.alone("only")).expect("it starts");
         undisturbed.ticks(&running, batches);

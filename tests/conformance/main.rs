@@ -5,6 +5,7 @@ mod accumulators;
 mod changed_programs;
 mod chunks;
 mod cluster;
+mod cluster_log;
 mod console;
 mod crashes;
 mod edges;

@@ -300,3 +300,14 @@ fn each_key_has_its_initial_state_in_one_task() {
     let keys = (0..20).map(|number| format!("key {number}"));
     keys.for_each(|key| assert_eq!(tasks[&key].len(), 1, "{key} is in {:?}", tasks[&key]));
 }
+
+#[test]
+fn tasks_that_take_turns_work_off_their_backlogs() {
+    let mut words = WordCount::new();
+    // Several batches for each task, and more tasks than threads.
+    words.lines.write((0..500_000).map(|_| String::new()));
+    words.write(100);
+    let running = words.start("one");
+    words.check();
+    running.stop_gracefully().expect("it stops");
+}

@@ -38,6 +38,8 @@ struct Used {
     bytes: u64,
     closed: bool,
     paused: bool,
+    /// No records have to arrive while a batch is computed.
+    has_breaks: bool,
 }
 
 impl Budget {
@@ -117,6 +119,27 @@ impl Budget {
     /// Returns the limit in bytes.
     pub fn limit_bytes(&self) -> u64 {
         self.limit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many bytes a batch may take: half of the limit, so that the next records can arrive while it is computed.
+    ///
+    /// ```
+    /// assert_eq!(millpond_connector::log::Budget::new(100).batch_limit_bytes(), 50);
+    /// ```
+    pub fn batch_limit_bytes(&self) -> u64 {
+        self.limit_bytes() / if self.lock().has_breaks { 1 } else { 2 }
+    }
+
+    /// Sets whether the next records can arrive in a break between two batches. A batch may take the whole limit then. The engine
+    /// does this for tasks that take turns.
+    ///
+    /// ```
+    /// let budget = millpond_connector::log::Budget::new(100);
+    /// budget.set_breaks(true);
+    /// assert_eq!(budget.batch_limit_bytes(), 100);
+    /// ```
+    pub fn set_breaks(&self, has_breaks: bool) {
+        self.lock().has_breaks = has_breaks;
     }
 
     /// Changes the limit.

@@ -48,6 +48,7 @@ impl Driver {
             state_fits: self.state.fits_into(self.settings.limits.state),
             waiting_records: self.machine.waiting_records(),
             is_stopping: self.clock.is_stopping(),
+            has_break: self.turn.has_break(),
         };
         let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain);
         fail::fail_point!("plan-appended");
@@ -62,6 +63,7 @@ impl Driver {
         };
         fail::fail_point!("plan-synced");
         self.inputs.planned(&plan);
+        self.turn.planned(plan.records(), || self.inputs.backlog_records());
         self.reporting.planned(&plan, self.clock.now_ms());
         let planned = Planned { first: plan.first, last: plan.last, records: plan.records() };
         tracing::debug!(batch = %planned.last, records = planned.records, "planned");
@@ -83,7 +85,7 @@ impl Driver {
         // Probation may have waited for Kafka, which is not the time of the batch.
         let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
         if is_new {
-            self.inputs.pace.started(batch, now);
+            self.inputs.pace.started(batch, now, self.turn.time().is_some());
         }
         let store = self.state.store()?;
         self.read_state();
@@ -99,14 +101,16 @@ impl Driver {
 
     pub(super) fn computed(&mut self, report: Computed) -> Event {
         match report {
-            Computed::Batch { batch, digests, added, over_limit, unread, sharing, reported, state } => {
+            Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
                 let took = self.state.computing_for(self.clock.now());
                 self.reporting.computed(took);
                 self.member.iter_mut().for_each(|member| member.probation.passed());
                 tracing::debug!(%batch, ?took, "computed");
                 let unread = unread / self.settings.threads() as u32;
+                let queued = reported.queued;
                 if let Some(plan) = self.journal.plans.get(batch) {
-                    self.inputs.pace.computed(plan.records(), took + unread, sharing);
+                    let allowed = self.turn.time().unwrap_or(self.settings.batch_interval + queued);
+                    self.inputs.pace.computed(plan.records(), took + unread, allowed);
                 }
                 if batch > self.machine.committed || self.machine.waiting_records() == 0 {
                     self.replayed();
@@ -120,11 +124,7 @@ impl Driver {
                     self.reporting.state(state);
                 }
                 let took_ms = self.state.computing_ms(self.clock.now_ms()) + unread.as_millis() as u64;
-                Event::Computed {
-                    batch,
-                    took_ms: took_ms.saturating_sub(sharing.queued.as_millis() as u64),
-                    over_limit,
-                }
+                Event::Computed { batch, took_ms: took_ms.saturating_sub(queued.as_millis() as u64), over_limit }
             }
             Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),
             Computed::Failed { batch, attempts, error } => {
@@ -196,6 +196,7 @@ impl Driver {
         self.reporting.committed(batch, plans, self.clock.now_ms());
         if let Some(member) = &mut self.member {
             member.committed(batch);
+            self.journal.is_cache = member.can_do_without_log();
         }
         self.inputs.release(batch);
         fail::fail_point!("state-applied");

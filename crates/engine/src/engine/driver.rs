@@ -22,6 +22,7 @@ use super::questions::Questions;
 use super::reporting::Reporting;
 use super::samples::Samples;
 use super::settings::Settings;
+use super::turns::Turn;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -46,6 +47,7 @@ pub(crate) struct Driver {
     pub(super) samples: Samples,
     pub(super) memory: Memory,
     pub(super) questions: Questions,
+    pub(super) turn: Turn,
     /// How long the start of this process took.
     pub(super) start_took: Duration,
     /// The commands being executed freeze the state after the last computed batch.
@@ -77,15 +79,31 @@ impl Driver {
         }
         let event = match message {
             Some(message) => self.take(message),
-            None => Ok(Some(Event::Tick(self.clock.now_ms()))),
+            None => Ok(self.tick()),
         };
         match event {
             Ok(Some(event)) => self.handle(event)?,
             Ok(None) => {}
             Err(failure) => return Flow::Break(failure),
         }
+        self.turn.computed(self.machine.computed, self.clock.now());
+        if self.turn.is_awaited() {
+            match self.tick() {
+                Some(tick) => self.handle(tick)?,
+                // A task that waits is alive, and its lag changes.
+                None => self.show(),
+            }
+        }
         self.serve_questions();
         self.follow()
+    }
+
+    /// Returns the time for the machine, unless a batch is due that has to wait for its turn.
+    fn tick(&mut self) -> Option<Event> {
+        let now_ms = self.clock.now_ms();
+        let is_due = self.machine.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms);
+        let is_ready = self.machine.computed == self.machine.planned && self.machine.waiting_batches() <= 1;
+        self.turn.admits(is_due.then_some(now_ms), is_ready, self.clock.now()).then_some(Event::Tick(now_ms))
     }
 
     /// Returns whether a message is waiting.
@@ -95,8 +113,8 @@ impl Driver {
 
     /// Returns the next deadline: the next batch, the limit of a graceful stop, or that of a question.
     pub(crate) fn due(&self) -> Option<Instant> {
-        let next = self.clock.due(self.machine.next_due_ms());
-        next.into_iter().chain(self.questions.due()).min()
+        let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.turn.is_awaited()));
+        [next, self.turn.due(self.clock.now()), self.questions.due()].into_iter().flatten().min()
     }
 
     /// Passes an event to the machine and executes the commands, including those that result from them.
@@ -182,7 +200,7 @@ impl Driver {
             return Ok(None);
         }
         Ok(match message {
-            Message::Wake => Some(Event::Tick(self.clock.now_ms())),
+            Message::Wake => self.tick(),
             Message::StopGracefully => {
                 self.clock.begin_stop(self.settings.graceful_stop_timeout());
                 Some(Event::StopGracefully)
@@ -276,7 +294,8 @@ impl Driver {
         let now_ms = self.clock.now_ms();
         let time_left =
             self.clock.stop_time_left().filter(|_| failure.is_none() && self.machine.snapshot == self.machine.planned);
-        let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, .. } = self;
+        let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, turn, .. } = self;
+        drop(turn);
         reporting.observer.stopped(failure.as_ref(), now_ms);
         inputs.refuse();
         let directory = state.close(mailbox);

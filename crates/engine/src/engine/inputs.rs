@@ -59,6 +59,8 @@ pub(crate) struct PlanLimits<'a> {
     /// During a graceful stop, plans have no limit: additional batches would advance the batch time beyond the clock and
     /// age the state.
     pub(crate) is_stopping: bool,
+    /// Other tasks compute before the next plan.
+    pub(crate) has_break: bool,
 }
 
 /// What sources need to start.
@@ -159,6 +161,7 @@ impl Inputs {
     /// Requests the parts of the next plan from the sources. The plan starts at `time` and ends at `until` at the latest.
     /// After an error, the next call completes the same plan.
     pub(crate) fn plan(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<UnloggedPlan> {
+        self.budget.set_breaks(limits.has_break);
         let mut plan = match self.begun.take() {
             Some(begun) => begun,
             None => {
@@ -290,6 +293,12 @@ impl Inputs {
     /// Returns whether a source has records that are in no plan.
     pub(crate) fn have_pending(&self) -> bool {
         self.sources.iter().any(|source| source.has_pending())
+    }
+
+    /// Returns about how many records of the sources' partitions are in no plan.
+    pub(crate) fn backlog_records(&self) -> u64 {
+        let partitions = self.sources.iter().flat_map(|source| source.status().partitions);
+        partitions.map(|partition| partition.end.saturating_sub(partition.next)).sum()
     }
 
     /// Like [`have_pending`](Self::have_pending), but includes records of a plan that is not in the log yet.

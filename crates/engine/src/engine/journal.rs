@@ -1,6 +1,7 @@
 //! The journal of a context: its log, the plans since the newest checkpoint, and the manifest of that checkpoint.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::actor::Runtime;
@@ -28,6 +29,10 @@ pub(crate) struct Journal {
     /// The newest plan in the log with all positions, which later plans refer to. `None` if the next plan must contain
     /// all of them.
     whole_plan: Option<WholePlan>,
+    /// Another machine could continue without this log, so nothing waits for its syncs.
+    pub(crate) is_cache: bool,
+    /// An entry that nothing waited for was not written.
+    has_gap: Arc<AtomicBool>,
     /// The id of this start.
     pub(crate) run: [u8; 16],
     /// All runs known to the checkpoint and the log.
@@ -91,6 +96,8 @@ impl Journal {
             chain: plans.iter().last().map_or(manifest.plans, |plan| plan.chain),
             plans,
             whole_plan: None,
+            is_cache: false,
+            has_gap: Arc::default(),
             run,
             runs: manifest.runs.iter().copied().chain(runs).collect(),
             fingerprint: parts.fingerprint.clone(),
@@ -110,10 +117,27 @@ impl Journal {
     /// Logs the id of a run, unless it is known.
     pub(crate) fn add_run(&mut self, run: [u8; 16]) -> Result<()> {
         if !self.runs.contains(&run) {
-            self.log.append(&LogEntry::Run(run))?;
+            self.write(LogEntry::Run(run))?;
             self.runs.push(run);
         }
         Ok(())
+    }
+
+    /// Returns whether entries have to be durable before the context goes on. After a gap they are again, so that the errors of the
+    /// disk are reported.
+    fn awaits_syncs(&self) -> bool {
+        !self.is_cache || self.has_gap.load(Ordering::Relaxed)
+    }
+
+    /// Appends an entry. Returns its position, or an earlier one.
+    fn write(&self, entry: LogEntry) -> Result<BlockId> {
+        if self.awaits_syncs() {
+            return self.log.append(&entry);
+        }
+        // A start that misses the entry fetches the state, as if the directory were lost.
+        let (before, has_gap) = (self.log.end(), self.has_gap.clone());
+        self.log.submit(entry, Box::new(move |outcome| _ = has_gap.fetch_or(outcome.is_err(), Ordering::Relaxed)));
+        Ok(before)
     }
 
     /// Appends a plan to the log, without the positions that an earlier plan already contains. Waits up to `limit` while
@@ -125,6 +149,11 @@ impl Journal {
         limit: Duration,
         waits: &dyn Fn(&Error),
     ) -> Result<Logged> {
+        if !self.awaits_syncs() {
+            // A short plan would need the exact position of a whole one.
+            self.whole_plan = None;
+            return Ok(Logged { at: self.write(LogEntry::Plan(plan.clone()))?, whole: None });
+        }
         let short = self.whole_plan.as_mut().and_then(|whole| whole.shorten(plan));
         let whole = short.as_ref().map(|short| short.whole);
         let entry = short.map_or_else(|| LogEntry::Plan(plan.clone()), LogEntry::ShortPlan);
@@ -185,7 +214,7 @@ impl Journal {
                 format!("the state in {} is too old: the plans before {} are deleted", self.directory, plan.first);
             return Err(Error::new(ErrorKind::Retry, what));
         }
-        let at = self.log.append(&LogEntry::Plan(plan.clone()))?;
+        let at = self.write(LogEntry::Plan(plan.clone()))?;
         self.push(plan.clone(), Logged { at, whole: None });
         Ok(true)
     }

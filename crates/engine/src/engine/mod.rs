@@ -7,6 +7,7 @@
 
 mod accumulator_totals;
 mod actor;
+mod aside;
 mod batch_clock;
 mod builder;
 mod checkpoint_writer;
@@ -55,6 +56,7 @@ mod start;
 mod status;
 pub(crate) mod status_file;
 mod supervisor;
+mod turns;
 mod verify;
 mod workers;
 

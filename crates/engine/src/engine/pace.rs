@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::time::BatchTime;
 
-use crate::exec::Sharing;
-
 /// Target duration for a plan of several missed batches, up to its commit. The cost can grow eightfold from one plan to
 /// the next and still stay within a quarter of Kafka's default transaction timeout of 60 s.
 const MISSED_TARGET: Duration = Duration::from_millis(1500);
@@ -24,7 +22,7 @@ const MISSED_BATCHES_LIMIT: u64 = 100_000;
 /// sink cannot write it within the transaction timeout, every start fails at this batch.
 const FIRST_RECORDS: u64 = 25_000;
 /// Minimum value of the record limit.
-const LEAST_RECORDS: u64 = 1000;
+pub(super) const LEAST_RECORDS: u64 = 1000;
 /// Minimum time that a backlog batch may take. With a shorter one, its fixed cost could leave no time for records.
 const LEAST_BATCH: Duration = Duration::from_millis(100);
 /// Share of an interval that a restart may take to compute a backlog batch. It also has to begin and to commit.
@@ -46,11 +44,12 @@ pub(crate) struct Pace {
     records: u64,
     /// How long a restart takes to compute a record.
     per_record: Duration,
-    batch_interval: Duration,
     /// Maximum time of a backlog batch up to its commit.
     commit_limit: Duration,
     /// Start times of batches that are not committed yet.
     began: BTreeMap<BatchTime, Instant>,
+    /// The newest batch was computed in a turn. Its plan covers the batches that were missed while it waited.
+    takes_turns: bool,
 }
 
 /// Plans that have been committed.
@@ -72,9 +71,9 @@ impl Pace {
             missed_batches: FIRST_MISSED_BATCHES,
             records: planned.unwrap_or_default().max(FIRST_RECORDS),
             per_record: Duration::ZERO,
-            batch_interval,
             commit_limit: (4 * batch_interval).clamp(LEAST_COMMIT_LIMIT, COMMIT_LIMIT.max(2 * batch_interval)),
             began: BTreeMap::new(),
+            takes_turns: false,
         }
     }
 
@@ -92,20 +91,13 @@ impl Pace {
         (self.records / 100 * PLANNED_PERCENT).saturating_sub(waiting).max(LEAST_RECORDS)
     }
 
-    /// Records how long a batch would take to compute after a restart, including the time that it waited for other tasks.
-    pub(crate) fn computed(&mut self, records: u64, took: Duration, sharing: Sharing) {
+    /// Records how long a batch would take to compute after a restart, and how long it may take.
+    pub(crate) fn computed(&mut self, records: u64, took: Duration, allowed: Duration) {
         if records > 0 {
             // The mean of the last batches.
             self.per_record = (self.per_record + took.div_f64(records as f64)) / 2;
         }
-        let mut target = self.batch_interval.max(LEAST_BATCH).mul_f64(RESTART_SHARE);
-        let took = took.saturating_sub(sharing.queued);
-        if sharing.contexts > 1 {
-            // The tasks of a process grow and shrink together, by the load of its threads. Each keeps at least an equal share.
-            let planned_load = sharing.load.max(1.0 / MOST_GROWTH) * PLANNED_PERCENT as f64 / 100.0;
-            let scaled = took.mul_f64(RESTART_SHARE / planned_load);
-            target = scaled.clamp(target / sharing.contexts, target);
-        }
+        let target = allowed.max(LEAST_BATCH).mul_f64(RESTART_SHARE);
         // Ignore small batches: their duration is mostly fixed cost.
         if took > target || records >= self.records / 2 {
             self.limit(fitting(records, took, target, MOST_GROWTH));
@@ -123,8 +115,9 @@ impl Pace {
     }
 
     /// Records that a batch starts computing, to be committed later.
-    pub(crate) fn started(&mut self, batch: BatchTime, now: Instant) {
+    pub(crate) fn started(&mut self, batch: BatchTime, now: Instant, in_turn: bool) {
         self.began.insert(batch, now);
+        self.takes_turns = in_turn;
     }
 
     /// Forgets the batches that are not committed, because a failure has interrupted them.
@@ -157,9 +150,8 @@ impl Pace {
         if done.batches > done.plans {
             // At least 2, because plans of a single batch would not update this limit.
             self.missed_batches = fitting(done.batches, done.took, MISSED_TARGET, 8.0).clamp(2, MISSED_BATCHES_LIMIT);
-            return;
         }
-        if done.took > self.commit_limit {
+        if done.took > self.commit_limit && (done.batches <= done.plans || self.takes_turns) {
             self.limit(fitting(done.records, done.took, self.commit_limit, 1.0).min(self.records));
         }
     }
@@ -200,42 +192,31 @@ mod tests {
     #[test]
     fn a_backlog_comes_in_batches_that_take_an_interval_to_compute() {
         let mut pace = Pace::new(ms(1000), None);
-        pace.computed(100_000, ms(500), Sharing::ALONE);
+        pace.computed(100_000, ms(500), ms(1000));
         assert_eq!(pace.records(0), 207_000);
         assert_eq!((pace.records(200_000), pace.records(500_000)), (7000, 1000), "what waits counts");
-        pace.computed(10, ms(5), Sharing::ALONE);
+        pace.computed(10, ms(5), ms(1000));
         assert_eq!(pace.records(0), 207_000, "a quiet time changes nothing");
-        pace.computed(200_000, ms(4000), Sharing::ALONE);
+        pace.computed(200_000, ms(4000), ms(1000));
         assert_eq!(pace.records(0), 51_750);
-        pace.computed(10, Duration::from_secs(100), Sharing::ALONE);
+        pace.computed(10, Duration::from_secs(100), ms(1000));
         assert_eq!(pace.records(0), 6440, "a machine that was busy once makes it an eighth at most");
-    }
-
-    #[test]
-    fn tasks_that_wait_for_each_other_keep_an_equal_share_of_the_interval() {
-        let mut pace = Pace::new(ms(1000), None);
-        // Each record takes 1 µs, after the other tasks have taken all the time.
-        for _ in 0..20 {
-            let records = pace.records(0);
-            pace.computed(
-                records,
-                ms(950) + Duration::from_micros(records),
-                Sharing { queued: ms(950), contexts: 30, load: 1.0 },
-            );
-        }
-        assert!(pace.records(0).abs_diff(34_500) <= 115, "{}", pace.records(0));
-        pace.computed(30_000, ms(130), Sharing { queued: ms(100), contexts: 30, load: 0.1 });
-        assert!(pace.records(0) > 250_000, "what the others leave is not wasted");
     }
 
     #[test]
     fn a_slow_sink_gets_smaller_batches() {
         let mut pace = Pace::new(ms(1000), None);
-        pace.computed(100_000, ms(1000), Sharing::ALONE);
+        pace.computed(100_000, ms(1000), ms(1000));
         pace.done(Done { plans: 2, batches: 2, records: 200_000, took: ms(3000) });
         assert_eq!(pace.records(0), 103_500, "it keeps up");
         pace.done(Done { plans: 1, batches: 1, records: 100_000, took: ms(16_000) });
         assert_eq!(pace.records(0), 28_750);
+        let range = Done { plans: 1, batches: 4, records: 25_000, took: ms(8000) };
+        pace.done(range);
+        assert_eq!(pace.records(0), 28_750, "the missed batches may have taken that time");
+        pace.started(BatchTime::from_ms(1000), Instant::now(), true);
+        pace.done(range);
+        assert_eq!(pace.records(0), 14_375, "every batch of a task that takes turns is a range");
     }
 
     #[test]
@@ -243,7 +224,7 @@ mod tests {
         for interval in [ms(10), ms(100), Duration::from_secs(1), Duration::from_secs(60)] {
             let mut pace = Pace::new(interval, None);
             for _ in 0..100 {
-                pace.computed(90_000, interval.mul_f64(0.95), Sharing::ALONE);
+                pace.computed(90_000, interval.mul_f64(0.95), interval);
                 pace.done(Done { plans: 1, batches: 1, records: 90_000, took: interval.mul_f64(1.9) });
             }
             assert!(pace.records(0) >= 90_000, "{interval:?}: {}", pace.records(0));

@@ -1,10 +1,9 @@
 //! Recovery: the same algorithm at every start, regardless of how the process ended, and inside the process after a
 //! failure that was not retried in place (H10). See "Recovery, step by step" in docs/design.md.
 
-use std::panic::resume_unwind;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use super::aside::beside;
 use super::cluster::Member;
 use super::directory;
 use super::driver::Driver;
@@ -349,21 +348,4 @@ pub(super) fn fence_sinks(
     let fenced = outputs.without_taken_over(fenced, &journal.manifest, settings);
     outputs.check_cursors(&fenced, journal)?;
     Ok(outputs.take_cursors(fenced, journal.manifest.batch))
-}
-
-/// Runs `aside` on a thread of its own beside `work`, or after it if there is no thread. Returns the results of both, that of
-/// `work` first.
-fn beside<A: Send, B>(has_threads: bool, aside: impl FnOnce() -> A + Send, work: impl FnOnce() -> B) -> (B, A) {
-    let aside = Mutex::new(Some(aside));
-    let run = || aside.lock().unwrap_or_else(PoisonError::into_inner).take().map(|aside| aside());
-    std::thread::scope(|scope| {
-        let thread = has_threads.then(|| std::thread::Builder::new().spawn_scoped(scope, run).ok()).flatten();
-        let done = work();
-        let aside = match thread.map(|thread| thread.join()) {
-            Some(Ok(aside)) => aside,
-            Some(Err(panic)) => resume_unwind(panic),
-            None => run(),
-        };
-        (done, aside.expect("it runs once"))
-    })
 }

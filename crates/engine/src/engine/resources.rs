@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use super::cluster::{Control, Predecessor};
 use super::settings::Settings;
+use super::turns::Turns;
 use crate::exec::Pool;
 use millpond_connector::error::Result;
 
@@ -15,6 +16,8 @@ pub(crate) struct Resources {
     pub(super) pool: Option<Arc<Pool>>,
     /// Number of contexts that divide the memory among themselves.
     pub(super) contexts: Option<Arc<AtomicU64>>,
+    /// The order in which tasks with a backlog compute.
+    pub(super) turns: Option<Arc<Turns>>,
     /// The application that this one continues with other tasks.
     pub(super) predecessor: Option<Arc<Predecessor>>,
     /// What the process wants of the task. Each task has its own.
@@ -24,7 +27,8 @@ pub(crate) struct Resources {
 impl Resources {
     pub(super) fn shared(settings: &Settings) -> Result<Resources> {
         let pool = Pool::new(settings.threads(), &settings.application)?;
-        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), ..Resources::default() })
+        let turns = Some(Arc::new(Turns::new(pool.threads(), settings.batch_interval)));
+        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), turns, ..Resources::default() })
     }
 }
 

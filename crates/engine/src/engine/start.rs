@@ -22,6 +22,7 @@ use super::reporting::Reporting;
 use super::samples::Samples;
 use super::settings::Settings;
 use super::status::Status;
+use super::turns::Turn;
 use super::workers::BatchRunner;
 use crate::listen::Bus;
 use crate::metrics::Metrics;
@@ -63,7 +64,7 @@ impl Opened {
         let Opened { clock, status, bus, metrics, observer, .. } = self;
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
-        let (journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
+        let (mut journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
         let Found { introduced, unplanned } = found;
         let manifest = &journal.manifest;
 
@@ -89,8 +90,10 @@ impl Opened {
             max_recoveries: settings.recovery_attempts,
             shares_commits: outputs.shares_commits,
         };
+        journal.is_cache = member.as_ref().is_some_and(Member::can_do_without_log);
         let mut driver = Driver {
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
+            turn: Turn::new(settings.resources.turns.clone(), mailbox.sender()),
             settings,
             clock: BatchClock::new(runtime, clock),
             mailbox,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use millpond_state::{ErrorKind, LocalSnapshotStore, Snapshot, SnapshotStore};
 
+use super::aside::lower_priority;
 use super::driver::Driver;
 use super::status::ContextState;
 
@@ -25,6 +26,7 @@ impl Driver {
                 std::thread::sleep(PAUSE);
                 status.read().state != ContextState::Stopped
             };
+            lower_priority();
             verify(&snapshots, &name, &goes_on);
         };
         if let Err(error) = std::thread::Builder::new().name("verify".into()).spawn(run) {

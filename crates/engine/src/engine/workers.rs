@@ -13,7 +13,7 @@ use super::directory::Directory;
 use super::mailbox::Message;
 use super::questions::Reading;
 use super::settings::{SHARDS, Settings};
-use crate::exec::{Accumulator, Executor, Pool, Reported, Sharing, accumulator};
+use crate::exec::{Accumulator, Executor, Pool, Reported, accumulator};
 use crate::listen::{Bus, Event, OutputOperationInfo};
 use crate::metrics::{Metrics, OperatorState};
 use crate::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
@@ -68,7 +68,6 @@ pub(crate) enum Computed {
         over_limit: bool,
         /// How long a thread would take to read the changed keys that were in memory.
         unread: Duration,
-        sharing: Sharing,
         /// What the tasks have reported.
         reported: Reported,
         /// Sizes of the operators' state, about once per second.
@@ -168,7 +167,6 @@ impl BatchRunner {
                         digests: outputs.targets.iter().map(|target| target.digest()).collect(),
                         added: self.accumulators.iter().map(Accumulator::added).collect(),
                         over_limit: store.over_limit(),
-                        sharing: self.executor.pool.take_sharing(),
                         unread: store.take_unread_time(),
                         reported,
                         state: self.state(&store),

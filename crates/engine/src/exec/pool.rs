@@ -4,11 +4,10 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::thread::{JoinHandle, ThreadId};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use super::sharing::{Callers, Sharing};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_wal::Process;
@@ -45,7 +44,6 @@ pub(crate) struct Pool {
     name: String,
     threads: Mutex<Vec<JoinHandle<()>>>,
     count: usize,
-    callers: Callers,
     /// The process in which the threads were started.
     started: OnceLock<Process>,
 }
@@ -79,8 +77,8 @@ impl Pool {
     /// Like [`new`](Pool::new), but starts the threads with the first tasks.
     pub(crate) fn idle(threads: usize, name: &str) -> Self {
         let (jobs, queue) = unbounded::<Arc<Job>>();
-        let (threads, count, callers) = (Mutex::default(), threads, Callers::default());
-        Pool { jobs: Some(jobs), queue, name: name.to_owned(), threads, count, callers, started: OnceLock::new() }
+        let (threads, count) = (Mutex::default(), threads);
+        Pool { jobs: Some(jobs), queue, name: name.to_owned(), threads, count, started: OnceLock::new() }
     }
 
     fn start(&self) -> Result<()> {
@@ -117,11 +115,6 @@ impl Pool {
         self.count
     }
 
-    /// Returns how this thread's calls of [`for_each`](Pool::for_each) have shared the pool since it last asked.
-    pub(crate) fn take_sharing(&self) -> Sharing {
-        self.callers.take()
-    }
-
     /// Replaces a thread whose task no longer counts and may never end.
     pub(crate) fn replace(&self, thread: ThreadId) {
         self.lock().retain(|handle| handle.thread().id() != thread);
@@ -155,35 +148,31 @@ impl Pool {
         }
     }
 
-    /// Runs `run(0)` to `run(count - 1)` and waits for all of them.
+    /// Runs `run(0)` to `run(count - 1)` and waits for all of them. Returns how long the first one waited for a thread.
     ///
     /// # Errors
     /// Fails if `run` panics, after all others have ended, or if called from a task, which might then wait for its own
     /// thread forever.
-    pub(crate) fn for_each(&self, count: usize, run: impl Fn(usize) + Send + Sync + 'static) -> Result<()> {
+    pub(crate) fn for_each(&self, count: usize, run: impl Fn(usize) + Send + Sync + 'static) -> Result<Duration> {
         if count == 0 {
-            return Ok(());
+            return Ok(Duration::ZERO);
         }
         refuse_in_task()?;
         let job = Job::new(count, run);
         if count == 1 || self.count == 1 {
             // Not worth waking other threads.
             as_task(|| job.work());
-            return job.outcome();
+            return job.outcome().map(|()| Duration::ZERO);
         }
         self.start()?;
-        self.callers.call(|| {
-            self.send(&job);
-            let mut finished = job.finished.lock().unwrap_or_else(PoisonError::into_inner);
-            while *finished < count {
-                finished = job.all_finished.wait(finished).unwrap_or_else(PoisonError::into_inner);
-            }
-            job.began.get().copied()
-        });
+        let sent = Instant::now();
+        self.send(&job);
+        let finished = job.finished.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(job.all_finished.wait_while(finished, |finished| *finished < count));
         // Waits for threads that are about to find that no task is left.
         let run = job.run.write().unwrap_or_else(PoisonError::into_inner).take();
         drop(run);
-        job.outcome()
+        job.outcome().map(|()| job.began.get().map_or(Duration::ZERO, |began| *began - sent))
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) struct Reported {
     pub(crate) retries: u64,
     /// Number of attempts started while a slow first one ran.
     pub(crate) second_attempts: u64,
+    /// How long the stages waited for threads, which other tasks of a cluster may occupy.
+    pub(crate) queued: Duration,
 }
 
 /// How far event time is in an operator.
@@ -56,6 +58,10 @@ impl TaskReports {
 
     pub(super) fn started_again(&self) {
         self.lock().second_attempts += 1;
+    }
+
+    pub(super) fn queued(&self, time: Duration) {
+        self.lock().queued += time;
     }
 
     fn lock(&self) -> MutexGuard<'_, Reported> {

@@ -59,15 +59,15 @@ pub(super) struct Available {
 }
 
 impl Limits {
-    /// Leaves half of the budget to records that arrive while the batch is computed. Without that, full and empty batches
+    /// Leaves a part of the budget to records that arrive while the batch is computed. Without that, full and empty batches
     /// would alternate. Applies only if there is a total limit.
     pub fn leave_room<K: Ord + Clone, B: Buffer, O>(&mut self, budget: &Budget, queues: &Queues<K, B, O>) {
         let (records, bytes) = queues.in_memory();
-        let half = budget.limit_bytes() / 2;
+        let limit = budget.batch_limit_bytes();
         if let Some(total) = &mut self.total
-            && bytes > half
+            && bytes > limit
         {
-            *total = (*total).min((u128::from(records) * u128::from(half) / u128::from(bytes)) as u64).max(1);
+            *total = (*total).min((u128::from(records) * u128::from(limit) / u128::from(bytes)) as u64).max(1);
         }
     }
 

@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Instant;
 
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -22,6 +23,7 @@ use millpond_connector::time::BatchTime;
 use millpond_state::{LocalSnapshotStore, Manifest, SnapshotFile, SnapshotStore};
 use millpond_wal::durable::{delete, failed};
 
+use crate::engine::aside::at_low_priority;
 use crate::engine::workers::on_threads;
 
 const VERSION: u32 = 1;
@@ -31,6 +33,17 @@ const REQUESTS: usize = 8;
 const LARGEST_DESCRIPTION_BYTES: u64 = 1 << 30;
 /// Bytes that are read or written at a time.
 const STEP_BYTES: usize = 1 << 20;
+/// Bytes after which a file is synced if it is needed later.
+const SYNC_BYTES: usize = 4 << 20;
+
+/// When the files of a checkpoint are needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// The task waits for them.
+    Now,
+    /// Another process runs the task. The fetch leaves the processors, and the disk half of the time, to the tasks of this one.
+    Later,
+}
 
 /// The checkpoints of one application.
 #[derive(Clone)]
@@ -119,28 +132,52 @@ impl Checkpoints {
 
     /// Adds the files of a checkpoint to a local store, except those that it has. `scratch` is a directory on the same file
     /// system.
-    pub(super) fn fetch(&self, stored: &Stored, into: &LocalSnapshotStore, scratch: &Path) -> Result<()> {
+    ///
+    /// If an object is missing, the others are added before the error is returned. During a long fetch, the owner replaces the small
+    /// files of its checkpoints, and the next attempt needs the same large ones.
+    pub(super) fn fetch(&self, stored: &Stored, into: &LocalSnapshotStore, scratch: &Path, need: Need) -> Result<()> {
         make_empty(scratch)?;
         let is_missing = |file: &&SnapshotFile| into.size(&file.name).ok().flatten() != Some(file.bytes);
         let missing: Vec<&SnapshotFile> = stored.manifest.files.iter().filter(is_missing).collect();
-        in_parallel(&missing, &|file| self.get(&stored.objects[&file.name], file, &scratch.join(&file.name)))?;
-        for file in missing {
-            into.put(&file.name, &scratch.join(&file.name))?;
-        }
-        delete(scratch)
+        let (disk, deleted) = ((need == Need::Later).then(Mutex::default), OnceLock::new());
+        let fetch = || {
+            in_parallel(&missing, &|file| {
+                let (object, to) = (&stored.objects[&file.name], scratch.join(&file.name));
+                match self.get(object, file, &to, disk.as_ref())? {
+                    true => into.put(&file.name, &to)?,
+                    false => _ = deleted.set(self.0.root().join(object)),
+                }
+                Ok(())
+            })
+        };
+        if need == Need::Later { at_low_priority(fetch) } else { fetch() }?;
+        delete(scratch)?;
+        let missing =
+            |path: PathBuf| Error::new(ErrorKind::Retry, format!("{} is missing. Was it deleted?", path.display()));
+        deleted.into_inner().map(missing).map_or(Ok(()), Err)
     }
 
-    fn get(&self, object: &str, file: &SnapshotFile, to: &Path) -> Result<()> {
-        let from = self.0.root().join(object);
-        let missing = || Error::new(ErrorKind::Retry, format!("{} is missing. Was it deleted?", from.display()));
-        let mut content: Box<dyn Read> = match file.bytes {
-            0 => Box::new(std::io::empty()),
-            bytes => Box::new(self.0.open(Path::new(object), 0..bytes)?.ok_or_else(missing)?),
+    /// Copies an object to a file. Returns false if it does not exist. With `disk`, one file is written at a time, in steps.
+    fn get(&self, object: &str, file: &SnapshotFile, to: &Path, disk: Option<&Mutex<()>>) -> Result<bool> {
+        let content: Option<Box<dyn Read>> = match file.bytes {
+            0 => Some(Box::new(std::io::empty())),
+            bytes => self.0.open(Path::new(object), 0..bytes)?.map(|content| Box::new(content) as _),
         };
+        let Some(mut content) = content else { return Ok(false) };
         let cannot = |error| failed("write", to, error);
-        let mut out = std::fs::File::create(to).map_err(cannot)?;
-        copy(&mut content, file, &from, &mut |bytes| out.write_all(bytes).map_err(cannot))?;
-        out.sync_all().map_err(cannot)
+        let (mut out, mut unsynced) = (std::fs::File::create(to).map_err(cannot)?, 0);
+        copy(&mut content, file, &self.0.root().join(object), &mut |bytes| {
+            out.write_all(bytes).map_err(cannot)?;
+            unsynced += bytes.len();
+            if let Some(disk) = disk.filter(|_| unsynced >= SYNC_BYTES) {
+                let (_alone, since) = (disk.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+                out.sync_data().map_err(cannot)?;
+                std::thread::sleep(since.elapsed());
+                unsynced = 0;
+            }
+            Ok(())
+        })?;
+        out.sync_all().map_err(cannot).map(|()| true)
     }
 
     /// Deletes all objects of the given runs, except those of the checkpoints in `kept`.
@@ -243,4 +280,40 @@ fn in_parallel<T: Sync>(elements: &[T], work: &(dyn Fn(&T) -> Result<()> + Sync)
         }
     });
     failure.into_inner().unwrap_or_else(PoisonError::into_inner).map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use millpond_connector::files::MemoryFiles;
+    use millpond_state::{StateStore, StoreOptions, on_this_thread};
+
+    use super::*;
+
+    #[test]
+    fn cl6_a_fetch_keeps_its_files_if_one_is_deleted_meanwhile() {
+        let place = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| place.path().join(name);
+        let snapshots = LocalSnapshotStore::open(&path("owner")).expect("a store");
+        let store = StateStore::open(&path("live"), None, StoreOptions::default()).expect("a state");
+        store.write_behind(store.freeze(1, &on_this_thread).expect("frozen")).expect("written");
+        store.checkpoint(1, &snapshots, Vec::new()).expect("a checkpoint");
+        let mut manifest = Manifest::decode(&snapshots.manifest(1).expect("published")).expect("a manifest");
+        let file = |name: &str, bytes: usize| {
+            let content = vec![7; bytes];
+            std::fs::write(path(name), &content).expect("written");
+            let (name, checksum) = (name.to_owned(), crc32fast::hash(&content));
+            SnapshotFile { live_name: name.clone(), name, bytes: bytes as u64, checksum, changes_of: None }
+        };
+        manifest.files = vec![file("small", 10), file("large", 2 * SYNC_BYTES + 1)];
+        let checkpoints = Checkpoints(Arc::new(MemoryFiles::new()));
+        let stored = checkpoints.upload(&[1; 16], &manifest, &[], &path).expect("uploaded");
+        checkpoints.0.delete(Path::new(&stored.objects["small"])).expect("deleted");
+
+        for (need, name) in [(Need::Now, "successor"), (Need::Later, "follower")] {
+            let into = LocalSnapshotStore::open(&path(name)).expect("a store");
+            let error = checkpoints.fetch(&stored, &into, &path("scratch"), need).expect_err("one is missing");
+            assert!(error.kind() == ErrorKind::Retry && error.to_string().contains("small is missing"), "{error}");
+            assert_eq!(into.size("large").expect("known"), Some(manifest.files[1].bytes));
+        }
+    }
 }

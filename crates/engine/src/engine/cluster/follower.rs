@@ -173,6 +173,10 @@ impl Driver {
         self.continue_records(snapshot);
         self.introduce_sinks(snapshot)?;
         self.create_note(committed);
+        if self.machine.uncomputed_plans() <= CAUGHT_UP_PLANS {
+            // What is left of the replay is not worth an empty first batch.
+            self.replayed();
+        }
         self.start_sources(Vec::new())?;
         tracing::info!(task = self.settings.application, %committed, ?fenced, took = ?(self.clock.now() - since), "a follower has taken over");
         Ok(committed)

@@ -4,12 +4,13 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use super::checkpoints::{Checkpoints, Stored, batch_of};
+use super::checkpoints::{Checkpoints, Need, Stored, batch_of};
 use super::control::Goal;
 use super::record::{TaskHistory, TaskRecord};
 use crate::engine::directory::{RESTORING, TRANSFER};
 use crate::engine::manifest::Manifest;
 use crate::engine::plans::LogState;
+use crate::engine::rules::check_plans;
 use crate::engine::settings::Settings;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -37,6 +38,7 @@ impl Local {
         let mut state = LogState::default();
         log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
         log.close()?;
+        check_plans(&path.display().to_string(), &manifest, state.plans.iter())?;
         let planned = state.plans.iter().last().map_or(manifest.batch, |plan| plan.last);
         Ok(Some(Local { runs: manifest.runs.iter().copied().chain(state.runs).collect(), planned, manifest }))
     }
@@ -56,7 +58,7 @@ impl Local {
 }
 
 /// Maximum number of fetches in a row, if the owner uploads newer checkpoints meanwhile.
-const FETCHES: usize = 4;
+const FETCHES: usize = 8;
 
 /// Makes the directory a copy of the task if another process has continued it since the directory was used, or if the directory is
 /// lost. Disturbs no process. The directory must be locked.
@@ -111,7 +113,8 @@ pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Se
     let mut fetches = 0;
     // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
     let stored = loop {
-        let fetched = fetching.fetch(&name);
+        let need = if settings.resources.control.goal() < Goal::Own { Need::Later } else { Need::Now };
+        let fetched = fetching.fetch(&name, need);
         fetches += 1;
         history = TaskHistory::read(&*storage.log)?;
         let newest = newest_checkpoint(&history, storage, application)?;
@@ -188,10 +191,10 @@ struct Fetching<'a> {
 
 impl Fetching<'_> {
     /// Fetches a checkpoint, without the files that the directory has.
-    fn fetch(&self, name: &str) -> Result<Stored> {
+    fn fetch(&self, name: &str, need: Need) -> Result<Stored> {
         let checkpoints = Checkpoints(self.storage.checkpoints.clone());
         let stored = checkpoints.find(name)?;
-        checkpoints.fetch(&stored, &self.snapshots, &self.path.join(TRANSFER))?;
+        checkpoints.fetch(&stored, &self.snapshots, &self.path.join(TRANSFER), need)?;
         Ok(stored)
     }
 
@@ -201,7 +204,7 @@ impl Fetching<'_> {
         let snapshot = manifest.batch;
         let plans: Vec<&BatchPlan> =
             history.plans.iter().map(|(_, plan)| plan).filter(|plan| plan.last > snapshot).collect();
-        crate::engine::rules::check_plans(&self.storage.log.describe(), &manifest, plans.iter().copied())?;
+        check_plans(&self.storage.log.describe(), &manifest, plans.iter().copied())?;
         // The log begins anew, so the checkpoint needs nothing of the earlier one.
         let meta = Manifest { log: BlockId([0; 16]), ..manifest }.encode();
         let snapshots = &self.snapshots;

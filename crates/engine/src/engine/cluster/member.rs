@@ -8,6 +8,7 @@ use super::probation::Probation;
 use super::record::TaskRecord;
 use super::uploader::{Job, KEPT, Uploaded, Uploader};
 use crate::engine::actor::{Runtime, Worker};
+use crate::engine::aside::at_low_priority;
 use crate::engine::directory::{Directory, RESTORING, TRANSFER};
 use crate::engine::journal::Journal;
 use crate::engine::mailbox::{Message, Reporter};
@@ -41,6 +42,10 @@ pub(crate) struct Member {
     recorded: BatchTime,
     /// The batch whose record is the first to name the newest checkpoint.
     names_newest: Option<BatchTime>,
+    /// A committed record names a checkpoint.
+    is_uploaded: bool,
+    /// An output has effects that depend on the bounds of uncommitted batches.
+    has_effects: bool,
     pub(super) uploader: Worker<Job>,
     is_uploading: bool,
     /// There is a newer checkpoint than the one that is being uploaded.
@@ -72,7 +77,7 @@ impl Member {
         };
         let work = move |job| {
             match job {
-                Job::Upload => reporter.send(Message::Uploaded(uploader.upload_newer())),
+                Job::Upload => reporter.send(Message::Uploaded(at_low_priority(|| uploader.upload_newer()))),
                 Job::UploadNow(done) => {
                     let uploaded = uploader.upload().map(|uploaded| uploaded.map(|uploaded| uploaded.name));
                     let _ = done.send(uploaded);
@@ -103,6 +108,8 @@ impl Member {
             storage: storage.clone(),
             deployment: journal.manifest.deployment,
             run: journal.run,
+            is_uploaded: !checkpoints.is_empty(),
+            has_effects: parts.with_effects.is_some(),
             checkpoints,
             recorded: journal.manifest.batch,
             names_newest: None,
@@ -206,10 +213,17 @@ impl Member {
 
     /// Deletes old checkpoints when the newest one is published, which is when a committed record names it.
     pub(crate) fn committed(&mut self, batch: BatchTime) {
-        if self.names_newest.is_some_and(|first| first <= batch) && self.checkpoints.len() > KEPT {
+        let is_named = self.names_newest.is_some_and(|first| first <= batch);
+        self.is_uploaded |= is_named && !self.checkpoints.is_empty();
+        if is_named && self.checkpoints.len() > KEPT {
             self.checkpoints.drain(..self.checkpoints.len() - KEPT);
             self.uploader.send(Job::Retain(self.checkpoints.clone()));
         }
+    }
+
+    /// Returns whether the loss of the newest entries of the local log would cost only time.
+    pub(crate) fn can_do_without_log(&self) -> bool {
+        self.is_uploaded && !self.has_effects
     }
 
     /// Uploads a new full checkpoint, after the one that is being uploaded.

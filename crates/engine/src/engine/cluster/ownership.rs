@@ -18,7 +18,7 @@ use crate::engine::outputs::Outputs;
 use crate::engine::settings::Settings;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::sink::{Cursor, SinkStart};
-use millpond_wal::durable::{delete, sync_directory};
+use millpond_wal::durable::delete;
 
 /// Time that a successor has from its fence to its first record, before this process fences again.
 const CLAIM_LIMIT: Duration = Duration::from_secs(2);
@@ -68,8 +68,8 @@ impl Member {
         tracing::debug!(task = self.storage.task.number, epoch = self.epoch.get(), "task claimed");
         control.claimed(self.epoch.get());
         if let Some(directory) = self.copy.take() {
+            // Not synced: if it returns after a loss of power, the next start fetches what the directory has already.
             delete(&directory.join(RESTORING))?;
-            sync_directory(&directory)?;
         }
         let others = outputs.cursors_of(true, starts, |sink| !outputs.is_for_records(sink))?;
         Ok(own.into_iter().zip(others).map(|(own, other)| own.or(other)).collect())

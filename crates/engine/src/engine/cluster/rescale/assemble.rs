@@ -8,7 +8,7 @@ use millpond_wal::durable::delete;
 
 use super::shares::{self, Heirs, Shards, base_of, heirs_of, overlap, shards_of, tasks_with};
 use super::{OldTask, Predecessor};
-use crate::engine::cluster::checkpoints::{Checkpoints, make_empty};
+use crate::engine::cluster::checkpoints::{Checkpoints, Need, make_empty};
 use crate::engine::manifest::Manifest;
 use crate::engine::settings::{SHARDS, Settings};
 use crate::stream::{GraphParts, Inbox, Route, is_by_partition};
@@ -83,6 +83,7 @@ impl Assembly<'_> {
             checkpoint,
             &fetched,
             &scratch.join("files"),
+            Need::Now,
         )?;
         fetched.publish(checkpoint.manifest.batch, &checkpoint.manifest.encode()?)?;
         let incomplete = || Error::new(ErrorKind::Restore, format!("checkpoint {} is incomplete", checkpoint.name));

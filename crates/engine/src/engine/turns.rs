@@ -1,0 +1,214 @@
+//! Lets the tasks of a process take turns while they have a backlog.
+//!
+//! A batch costs a plan, a transaction and a checkpoint, whatever its size. If all tasks worked off their backlogs in every
+//! interval, each batch would be small, and these costs would take much of the processors. A task with a backlog therefore
+//! lets its batch times pass until it is its turn, and then plans one large batch. Other tasks never wait.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::Sender;
+
+use super::mailbox::Message;
+use super::pace::LEAST_RECORDS;
+use millpond_connector::time::BatchTime;
+
+/// Time in which all tasks with a backlog should get a turn, unless the batch interval is longer.
+const ROUND: Duration = Duration::from_secs(8);
+/// Interval at which a waiting task looks whether a turn has lasted too long.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// The line of the tasks of a process.
+pub(crate) struct Turns {
+    /// Number of turns at a time. A batch with a single partition keeps only one thread busy.
+    at_once: usize,
+    interval: Duration,
+    line: Mutex<VecDeque<InLine>>,
+}
+
+struct InLine {
+    driver: Sender<Message>,
+    /// When its turn began.
+    since: Option<Instant>,
+}
+
+impl Turns {
+    pub(super) fn new(threads: usize, interval: Duration) -> Self {
+        Turns { at_once: threads, interval, line: Mutex::default() }
+    }
+
+    fn round(&self) -> Duration {
+        ROUND.max(self.interval)
+    }
+
+    fn line(&self) -> MutexGuard<'_, VecDeque<InLine>> {
+        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Puts a task in line, unless it is. If it is its turn, returns how long its batch may take.
+    fn ask(&self, driver: &Sender<Message>, now: Instant) -> Option<Duration> {
+        let mut line = self.line();
+        // A task that hangs must not stop the others.
+        line.retain(|task| task.since.is_none_or(|since| now < since + self.round()));
+        let place = line.iter().position(|task| task.driver.same_channel(driver)).unwrap_or_else(|| {
+            line.push_back(InLine { driver: driver.clone(), since: None });
+            line.len() - 1
+        });
+        self.call_next(&mut line, now);
+        // At most one interval of all threads, so that a crash costs no more than without turns.
+        let of_all_threads = self.interval.min(self.round() / line.len() as u32);
+        (place < self.at_once).then(|| of_all_threads * line.len().min(self.at_once) as u32)
+    }
+
+    fn leave(&self, driver: &Sender<Message>, now: Instant) {
+        let mut line = self.line();
+        line.retain(|task| !task.driver.same_channel(driver));
+        self.call_next(&mut line, now);
+    }
+
+    fn call_next(&self, line: &mut VecDeque<InLine>, now: Instant) {
+        for task in line.iter_mut().take(self.at_once).filter(|task| task.since.is_none()) {
+            task.since = Some(now);
+            // A driver leaves the line before it closes its mailbox.
+            let _ = task.driver.send(Message::Wake);
+        }
+    }
+}
+
+/// The part of one task. A context that runs alone never waits.
+pub(crate) struct Turn {
+    turns: Option<Arc<Turns>>,
+    driver: Sender<Message>,
+    has_backlog: bool,
+    /// A batch is due, and may not be planned yet.
+    is_awaited: bool,
+    /// During a turn: the time in ms up to which it plans, and how long it may take.
+    current: Option<(u64, Duration)>,
+}
+
+impl Turn {
+    pub(super) fn new(turns: Option<Arc<Turns>>, driver: Sender<Message>) -> Self {
+        Turn { turns, driver, has_backlog: false, is_awaited: false, current: None }
+    }
+
+    /// Notes whether a plan has left more records than it has taken.
+    pub(super) fn planned(&mut self, records: u64, left: impl FnOnce() -> u64) {
+        self.has_backlog = self.turns.is_some() && left() > records.max(LEAST_RECORDS);
+    }
+
+    /// Returns whether the machine may learn the time. `due_ms` is that time if a batch is due. `is_ready` says that the batch
+    /// could be computed at once.
+    pub(super) fn admits(&mut self, due_ms: Option<u64>, is_ready: bool, now: Instant) -> bool {
+        let Some(turns) = &self.turns else { return true };
+        let due_ms = due_ms.filter(|_| self.has_backlog);
+        let was_awaited = std::mem::replace(&mut self.is_awaited, due_ms.is_some());
+        match due_ms {
+            Some(due_ms) if is_ready => {
+                self.current = turns.ask(&self.driver, now).map(|time| (due_ms, time));
+                self.is_awaited = self.current.is_none();
+            }
+            _ if was_awaited && self.current.is_none() => turns.leave(&self.driver, now),
+            _ => {}
+        }
+        !self.is_awaited
+    }
+
+    /// Ends the turn if all its batches are computed.
+    pub(super) fn computed(&mut self, batch: BatchTime, now: Instant) {
+        let Some(turns) = &self.turns else { return };
+        let next_ms = batch.as_ms() + turns.interval.as_millis() as u64;
+        if self.current.take_if(|(until_ms, _)| *until_ms < next_ms).is_some() {
+            turns.leave(&self.driver, now);
+        }
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
+    /// Returns when to ask again without being called.
+    pub(super) fn due(&self, now: Instant) -> Option<Instant> {
+        self.is_awaited.then(|| now + LOOK)
+    }
+
+    /// Returns whether the current turn will be followed by that of another task.
+    pub(super) fn has_break(&self) -> bool {
+        self.current.is_some() && self.turns.as_ref().is_some_and(|turns| turns.line().len() > turns.at_once)
+    }
+
+    /// Returns how long the batch of the current turn may take.
+    pub(super) fn time(&self) -> Option<Duration> {
+        self.current.map(|(_, time)| time)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.turns.iter().for_each(|turns| turns.leave(&self.driver, Instant::now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crossbeam_channel::{Receiver, unbounded};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns tasks with a backlog that share two threads, each with its mailbox.
+    fn tasks(count: usize) -> Vec<(Turn, Receiver<Message>)> {
+        let turns = Arc::new(Turns::new(2, SECOND));
+        let task = |_| {
+            let (driver, mailbox) = unbounded();
+            let mut turn = Turn::new(Some(turns.clone()), driver);
+            turn.planned(25_000, || 1_000_000);
+            (turn, mailbox)
+        };
+        (0..count).map(task).collect()
+    }
+
+    fn admitted(tasks: &mut [(Turn, Receiver<Message>)], now: Instant) -> Vec<bool> {
+        tasks.iter_mut().map(|(turn, _)| turn.admits(Some(5500), true, now)).collect()
+    }
+
+    #[test]
+    fn tasks_are_called_in_the_order_in_which_they_asked() {
+        let (mut tasks, now) = (tasks(4), Instant::now());
+        assert_eq!(admitted(&mut tasks, now), [true, true, false, false]);
+        tasks[0].0.computed(BatchTime::from_ms(4000), now);
+        assert!(tasks[2].1.is_empty(), "the turn has planned one more batch");
+        tasks[0].0.computed(BatchTime::from_ms(5000), now);
+        assert_eq!((tasks[2].1.len(), tasks[3].1.len()), (1, 0));
+        assert_eq!(admitted(&mut tasks, now), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_task_without_a_backlog_does_not_wait() {
+        let (mut tasks, now) = (tasks(4), Instant::now());
+        tasks[2].0.planned(25_000, || 20_000);
+        tasks[3].0.planned(0, || 500);
+        assert_eq!(admitted(&mut tasks, now), [true; 4]);
+    }
+
+    #[test]
+    fn turns_are_shorter_the_more_tasks_wait() {
+        for (count, time) in [(1, SECOND), (2, 2 * SECOND), (4, 2 * SECOND), (32, SECOND / 2)] {
+            let (mut tasks, now) = (tasks(count), Instant::now());
+            admitted(&mut tasks, now);
+            assert!(tasks[0].0.admits(Some(5500), true, now));
+            assert_eq!(tasks[0].0.time(), Some(time), "{count} tasks");
+        }
+    }
+
+    #[test]
+    fn a_task_that_hangs_stops_or_ends_gives_way() {
+        let (mut tasks, now) = (tasks(6), Instant::now());
+        admitted(&mut tasks, now);
+        assert!(tasks[2].0.admits(None, true, now), "no batch is due any more");
+        drop(tasks.remove(0));
+        assert_eq!(admitted(&mut tasks[2..], now + SECOND), [true, false, false]);
+        assert_eq!(admitted(&mut tasks[3..], now + SECOND + ROUND), [true, true]);
+    }
+}
