@@ -1,5 +1,6 @@
 //! A Kafka broker for a run, with functions to write its input and read its output.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use millpond_chaos::broker::KafkaBroker;
@@ -10,6 +11,7 @@ use rdkafka::message::{DeliveryResult, Message};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaErrorCode;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Failure;
 use crate::pipeline::{INPUT, OUTPUT};
@@ -93,6 +95,24 @@ impl Input {
         Ok(())
     }
 
+    /// Calls `send` with 0, 1, 2 and so on, `rate` times per second, until `is_done`. Returns the number of calls.
+    pub(crate) fn send_at_rate(
+        &self,
+        rate: u64,
+        is_done: &AtomicBool,
+        send: &dyn Fn(u64) -> Result<(), Failure>,
+    ) -> Result<u64, Failure> {
+        let (started, mut sent) = (Instant::now(), 0);
+        while rate > 0 && !is_done.load(Ordering::Relaxed) {
+            let due = (started.elapsed().as_secs_f64() * rate as f64) as u64;
+            (sent..due).try_for_each(send)?;
+            sent = due;
+            self.poll();
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        self.flush().map(|()| sent)
+    }
+
     /// Returns the number of records in each partition.
     pub(crate) fn ends(&self, partitions: u32) -> Result<Vec<u64>, Failure> {
         let end = |partition| Ok(self.0.client().fetch_watermarks(INPUT, partition, LIMIT)?.1.unsigned_abs());
@@ -143,6 +163,12 @@ impl Output {
                 Ok(Some(of(key, message.payload().unwrap_or_default())))
             }
         }
+    }
+
+    /// Returns the partition of the next record and a hash of its key, or `None` at the time limit.
+    pub(crate) fn next_key(&self, limit: Duration) -> Result<Option<(u32, u64)>, Failure> {
+        let message = self.0.poll(limit).transpose()?;
+        Ok(message.map(|message| (message.partition().unsigned_abs(), xxh3_64(message.key().unwrap_or_default()))))
     }
 
     /// Reads all records. Returns their number, and the sum of the highest count of each of `keys` keys.

@@ -89,29 +89,12 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     let progress = Progress::new(broker.bootstrap_servers())?;
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write_at_rate(options, &done, &input, &send));
+        let writer = scope.spawn(|| input.send_at_rate(options.rate, &done, &|n| send(options.records + n)));
         let report = kill_again_and_again(options, &pipeline, &progress);
         done.store(true, Ordering::Relaxed);
         writer.join().map_err(|_| "the thread that writes the input panicked")??;
         report
     })
-}
-
-fn write_at_rate(
-    options: &Options,
-    done: &AtomicBool,
-    input: &Input,
-    send: &dyn Fn(u64) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let (started, mut sent) = (Instant::now(), 0);
-    while options.rate > 0 && !done.load(Ordering::Relaxed) {
-        let due = (started.elapsed().as_secs_f64() * options.rate as f64) as u64;
-        (sent..due).try_for_each(|n| send(options.records + n))?;
-        sent = due;
-        input.poll();
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    input.flush()
 }
 
 fn kill_again_and_again(options: &Options, pipeline: &Pipeline, progress: &Progress) -> Result<Report, Failure> {

@@ -17,6 +17,7 @@ mod kafka_throughput;
 mod keyed_count;
 mod kill;
 mod moves;
+mod pauses;
 mod pipeline;
 mod postgres;
 mod postgres_changes;

@@ -1,23 +1,23 @@
 //! `kafka-moves`: how long tasks with large state pause when their process is killed or stopped, and when they move to a new one.
 //!
-//! A pause is the longest time between two commits of a task, so it includes one batch interval.
+//! A pause is the longest time in which a reader of committed records gets no result of a task, so it includes one batch interval.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use millpond::kafka::{KafkaSink, KafkaSource};
 use millpond::{Cluster, ClusterStatus, StreamingContext, TaskStatus, milliseconds};
-use millpond_chaos::read_committed;
-use millpond_connector::clock::{Clock, SystemClock};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Failure;
 use crate::cluster::{self, Input, Output};
 use crate::disk::filler;
 use crate::generated::uniform;
+use crate::pauses::Pauses;
 use crate::pipeline::{APPLICATION, INPUT, OUTPUT, Running};
 use crate::report::Report;
 use crate::usage::Used;
@@ -46,12 +46,15 @@ pub(crate) struct Options {
     /// Stop them gracefully instead of killing them.
     #[arg(long)]
     graceful: bool,
+    /// Runs another program instead, such as `benches/streams/run`.
+    #[arg(long = "program", value_name = "PROGRAM")]
+    other: Option<PathBuf>,
 }
 
 /// What all processes have in common.
 #[derive(clap::Args, Clone, Copy)]
 struct Program {
-    /// Number of tasks.
+    /// Number of tasks: 1, 2 or 4.
     #[arg(long, default_value_t = 4)]
     tasks: u32,
     /// Number of followers of each task.
@@ -81,9 +84,7 @@ struct Run<'a> {
     options: &'a Options,
     brokers: &'a str,
     place: &'a Path,
-    input: Input,
-    keys: u64,
-    sent: u64,
+    pauses: Pauses,
     members: BTreeMap<String, Running>,
 }
 
@@ -91,38 +92,19 @@ pub(crate) fn run(options: &Options, place: &Path) -> Result<Report, Failure> {
     let Program { tasks, value_bytes, .. } = options.program;
     let broker = cluster::start_with(tasks)?;
     let keys = (options.state_mib << 20) * u64::from(tasks) / value_bytes as u64;
-    let (brokers, input, began) = (broker.bootstrap_servers(), Input::new(&broker, 20)?, Instant::now());
-    let mut run = Run { options, brokers, place, input, keys, sent: 0, members: BTreeMap::new() };
-    (0..options.processes).try_for_each(|number| run.start(number))?;
-    run.settle()?;
-    (0..keys).try_for_each(|key| run.send(key))?;
-    run.input.flush()?;
-    let output = Output::new(&broker)?;
-    for _ in 0..keys {
-        output.next(LIMIT, |_, _| ())?.ok_or("the state was not completed in time")?;
-    }
-    drop(output);
-    eprintln!("the state is complete after {:?}", began.elapsed());
-    run.load(CALM)?;
-
-    let (mut ended_ms, mut joined_ms) = (Vec::new(), Vec::new());
-    for event in 0..options.events {
-        let owner = run.settle()?.tasks[event % tasks as usize].owner.clone().unwrap_or_default();
-        let mut process = run.members.remove(&owner).ok_or("an unknown process owns a task")?;
-        ended_ms.push(run.longest_pause_ms(|run| {
-            if options.graceful {
-                process.close_input();
-            } else {
-                process.kill()?;
-            }
-            run.until("the end of a process", |_| Ok(process.check().is_err()))
-        })?);
-        std::fs::remove_dir_all(place.join(&owner))?;
-        joined_ms.push(run.longest_pause_ms(|run| run.start(options.processes + event))?);
-        eprintln!("pauses after the end of a process: {ended_ms:?} ms; after a start: {joined_ms:?} ms");
-    }
-    run.input.flush()?;
-    let records = keys + run.sent;
+    let (input, began, is_done) = (Input::new(&broker, 20)?, Instant::now(), AtomicBool::new(false));
+    // The value is the key, from which the pipeline makes a text that cannot be compressed.
+    let send = |key: u64| input.send(&cluster::key(key), cluster::key(key).as_bytes());
+    let (brokers, pauses) = (broker.bootstrap_servers(), Pauses::watch(&broker, tasks)?);
+    let mut run = Run { options, brokers, place, pauses, members: BTreeMap::new() };
+    let (sent, pauses_ms) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| input.send_at_rate(options.rate, &is_done, &|n| send(uniform(n, keys))));
+        let pauses_ms = run.fill(keys, &send).and_then(|()| run.measure());
+        is_done.store(true, Ordering::Relaxed);
+        (writer.join(), pauses_ms)
+    });
+    let (ended_ms, joined_ms) = pauses_ms?;
+    let records = keys + sent.map_err(|_| "the thread that writes the input panicked")??;
     let counted = || Ok::<_, Failure>(Output::new(&broker)?.counted(keys)?.1);
     let waiting = Instant::now();
     while counted()? != records {
@@ -136,9 +118,51 @@ pub(crate) fn run(options: &Options, place: &Path) -> Result<Report, Failure> {
 }
 
 impl Run<'_> {
+    /// Starts the processes, and waits until they have all keys.
+    fn fill(&mut self, keys: u64, send: &dyn Fn(u64) -> Result<(), Failure>) -> Result<(), Failure> {
+        let began = Instant::now();
+        (0..self.options.processes).try_for_each(|number| self.start(number))?;
+        self.settle()?;
+        (0..keys).try_for_each(send)?;
+        self.until("the complete state", |run| Ok(run.pauses.keys()? == keys))?;
+        eprintln!("the state is complete after {:?}", began.elapsed());
+        self.settle()?;
+        // RocksDB goes on merging what was written so fast, and all processes share one disk.
+        let usual = Duration::from_millis(3 * self.options.program.batch_ms);
+        while self.options.other.is_none() && began.elapsed() < LIMIT && self.pauses.take_longest()?.0 > usual {
+            self.watch(2 * CALM)?;
+        }
+        eprintln!("the events begin after {:?}", began.elapsed());
+        self.watch(CALM)
+    }
+
+    /// Ends and replaces processes. Returns the pauses in ms after the ends, and after the starts.
+    fn measure(&mut self) -> Result<(Vec<u64>, Vec<u64>), Failure> {
+        let (options, mut ended_ms, mut joined_ms) = (self.options, Vec::new(), Vec::new());
+        for event in 0..options.events {
+            let owner = match options.other {
+                // The first processes have got a task each.
+                Some(_) => format!("m{event}"),
+                None => self.status()?.tasks[event % options.program.tasks as usize].owner.clone().unwrap_or_default(),
+            };
+            let mut process = self.members.remove(&owner).ok_or("an unknown process owns a task")?;
+            ended_ms.push(self.longest_pause_ms(|run| {
+                if options.graceful {
+                    process.close_input();
+                } else {
+                    process.kill()?;
+                }
+                run.until("the end of a process", |_| Ok(process.check().is_err()))
+            })?);
+            std::fs::remove_dir_all(self.place.join(&owner))?;
+            joined_ms.push(self.longest_pause_ms(|run| run.start(options.processes + event))?);
+        }
+        Ok((ended_ms, joined_ms))
+    }
+
     fn start(&mut self, number: usize) -> Result<(), Failure> {
         let (name, Program { tasks, followers, value_bytes, batch_ms }) = (format!("m{number}"), self.options.program);
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(self.options.other.clone().map_or_else(std::env::current_exe, Ok)?);
         command.args(["member", self.brokers]).arg(self.place).arg(&name).stdin(Stdio::piped());
         command.args([format!("--tasks={tasks}"), format!("--followers={followers}")]);
         command.args([format!("--value-bytes={value_bytes}"), format!("--batch-ms={batch_ms}")]);
@@ -146,44 +170,39 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Writes a record whose value is its key, from which the pipeline makes a text that cannot be compressed.
-    fn send(&self, key: u64) -> Result<(), Failure> {
-        let key = cluster::key(key);
-        self.input.send(&key, key.as_bytes())
-    }
-
-    /// Writes records at the steady rate for a time.
-    fn load(&mut self, time: Duration) -> Result<(), Failure> {
-        let (began, before) = (Instant::now(), self.sent);
-        while began.elapsed() < time {
-            let due = before + (began.elapsed().as_secs_f64() * self.options.rate as f64) as u64;
-            (self.sent..due).try_for_each(|n| self.send(uniform(n, self.keys)))?;
-            self.sent = due;
-            self.input.poll();
-            std::thread::sleep(Duration::from_millis(10));
-        }
+    /// Lets time pass. Fails if a process has ended.
+    fn watch(&mut self, time: Duration) -> Result<(), Failure> {
+        std::thread::sleep(time);
         self.members.values_mut().try_for_each(Running::check)
     }
 
-    /// Writes records until a condition holds.
+    /// Waits until a condition holds.
     fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> Result<bool, Failure>) -> Result<(), Failure> {
         let began = Instant::now();
         while !holds(self)? {
             if began.elapsed() > LIMIT {
                 return Err(format!("waited {LIMIT:?} for {what}").into());
             }
-            self.load(Duration::from_secs(1))?;
+            self.watch(Duration::from_secs(1))?;
         }
         Ok(())
     }
 
+    fn status(&self) -> Result<ClusterStatus, Failure> {
+        Ok(Cluster::on(self.brokers).inspect(APPLICATION)?)
+    }
+
     /// Waits until the tasks are spread over the processes, and have their followers.
-    fn settle(&mut self) -> Result<ClusterStatus, Failure> {
+    fn settle(&mut self) -> Result<(), Failure> {
+        if self.options.other.is_some() {
+            // Only its results can be seen.
+            self.watch(CALM)?;
+            return self.until("results of all tasks", |run| run.pauses.all_have_results());
+        }
         let Program { tasks, followers, .. } = self.options.program;
-        let inspect = |run: &Self| Cluster::on(run.brokers).inspect(APPLICATION);
         self.until("the owners and followers of all tasks", |run| {
             // The topics do not exist before the first process has created them.
-            let Ok(status) = inspect(run) else { return Ok(false) };
+            let Ok(status) = run.status() else { return Ok(false) };
             let is_placed = |task: &TaskStatus| {
                 task.owner.as_ref().is_some_and(|owner| run.members.contains_key(owner))
                     && task.moving_to.is_none()
@@ -193,27 +212,19 @@ impl Run<'_> {
             let owners = alive().filter(|member| !member.tasks.is_empty()).count();
             let is_spread = alive().count() == run.members.len() && owners == run.members.len().min(tasks as usize);
             Ok(is_spread && status.tasks.iter().all(is_placed))
-        })?;
-        Ok(inspect(self)?)
+        })
     }
 
     /// Returns the longest pause of any task from an event until some time after everything has settled.
     fn longest_pause_ms(&mut self, event: impl FnOnce(&mut Self) -> Result<(), Failure>) -> Result<u64, Failure> {
-        let now_ms = || SystemClock::new().now_ms();
-        let since_ms = now_ms();
+        self.pauses.take_longest()?;
         event(self)?;
         self.settle()?;
-        self.load(CALM)?;
-        let until_ms = now_ms();
-        let (mut newest_ms, mut longest_ms) = (vec![since_ms; self.options.program.tasks as usize], 0);
-        let cursors = read_committed(self.brokers, &format!("{APPLICATION}.millpond-cursor"))?;
-        // A takeover commits a cursor too, but not that of the output.
-        for cursor in cursors.iter().filter(|cursor| cursor.key_text() == "out") {
-            let time_ms = cursor.timestamp_ms.unwrap_or_default().unsigned_abs().clamp(since_ms, until_ms);
-            let before_ms = std::mem::replace(&mut newest_ms[cursor.partition as usize], time_ms);
-            longest_ms = longest_ms.max(time_ms.saturating_sub(before_ms));
-        }
-        Ok(newest_ms.iter().map(|time_ms| until_ms - time_ms).fold(longest_ms, u64::max))
+        self.watch(CALM)?;
+        self.until("results of all tasks", |run| run.pauses.all_have_results())?;
+        let (longest, ended) = self.pauses.take_longest()?;
+        eprintln!("a pause of {longest:?} ended {:?} ago", ended.elapsed());
+        Ok(longest.as_millis() as u64)
     }
 }
 

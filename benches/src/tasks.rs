@@ -37,6 +37,9 @@ pub(crate) struct Options {
     /// The numbers of processes to measure. 0 stands for one context without a cluster.
     #[arg(long, value_delimiter = ',', default_value = "0,1,2,4,8")]
     processes: Vec<u32>,
+    /// Afterwards runs two processes of another program, such as `benches/streams/run`.
+    #[arg(long, value_name = "PROGRAM")]
+    program: Option<PathBuf>,
 }
 
 /// Settings of one process.
@@ -70,14 +73,16 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     let ends = input.ends(tasks)?;
 
     let mut runs = Vec::new();
-    for (run, &processes) in options.processes.iter().enumerate() {
+    let own = options.processes.iter().map(|processes| (*processes, None));
+    for (run, (processes, other)) in own.chain(options.program.iter().map(|other| (2, Some(other)))).enumerate() {
         let (application, shares) = (format!("tasks-{run}"), processes.max(1));
         let start = |number: u32| {
             let (from, to) = (number * tasks / shares, (number + 1) * tasks / shares);
-            let mut command = Command::new(std::env::current_exe()?);
+            let mut command = Command::new(other.cloned().map_or_else(std::env::current_exe, Ok)?);
             command.args(["share", broker.bootstrap_servers(), &application]).arg(directory.join(&application));
             command.args([if processes == 0 { 0 } else { tasks }, from, to].map(|number| number.to_string()));
-            let records: u64 = ends[from as usize..to as usize].iter().sum();
+            // Another program divides the partitions itself.
+            let records = if other.is_some() { records } else { ends[from as usize..to as usize].iter().sum() };
             pipeline::Running::spawn(command.args([records, options.batch_ms].map(|number| number.to_string())))
         };
         let mut all = Used::default();
@@ -87,14 +92,14 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
             all.max_resident_bytes += used.max_resident_bytes;
             all.bytes_written += used.bytes_written;
         }
-        let counted = Output::new(&broker)?.counted(keys)?.1;
+        let (results, counted) = Output::new(&broker)?.counted(keys)?;
         if counted != records {
             return Err(format!("{processes} processes have counted {counted} of {records} records").into());
         }
         broker.delete_topic(OUTPUT)?;
         broker.create_topic(OUTPUT, PARTITIONS as u32, &[])?;
         eprintln!(
-            "{processes} processes: {:?}, CPU time {:?}, {} MiB",
+            "{processes} processes: {:?}, CPU time {:?}, {} MiB, {results} results",
             all.wall,
             all.cpu,
             all.max_resident_bytes >> 20
@@ -123,7 +128,11 @@ impl Share {
         let builder = builder.batch_interval(milliseconds(self.batch_ms)).graceful_stop_timeout(LIMIT);
         let await_records = |tasks: &dyn Fn() -> Vec<Running>| {
             let read = || tasks().iter().map(|task| task.progress().records).sum::<u64>();
-            wait_until(LIMIT, "all records", || Ok((read() >= self.records).then_some(())))
+            wait_until(LIMIT, "all records", || {
+                // Asking all tasks more often would show in the CPU time.
+                std::thread::sleep(Duration::from_millis(100));
+                Ok((read() >= self.records).then_some(()))
+            })
         };
         if self.tasks == 0 {
             let running = builder.open(describe)?.start()?;

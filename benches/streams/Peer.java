@@ -1,0 +1,91 @@
+// The pipelines of `kafka-moves` and `kafka-tasks` in Kafka Streams, exactly once and with one standby.
+
+import java.lang.management.ManagementFactory;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Map;
+import java.util.Properties;
+import java.util.Random;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.CloseOptions;
+import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.kstream.Consumed;
+import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.kstream.Produced;
+
+public class Peer {
+  public static void main(String[] arguments) throws Exception {
+    if (arguments[0].equals("member")) {
+      member(arguments);
+    } else {
+      share(arguments);
+    }
+  }
+
+  /** member BROKERS PLACE NAME --tasks=N --followers=N --value-bytes=N --batch-ms=N */
+  static void member(String[] arguments) throws Exception {
+    int valueBytes = Integer.parseInt(arguments[6].split("=")[1]);
+    String commitMs = arguments[7].split("=")[1];
+    KafkaStreams streams = start(arguments[1], "bench", Path.of(arguments[2], arguments[3]), commitMs, valueBytes);
+    System.in.readAllBytes();
+    // By default, the others would wait for the end of its session.
+    streams.close(CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
+  }
+
+  /** share BROKERS APPLICATION PLACE TASKS FROM TO RECORDS BATCH_MS, where RECORDS are those of all processes. */
+  static void share(String[] arguments) throws Exception {
+    KafkaStreams streams = start(arguments[1], arguments[2], Path.of(arguments[3], arguments[5]), arguments[8], 0);
+    try (Admin admin = Admin.create(Map.of("bootstrap.servers", arguments[1]))) {
+      long committed = 0;
+      while (committed < Long.parseLong(arguments[7])) {
+        Thread.sleep(1000);
+        var offsets = admin.listConsumerGroupOffsets(arguments[2]).partitionsToOffsetAndMetadata().get();
+        committed = offsets.values().stream().mapToLong(offset -> offset.offset()).sum();
+      }
+    }
+    streams.close();
+    String peak = Files.readAllLines(Path.of("/proc/self/status")).stream().filter(line -> line.startsWith("VmHWM")).findAny().get();
+    System.out.printf(
+        "{\"wall_us\": %d, \"cpu_us\": %d, \"max_resident_bytes\": %d, \"bytes_written\": 0, \"batches_us\": [], \"checkpoints_us\": []}%n",
+        ManagementFactory.getRuntimeMXBean().getUptime() * 1000,
+        ProcessHandle.current().info().totalCpuDuration().get().toNanos() / 1000,
+        Long.parseLong(peak.replaceAll("\\D", "")) * 1024);
+  }
+
+  /** Counts the records of each key. A count is stored with `valueBytes` that cannot be compressed. */
+  static KafkaStreams start(String brokers, String application, Path directory, String commitMs, int valueBytes) {
+    Properties settings = new Properties();
+    settings.put("bootstrap.servers", brokers);
+    settings.put("application.id", application);
+    settings.put("state.dir", directory.toString());
+    settings.put("processing.guarantee", "exactly_once_v2");
+    settings.put("num.standby.replicas", "1");
+    settings.put("commit.interval.ms", commitMs);
+    settings.put("statestore.cache.max.bytes", 256 << 20);
+    // The shortest session that brokers allow, as Millpond has it. The default is 45 s.
+    settings.put("session.timeout.ms", "6000");
+    settings.put("heartbeat.interval.ms", "500");
+    StreamsBuilder builder = new StreamsBuilder();
+    builder
+        .stream("input", Consumed.with(Serdes.String(), Serdes.ByteArray()))
+        .groupByKey()
+        .aggregate(() -> new byte[0], (key, value, state) -> count(key, state, valueBytes), Materialized.with(Serdes.String(), Serdes.ByteArray()))
+        .toStream()
+        .mapValues(state -> Long.toString(ByteBuffer.wrap(state).getLong()))
+        .to("output", Produced.with(Serdes.String(), Serdes.String()));
+    KafkaStreams streams = new KafkaStreams(builder.build(), settings);
+    streams.start();
+    return streams;
+  }
+
+  static byte[] count(String key, byte[] state, int valueBytes) {
+    byte[] next = state.length == 0 ? new byte[Long.BYTES + valueBytes] : state.clone();
+    if (state.length == 0) {
+      new Random(key.hashCode()).nextBytes(next);
+    }
+    return ByteBuffer.wrap(next).putLong(state.length == 0 ? 1 : ByteBuffer.wrap(state).getLong() + 1).array();
+  }
+}
