@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
 use millpond::prelude::*;
-use millpond::sink::{Sink, SinkStart};
+use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
 use millpond::source::PartitionedSource;
 use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemberSettings};
@@ -237,4 +237,68 @@ fn cl12_a_machine_with_a_wrong_clock_takes_no_task() {
         let error = context.expect("it opens").start().expect_err("it is refused");
         assert!(error.to_string().contains(how), "{error}");
     }
+}
+
+/// A sink whose server takes three seconds for its first answer. It reports that request, and its end.
+struct SlowToAnswer(mpsc::Sender<&'static str>);
+
+impl Sink for SlowToAnswer {
+    fn guarantee(&self) -> Guarantee {
+        Guarantee::Transactional
+    }
+
+    fn describe(&self) -> String {
+        "a slow server".into()
+    }
+
+    fn read_cursor(&mut self, _: &SinkStart) -> millpond::Result<Option<Cursor>> {
+        let _ = self.0.send("asked");
+        std::thread::sleep(seconds(3));
+        Ok(None)
+    }
+
+    fn fence(&mut self, _: &SinkStart) -> millpond::Result<Option<Cursor>> {
+        Ok(None)
+    }
+
+    fn begin(&mut self, _: millpond::BatchTime, _: &[SourcePositions]) -> millpond::Result<()> {
+        Ok(())
+    }
+
+    fn write(&mut self, _: millpond::BatchTime, _: Records) -> millpond::Result<()> {
+        Ok(())
+    }
+
+    fn prepare(&mut self, _: &Cursor) -> millpond::Result<()> {
+        Ok(())
+    }
+
+    fn commit(&mut self) -> millpond::Result<()> {
+        Ok(())
+    }
+
+    fn abort(&mut self) -> millpond::Result<()> {
+        Ok(())
+    }
+
+    fn close(&mut self) {
+        let _ = self.0.send("closed");
+    }
+}
+
+/// A process aborts if it exits while a task opens or closes RocksDB.
+#[test]
+fn a_stop_waits_for_a_task_that_is_slow_to_start() {
+    let (words, (tell, told)) = (WordCount::new(), mpsc::channel());
+    let lines = words.lines.clone();
+    let context = single(&words, member("one")).open(move |graph| {
+        let lines = lines.clone();
+        let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
+        source.sink("out", Encoded(SlowToAnswer(tell.clone()), Json));
+        Ok(())
+    });
+    let running = context.and_then(ClusterContext::start).expect("it starts");
+    assert_eq!(told.recv_timeout(LIMIT), Ok("asked"));
+    running.stop_gracefully().expect("it stops");
+    assert_eq!(told.try_recv(), Ok("closed"));
 }

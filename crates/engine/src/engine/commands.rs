@@ -107,7 +107,8 @@ impl Driver {
                 self.member.iter_mut().for_each(|member| member.probation.passed());
                 tracing::debug!(%batch, ?took, "computed");
                 let unread = unread / self.settings.threads() as u32;
-                let queued = reported.queued;
+                // Alone, a context waits only until its threads wake up.
+                let queued = self.member.as_ref().map(|_| reported.queued).unwrap_or_default();
                 if let Some(plan) = self.journal.plans.get(batch) {
                     let allowed = self.turn.time().unwrap_or(self.settings.batch_interval + queued);
                     self.inputs.pace.computed(plan.records(), took + unread, allowed);

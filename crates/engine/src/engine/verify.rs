@@ -20,13 +20,16 @@ impl Driver {
         }
         let directory = &self.state.directory;
         let (snapshots, name) = (directory.snapshots.clone(), directory.name());
-        let status = self.reporting.status.clone();
+        let (status, is_in_cluster) = (self.reporting.status.clone(), self.member.is_some());
         let run = move || {
             let goes_on = || {
                 std::thread::sleep(PAUSE);
                 status.read().state != ContextState::Stopped
             };
-            lower_priority();
+            // Damage costs only a fetch there, and each move of a task would slow down the others.
+            if is_in_cluster {
+                lower_priority();
+            }
             verify(&snapshots, &name, &goes_on);
         };
         if let Err(error) = std::thread::Builder::new().name("verify".into()).spawn(run) {

@@ -23,6 +23,8 @@ use millpond_connector::guard;
 const STEP: Duration = Duration::from_millis(25);
 /// Time for a task to end after its own limit for a graceful stop.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum time that a stop waits for a context that owns no task.
+const OPENED_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum time until a new process reads its own first heartbeat.
 const JOIN_LIMIT: Duration = Duration::from_secs(60);
 /// Maximum difference between the clocks of this machine and of the member log (CL12).
@@ -311,6 +313,7 @@ impl Process {
             Some(self.now_ms().saturating_add(handover.as_millis().try_into().unwrap_or(u64::MAX)));
         let limit = handover.saturating_add(self.tasks.settings.graceful_stop_timeout()).saturating_add(PATIENCE);
         let (since, mut outcome) = (Instant::now(), Ok(()));
+        let opened_patience = self.tasks.settings.graceful_stop_timeout().clamp(PATIENCE, OPENED_PATIENCE);
         loop {
             outcome = outcome.and(self.step());
             let state = self.shared.lock();
@@ -321,8 +324,11 @@ impl Process {
                     .filter(|slot| slot.control.goal() != Goal::Drop)
                     .for_each(|slot| slot.direct(Goal::Drop));
             }
-            // One that still fetches or recovers has nothing to finish, and may wait for a server.
-            let is_awaited = |slot: &Slot| since.elapsed() < PATIENCE || slot.control.lock().reached == Some(Goal::Own);
+            // One that still fetches or recovers has nothing to finish, and may wait for a server. But if the process exits while
+            // a context opens or closes RocksDB, it aborts.
+            let patience = |slot: &Slot| if slot.running.is_some() { opened_patience } else { PATIENCE };
+            let is_awaited =
+                |slot: &Slot| since.elapsed() < patience(slot) || slot.control.lock().reached == Some(Goal::Own);
             let left: Vec<u32> =
                 state.slots.iter().filter(|(_, slot)| is_awaited(slot)).map(|(task, _)| *task).collect();
             if left.is_empty() || since.elapsed() >= limit {

@@ -52,7 +52,12 @@ pub(super) fn run(
             return Ok(());
         }
         has_followed = control.goal() == Goal::Follow;
-        let running = tasks.open(settings)?.spawn()?;
+        let context = tasks.open(settings)?;
+        // The process does not wait for a long fetch, and may be exiting.
+        if control.goal() == Goal::Drop {
+            return Ok(());
+        }
+        let running = context.spawn()?;
         shared.update(|state| state.slots.get_mut(&task).map(|slot| slot.opened(running.clone())));
         running.status.wait(None, |shown| (shown.state != ContextState::Initialized).then_some(()));
         stop_at_exit(&running);
