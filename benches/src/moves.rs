@@ -127,7 +127,7 @@ impl Run<'_> {
         self.until("the complete state", |run| Ok(run.pauses.keys()? == keys))?;
         eprintln!("the state is complete after {:?}", began.elapsed());
         self.settle()?;
-        // RocksDB goes on merging what was written so fast, and all processes share one disk.
+        // RocksDB is still compacting the new state, and all processes share one disk.
         let usual = Duration::from_millis(3 * self.options.program.batch_ms);
         while self.options.other.is_none() && began.elapsed() < LIMIT && self.pauses.take_longest()?.0 > usual {
             self.watch(2 * CALM)?;

@@ -123,8 +123,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns whether entries have to be durable before the context goes on. After a gap they are again, so that the errors of the
-    /// disk are reported.
+    /// Returns whether the context waits until each entry is durable. After a gap it waits again, so that it reports the errors of
+    /// the disk.
     fn awaits_syncs(&self) -> bool {
         !self.is_cache || self.has_gap.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Clients that are created by their first request, and can be closed while nobody needs them.
+//! Clients that are created by their first request, and can be closed while they are idle.
 //!
 //! An idle client has five threads that wake up several times per second. A process with many tasks would have hundreds.
 

@@ -30,8 +30,9 @@ const FETCH: usize = 2048;
 const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// Shortest and longest pause while enough records wait. A plan and a commit end it early.
 const FULL_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
-/// These waits grow by their own length with so many tasks, up to a multiple.
+/// Both waits are multiplied by the number of tasks divided by this, rounded up.
 const TASKS_PER_STRETCH: u32 = 8;
+/// Maximum of that factor.
 const STRETCH_LIMIT: u32 = 4;
 /// Pause while a replay runs.
 const REPLAY_WAIT: Duration = Duration::from_millis(5);

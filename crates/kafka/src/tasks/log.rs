@@ -69,16 +69,21 @@ impl KafkaTaskLog {
     pub(super) fn with_topic<R>(&self, work: impl FnOnce(&OwnTopic) -> Result<R>) -> Result<R> {
         // Held meanwhile, because a topic has one reader.
         let mut known = self.topic.lock().unwrap_or_else(PoisonError::into_inner);
-        let topic = match &mut *known {
-            Some(topic) => topic,
-            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?),
-        };
+        let topic = self.connected(&mut known)?;
         let mut shuffles = self.shuffles.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(shuffle) = shuffles.last() {
             topic.create_other(&SHUFFLE_TOPIC, &place(shuffle.clone(), &self.task)?, 1)?;
             shuffles.pop();
         }
         work(topic)
+    }
+
+    /// Returns the connection to the task topic, which is made if there is none.
+    fn connected<'t>(&self, known: &'t mut Option<OwnTopic>) -> Result<&'t mut OwnTopic> {
+        Ok(match known {
+            Some(topic) => topic,
+            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?),
+        })
     }
 
     /// Connects to the task's partition of one of the application's topics.
@@ -101,10 +106,7 @@ impl KafkaTaskLog {
     /// Like [`with_topic`](Self::with_topic), with the shared clients.
     fn with_shared<R>(&self, work: impl FnOnce(&OwnTopic) -> Result<R>) -> Result<R> {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let topic = match &mut *shared {
-            Some(topic) => topic,
-            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?),
-        };
+        let topic = self.connected(&mut shared)?;
         topic.move_to(self.task.number as i32);
         work(topic)
     }
