@@ -11,6 +11,7 @@ mod failpoint;
 #[cfg(test)]
 mod formats_tests;
 mod inspect;
+mod messages;
 mod native;
 mod position;
 mod relay;

@@ -2,7 +2,7 @@
 //! record.
 //!
 //! - `brokers`: the brokers that a client knows
-//! - `messages`: fetches in batches and leaves records in librdkafka's buffers
+//! - `fetch`: fetches in batches
 //! - `describe`: topic ids, cluster ids and consumer groups
 //! - `produce`: produces in batches
 
@@ -10,10 +10,10 @@
 
 mod brokers;
 mod describe;
-mod messages;
+mod fetch;
 mod produce;
 
 pub(crate) use brokers::{HasHandle, knows_no_broker, tell_brokers};
 pub(crate) use describe::{TopicInfo, cached_high_watermark, describe_cluster, describe_topics, has_members};
-pub(crate) use messages::{FetchQueue, Fetched, MessageView, Messages};
+pub(crate) use fetch::{FetchQueue, Fetched};
 pub(crate) use produce::Outputs;

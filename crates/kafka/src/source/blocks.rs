@@ -10,7 +10,7 @@ use millpond_connector::{Error, ErrorKind, Result};
 
 use super::content::{Place, append_record, begin_records};
 use super::queues::{Key, Queues, Run, queue_at};
-use crate::native::{MessageView, Messages};
+use crate::messages::{MessageView, Messages};
 use crate::position::Position;
 
 /// Approximate block size in bytes. A larger message gets its own block.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millpond_connector::log::{BlockLog, Budget};
-use millpond_connector::source::partitioned::run::Lease;
+use millpond_connector::source::partitioned::run::{Buffer, Lease};
 use millpond_connector::source::{BlockId, SourceEvents};
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
@@ -21,7 +21,8 @@ use super::queues::{Key, Queues, Run, Shared};
 use super::refusal::Refusal;
 use crate::client::{after, client_of, serve, wait_for_cluster};
 use crate::error::{is_refusal, kind_of};
-use crate::native::{Fetched, Messages};
+use crate::messages::Messages;
+use crate::native::Fetched;
 use crate::position::{Next, Position, TopicId, cluster_hash, partition_name};
 
 /// Maximum number of messages per fetch.
@@ -410,5 +411,6 @@ fn push(
     let (records, bytes) = (messages.len() as u64, messages.bytes());
     add(&metrics.fetched_records, records);
     add(&metrics.fetched_bytes, bytes);
-    queue.push(Run { records, end: last + 1, block, memory: Some((messages, Lease::new(budget, bytes))) });
+    let lease = Lease::new(budget, Buffer::bytes(&messages));
+    queue.push(Run { records, end: last + 1, block, memory: Some((messages, lease)) });
 }

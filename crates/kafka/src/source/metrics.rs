@@ -31,7 +31,7 @@ impl KafkaSourceMetrics {
         self.fetched_records.load(Ordering::Relaxed)
     }
 
-    /// Memory taken by fetched records since the start, in bytes, including librdkafka's overhead.
+    /// Memory taken by fetched records since the start, in bytes: their content, and 32 bytes for each.
     pub fn fetched_bytes(&self) -> u64 {
         self.fetched_bytes.load(Ordering::Relaxed)
     }

@@ -15,7 +15,7 @@ use super::keyed::misplaced;
 use super::metrics::KafkaSourceMetrics;
 use super::queues::{Held, Key};
 use super::replay::{Replayer, Wanted};
-use crate::native::MessageView;
+use crate::messages::MessageView;
 use crate::position::partition_name;
 
 /// Location of a partition's records.

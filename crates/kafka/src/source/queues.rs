@@ -6,8 +6,12 @@ use millpond_connector::source::PartitionPosition;
 use millpond_connector::source::partitioned::run::Buffer;
 use millpond_connector::source::partitioned::{queues, run, shared};
 
-use crate::native::Messages;
+use crate::messages::Messages;
 use crate::position::{Next, Position, TopicId, partition_name};
+
+/// What a batch takes for a record in addition to its content. Unless the budget counts it, a batch of small records takes several
+/// times the budget.
+const DECODED_BYTES: u64 = 96;
 
 /// Topic and partition number. The partitions of a batch are sorted by this key.
 pub(crate) type Key = (Arc<str>, i32);
@@ -75,7 +79,7 @@ impl Buffer for Messages {
     }
 
     fn bytes(&self) -> u64 {
-        Messages::bytes(self)
+        Messages::bytes(self) + self.len() as u64 * DECODED_BYTES
     }
 
     fn last_offset(&self) -> Option<i64> {

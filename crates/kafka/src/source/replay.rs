@@ -23,7 +23,8 @@ use super::queues::Key;
 use crate::client::{Consumer, REQUEST_LIMIT, Reports, after, client_of, retry, serve, wait_for_cluster};
 use crate::create::create;
 use crate::error::failed;
-use crate::native::{FetchQueue, Fetched, MessageView, Messages, describe_topics};
+use crate::messages::{MessageView, Messages};
+use crate::native::{FetchQueue, Fetched, describe_topics};
 use crate::position::{Position, TopicId, cluster_hash, partition_name};
 use millpond_connector::source::DataLoss;
 
