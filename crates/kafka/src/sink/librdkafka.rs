@@ -50,6 +50,8 @@ impl Cluster for Librdkafka {
             // The commit flushes, so this delays no result. librdkafka spins while records have lingered long enough and their
             // partition waits for an acknowledgement.
             ("linger.ms", "500"),
+            // It spins as well while a flush waits to send the next request of a partition. With this, `batch.size` is the only limit.
+            ("batch.num.messages", "100000"),
             // Records without a key move on to another partition this often. The default is twice the linger.
             ("sticky.partitioning.linger.ms", "2"),
             // Interval for retrying requests that wait for the previous transaction's markers.

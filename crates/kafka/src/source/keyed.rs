@@ -76,7 +76,9 @@ pub(super) fn check_topic(topic: &TopicInfo, task: &Task) -> Result<()> {
 #[inline]
 pub(super) fn misplaced(record: &RecordRef<'_>, tasks: u32) -> Option<String> {
     let owner = (murmur2(record.key()?) & 0x7fff_ffff) % tasks;
-    (owner != record.partition().unsigned_abs() % tasks).then(|| {
+    let partition = record.partition().unsigned_abs();
+    // Usually each task has one partition, which saves the second division.
+    (owner != partition && owner != partition % tasks).then(|| {
         format!(
             "its key belongs to task {owner}, which does not read this partition. Its producer does not partition by murmur2, or the \
              number of partitions was no multiple of {tasks} when it was written"
@@ -85,17 +87,17 @@ pub(super) fn misplaced(record: &RecordRef<'_>, tasks: u32) -> Option<String> {
 }
 
 /// The hash of Kafka's Java client.
+#[inline]
 fn murmur2(key: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let mut hash = 0x9747_b28c ^ key.len() as u32;
-    for chunk in key.chunks(4) {
-        let word = chunk.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte));
-        hash = if chunk.len() == 4 {
-            let word = word.wrapping_mul(M);
-            hash.wrapping_mul(M) ^ (word ^ (word >> 24)).wrapping_mul(M)
-        } else {
-            (hash ^ word).wrapping_mul(M)
-        };
+    let (words, rest) = key.as_chunks();
+    for word in words {
+        let word = u32::from_le_bytes(*word).wrapping_mul(M);
+        hash = hash.wrapping_mul(M) ^ (word ^ (word >> 24)).wrapping_mul(M);
+    }
+    if !rest.is_empty() {
+        hash = (hash ^ rest.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte))).wrapping_mul(M);
     }
     hash = (hash ^ (hash >> 13)).wrapping_mul(M);
     hash ^ (hash >> 15)

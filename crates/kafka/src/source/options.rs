@@ -45,6 +45,8 @@ pub(crate) enum Subscription {
 
 /// Smallest and largest limit of a fetch response, in bytes.
 const FETCH_BYTES: (u64, u64) = (1 << 20, 4 << 20);
+/// Limit for one partition in a response, in bytes: librdkafka's default, and the least that many tasks make of it.
+const PARTITION_BYTES: (u32, u32) = (1 << 20, 256 << 10);
 /// A keyed count spends about a quarter of its CPU time on fetching.
 const CORES_PER_CONSUMER: usize = 4;
 /// Maximum number of consumers, unless the program asks for more.
@@ -130,7 +132,11 @@ impl Options {
         let queue_kbytes = (queue_bytes >> 10).clamp(1024, 16 << 10).to_string();
         // Parsed, a response of very small records takes up to sixteen times its size.
         let fetch_bytes = (queue_bytes / 16).clamp(FETCH_BYTES.0, FETCH_BYTES.1).to_string();
+        // Each task of a process has such a response.
+        let tasks = self.task.as_ref().map_or(1, |task| task.count);
+        let partition_bytes = (PARTITION_BYTES.0 / tasks.div_ceil(4)).max(PARTITION_BYTES.1).to_string();
         let ours = [
+            ("max.partition.fetch.bytes", &*partition_bytes),
             // With the default, fetching pauses for a second after the local queue was full, and the pipeline starves.
             ("fetch.queue.backoff.ms", &*pause_ms),
             // Read ahead in librdkafka, on top of the engine's memory budget.
