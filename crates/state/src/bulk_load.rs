@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::database::TableFile;
+use crate::database::{Layout, TableFile};
 use crate::error::Result;
 use crate::shared::Shared;
 
@@ -18,14 +18,14 @@ pub(crate) struct BulkLoad<'s> {
 
 impl<'s> BulkLoad<'s> {
     pub(crate) fn new(shared: &'s Shared) -> Self {
-        BulkLoad { shared, finished: Vec::new(), file: shared.database.table_file(shared.spill_file()) }
+        BulkLoad { shared, finished: Vec::new(), file: shared.database.table_file(shared.spill_file(), Layout::Packed) }
     }
 
     /// Adds a row. Keys must ascend.
     pub(crate) fn put(&mut self, key: &[u8], stored: &[u8]) -> Result<()> {
         self.file.put(key, Some(stored))?;
         if self.file.file_bytes() >= FILE_BYTES {
-            let next = self.shared.database.table_file(self.shared.spill_file());
+            let next = self.shared.database.table_file(self.shared.spill_file(), Layout::Packed);
             self.finished.extend(std::mem::replace(&mut self.file, next).finish()?);
         }
         Ok(())

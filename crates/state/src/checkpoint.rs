@@ -9,12 +9,16 @@ use crate::freeze::ChangeFile;
 use crate::live::LiveDirectory;
 use crate::options::StoreOptions;
 use crate::snapshot::{Manifest, OperatorRecord, Retention, Snapshot, SnapshotFile, SnapshotStore, checksum_file};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Maximum number of incremental snapshots between two full ones, because a restart has to apply all changes.
+/// Number of incremental snapshots after which a full one is made, because a restart has to apply all changes. Crashes during the
+/// full ones can add as many again.
 pub const CHANGES_LIMIT: usize = 8;
+/// Number of merged table files that makes a full snapshot due. Until there is one, a crash undoes the compaction. A process that
+/// dies every few seconds would repeat it in every life, and look up keys in ever more files.
+const MERGED_TABLES: usize = 4;
 
 /// Statistics of a published snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +49,8 @@ pub(crate) struct Checkpoints {
     newest: Option<Newest>,
     /// By name in the database, which never reuses a name while it is open.
     known: HashMap<String, SnapshotFile>,
+    /// The table files that the database was seen to have since the last full snapshot.
+    seen: HashSet<String>,
     retention: Retention,
 }
 
@@ -81,7 +87,7 @@ impl Checkpoints {
             files,
             operators: snapshot.manifest().operators.clone(),
         });
-        Checkpoints { newest, known, retention: Retention::default() }
+        Checkpoints { newest, known, seen: HashSet::new(), retention: Retention::default() }
     }
 
     /// Makes the next snapshot a full one, because the database changes in another way than by values.
@@ -89,9 +95,16 @@ impl Checkpoints {
         self.newest = None;
     }
 
-    /// Returns the newest snapshot with later changes, or `None` if a full one is due.
+    /// Returns whether the next snapshot should be replaced with a full one. `tables` are the table files of the database.
+    pub(crate) fn is_full_due(&mut self, tables: HashSet<String>) -> bool {
+        let merged = self.seen.difference(&tables).count();
+        self.seen.extend(tables);
+        merged >= MERGED_TABLES || self.newest.as_ref().is_none_or(|newest| newest.increments >= CHANGES_LIMIT)
+    }
+
+    /// Returns the newest snapshot with later changes, or `None` if only a full one will do.
     pub(crate) fn add(&self, changes: &[ChangeFile], operators: &mut Vec<OperatorRecord>) -> Option<Content> {
-        let newest = self.newest.as_ref().filter(|newest| newest.increments < CHANGES_LIMIT)?;
+        let newest = self.newest.as_ref().filter(|newest| newest.increments < 2 * CHANGES_LIMIT)?;
         for operator in operators.iter_mut() {
             let before = newest.operators.iter().find(|before| before.name == operator.name);
             operator.table_bytes = before.map_or(0, |before| before.table_bytes);
@@ -104,7 +117,7 @@ impl Checkpoints {
 
     /// Links the current files of the database, and updates the sizes of the operators' tables.
     pub(crate) fn link(
-        &self,
+        &mut self,
         database: &Database,
         live: &LiveDirectory,
         operators: &mut Vec<OperatorRecord>,
@@ -112,6 +125,7 @@ impl Checkpoints {
         let started = Instant::now();
         let directory = live.link();
         files::remove_directory(&directory)?;
+        self.seen = database.table_names()?;
         database.link(&directory)?;
         let table_bytes = database.table_bytes()?;
         for operator in operators.iter_mut() {

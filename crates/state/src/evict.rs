@@ -4,6 +4,7 @@
 //! A clean entry may only be evicted if the database contains it. While a freeze is pending, nothing is evicted.
 
 use crate::StateValue;
+use crate::database::Layout;
 use crate::error::Result;
 use crate::evicted::Evicted;
 use crate::hash::key_hash;
@@ -127,7 +128,7 @@ impl<V: StateValue> Partition<V> {
 /// Writes rows to a sorted table file outside the database.
 pub(crate) fn spill_rows(shared: &Shared, mut rows: Rows) -> Result<Option<PathBuf>> {
     rows.sort();
-    let mut file = shared.database.table_file(shared.spill_file());
+    let mut file = shared.database.table_file(shared.spill_file(), Layout::Packed);
     for (key, value) in rows.iter() {
         file.put(key, value)?;
     }

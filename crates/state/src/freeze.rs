@@ -1,5 +1,6 @@
 //! A frozen batch: the changes since the previous freeze, to be written to the database and to be kept for the next snapshot.
 
+use crate::database::Layout;
 use crate::erased::ErasedOperator;
 use crate::error::{Error, Result};
 use crate::evict::spill_rows;
@@ -13,7 +14,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 /// Number of rows per operator from which the database takes over the table file. It merges fewer rows in memory, because
 /// each file that it takes over makes lookups slower until it is compacted.
-const TABLE_FILE_ROWS: usize = 100_000;
+const TABLE_FILE_ROWS: usize = 10_000;
 /// The same if the rows are at least a tenth of all keys. Merging a few such files costs less than inserting their rows.
 const LARGE_SHARE_ROWS: usize = 2000;
 /// The same for large rows, which the database would only compress and write a second time.
@@ -77,6 +78,7 @@ impl Drop for FrozenPart {
 /// The changes of one operator.
 pub(crate) struct FrozenOperator {
     name: String,
+    layout: Layout,
     /// Does not keep values of the program alive.
     operator: Weak<dyn ErasedOperator>,
     /// In partition order.
@@ -85,7 +87,8 @@ pub(crate) struct FrozenOperator {
 
 impl FrozenOperator {
     pub(crate) fn new(operator: &Arc<dyn ErasedOperator>, parts: Vec<FrozenPart>) -> Self {
-        FrozenOperator { name: operator.operator().name.clone(), operator: Arc::downgrade(operator), parts }
+        let (name, layout) = (operator.operator().name.clone(), operator.operator().layout());
+        FrozenOperator { name, layout, operator: Arc::downgrade(operator), parts }
     }
 
     /// Encodes what is left. Partitions that tasks have locked come last.
@@ -211,7 +214,7 @@ impl Frozen {
         self.operators.iter_mut().try_for_each(|operator| operator.encode(self.number))?;
         // A task may have failed to encode a value.
         self.shared.check_poison()?;
-        for FrozenOperator { name, parts, .. } in &mut self.operators {
+        for FrozenOperator { name, layout, parts, .. } in &mut self.operators {
             let rows: usize = parts.iter().map(|part| part.rows.len()).sum();
             if rows == 0 || self.saved.iter().any(|saved| saved.operator == *name) {
                 continue;
@@ -224,7 +227,7 @@ impl Frozen {
             let jobs: Vec<_> = parts.chunks_mut(parts_per_file).map(|parts| Mutex::new((parts, None))).collect();
             run(jobs.len(), &|job| {
                 let (parts, written) = &mut *lock(&jobs[job]);
-                *written = Some(write_file(&self.shared, parts, is_large));
+                *written = Some(write_file(&self.shared, *layout, parts, is_large));
             });
             for job in &jobs {
                 let written =
@@ -272,8 +275,8 @@ impl Frozen {
 }
 
 /// Writes the rows of consecutive partitions to one file. These are ranges of shards, so their sorted rows are in key order.
-fn write_file(shared: &Shared, parts: &mut [FrozenPart], frees_rows: bool) -> Result<Option<PathBuf>> {
-    let mut file = shared.database.table_file(shared.spill_file());
+fn write_file(shared: &Shared, layout: Layout, parts: &mut [FrozenPart], frees_rows: bool) -> Result<Option<PathBuf>> {
+    let mut file = shared.database.table_file(shared.spill_file(), layout);
     for part in parts {
         part.rows.sort();
         part.rows.iter().try_for_each(|(key, value)| file.put(key, value))?;

@@ -60,10 +60,10 @@ impl StateStore {
         let new = shared.new_keys.swap(0, Ordering::Relaxed).min(unread);
         let keys: i64 =
             lock(&self.inner.operators).open.iter().map(|core| core.operator().keys.load(Ordering::Relaxed)).sum();
-        // Measured: 1 to 2 us with a million keys, 3 to 4 with ten millions.
-        let read = Duration::from_nanos(1000 + 200 * (keys.max(0) as u64 / 1_000_000).min(15));
+        // Measured in a new process: 2 to 4 us with a million keys, 5 to 8 with ten millions.
+        let read = Duration::from_nanos(2500 + 300 * (keys.max(0) as u64 / 1_000_000).min(10));
         // The filters of the table files answer for a key that does not exist.
-        read.mul_f64((unread - new) as f64) + Duration::from_nanos(1000).mul_f64(new as f64)
+        read.mul_f64((unread - new) as f64) + Duration::from_nanos(1500).mul_f64(new as f64)
     }
 
     /// Returns the size of decoded state in memory in bytes, including frozen changes.

@@ -186,22 +186,23 @@ impl<V: StateValue> Partition<V> {
             .unzip();
         let operator = &*self.operator;
         let mut found = 0;
-        let outcome = operator.shared.database.get_sorted(&operator.name, &keys, |position, stored| {
-            let entry = &mut table.entries[slots[position] as usize];
-            if let Some(stored) = stored {
-                let value: V = decode_stored(stored, operator.schema.version)
-                    .map_err(|error| error.context(format_args!("operator `{}`", operator.name)))?;
-                if !operator.flat {
-                    entry.heap_bytes = heap_estimate(&value);
-                    table.value_heap_bytes += entry.heap_bytes as usize;
+        let outcome =
+            operator.shared.database.get_sorted(&operator.name, operator.layout(), &keys, |position, stored| {
+                let entry = &mut table.entries[slots[position] as usize];
+                if let Some(stored) = stored {
+                    let value: V = decode_stored(stored, operator.schema.version)
+                        .map_err(|error| error.context(format_args!("operator `{}`", operator.name)))?;
+                    if !operator.flat {
+                        entry.heap_bytes = heap_estimate(&value);
+                        table.value_heap_bytes += entry.heap_bytes as usize;
+                    }
+                    entry.value = Some(value);
+                    entry.flags |= STORED;
+                    found += 1;
                 }
-                entry.value = Some(value);
-                entry.flags |= STORED;
-                found += 1;
-            }
-            entry.flags &= !UNLOADED;
-            Ok(())
-        });
+                entry.flags &= !UNLOADED;
+                Ok(())
+            });
         outcome?;
         tracing::trace!(operator = operator.name, partition = self.index, misses = keys.len(), found, "loaded");
         self.misses.clear();

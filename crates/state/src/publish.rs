@@ -49,8 +49,8 @@ impl StateStore {
     /// [writes them behind](Self::write_behind). Publishing does not wait for the database, so a crash soon after a commit finds
     /// its changes.
     ///
-    /// A restart applies the changes, so this makes a full snapshot after [`CHANGES_LIMIT`] of these, and if there is no
-    /// snapshot yet or operators have been added, removed or migrated.
+    /// A restart applies the changes, so this then replaces the snapshot with a full one after [`CHANGES_LIMIT`] of these, and
+    /// after a compaction. It makes only a full one if there is no snapshot yet, or if operators have been added, removed or migrated.
     ///
     /// ```
     /// use millpond_state::{OperatorSpec, StateStore, StoreOptions, on_this_thread};
@@ -88,16 +88,19 @@ impl StateStore {
             records.iter_mut().for_each(|record| record.keys = keys_of(&record.name));
             [changes.clone(), frozen.files()].concat()
         };
+        let is_full_due = checkpoints.is_full_due(shared.guard(shared.database.table_names())?);
         let Some(content) = checkpoints.add(&changes, &mut records) else {
             drop(checkpoints);
             self.write_behind(frozen)?;
             return self.checkpoint(batch, snapshots, meta);
         };
-        let published = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta);
+        let published = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta.clone());
         // Also if that has failed, so that the store stays usable.
         let written = self.write_behind(frozen);
         let info = published?;
-        written.and_then(|()| self.forget_changes(changes.len())).map(|()| info)
+        written.and_then(|()| self.forget_changes(changes.len()))?;
+        drop(checkpoints);
+        if is_full_due { self.checkpoint(batch, snapshots, meta) } else { Ok(info) }
     }
 
     fn records(&self) -> Vec<OperatorRecord> {

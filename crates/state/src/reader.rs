@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::StateValue;
-use crate::database::Database;
+use crate::database::{Database, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
 use crate::hash;
@@ -144,7 +144,7 @@ impl StateReader {
         let (keys, values) = structures(self.record(operator)?);
         let full = full_key(hash::shard_of(hash::key_hash(key), self.shards), key);
         let mut value = None;
-        self.database.get_sorted(operator, &[&full], |_, stored| {
+        self.database.get_sorted(operator, Layout::Packed, &[&full], |_, stored| {
             value = stored.map(|stored| split_stored(stored).map(|(_, value)| value.to_vec())).transpose()?;
             Ok(())
         })?;

@@ -1,7 +1,7 @@
 //! State shared by all parts of an open store: the database, the memory meter, the numbers that order freezes and
 //! writes, and the poison flag.
 
-use crate::database::Database;
+use crate::database::{Database, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::memory::Meter;
 use crate::options::StoreOptions;
@@ -230,5 +230,10 @@ impl OperatorShared {
     /// Makes the store unusable because of this operator.
     pub(crate) fn poison(&self, error: &Error) {
         self.shared.poison(&format!("operator `{}`: {error}", self.name));
+    }
+
+    /// Returns the layout of its table files. Values that own no heap memory are small.
+    pub(crate) fn layout(&self) -> Layout {
+        if self.flat { Layout::Plain } else { Layout::Packed }
     }
 }

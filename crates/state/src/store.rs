@@ -2,7 +2,7 @@
 
 use crate::StateValue;
 use crate::checkpoint::Checkpoints;
-use crate::database::Database;
+use crate::database::{Database, Layout};
 use crate::erased::ErasedOperator;
 use crate::error::{Error, ErrorKind, Result};
 use crate::freeze::{ChangeFile, Frozen, FrozenOperator, FrozenPart};
@@ -279,7 +279,7 @@ impl StateStore {
         };
         let copy = || -> Result<()> {
             shared.database.create_operator(new_name)?;
-            let mut file = shared.database.table_file(shared.spill_file());
+            let mut file = shared.database.table_file(shared.spill_file(), Layout::Packed);
             shared.database.scan(name, &[], None, |key, value| file.put(key, Some(value)).map(|()| true))?;
             shared.database.ingest(new_name, file.finish()?.into_iter().collect())
         };
@@ -445,7 +445,10 @@ impl StateStore {
     /// ```
     pub fn start_compaction(&self) -> Result<()> {
         let operators = lock(&self.inner.operators);
-        operators.stored.keys().try_for_each(|operator| self.inner.shared.database.start_compaction(operator))
+        operators.stored.keys().try_for_each(|name| {
+            let open = operators.open.iter().map(|open| open.operator()).find(|open| open.name == *name);
+            self.inner.shared.database.start_compaction(name, open.map_or(Layout::Packed, |open| open.layout()))
+        })
     }
 
     /// Waits until the database has no pending compaction, for benchmarks and tests.

@@ -318,7 +318,7 @@ impl<V: StateValue> View<V> {
         let (full, missing) = in_stored_order(missing, keys, operator.shared.options.shards);
         let mut values: Vec<Option<V>> = Vec::with_capacity(full.len());
         let full: Vec<&[u8]> = full.iter().map(Vec::as_slice).collect();
-        operator.shared.database.get_sorted(&operator.name, &full, |_, stored| {
+        operator.shared.database.get_sorted(&operator.name, operator.layout(), &full, |_, stored| {
             values.push(stored.map(|stored| decode_stored(stored, operator.schema.version)).transpose()?);
             Ok(())
         })?;

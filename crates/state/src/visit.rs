@@ -222,7 +222,7 @@ impl<V: StateValue> Partition<V> {
         let operator = self.operator.clone();
         let shared = &operator.shared;
         let (from, to) = self.shard_range();
-        let mut file = shared.database.table_file(shared.spill_file());
+        let mut file = shared.database.table_file(shared.spill_file(), operator.layout());
         let (mut has_room, mut since_look, mut streamed) = (shared.has_room(), 0, 0_u64);
         let outcome = shared.database.scan(&operator.name, &from, Some(to), |full, stored| -> Result<bool, E> {
             let key = full.get(SHARD_BYTES..).ok_or_else(|| {

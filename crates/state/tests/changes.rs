@@ -25,7 +25,9 @@ fn backends() -> Vec<StateBackend> {
 #[test]
 fn a_restart_applies_the_changes_in_their_order() {
     for backend in backends() {
-        let pond = Pond::new(StoreOptions { shards: 8, partitions: 3, backend, ..StoreOptions::default() });
+        // A compaction would make a snapshot full.
+        let options = StoreOptions { backend, defer_compaction: true, ..StoreOptions::default() };
+        let pond = Pond::new(StoreOptions { shards: 8, partitions: 3, ..options });
         let (mut store, mut counts) = pond.open_with::<u64>("counts");
         let mut expected = BTreeMap::new();
         for batch in 1..=30 {
@@ -59,6 +61,29 @@ fn a_restart_applies_the_changes_in_their_order() {
         assert_eq!(all(&counts), expected, "{backend}");
         assert!(read(&pond) == expected, "{backend}: read without the program");
     }
+}
+
+#[cfg(feature = "rocksdb")]
+#[test]
+fn a_process_that_dies_after_every_second_save_keeps_its_compactions() {
+    let pond = Pond::new(StoreOptions { shards: 8, partitions: 1, defer_compaction: true, ..StoreOptions::default() });
+    let keys: Vec<String> = (0..2500).map(|key| key.to_string()).collect();
+    let save = |store: &StateStore, counts: &_, batch| {
+        put(store, counts, &keys.iter().map(|key| (key.as_str(), Some(batch))).collect::<Vec<_>>());
+        pond.save(store, batch)
+    };
+    let mut files = Vec::new();
+    for life in 0..12 {
+        let (store, counts) = pond.open_with::<u64>("counts");
+        save(&store, &counts, 2 * life + 1);
+        store.start_compaction().unwrap();
+        store.settle().unwrap();
+        files.push(save(&store, &counts, 2 * life + 2).files);
+    }
+    // Each save adds a table. The database merges when it has twelve, and its manifest is one more file.
+    assert!(files.iter().all(|files| *files <= 13), "{files:?}");
+    let (store, counts) = pond.open_with::<u64>("counts");
+    assert_eq!(get(&store, &counts, "7"), Some(24));
 }
 
 /// Reads the newest snapshot without types. The keys have none in these tests, so they are in hexadecimal.

@@ -14,7 +14,7 @@ use crate::snapshot::Manifest;
 use memory::MemoryDatabase;
 #[cfg(feature = "rocksdb")]
 use rocks::{RocksDatabase, RocksTableFile};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use table::TableWriter;
@@ -24,9 +24,19 @@ pub(crate) type Found<'a> = &'a mut dyn FnMut(usize, Option<&[u8]>) -> Result<()
 /// Receives a key and its value, and returns whether the scan goes on.
 pub(crate) type EachRow<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, E>;
 
+/// How RocksDB writes and reads the table files of an operator. Files of both kinds can be mixed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// Large, compressed blocks, which are cached.
+    Packed,
+    /// Small blocks as they are, which only the operating system caches. For small values: a lookup would decompress a thousand
+    /// rows to read one, and take fresh memory for them.
+    Plain,
+}
+
 pub(crate) enum Database {
     #[cfg(feature = "rocksdb")]
-    Rocks(RocksDatabase),
+    Rocks(Box<RocksDatabase>),
     Memory(MemoryDatabase),
 }
 
@@ -35,7 +45,7 @@ impl Database {
     pub(crate) fn open(path: &Path, operators: &[String], options: &StoreOptions) -> Result<Self> {
         Ok(match options.backend {
             #[cfg(feature = "rocksdb")]
-            StateBackend::RocksDb => Database::Rocks(RocksDatabase::open(path, operators, options)?),
+            StateBackend::RocksDb => Database::Rocks(Box::new(RocksDatabase::open(path, operators, options)?)),
             #[cfg(not(feature = "rocksdb"))]
             StateBackend::RocksDb => {
                 let _ = operators;
@@ -72,15 +82,17 @@ impl Database {
 
     /// Reads the stored values of sorted `keys`. `found` receives each key's position and value; `None` if the key does
     /// not exist.
+    #[cfg_attr(not(feature = "rocksdb"), expect(unused_variables))]
     pub(crate) fn get_sorted(
         &self,
         operator: &str,
+        layout: Layout,
         keys: &[&[u8]],
         mut found: impl FnMut(usize, Option<&[u8]>) -> Result<()>,
     ) -> Result<()> {
         match self {
             #[cfg(feature = "rocksdb")]
-            Database::Rocks(rocks) => rocks.get_sorted(operator, keys, &mut found),
+            Database::Rocks(rocks) => rocks.get_sorted(operator, layout, keys, &mut found),
             Database::Memory(memory) => memory.get_sorted(operator, keys, &mut found),
         }
     }
@@ -101,10 +113,11 @@ impl Database {
     }
 
     /// Returns a writer for a table file outside the database.
-    pub(crate) fn table_file(&self, path: PathBuf) -> TableFile<'_> {
+    #[cfg_attr(not(feature = "rocksdb"), expect(unused_variables))]
+    pub(crate) fn table_file(&self, path: PathBuf, layout: Layout) -> TableFile<'_> {
         match self {
             #[cfg(feature = "rocksdb")]
-            Database::Rocks(rocks) => TableFile::Rocks(rocks.table_file(path)),
+            Database::Rocks(rocks) => TableFile::Rocks(rocks.table_file(path, layout)),
             Database::Memory(_) => TableFile::Memory(Box::new(TableWriter::new(path)), PhantomData),
         }
     }
@@ -146,6 +159,15 @@ impl Database {
         }
     }
 
+    /// Returns the names of the table files that compactions can merge.
+    pub(crate) fn table_names(&self) -> Result<HashSet<String>> {
+        match self {
+            #[cfg(feature = "rocksdb")]
+            Database::Rocks(rocks) => rocks.table_names(),
+            Database::Memory(_) => Ok(HashSet::new()),
+        }
+    }
+
     /// Returns the memory used by indexes and filters of table files.
     pub(crate) fn index_bytes(&self) -> u64 {
         match self {
@@ -155,12 +177,12 @@ impl Database {
         }
     }
 
-    /// Starts the compactions of an operator that was opened without them.
+    /// Starts the compactions of an operator that was opened without them, and sets what they write.
     #[cfg_attr(not(feature = "rocksdb"), expect(unused_variables))]
-    pub(crate) fn start_compaction(&self, operator: &str) -> Result<()> {
+    pub(crate) fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
         match self {
             #[cfg(feature = "rocksdb")]
-            Database::Rocks(rocks) => rocks.start_compaction(operator),
+            Database::Rocks(rocks) => rocks.start_compaction(operator, layout),
             Database::Memory(_) => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
 //! The only module that uses RocksDB: opening, sorted reads, scans, table files, hard links. RocksDB's WAL is disabled,
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
 
-use super::{EachRow, Found};
+use super::{EachRow, Found, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
 use crate::options::StoreOptions;
@@ -11,7 +11,7 @@ use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBWithThreadMode, IngestExternalFileOptions, MultiThreaded,
     Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions, checkpoint::Checkpoint,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -38,6 +38,8 @@ pub(crate) struct RocksDatabase {
     db: Db,
     path: PathBuf,
     family_options: Options,
+    /// For table files with [`Layout::Plain`].
+    plain_options: Options,
     writes: WriteOptions,
     operators: Mutex<BTreeSet<String>>,
 }
@@ -46,7 +48,8 @@ impl RocksDatabase {
     /// Opens or creates the database in `path`. `operators` lists the existing column families.
     pub(crate) fn open(path: &Path, operators: &[String], options: &StoreOptions) -> Result<Self> {
         write_current(path)?;
-        let mut family_options = family_options(options);
+        let plain_options = family_options(options, Layout::Plain);
+        let mut family_options = family_options(options, Layout::Packed);
         family_options.set_disable_auto_compactions(options.defer_compaction);
         let mut db_options = family_options.clone();
         db_options.create_if_missing(true);
@@ -70,7 +73,7 @@ impl RocksDatabase {
         let mut writes = WriteOptions::default();
         writes.disable_wal(true);
         let operators = Mutex::new(operators.iter().cloned().collect());
-        Ok(RocksDatabase { db, path: path.to_owned(), family_options, writes, operators })
+        Ok(RocksDatabase { db, path: path.to_owned(), family_options, plain_options, writes, operators })
     }
 
     fn family(&self, operator: &str) -> Result<std::sync::Arc<rocksdb::BoundColumnFamily<'_>>> {
@@ -101,12 +104,14 @@ impl RocksDatabase {
 
     /// Reads the stored values of sorted `keys`. `found` receives each key's position and value; `None` if the key does
     /// not exist.
-    pub(crate) fn get_sorted(&self, operator: &str, keys: &[&[u8]], found: Found<'_>) -> Result<()> {
+    pub(crate) fn get_sorted(&self, operator: &str, layout: Layout, keys: &[&[u8]], found: Found<'_>) -> Result<()> {
         /// Keys per call, because the values of one call are pinned together.
         const CHUNK: usize = 4096;
         let family = self.family(operator)?;
+        let mut options = ReadOptions::default();
+        options.fill_cache(layout == Layout::Packed);
         for (chunk, keys) in keys.chunks(CHUNK).enumerate() {
-            let values = self.db.batched_multi_get_cf(&family, keys, true);
+            let values = self.db.batched_multi_get_cf_opt(&family, keys, true, &options);
             for (position, value) in values.into_iter().enumerate() {
                 let value = value.map_err(|error| self.error(&format!("read keys of `{operator}`"), error))?;
                 found(chunk * CHUNK + position, value.as_deref())?;
@@ -144,8 +149,9 @@ impl RocksDatabase {
     }
 
     /// Returns a writer for a table file outside the database.
-    pub(crate) fn table_file(&self, path: PathBuf) -> RocksTableFile<'_> {
-        RocksTableFile { writer: None, options: &self.family_options, path, rows: 0 }
+    pub(crate) fn table_file(&self, path: PathBuf, layout: Layout) -> RocksTableFile<'_> {
+        let options = if layout == Layout::Plain { &self.plain_options } else { &self.family_options };
+        RocksTableFile { writer: None, options, path, rows: 0 }
     }
 
     /// Moves table files into an operator's column family, atomically. Their rows replace existing ones. No key may be
@@ -184,10 +190,18 @@ impl RocksDatabase {
             .map_err(|error| self.error("link a checkpoint", error))
     }
 
+    fn tables(&self) -> Result<Vec<rocksdb::LiveFile>> {
+        self.db.live_files().map_err(|error| self.error("list table files", error))
+    }
+
+    pub(crate) fn table_names(&self) -> Result<HashSet<String>> {
+        Ok(self.tables()?.into_iter().map(|file| file.name).collect())
+    }
+
     /// Returns the size of the table files in bytes, by operator.
     pub(crate) fn table_bytes(&self) -> Result<BTreeMap<String, u64>> {
         let mut bytes = BTreeMap::new();
-        for file in self.db.live_files().map_err(|error| self.error("list table files", error))? {
+        for file in self.tables()? {
             if let Some(operator) = file.column_family_name.strip_prefix("operator:") {
                 *bytes.entry(operator.to_string()).or_default() += file.size as u64;
             }
@@ -205,10 +219,15 @@ impl RocksDatabase {
         operators.iter().filter_map(of).sum()
     }
 
-    /// Starts the compactions of an operator that was opened without them.
-    pub(crate) fn start_compaction(&self, operator: &str) -> Result<()> {
+    /// Starts the compactions of an operator that was opened without them, and sets what they write.
+    pub(crate) fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
+        let blocks = format!("{{block_size={PLAIN_BLOCK_BYTES}}}");
+        let mut settings = vec![("disable_auto_compactions", "false")];
+        if layout == Layout::Plain {
+            settings.extend([("compression", "kNoCompression"), ("block_based_table_factory", &blocks)]);
+        }
         self.db
-            .set_options_cf(&self.family(operator)?, &[("disable_auto_compactions", "false")])
+            .set_options_cf(&self.family(operator)?, &settings)
             .map_err(|error| self.error("start compactions", error))
     }
 
@@ -245,22 +264,31 @@ fn write_current(path: &Path) -> Result<()> {
     std::fs::write(&current, format!("{manifest}\n")).map_err(|error| Error::io("write", &current, error))
 }
 
-/// Maximum number of runs that a compaction merges.
-const MERGED_RUNS: i32 = 8;
+/// Minimum and maximum number of runs that a compaction merges.
+const MERGED_RUNS: (i32, i32) = (4, 8);
+/// Number of runs from which they are merged. A lookup takes less than 0.1 us for a run that lacks its key, and a merge 0.3 us per row.
+const RUNS: i32 = 12;
 /// LZ4 looks for repetitions at fewer places. Most rows are soon merged and compressed again, so time matters more than size.
 const LZ4_ACCELERATION: i32 = 8;
 
-fn family_options(options: &StoreOptions) -> Options {
+const PACKED_BLOCK_BYTES: usize = 16 << 10;
+const PLAIN_BLOCK_BYTES: usize = 4 << 10;
+
+fn family_options(options: &StoreOptions, layout: Layout) -> Options {
+    let (block_bytes, compression) = match layout {
+        Layout::Packed => (PACKED_BLOCK_BYTES, rocksdb::DBCompressionType::Lz4),
+        Layout::Plain => (PLAIN_BLOCK_BYTES, rocksdb::DBCompressionType::None),
+    };
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(options.block_cache_bytes as usize));
-    table.set_block_size(16 << 10);
+    table.set_block_size(block_bytes);
     table.set_bloom_filter(10.0, false);
     table.set_format_version(6);
     // Indexes and filters stay in memory outside the cache. If the cache were too small for them, each lookup would
     // read a filter again, which took five times as long in measurements.
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
-    family.set_compression_type(rocksdb::DBCompressionType::Lz4);
+    family.set_compression_type(compression);
     // A negative level is LZ4's acceleration. The other arguments are RocksDB's defaults.
     family.set_compression_options(-14, -LZ4_ACCELERATION, 0, 0);
     family.set_write_buffer_size(options.write_buffer_bytes as usize);
@@ -270,10 +298,11 @@ fn family_options(options: &StoreOptions) -> Options {
     // A process that dies every few seconds must get on with merging, or each life begins with more runs and slower
     // lookups. So one compaction merges few runs, and none merges everything because old values take much space.
     let mut universal = rocksdb::UniversalCompactOptions::default();
-    universal.set_max_merge_width(MERGED_RUNS);
+    universal.set_min_merge_width(MERGED_RUNS.0);
+    universal.set_max_merge_width(MERGED_RUNS.1);
     universal.set_max_size_amplification_percent(i32::MAX);
     family.set_universal_compaction_options(&universal);
-    family.set_level_zero_file_num_compaction_trigger(8);
+    family.set_level_zero_file_num_compaction_trigger(RUNS);
     family.set_level_zero_slowdown_writes_trigger(40);
     family.set_level_zero_stop_writes_trigger(64);
     family
