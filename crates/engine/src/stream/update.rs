@@ -3,7 +3,7 @@
 use millpond_connector::codec;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millpond_state::{KeyBlock, PartitionGuard};
+use millpond_state::{KeyBlock, PartitionGuard, Slot};
 
 use super::DStream;
 use super::state::{Gathered, KeyedBatch, StagedState, Times};
@@ -199,6 +199,8 @@ struct Groups {
     of_slot: Vec<u32>,
     /// Indexed by group: its slot, its first and its last value.
     groups: Vec<Group>,
+    /// The slot of each group.
+    slots: Vec<Slot>,
     next: Vec<u32>,
 }
 
@@ -208,9 +210,10 @@ impl Scratch {
     }
 
     fn give_back(&self, mut groups: Groups) {
-        for group in groups.groups.drain(..) {
-            groups.of_slot[group.slot.index()] = 0;
+        for slot in groups.slots.drain(..) {
+            groups.of_slot[slot.index()] = 0;
         }
+        groups.groups.clear();
         groups.next.clear();
         self.free.lock().unwrap_or_else(PoisonError::into_inner).push(groups);
     }
@@ -219,7 +222,7 @@ impl Scratch {
 impl Groups {
     /// Adds the next value to the key in `slot`. Returns true if it is the key's first value.
     #[inline]
-    fn add(&mut self, slot: millpond_state::Slot) -> bool {
+    fn add(&mut self, slot: Slot) -> bool {
         let value = self.next.len() as u32;
         self.next.push(END);
         if slot.index() >= self.of_slot.len() {
@@ -227,7 +230,8 @@ impl Groups {
         }
         let group = &mut self.of_slot[slot.index()];
         if *group == 0 {
-            self.groups.push(Group { slot, first: value, last: value });
+            self.groups.push(Group { first: value, last: value });
+            self.slots.push(slot);
             *group = self.groups.len() as u32;
             true
         } else {
@@ -309,9 +313,10 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
         // When every key is visited, collect them during the visit: changed states may not be readable afterwards.
         let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some())
             .then(|| Gathered::new(&self.batch.label, self.batch.env.partitions));
-        for chunk in groups.groups.chunks(room) {
+        for (number, chunk) in groups.groups.chunks(room).enumerate() {
             let updates = Updates {
                 groups: chunk,
+                slots: &groups.slots[number * room..],
                 keys: &mut keys,
                 values: &mut values,
                 next: &groups.next,
@@ -330,8 +335,7 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
         }
         let mut made = Vec::new();
         if let Some(update) = &self.f.others {
-            let touched =
-                |slot: millpond_state::Slot| groups.of_slot.get(slot.index()).is_some_and(|&group| group != 0);
+            let touched = |slot: Slot| groups.of_slot.get(slot.index()).is_some_and(|&group| group != 0);
             state.visit_all(|visited| {
                 if visited.slot().is_some_and(touched) {
                     return Ok(());

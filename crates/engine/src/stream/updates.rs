@@ -12,9 +12,8 @@ use millpond_connector::error::Result;
 /// The end of the values of a key.
 pub(super) const END: u32 = u32::MAX;
 
-/// A key with new values: its slot, its first and its last value.
+/// A key with new values: its first and its last value.
 pub(super) struct Group {
-    pub(super) slot: Slot,
     pub(super) first: u32,
     pub(super) last: u32,
 }
@@ -83,6 +82,8 @@ impl<V> Iterator for Values<'_, V> {
 /// [`update_active_by_key_in_chunks`](crate::DStream::update_active_by_key_in_chunks).
 pub struct Updates<'a, K, V, S: Value> {
     pub(super) groups: &'a [Group],
+    /// The slot of each group, followed by those of later chunks.
+    pub(super) slots: &'a [Slot],
     /// Has the keys of `groups` next.
     pub(super) keys: &'a mut std::vec::IntoIter<K>,
     pub(super) values: &'a mut [Option<V>],
@@ -111,9 +112,10 @@ impl<K, V, S: Value> Updates<'_, K, V, S> {
     #[inline]
     pub fn apply(self, mut f: impl FnMut(&K, Values<'_, V>, Option<S>) -> Result<Option<S>>) -> Result<Updated<K, S>> {
         let mut made = Vec::with_capacity(self.groups.len());
-        for (group, key) in self.groups.iter().zip(self.keys) {
+        for (position, (group, key)) in self.groups.iter().zip(self.keys).enumerate() {
+            self.state.prefetch_after(self.slots, position);
             let new = Values { all: self.values, next: self.next, at: group.first };
-            let stored = self.state.get_mut(group.slot);
+            let stored = self.state.get_mut(self.slots[position]);
             let updated = f(&key, new, stored.take())?;
             if let Some(updated) = &updated {
                 check_first(self.is_checked, updated, self.label)?;
