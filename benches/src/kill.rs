@@ -62,6 +62,8 @@ pub(crate) struct Options {
 const LIMIT: Duration = Duration::from_secs(300);
 /// Interval between two looks at the committed offsets.
 const LOOK: Duration = Duration::from_millis(10);
+/// Time for the broker to complete a commit of the killed process, which must not count for the next one.
+const LAST_COMMIT: Duration = Duration::from_millis(50);
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
     let broker = cluster::start()?;
@@ -75,6 +77,8 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
         }
     }
     input.flush()?;
+    // The broker has written in seconds what would take hours to arrive. Every sync of the pipeline would wait for that.
+    rustix::fs::sync();
 
     let pipeline = Pipeline {
         kind: Kind::Count,
@@ -122,6 +126,7 @@ fn kill_again_and_again(options: &Options, pipeline: &Pipeline, progress: &Progr
         };
         let estimated_ms = running.crash_cost_ms();
         running.kill()?;
+        std::thread::sleep(LAST_COMMIT);
         let committed = progress.committed()?;
         if options.rate == 0 && committed + 2 * options.committed > options.records {
             return Err(format!("the backlog was worked off after {kill} kills: raise --records").into());
