@@ -1,9 +1,11 @@
 //! Section I of docs/cases-operators.md: a sink's output across crashes.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
-use millpond::source::{Plan, PlanRequest, Queue, QueueSource, Replay, Source, SourcePartition, SourceStart};
+use millpond::source::{
+    PartitionStatus, Plan, PlanRequest, Queue, QueueSource, Replay, Source, SourcePartition, SourceStart, SourceStatus,
+};
 use millpond::{BatchTime, Error, ErrorKind, Result, StreamingContext, seconds};
 
 use crate::support::*;
@@ -149,4 +151,74 @@ fn what_a_source_has_given_to_a_plan_is_not_lost_when_another_source_fails() {
     running.await_committed(BatchTime::from_ms(2000), LIMIT).expect("committed");
     running.stop().expect("stopped");
     assert_eq!(bench.outputs::<u64>("out", 2), [vec![1, 2], vec![]]);
+}
+
+/// Calls of a source and of a function, with their times.
+type Calls = Arc<Mutex<Vec<(&'static str, Instant)>>>;
+
+/// Polls a partition, and never finishes fetching.
+struct Fetching(QueueSource<u64>, Calls);
+
+impl Source for Fetching {
+    type Item = u64;
+
+    fn kind(&self) -> &'static str {
+        self.0.kind()
+    }
+    fn identity(&self) -> String {
+        self.0.identity()
+    }
+    fn replay(&self) -> Replay {
+        self.0.replay()
+    }
+    fn start(&mut self, start: SourceStart) -> Result<()> {
+        self.0.start(start)
+    }
+    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
+        self.1.lock().expect("no panic").push(("plan", Instant::now()));
+        self.0.plan(request)
+    }
+    fn is_fetching(&self, _: &PlanRequest) -> bool {
+        true
+    }
+    fn status(&self) -> SourceStatus {
+        let partition = PartitionStatus { partition: "in/0".into(), next: 0, end: 1 };
+        SourceStatus { partitions: vec![partition], ..SourceStatus::default() }
+    }
+    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
+        self.0.read(plan)
+    }
+    fn release(&mut self, committed: BatchTime) {
+        self.0.release(committed);
+    }
+}
+
+#[test]
+fn an_overdue_plan_waits_for_the_replay_and_then_a_moment_for_its_records() {
+    let (bench, queue) = (Bench::new(), queue_of(vec![vec![1_u64], vec![2]]));
+    let start = |calls: Calls| {
+        let context = bench.builder().checkpoint_interval(seconds(60)).open(|graph| {
+            let numbers = graph.source("in", Fetching(source(&queue), calls.clone()));
+            let noted = move |number| {
+                calls.lock().expect("no panic").push(("compute", Instant::now()));
+                number
+            };
+            numbers.map(noted).sink("out", bench.collection.sink());
+            Ok(())
+        });
+        context.and_then(StreamingContext::start).expect("it starts")
+    };
+    let running = start(Calls::default());
+    bench.tick(&running);
+    running.stop().expect("it stops, as killed");
+
+    bench.clock.advance(seconds(1));
+    let calls = Calls::default();
+    let running = start(calls.clone());
+    running.await_committed(BatchTime::from_ms(2000), LIMIT).expect("the wait for records has a limit");
+    running.stop().expect("it stops");
+    let (names, times): (Vec<_>, Vec<_>) = calls.lock().expect("no panic").iter().copied().unzip();
+    assert_eq!(names, ["compute", "plan", "compute"]);
+    assert!(times[1] - times[0] >= Duration::from_millis(100));
+    assert_eq!(bench.outputs::<u64>("out", 2), [[1], [2]]);
 }

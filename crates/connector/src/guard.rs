@@ -73,7 +73,7 @@ places! {
     SourceNextTime "next_time",
     /// `Source::has_pending`.
     SourceHasPending "has_pending",
-    /// `Source::status`.
+    /// `Source::status` and `Source::is_fetching`.
     SourceStatus "status",
     /// `Source::stop`.
     SourceStop "stop",

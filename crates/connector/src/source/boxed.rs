@@ -62,6 +62,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn next_time(&self) -> Option<NextTime> {
         (**self).next_time()
     }
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        (**self).is_fetching(request)
+    }
     fn has_pending(&self) -> bool {
         (**self).has_pending()
     }

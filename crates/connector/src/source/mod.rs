@@ -193,6 +193,13 @@ pub trait Source: Send + 'static {
         None
     }
 
+    /// Announces the limits of the next plan, and returns whether it would get more records if it were made later, because they are
+    /// being fetched. The engine may wait for them. Must be fast. By default, it does not wait.
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        let _ = request;
+        false
+    }
+
     /// Returns whether received records are waiting to be planned. A graceful stop plans batches until there are none.
     fn has_pending(&self) -> bool {
         false

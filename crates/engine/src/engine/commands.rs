@@ -63,7 +63,7 @@ impl Driver {
         };
         fail::fail_point!("plan-synced");
         self.inputs.planned(&plan);
-        self.turn.planned(plan.records(), || self.inputs.backlog_records());
+        self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
         self.reporting.planned(&plan, self.clock.now_ms());
         let planned = Planned { first: plan.first, last: plan.last, records: plan.records() };
         tracing::debug!(batch = %planned.last, records = planned.records, "planned");
@@ -113,7 +113,7 @@ impl Driver {
                     let allowed = self.turn.time().unwrap_or(self.settings.batch_interval + queued);
                     self.inputs.pace.computed(plan.records(), took + unread, allowed);
                 }
-                if batch > self.machine.committed || self.machine.waiting_records() == 0 {
+                if self.ends_replay(batch) {
                     self.replayed();
                 }
                 if let Err(error) = self.check_output(batch, &digests) {
@@ -200,6 +200,7 @@ impl Driver {
             self.journal.is_cache = member.can_do_without_log();
         }
         self.inputs.release(batch);
+        self.end_quiet();
         fail::fail_point!("state-applied");
         Event::Committed { batch }
     }

@@ -19,6 +19,7 @@ use super::memory::Memory;
 use super::outputs::Outputs;
 use super::program_state::ProgramState;
 use super::questions::Questions;
+use super::replay::Replay;
 use super::reporting::Reporting;
 use super::samples::Samples;
 use super::settings::Settings;
@@ -52,12 +53,7 @@ pub(crate) struct Driver {
     pub(super) start_took: Duration,
     /// The commands being executed freeze the state after the last computed batch.
     pub(super) is_freezing_next: bool,
-    /// A batch after C has to be computed again before anything else.
-    pub(super) is_replaying: bool,
-    /// After a replay: the time in ms until which compaction and verification still wait.
-    pub(super) quiet_until_ms: Option<u64>,
-    /// The checksums of the checkpoint that this process began with have not been verified.
-    pub(super) is_unverified: bool,
+    pub(super) replay: Replay,
 }
 
 impl Driver {
@@ -67,8 +63,14 @@ impl Driver {
             Some(_) => self.reporting.live(false),
             None => self.go_live(),
         }
-        self.handle(Event::Tick(self.clock.now_ms()))?;
+        self.first_tick()?;
         self.follow()
+    }
+
+    /// Sets the machine going, even if it may not learn the time yet.
+    pub(super) fn first_tick(&mut self) -> Flow {
+        let tick = self.tick();
+        self.handle(tick.unwrap_or(Event::Tick(0)))
     }
 
     /// Executes a further step, for the next message or, without one, because a deadline has passed.
@@ -87,7 +89,7 @@ impl Driver {
             Err(failure) => return Flow::Break(failure),
         }
         self.turn.computed(self.machine.computed, self.clock.now());
-        if self.turn.is_awaited() {
+        if self.plan_waits() {
             match self.tick() {
                 Some(tick) => self.handle(tick)?,
                 // A task that waits is alive, and its lag changes.
@@ -98,12 +100,28 @@ impl Driver {
         self.follow()
     }
 
-    /// Returns the time for the machine, unless a batch is due that has to wait for its turn.
+    /// Returns the time for the machine, unless a batch is due that has to wait for records or for its turn.
     fn tick(&mut self) -> Option<Event> {
-        let now_ms = self.clock.now_ms();
+        let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
         let is_due = self.machine.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms);
-        let is_ready = self.machine.computed == self.machine.planned && self.machine.waiting_batches() <= 1;
-        self.turn.admits(is_due.then_some(now_ms), is_ready, self.clock.now()).then_some(Event::Tick(now_ms))
+        self.hold_plan(is_due, now);
+        let is_ready = self.machine.computed == self.machine.planned
+            && self.machine.waiting_batches() <= 1
+            && !self.replay.holds_plan()
+            && !self.turn.gathers(|| self.is_fetching(), now);
+        let is_admitted = self.turn.admits(is_due.then_some(now_ms), is_ready, now);
+        (is_admitted && !self.replay.holds_plan()).then_some(Event::Tick(now_ms))
+    }
+
+    /// Returns whether the next plan would get more records if it were made later.
+    pub(super) fn is_fetching(&self) -> bool {
+        let time = self.machine.next_due_ms().map(BatchTime::from_ms);
+        time.is_some_and(|time| self.inputs.are_fetching(time, &self.reporting.observer))
+    }
+
+    /// Returns whether a batch is due, and may not be planned yet.
+    fn plan_waits(&self) -> bool {
+        self.turn.is_awaited() || self.replay.holds_plan()
     }
 
     /// Returns whether a message is waiting.
@@ -113,8 +131,9 @@ impl Driver {
 
     /// Returns the next deadline: the next batch, the limit of a graceful stop, or that of a question.
     pub(crate) fn due(&self) -> Option<Instant> {
-        let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.turn.is_awaited()));
-        [next, self.turn.due(self.clock.now()), self.questions.due()].into_iter().flatten().min()
+        let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.plan_waits()));
+        let now = self.clock.now();
+        [next, self.turn.due(now), self.replay.due(now), self.questions.due()].into_iter().flatten().min()
     }
 
     /// Passes an event to the machine and executes the commands, including those that result from them.
@@ -271,17 +290,11 @@ impl Driver {
         self.sample();
     }
 
-    /// Estimates how long a new process would take to the next committed batch if this one were killed now: it would start,
-    /// and compute what is not saved, up to the first batch that is not committed.
+    /// Estimates how long a new process would take to go on if this one were killed now.
     fn crash_cost(&self) -> Duration {
-        let mut records = 0;
-        for plan in self.journal.plans.iter() {
-            records += plan.records();
-            if plan.last > self.machine.committed && plan.records() > 0 {
-                break;
-            }
-        }
-        self.start_took + self.inputs.pace.restart(records)
+        let (saved, committed) = (self.machine.nearly_saved(), self.machine.committed);
+        let unsaved = self.journal.plans.iter().filter(|plan| plan.last > saved);
+        self.start_took + self.inputs.pace.restart(unsaved.map(|plan| (plan.records(), plan.last <= committed)))
     }
 
     /// Returns the number of batches that are due but not committed.

@@ -301,6 +301,20 @@ impl Inputs {
         partitions.map(|partition| partition.end.saturating_sub(partition.next)).sum()
     }
 
+    /// Returns whether all sources poll partitions with offsets, so that none gets records while polling is paused.
+    pub(crate) fn have_offsets(&self) -> bool {
+        self.sources.iter().all(|source| !source.status().partitions.is_empty())
+    }
+
+    /// Returns whether the plan of the batch at `time` would get more records if it were made later.
+    pub(crate) fn are_fetching(&self, time: BatchTime, observer: &Observer) -> bool {
+        let limits =
+            PlanLimits { observer, state_fits: true, waiting_records: 0, is_stopping: false, has_break: false };
+        let is_fetching = |number: &usize| self.sources[*number].is_fetching(&self.request(*number, time, &limits));
+        // Each source has to learn its limit.
+        (0..self.sources.len()).filter(is_fetching).count() > 0 && self.budget.has_room()
+    }
+
     /// Like [`have_pending`](Self::have_pending), but includes records of a plan that is not in the log yet.
     pub(crate) fn have_unlogged(&self) -> bool {
         self.begun.is_some() || self.have_pending()

@@ -142,6 +142,11 @@ impl Machine {
         newest == (self.planned, false)
     }
 
+    /// Returns S, or the batch whose changes are being published. That takes a moment, after which the write goes on for much longer.
+    pub(crate) fn nearly_saved(&self) -> BatchTime {
+        self.frozen.filter(|frozen| frozen.writing && !frozen.full).map_or(self.snapshot, |frozen| frozen.batch)
+    }
+
     /// Returns the number of plans that are not computed.
     pub(crate) fn uncomputed_plans(&self) -> usize {
         self.plans.iter().rev().take_while(|plan| plan.last > self.computed).count()

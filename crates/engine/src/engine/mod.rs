@@ -44,6 +44,7 @@ pub(crate) mod plans;
 mod program_state;
 mod questions;
 mod recover;
+mod replay;
 mod reporting;
 mod resources;
 pub(crate) mod rules;

@@ -26,7 +26,7 @@ pub(super) const LEAST_RECORDS: u64 = 1000;
 /// Minimum time that a backlog batch may take. With a shorter one, its fixed cost could leave no time for records.
 const LEAST_BATCH: Duration = Duration::from_millis(100);
 /// Share of an interval that a restart may take to compute a backlog batch. It also has to begin and to commit.
-const RESTART_SHARE: f64 = 0.9;
+const RESTART_SHARE: f64 = 0.85;
 /// A plan takes a little more than fits, because the compute thread would idle otherwise.
 const PLANNED_PERCENT: u64 = 115;
 /// Maximum growth from one backlog batch to the next.
@@ -44,6 +44,8 @@ pub(crate) struct Pace {
     records: u64,
     /// How long a restart takes to compute a record.
     per_record: Duration,
+    /// Mean number of records in the last batches.
+    usual_records: u64,
     /// Maximum time of a backlog batch up to its commit.
     commit_limit: Duration,
     /// Start times of batches that are not committed yet.
@@ -71,6 +73,7 @@ impl Pace {
             missed_batches: FIRST_MISSED_BATCHES,
             records: planned.unwrap_or_default().max(FIRST_RECORDS),
             per_record: Duration::ZERO,
+            usual_records: 0,
             commit_limit: (4 * batch_interval).clamp(LEAST_COMMIT_LIMIT, COMMIT_LIMIT.max(2 * batch_interval)),
             began: BTreeMap::new(),
             takes_turns: false,
@@ -94,9 +97,11 @@ impl Pace {
     /// Records how long a batch would take to compute after a restart, and how long it may take.
     pub(crate) fn computed(&mut self, records: u64, took: Duration, allowed: Duration) {
         if records > 0 {
-            // The mean of the last batches.
-            self.per_record = (self.per_record + took.div_f64(records as f64)) / 2;
+            // The mean of the last batches, by their sizes: the time of a small one is mostly fixed cost.
+            let weight = records as f64 / (records + self.usual_records) as f64;
+            self.per_record = self.per_record.mul_f64(1.0 - weight) + took.mul_f64(weight / records as f64);
         }
+        self.usual_records = if self.usual_records == 0 { records } else { self.usual_records.midpoint(records) };
         let target = allowed.max(LEAST_BATCH).mul_f64(RESTART_SHARE);
         // Ignore small batches: their duration is mostly fixed cost.
         if took > target || records >= self.records / 2 {
@@ -104,9 +109,19 @@ impl Pace {
         }
     }
 
-    /// Estimates how long a restart takes to compute records.
-    pub(crate) fn restart(&self, records: u64) -> Duration {
-        self.per_record.mul_f64(records as f64)
+    /// Estimates how long a restart takes to compute the batches that are not saved, up to the first of the usual size that is not
+    /// committed. `unsaved` has the number of records of each, and whether it is committed.
+    pub(crate) fn restart(&self, unsaved: impl Iterator<Item = (u64, bool)>) -> Duration {
+        let (mut again, mut new) = (0, 0);
+        for (records, is_committed) in unsaved {
+            *if is_committed { &mut again } else { &mut new } += records;
+            if 4 * new > self.usual_records {
+                break;
+            }
+        }
+        // Otherwise that batch is not planned yet.
+        let new = if 4 * new > self.usual_records { new } else { self.usual_records };
+        self.per_record.mul_f64((again + new) as f64)
     }
 
     /// Changes the number of records in a batch, down to an eighth at most.
@@ -193,14 +208,28 @@ mod tests {
     fn a_backlog_comes_in_batches_that_take_an_interval_to_compute() {
         let mut pace = Pace::new(ms(1000), None);
         pace.computed(100_000, ms(500), ms(1000));
-        assert_eq!(pace.records(0), 207_000);
-        assert_eq!((pace.records(200_000), pace.records(500_000)), (7000, 1000), "what waits counts");
+        assert_eq!(pace.records(0), 195_500);
+        assert_eq!((pace.records(190_000), pace.records(500_000)), (5500, 1000), "what waits counts");
         pace.computed(10, ms(5), ms(1000));
-        assert_eq!(pace.records(0), 207_000, "a quiet time changes nothing");
+        assert_eq!(pace.records(0), 195_500, "a quiet time changes nothing");
         pace.computed(200_000, ms(4000), ms(1000));
-        assert_eq!(pace.records(0), 51_750);
+        assert_eq!(pace.records(0), 48_875);
         pace.computed(10, Duration::from_secs(100), ms(1000));
-        assert_eq!(pace.records(0), 6440, "a machine that was busy once makes it an eighth at most");
+        assert_eq!(pace.records(0), 6095, "a machine that was busy once makes it an eighth at most");
+    }
+
+    #[test]
+    fn a_restart_computes_what_is_not_saved_up_to_a_new_batch_of_the_usual_size() {
+        let mut pace = Pace::new(ms(1000), None);
+        pace.computed(100_000, ms(800), ms(1000));
+        let restart_ms = |pace: &Pace, plans: &[(u64, bool)]| pace.restart(plans.iter().copied()).as_millis();
+        assert_eq!(restart_ms(&pace, &[(50_000, false), (100_000, false)]), 400);
+        assert_eq!(restart_ms(&pace, &[(100_000, true), (1000, false), (99_000, false)]), 1600);
+        assert_eq!(restart_ms(&pace, &[]), 800, "the next batch is not planned yet");
+        pace.computed(10, ms(5), ms(1000));
+        assert_eq!(restart_ms(&pace, &[(100_000, false)]), 804, "a small batch says little about records");
+        (0..20).for_each(|_| pace.computed(0, ms(1), ms(1000)));
+        assert_eq!(restart_ms(&pace, &[]), 0, "the input has ended");
     }
 
     #[test]
@@ -208,7 +237,7 @@ mod tests {
         let mut pace = Pace::new(ms(1000), None);
         pace.computed(100_000, ms(1000), ms(1000));
         pace.done(Done { plans: 2, batches: 2, records: 200_000, took: ms(3000) });
-        assert_eq!(pace.records(0), 103_500, "it keeps up");
+        assert_eq!(pace.records(0), 97_750, "it keeps up");
         pace.done(Done { plans: 1, batches: 1, records: 100_000, took: ms(16_000) });
         assert_eq!(pace.records(0), 28_750);
         let range = Done { plans: 1, batches: 4, records: 25_000, took: ms(8000) };

@@ -21,9 +21,6 @@ use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
-/// The time after a replay whose batches have the processors to themselves. They find none of their keys in memory.
-const QUIET_MS: u64 = 800;
-
 impl Driver {
     /// The second half of a start: sinks, state and sources. `unplanned` are the blocks in the log that are in no plan,
     /// with their sources.
@@ -88,7 +85,9 @@ impl Driver {
             mailbox: &self.mailbox,
             follows: self.follower.is_some(),
         };
-        self.inputs.start(unplanned, &context)
+        self.inputs.start(unplanned, &context)?;
+        self.replay.expect_records(self.clock.now());
+        Ok(())
     }
 
     /// Recovers inside the process: drops the state, reopens S and reads the sinks' cursors. Sources and log have not
@@ -158,43 +157,6 @@ impl Driver {
     pub(super) fn continue_records(&mut self, snapshot: BatchTime) {
         let committed = self.outputs.recorded().unwrap_or(snapshot);
         self.member.iter_mut().for_each(|member| member.recovered(committed));
-    }
-
-    /// Leaves the processors to the batches that must be computed again, up to the first that is not committed. Reading
-    /// further input waits until then. Compacting state and verifying files wait up to [`QUIET_MS`] more.
-    pub(super) fn begin_replay(&mut self) {
-        let has_records = self.has_records_to_replay();
-        (self.is_replaying, self.quiet_until_ms) = (has_records, None);
-        self.inputs.pause_polling(has_records);
-        if !has_records {
-            self.start_upkeep();
-        }
-    }
-
-    fn has_records_to_replay(&self) -> bool {
-        self.journal.plans.iter().any(|plan| plan.records() > 0)
-    }
-
-    /// Called at the end of a replay, and after each later batch.
-    pub(super) fn replayed(&mut self) {
-        let now_ms = self.clock.now_ms();
-        if std::mem::take(&mut self.is_replaying) {
-            self.inputs.pause_polling(false);
-            self.quiet_until_ms = Some(now_ms + QUIET_MS);
-        }
-        // The next call comes an interval later.
-        if self.quiet_until_ms.take_if(|until_ms| *until_ms < now_ms + self.settings.interval_ms()).is_some() {
-            self.start_upkeep();
-        }
-    }
-
-    fn start_upkeep(&mut self) {
-        if let Err(error) = self.state.store().and_then(|store| Ok(store.start_compaction()?)) {
-            tracing::warn!(%error, "the state is not compacted");
-        }
-        if std::mem::take(&mut self.is_unverified) {
-            self.verify_in_background();
-        }
     }
 
     /// Reports the start, which began at `began_ms`.

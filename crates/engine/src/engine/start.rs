@@ -18,6 +18,7 @@ use super::observe::Observer;
 use super::outputs::Outputs;
 use super::program_state::ProgramState;
 use super::questions::Questions;
+use super::replay::Replay;
 use super::reporting::Reporting;
 use super::samples::Samples;
 use super::settings::Settings;
@@ -109,9 +110,7 @@ impl Opened {
             questions: Questions::default(),
             start_took: Duration::ZERO,
             is_freezing_next: false,
-            is_replaying: false,
-            quiet_until_ms: None,
-            is_unverified: true,
+            replay: Replay::default(),
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());
         let outcome = match driver.settings.resources.control.goal() {

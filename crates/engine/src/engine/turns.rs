@@ -3,8 +3,11 @@
 //! A batch costs a plan, a transaction and a checkpoint, whatever its size. If all tasks worked off their backlogs in every
 //! interval, each batch would be small, and these costs would take much of the processors. A task with a backlog therefore
 //! lets its batch times pass until it is its turn, and then plans one large batch. Other tasks never wait.
+//!
+//! If fetching is slower than computing, turns come before there is a large batch. A task then gathers records before it asks.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,6 +19,8 @@ use millpond_connector::time::BatchTime;
 
 /// Time in which all tasks with a backlog should get a turn, unless the batch interval is longer.
 const ROUND: Duration = Duration::from_secs(8);
+/// Number of intervals in which a task may gather records, for each task with a backlog.
+const GATHERED_INTERVALS: u32 = 2;
 /// Interval at which a waiting task looks whether a turn has lasted too long.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -25,6 +30,8 @@ pub(crate) struct Turns {
     at_once: usize,
     interval: Duration,
     line: Mutex<VecDeque<InLine>>,
+    /// Number of tasks with a backlog, whether they are in line or not.
+    behind: AtomicU32,
 }
 
 struct InLine {
@@ -35,7 +42,7 @@ struct InLine {
 
 impl Turns {
     pub(super) fn new(threads: usize, interval: Duration) -> Self {
-        Turns { at_once: threads, interval, line: Mutex::default() }
+        Turns { at_once: threads, interval, line: Mutex::default(), behind: AtomicU32::new(0) }
     }
 
     fn round(&self) -> Duration {
@@ -58,7 +65,9 @@ impl Turns {
         self.call_next(&mut line, now);
         // At most one interval of all threads, so that a crash costs no more than without turns.
         let of_all_threads = self.interval.min(self.round() / line.len() as u32);
-        (place < self.at_once).then(|| of_all_threads * line.len().min(self.at_once) as u32)
+        // Tasks that gather are not in line, but their fetching takes the other threads.
+        let busy = line.len().max(self.behind.load(Ordering::Relaxed) as usize);
+        (place < self.at_once).then(|| of_all_threads * busy.min(self.at_once) as u32)
     }
 
     fn leave(&self, driver: &Sender<Message>, now: Instant) {
@@ -80,7 +89,8 @@ impl Turns {
 pub(crate) struct Turn {
     turns: Option<Arc<Turns>>,
     driver: Sender<Message>,
-    has_backlog: bool,
+    /// When the newest plan was made, if it has left a backlog.
+    backlog_since: Option<Instant>,
     /// A batch is due, and may not be planned yet.
     is_awaited: bool,
     /// During a turn: the time in ms up to which it plans, and how long it may take.
@@ -89,19 +99,43 @@ pub(crate) struct Turn {
 
 impl Turn {
     pub(super) fn new(turns: Option<Arc<Turns>>, driver: Sender<Message>) -> Self {
-        Turn { turns, driver, has_backlog: false, is_awaited: false, current: None }
+        Turn { turns, driver, backlog_since: None, is_awaited: false, current: None }
     }
 
     /// Notes whether a plan has left more records than it has taken.
-    pub(super) fn planned(&mut self, records: u64, left: impl FnOnce() -> u64) {
-        self.has_backlog = self.turns.is_some() && left() > records.max(LEAST_RECORDS);
+    pub(super) fn planned(&mut self, records: u64, left: impl FnOnce() -> u64, now: Instant) {
+        let has_backlog = self.turns.is_some() && left() > records.max(LEAST_RECORDS);
+        self.set_backlog(has_backlog.then_some(now));
+    }
+
+    fn set_backlog(&mut self, since: Option<Instant>) {
+        let Some(turns) = &self.turns else { return };
+        match (std::mem::replace(&mut self.backlog_since, since), since) {
+            (None, Some(_)) => turns.behind.fetch_add(1, Ordering::Relaxed),
+            (Some(_), None) => turns.behind.fetch_sub(1, Ordering::Relaxed),
+            _ => 0,
+        };
+    }
+
+    /// Returns whether the task should wait for more records before it asks for a turn.
+    pub(super) fn gathers(&self, is_fetching: impl FnOnce() -> bool, now: Instant) -> bool {
+        self.gathers_until(now).is_some() && is_fetching()
+    }
+
+    /// Returns until when the task may gather, if it still may. The more tasks share the processors, the fewer records
+    /// each of them fetches in an interval.
+    fn gathers_until(&self, now: Instant) -> Option<Instant> {
+        let turns = self.turns.as_ref()?;
+        let behind = Some(turns.behind.load(Ordering::Relaxed)).filter(|behind| *behind > 1)?;
+        Some(self.backlog_since? + turns.round().min(turns.interval * GATHERED_INTERVALS * behind))
+            .filter(|until| now < *until)
     }
 
     /// Returns whether the machine may learn the time. `due_ms` is that time if a batch is due. `is_ready` says that the batch
     /// could be computed at once.
     pub(super) fn admits(&mut self, due_ms: Option<u64>, is_ready: bool, now: Instant) -> bool {
         let Some(turns) = &self.turns else { return true };
-        let due_ms = due_ms.filter(|_| self.has_backlog);
+        let due_ms = due_ms.filter(|_| self.backlog_since.is_some());
         let was_awaited = std::mem::replace(&mut self.is_awaited, due_ms.is_some());
         match due_ms {
             Some(due_ms) if is_ready => {
@@ -129,7 +163,9 @@ impl Turn {
 
     /// Returns when to ask again without being called.
     pub(super) fn due(&self, now: Instant) -> Option<Instant> {
-        self.is_awaited.then(|| now + LOOK)
+        let turns = self.turns.as_ref().filter(|_| self.is_awaited)?;
+        // No message says that enough records have been fetched.
+        Some(self.gathers_until(now).map_or(now + LOOK, |until| until.min(now + turns.interval)))
     }
 
     /// Returns whether the current turn will be followed by that of another task.
@@ -145,6 +181,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
+        self.set_backlog(None);
         self.turns.iter().for_each(|turns| turns.leave(&self.driver, Instant::now()));
     }
 }
@@ -163,7 +200,7 @@ mod tests {
         let task = |_| {
             let (driver, mailbox) = unbounded();
             let mut turn = Turn::new(Some(turns.clone()), driver);
-            turn.planned(25_000, || 1_000_000);
+            turn.planned(25_000, || 1_000_000, Instant::now());
             (turn, mailbox)
         };
         (0..count).map(task).collect()
@@ -187,8 +224,8 @@ mod tests {
     #[test]
     fn a_task_without_a_backlog_does_not_wait() {
         let (mut tasks, now) = (tasks(4), Instant::now());
-        tasks[2].0.planned(25_000, || 20_000);
-        tasks[3].0.planned(0, || 500);
+        tasks[2].0.planned(25_000, || 20_000, now);
+        tasks[3].0.planned(0, || 500, now);
         assert_eq!(admitted(&mut tasks, now), [true; 4]);
     }
 
@@ -199,6 +236,20 @@ mod tests {
             admitted(&mut tasks, now);
             assert!(tasks[0].0.admits(Some(5500), true, now));
             assert_eq!(tasks[0].0.time(), Some(time), "{count} tasks");
+        }
+    }
+
+    #[test]
+    fn a_task_gathers_records_for_longer_the_more_tasks_have_a_backlog() {
+        for (count, time) in [(32, ROUND), (3, 6 * SECOND), (1, Duration::ZERO)] {
+            let (mut tasks, now) = (tasks(count + 2), Instant::now());
+            tasks.pop();
+            tasks[count].0.planned(25_000, || 0, now);
+            let turn = &mut tasks[0].0;
+            turn.planned(25_000, || 1_000_000, now);
+            let tenths = (0..).take_while(|tenths| turn.gathers(|| true, now + SECOND * *tenths / 10)).count();
+            assert_eq!(SECOND * tenths as u32 / 10, time, "{count} tasks");
+            assert!(!turn.gathers(|| false, now), "the batch is full");
         }
     }
 

@@ -56,6 +56,9 @@ pub(crate) trait AnySource: Send {
     fn next_time(&self) -> Option<NextTime> {
         None
     }
+    fn is_fetching(&self, _: &PlanRequest) -> bool {
+        false
+    }
     fn has_pending(&self) -> bool;
     fn status(&self) -> SourceStatus {
         SourceStatus::default()
@@ -154,6 +157,12 @@ impl<S: Source> AnySource for Typed<S> {
         self.source.ask(Place::SourceNextTime, Source::next_time).unwrap_or_else(|error| {
             tracing::warn!(source = %self.name, %error, "a source could not say how far it is, so no other waits for it");
             None
+        })
+    }
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        self.source.ask(Place::SourceStatus, |source| source.is_fetching(request)).unwrap_or_else(|error| {
+            tracing::warn!(source = %self.name, %error, "a source could not say whether it is fetching");
+            false
         })
     }
     fn has_pending(&self) -> bool {

@@ -406,6 +406,11 @@ impl<D: Decode> Source for KafkaSource<D> {
         self.running.as_ref()?.shared.queues().next_time(|queue| queue.origin.is_read && queues::is_reached(queue))
     }
 
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        let limits = self.options.limits.of_batch(request);
+        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
+    }
+
     fn status(&self) -> SourceStatus {
         let Some(running) = &self.running else { return SourceStatus::default() };
         let name = |(topic, partition): &queues::Key, queue: &queues::PartitionQueue| {

@@ -21,9 +21,6 @@ use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, 
 use super::replay::{FOLLOW_WAIT_MS, REPLAY_WAIT_MS, Replayer, Wanted};
 use crate::position::{Position, decode_all};
 
-/// Maximum time that the first plan waits for records that the broker is known to have.
-const FIRST_FETCH: Duration = Duration::from_millis(100);
-
 /// A started source.
 pub(super) struct Running {
     options: Arc<Options>,
@@ -37,8 +34,6 @@ pub(super) struct Running {
     prefetched: Option<Prefetched>,
     /// Remaining time that missed batches may wait for their records.
     patience: Duration,
-    /// No plan has been made since fetching began.
-    is_new: bool,
 }
 
 impl Drop for Running {
@@ -61,7 +56,6 @@ impl Running {
             replayer: None,
             prefetched: None,
             patience: BACKLOG_PATIENCE,
-            is_new: true,
         }
     }
 
@@ -100,10 +94,6 @@ impl Running {
 
     pub(super) fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         let mut limits = self.options.limits.of_batch(request);
-        if !self.blocks.budget().is_paused() && std::mem::take(&mut self.is_new) {
-            // After a start it is overdue. If it were empty, the first results would come an interval later.
-            self.shared.has_backlog(&Limits { total: Some(1), ..limits }, self.blocks.budget(), &mut { FIRST_FETCH });
-        }
         let mut queues = self.shared.queues();
         limits.leave_room(self.blocks.budget(), &queues);
         let (plan, taken) = queues.plan(&limits, stored)?;

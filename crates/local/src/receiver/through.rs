@@ -269,6 +269,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().next_time()
     }
 
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        self.reader().is_fetching(request)
+    }
+
     fn status(&self) -> SourceStatus {
         let waiting_ms = self.receiver().as_ref().map_or(0, |receiver| receiver.status().waiting_ms);
         SourceStatus { waiting_ms, ..self.reader().status() }

@@ -49,6 +49,13 @@ impl<K: Ord + Clone, B: Buffer, O> Shared<K, B, O> {
         self.queues().has_pending()
     }
 
+    /// Makes the thread provide what a batch with these limits can take, and returns whether some of that is missing.
+    pub fn is_fetching(&self, limits: &Limits) -> bool {
+        let mut queues = self.queues();
+        queues.expect(limits);
+        queues.would_take_more(limits)
+    }
+
     /// Wakes waiters. Call it after adding anything to the queues.
     pub fn announce(&self) {
         self.changed.notify_all();

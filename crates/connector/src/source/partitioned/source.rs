@@ -339,6 +339,11 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         self.running.as_ref()?.shared.queues().next_time(|_| true)
     }
 
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        let limits = self.options.limits.of_batch(request);
+        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
+    }
+
     fn status(&self) -> SourceStatus {
         let Some(running) = &self.running else { return SourceStatus::default() };
         let partitions = running.shared.queues().status(|name, queue| (!queue.gone).then(|| name.to_string()));

@@ -130,7 +130,7 @@ impl Driver {
         self.state.totals.committed(committed);
         self.handle(Event::TookOver { committed, plans: self.new_plans() })?;
         self.go_live();
-        self.handle(Event::Tick(self.clock.now_ms()))
+        self.first_tick()
     }
 
     /// Returns the logged plans that the machine does not know.
