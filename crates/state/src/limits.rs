@@ -60,7 +60,7 @@ impl StateStore {
         let new = shared.new_keys.swap(0, Ordering::Relaxed).min(unread);
         let keys: i64 =
             lock(&self.inner.operators).open.iter().map(|core| core.operator().keys.load(Ordering::Relaxed)).sum();
-        // Measured in a new process: 2 to 4 us with a million keys, 5 to 8 with ten millions.
+        // A new process takes 5 to 8 us with ten million keys. The time with few keys is estimated from whole restarts.
         let read = Duration::from_nanos(2500 + 300 * (keys.max(0) as u64 / 1_000_000).min(10));
         // The filters of the table files answer for a key that does not exist.
         read.mul_f64((unread - new) as f64) + Duration::from_nanos(1500).mul_f64(new as f64)

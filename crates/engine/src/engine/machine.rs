@@ -142,7 +142,7 @@ impl Machine {
         newest == (self.planned, false)
     }
 
-    /// Returns S, or the batch whose changes are being published. That takes a moment, after which the write goes on for much longer.
+    /// Returns S, or the batch whose changes are being written. The writer publishes them first, and reports only at its end.
     pub(crate) fn nearly_saved(&self) -> BatchTime {
         self.frozen.filter(|frozen| frozen.writing && !frozen.full).map_or(self.snapshot, |frozen| frozen.batch)
     }

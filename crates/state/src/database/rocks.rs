@@ -266,7 +266,7 @@ fn write_current(path: &Path) -> Result<()> {
 
 /// Minimum and maximum number of runs that a compaction merges.
 const MERGED_RUNS: (i32, i32) = (4, 8);
-/// Number of runs from which they are merged. A lookup takes less than 0.1 us for a run that lacks its key, and a merge 0.3 us per row.
+/// Number of runs from which they are merged. Merging fewer would cost more than it saves in lookups.
 const RUNS: i32 = 12;
 /// LZ4 looks for repetitions at fewer places. Most rows are soon merged and compressed again, so time matters more than size.
 const LZ4_ACCELERATION: i32 = 8;
