@@ -270,7 +270,7 @@ impl Frozen {
             database.write(small.into_iter())?;
         }
         fail::fail_point!(crate::failpoints::STATE_WRITTEN);
-        Ok(())
+        database.steer_compaction()
     }
 }
 

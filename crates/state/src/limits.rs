@@ -60,8 +60,10 @@ impl StateStore {
         let new = shared.new_keys.swap(0, Ordering::Relaxed).min(unread);
         let keys: i64 =
             lock(&self.inner.operators).open.iter().map(|core| core.operator().keys.load(Ordering::Relaxed)).sum();
-        // A new process takes 5 to 8 us with ten million keys. The time with few keys is estimated from whole restarts.
-        let read = Duration::from_nanos(2500 + 300 * (keys.max(0) as u64 / 1_000_000).min(10));
+        // A lookup asks the runs from the newest on. The more of all keys a batch changes, the sooner one has the key.
+        let runs = (keys.max(0) as f64 / changed.max(1) as f64).clamp(1.0, 16.0);
+        // A new process takes 5 to 8 us with ten million keys. The time with few runs is estimated from whole restarts.
+        let read = Duration::from_nanos(1300) + Duration::from_nanos(220).mul_f64(runs);
         // The filters of the table files answer for a key that does not exist.
         read.mul_f64((unread - new) as f64) + Duration::from_nanos(1500).mul_f64(new as f64)
     }

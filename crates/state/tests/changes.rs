@@ -86,6 +86,35 @@ fn a_process_that_dies_after_every_second_save_keeps_its_compactions() {
     assert_eq!(get(&store, &counts, "7"), Some(24));
 }
 
+#[cfg(feature = "rocksdb")]
+#[test]
+fn a_restored_store_merges_its_new_small_runs_and_leaves_large_ones_alone() {
+    let pond = Pond::new(StoreOptions { shards: 8, partitions: 1, defer_compaction: true, ..StoreOptions::default() });
+    let keys: Vec<String> = (0..2500).map(|key| key.to_string()).collect();
+    let save = |store: &StateStore, rows: &_, batch, length: u64| {
+        // Hashes cannot be compressed.
+        let row = |key| (0..length).map(|n| millpond_state::hash::key_hash(format!("{key} {n}").as_bytes())).collect();
+        put::<Vec<u64>>(store, rows, &keys.iter().map(|key| (key.as_str(), Some(row(key)))).collect::<Vec<_>>());
+        pond.save(store, batch);
+    };
+    let runs = |store: &StateStore| {
+        store.settle().unwrap();
+        let files = fs::read_dir(pond.live().join("db")).unwrap().map(|file| file.unwrap().path());
+        files.filter(|file| file.extension().is_some_and(|ending| ending == "sst")).count()
+    };
+    {
+        let (store, rows) = pond.open_with("rows");
+        (1..=12).for_each(|batch| save(&store, &rows, batch, if batch == 12 { 500 } else { 1 }));
+    }
+    let (store, rows) = pond.open_with("rows");
+    store.start_compaction().unwrap();
+    (13..=16).for_each(|batch| save(&store, &rows, batch, 1));
+    assert_eq!(runs(&store), 12 + 4);
+    save(&store, &rows, 17, 2);
+    assert_eq!(runs(&store), 12 + 1);
+    assert_eq!(get(&store, &rows, "7").map(|row| row.len()), Some(2));
+}
+
 /// Reads the newest snapshot without types. The keys have none in these tests, so they are in hexadecimal.
 fn read(pond: &Pond) -> BTreeMap<String, u64> {
     let scratch = tempfile::tempdir().unwrap();

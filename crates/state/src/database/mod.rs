@@ -2,6 +2,8 @@
 
 mod memory;
 #[cfg(feature = "rocksdb")]
+mod merges;
+#[cfg(feature = "rocksdb")]
 mod rocks;
 mod table;
 
@@ -183,6 +185,15 @@ impl Database {
         match self {
             #[cfg(feature = "rocksdb")]
             Database::Rocks(rocks) => rocks.start_compaction(operator, layout),
+            Database::Memory(_) => Ok(()),
+        }
+    }
+
+    /// Adapts compactions to the age of the database and to its runs. Call it after each write.
+    pub(crate) fn steer_compaction(&self) -> Result<()> {
+        match self {
+            #[cfg(feature = "rocksdb")]
+            Database::Rocks(rocks) => rocks.steer_compaction(),
             Database::Memory(_) => Ok(()),
         }
     }

@@ -1,6 +1,7 @@
 //! The only module that uses RocksDB: opening, sorted reads, scans, table files, hard links. RocksDB's WAL is disabled,
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
 
+use super::merges::{Merges, STALLING_RUNS, YOUTH};
 use super::{EachRow, Found, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
@@ -14,6 +15,7 @@ use rocksdb::{
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::time::Instant;
 
 type Db = DBWithThreadMode<MultiThreaded>;
 
@@ -42,6 +44,9 @@ pub(crate) struct RocksDatabase {
     plain_options: Options,
     writes: WriteOptions,
     operators: Mutex<BTreeSet<String>>,
+    opened: Instant,
+    /// While the database is young: the settings of the operators that it was restored with.
+    merges: Mutex<BTreeMap<String, Merges>>,
 }
 
 impl RocksDatabase {
@@ -72,8 +77,18 @@ impl RocksDatabase {
             .map_err(|error| Error::database("open the database", path, error))?;
         let mut writes = WriteOptions::default();
         writes.disable_wal(true);
-        let operators = Mutex::new(operators.iter().cloned().collect());
-        Ok(RocksDatabase { db, path: path.to_owned(), family_options, plain_options, writes, operators })
+        let merges = Mutex::new(operators.iter().map(|operator| (operator.clone(), Merges::USUAL)).collect());
+        let (operators, opened) = (Mutex::new(operators.iter().cloned().collect()), Instant::now());
+        Ok(RocksDatabase {
+            db,
+            path: path.to_owned(),
+            family_options,
+            plain_options,
+            writes,
+            operators,
+            opened,
+            merges,
+        })
     }
 
     fn family(&self, operator: &str) -> Result<std::sync::Arc<rocksdb::BoundColumnFamily<'_>>> {
@@ -95,6 +110,7 @@ impl RocksDatabase {
     }
 
     pub(crate) fn drop_operator(&self, operator: &str) -> Result<()> {
+        lock(&self.merges).remove(operator);
         self.db
             .drop_cf(&family_name(operator))
             .map_err(|error| self.error(&format!("drop the column family of `{operator}`"), error))?;
@@ -221,6 +237,7 @@ impl RocksDatabase {
 
     /// Starts the compactions of an operator that was opened without them, and sets what they write.
     pub(crate) fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
+        self.steer_compaction()?;
         let blocks = format!("{{block_size={PLAIN_BLOCK_BYTES}}}");
         let mut settings = vec![("disable_auto_compactions", "false")];
         if layout == Layout::Plain {
@@ -229,6 +246,34 @@ impl RocksDatabase {
         self.db
             .set_options_cf(&self.family(operator)?, &settings)
             .map_err(|error| self.error("start compactions", error))
+    }
+
+    /// Adapts compactions to the age of the database and to its runs.
+    pub(crate) fn steer_compaction(&self) -> Result<()> {
+        let mut merges = lock(&self.merges);
+        if merges.is_empty() {
+            return Ok(());
+        }
+        let (tables, is_young) = (self.tables()?, self.opened.elapsed() < YOUTH);
+        for (operator, current) in merges.iter_mut() {
+            let wanted = if is_young { Merges::in_youth(&runs(&tables, operator)) } else { Merges::USUAL };
+            if wanted != *current {
+                let Merges { runs, widths: (least, most), larger_percent } = wanted;
+                let universal =
+                    format!("{{min_merge_width={least};max_merge_width={most};size_ratio={larger_percent}}}");
+                let runs = runs.to_string();
+                let settings =
+                    [("level0_file_num_compaction_trigger", &*runs), ("compaction_options_universal", &universal)];
+                self.db
+                    .set_options_cf(&self.family(operator)?, &settings)
+                    .map_err(|error| self.error("change the settings of compactions", error))?;
+                *current = wanted;
+            }
+        }
+        if !is_young {
+            merges.clear();
+        }
+        Ok(())
     }
 
     /// Waits until no compaction is pending, for benchmarks.
@@ -264,10 +309,14 @@ fn write_current(path: &Path) -> Result<()> {
     std::fs::write(&current, format!("{manifest}\n")).map_err(|error| Error::io("write", &current, error))
 }
 
-/// Minimum and maximum number of runs that a compaction merges.
-const MERGED_RUNS: (i32, i32) = (4, 8);
-/// Number of runs from which they are merged. Merging fewer would cost more than it saves in lookups.
-const RUNS: i32 = 12;
+/// Returns the sizes of an operator's sorted runs in bytes, the newest first. A run is a file of level 0, or a whole later level.
+fn runs(tables: &[rocksdb::LiveFile], operator: &str) -> Vec<u64> {
+    let family = family_name(operator);
+    let own: Vec<_> = tables.iter().filter(|file| file.column_family_name == family).collect();
+    let runs = own.chunk_by(|file, next| file.level > 0 && file.level == next.level);
+    runs.map(|run| run.iter().map(|file| file.size as u64).sum()).collect()
+}
+
 /// LZ4 looks for repetitions at fewer places. Most rows are soon merged and compressed again, so time matters more than size.
 const LZ4_ACCELERATION: i32 = 8;
 
@@ -298,13 +347,15 @@ fn family_options(options: &StoreOptions, layout: Layout) -> Options {
     // A process that dies every few seconds must get on with merging, or each life begins with more runs and slower
     // lookups. So one compaction merges few runs, and none merges everything because old values take much space.
     let mut universal = rocksdb::UniversalCompactOptions::default();
-    universal.set_min_merge_width(MERGED_RUNS.0);
-    universal.set_max_merge_width(MERGED_RUNS.1);
+    let Merges { runs, widths, larger_percent } = Merges::USUAL;
+    universal.set_min_merge_width(widths.0 as i32);
+    universal.set_max_merge_width(widths.1 as i32);
+    universal.set_size_ratio(larger_percent as i32);
     universal.set_max_size_amplification_percent(i32::MAX);
     family.set_universal_compaction_options(&universal);
-    family.set_level_zero_file_num_compaction_trigger(RUNS);
-    family.set_level_zero_slowdown_writes_trigger(40);
-    family.set_level_zero_stop_writes_trigger(64);
+    family.set_level_zero_file_num_compaction_trigger(runs as i32);
+    family.set_level_zero_slowdown_writes_trigger(STALLING_RUNS as i32);
+    family.set_level_zero_stop_writes_trigger(2 * STALLING_RUNS as i32);
     family
 }
 
