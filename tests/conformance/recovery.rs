@@ -104,10 +104,10 @@ fn k9_sources_have_numbers_in_the_order_of_the_graph() {
     running.stop().expect("it stops");
 }
 
-/// Passes its part of a plan only at the second request, and advances the clock in between.
-struct Late(QueueSource<u64>, Arc<millpond_testkit::ManualClock>, bool);
+/// Calls a function before each plan. It reports a partition that it never finishes fetching.
+struct Hooked<F>(QueueSource<u64>, F);
 
-impl Source for Late {
+impl<F: FnMut() -> Result<()> + Send + 'static> Source for Hooked<F> {
     type Item = u64;
 
     fn kind(&self) -> &'static str {
@@ -123,59 +123,7 @@ impl Source for Late {
         self.0.start(start)
     }
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
-        if !std::mem::replace(&mut self.2, true) {
-            self.1.advance(seconds(1));
-            return Err(Error::new(ErrorKind::Program, "not yet"));
-        }
-        self.0.plan(request)
-    }
-    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
-        self.0.read(plan)
-    }
-    fn release(&mut self, committed: BatchTime) {
-        self.0.release(committed);
-    }
-}
-
-#[test]
-fn what_a_source_has_given_to_a_plan_is_not_lost_when_another_source_fails() {
-    let bench = Bench::new();
-    let queue = queue_of(vec![vec![1_u64, 2]]);
-    let running = bench.start(|graph| {
-        let first = graph.source("first", QueueSource::all_waiting(&queue).replayable());
-        let late = Late(QueueSource::all_waiting(&Queue::new()).replayable(), bench.clock.clone(), false);
-        first.union(graph.source("late", late)).sink("out", bench.collection.sink());
-        Ok(())
-    });
-    bench.clock.advance(seconds(1));
-    running.await_committed(BatchTime::from_ms(2000), LIMIT).expect("committed");
-    running.stop().expect("stopped");
-    assert_eq!(bench.outputs::<u64>("out", 2), [vec![1, 2], vec![]]);
-}
-
-/// Calls of a source and of a function, with their times.
-type Calls = Arc<Mutex<Vec<(&'static str, Instant)>>>;
-
-/// Polls a partition, and never finishes fetching.
-struct Fetching(QueueSource<u64>, Calls);
-
-impl Source for Fetching {
-    type Item = u64;
-
-    fn kind(&self) -> &'static str {
-        self.0.kind()
-    }
-    fn identity(&self) -> String {
-        self.0.identity()
-    }
-    fn replay(&self) -> Replay {
-        self.0.replay()
-    }
-    fn start(&mut self, start: SourceStart) -> Result<()> {
-        self.0.start(start)
-    }
-    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
-        self.1.lock().expect("no panic").push(("plan", Instant::now()));
+        self.1()?;
         self.0.plan(request)
     }
     fn is_fetching(&self, _: &PlanRequest) -> bool {
@@ -194,11 +142,41 @@ impl Source for Fetching {
 }
 
 #[test]
+fn what_a_source_has_given_to_a_plan_is_not_lost_when_another_source_fails() {
+    let bench = Bench::new();
+    let queue = queue_of(vec![vec![1_u64, 2]]);
+    let running = bench.start(|graph| {
+        let first = graph.source("first", QueueSource::all_waiting(&queue).replayable());
+        let mut clock = Some(bench.clock.clone());
+        let fails_once = move || {
+            let Some(clock) = clock.take() else { return Ok(()) };
+            clock.advance(seconds(1));
+            Err(Error::new(ErrorKind::Program, "not yet"))
+        };
+        let late = Hooked(QueueSource::all_waiting(&Queue::new()).replayable(), fails_once);
+        first.union(graph.source("late", late)).sink("out", bench.collection.sink());
+        Ok(())
+    });
+    bench.clock.advance(seconds(1));
+    running.await_committed(BatchTime::from_ms(2000), LIMIT).expect("committed");
+    running.stop().expect("stopped");
+    assert_eq!(bench.outputs::<u64>("out", 2), [vec![1, 2], vec![]]);
+}
+
+/// Calls of a source and of a function, with their times.
+type Calls = Arc<Mutex<Vec<(&'static str, Instant)>>>;
+
+#[test]
 fn an_overdue_plan_waits_for_the_replay_and_then_a_moment_for_its_records() {
     let (bench, queue) = (Bench::new(), queue_of(vec![vec![1_u64], vec![2]]));
     let start = |calls: Calls| {
         let context = bench.builder().checkpoint_interval(seconds(60)).open(|graph| {
-            let numbers = graph.source("in", Fetching(source(&queue), calls.clone()));
+            let plans = calls.clone();
+            let note_plan = move || {
+                plans.lock().expect("no panic").push(("plan", Instant::now()));
+                Ok(())
+            };
+            let numbers = graph.source("in", Hooked(source(&queue), note_plan));
             let noted = move |number| {
                 calls.lock().expect("no panic").push(("compute", Instant::now()));
                 number

@@ -97,8 +97,8 @@ impl Messages {
         self.parts.is_empty()
     }
 
-    /// Approximate memory usage in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
+    /// Approximate memory usage in bytes, before the records are decoded.
+    pub(crate) fn packed_bytes(&self) -> u64 {
         let of_part = |(chunk, range): &(Arc<Chunk>, Range<usize>)| {
             chunk.start_of(range.end) - chunk.start_of(range.start) + range.len() * size_of::<Entry>()
         };
@@ -244,7 +244,7 @@ mod tests {
                 assert!(part.iter().map(MessageView::offset).eq(offsets.clone()));
                 assert_eq!((part.first_offset(), part.last_offset(), part.is_empty()), (first, last, first.is_none()));
                 assert_eq!(part.timestamp_ms(part.len().saturating_sub(1)), last.map(|last| 10 * last));
-                assert_eq!(part.bytes(), offsets.map(|offset| 32 + offset as u64).sum::<u64>());
+                assert_eq!(part.packed_bytes(), offsets.map(|offset| 32 + offset as u64).sum::<u64>());
             }
         }
     }

@@ -408,9 +408,9 @@ fn push(
         tracing::error!("{} returned offset {first} twice", partition_name(&key.0, key.1));
         return;
     }
-    let (records, bytes) = (messages.len() as u64, messages.bytes());
+    let (records, bytes) = (messages.len() as u64, messages.packed_bytes());
     add(&metrics.fetched_records, records);
     add(&metrics.fetched_bytes, bytes);
-    let lease = Lease::new(budget, Buffer::bytes(&messages));
+    let lease = Lease::new(budget, messages.bytes());
     queue.push(Run { records, end: last + 1, block, memory: Some((messages, lease)) });
 }

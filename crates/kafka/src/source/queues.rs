@@ -79,7 +79,7 @@ impl Buffer for Messages {
     }
 
     fn bytes(&self) -> u64 {
-        Messages::bytes(self) + self.len() as u64 * DECODED_BYTES
+        self.packed_bytes() + self.len() as u64 * DECODED_BYTES
     }
 
     fn last_offset(&self) -> Option<i64> {
