@@ -1,10 +1,12 @@
 //! Several processes that share an application in a cluster. They are killed, paused, replaced and moved at random, and readers must see
 //! every result exactly once.
 
+mod broker;
+mod events;
+mod machine;
 mod network;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,6 +14,11 @@ use millpond::{Cluster, ClusterStatus};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, S3Server, read_committed, wait_until};
 
+pub use self::broker::BrokerFault;
+pub use self::events::{Event, Report};
+use self::events::{KINDS, OUTAGE};
+pub use self::machine::MachineFault;
+use self::machine::{Ailment, Course};
 use self::network::Network;
 use crate::victim::{Pipeline, Poison, Setup};
 
@@ -22,82 +29,6 @@ const PAUSE: Duration = Duration::from_secs(8);
 /// Number of words that lines share.
 const COMMON: u64 = 50;
 
-/// What happens to one of the processes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
-    /// SIGKILL, and a new process in the same directory.
-    Killed,
-    /// SIGKILL, the directory is deleted, and a new process starts.
-    MachineLost,
-    /// SIGTERM, and a new process when it has ended, as in a rolling deployment.
-    Replaced,
-    /// The same, and the new process has another version of the program.
-    Upgraded,
-    /// SIGSTOP for longer than its session. Others take its tasks over, and it finds out.
-    Paused,
-    /// SIGKILL, and no new process for a while.
-    Away,
-    /// Nothing passes between the process and Kafka for up to twice its session. Then everything arrives late.
-    CutFromKafka,
-    /// The same with the object store.
-    CutFromStore,
-    /// No process reaches the object store for minutes.
-    StoreAway,
-}
-
-const EVENTS: [Event; 8] = [
-    Event::Killed,
-    Event::Killed,
-    Event::MachineLost,
-    Event::MachineLost,
-    Event::Replaced,
-    Event::Upgraded,
-    Event::Paused,
-    Event::Away,
-];
-
-/// In addition, if the processes have a [`Network`].
-const NETWORK_EVENTS: [Event; 3] = [Event::CutFromKafka, Event::CutFromKafka, Event::CutFromStore];
-/// Mean number of events between outages of the object store, and the length of an outage.
-const OUTAGE: (u64, Duration) = (150, Duration::from_secs(120));
-/// Maximum number of kinds of events that last at the same time.
-const KINDS: usize = 3;
-
-/// What has happened.
-#[derive(Debug, Default)]
-pub struct Report {
-    /// Number of events of each kind.
-    pub events: BTreeMap<Event, u64>,
-    /// Number of lines written.
-    pub lines: u64,
-    /// Number of results that readers have seen.
-    pub results: usize,
-    /// Number of records that still exist of those on their way between tasks. Each result has at least one.
-    pub left: usize,
-}
-
-impl Report {
-    /// Returns the number of processes that were killed.
-    pub fn kills(&self) -> u64 {
-        let count = |event| self.events.get(&event).copied().unwrap_or_default();
-        count(Event::Killed) + count(Event::MachineLost) + count(Event::Away)
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} kills, {} lines, {} results, {} shuffled records left: {:?}",
-            self.kills(),
-            self.lines,
-            self.results,
-            self.left,
-            self.events
-        )
-    }
-}
-
 struct Member {
     directory: PathBuf,
     process: Option<Process>,
@@ -105,13 +36,15 @@ struct Member {
     returns: Option<Instant>,
     starts: u32,
     network: Option<Network>,
+    ailment: Option<Ailment>,
 }
 
 impl Member {
     /// Returns the events that have not ended yet.
     fn lasting(&self) -> impl Iterator<Item = Event> {
         let absent = self.returns.map(|_| if self.process.is_some() { Event::Paused } else { Event::Away });
-        absent.into_iter().chain(self.network.iter().flat_map(Network::cuts))
+        let ailing = self.ailment.as_ref().map(|ailment| Event::Machine(ailment.fault));
+        absent.into_iter().chain(ailing).chain(self.network.iter().flat_map(Network::cuts))
     }
 }
 
@@ -125,10 +58,12 @@ pub struct Processes {
     dice: Dice,
     report: Report,
     has_poison: bool,
+    loses_directories: bool,
 }
 
 impl Processes {
-    /// Starts processes that share `tasks` tasks. `copies` are the numbers of followers and of standbys.
+    /// Starts processes that share `tasks` tasks. `copies` are the numbers of followers and of standbys. If the broker has
+    /// a proxy, the events include all faults of machines and of the broker.
     ///
     /// # Errors
     /// If a process cannot be started.
@@ -157,7 +92,8 @@ impl Processes {
     ) -> Result<Processes> {
         let place = tempfile::tempdir()?;
         let mut setup = Setup::new(Pipeline::KafkaTasks, unique_name("shared"), place.path());
-        setup.brokers = broker.bootstrap_servers().to_owned();
+        setup.brokers =
+            broker.proxy().map_or_else(|| broker.bootstrap_servers().to_owned(), |_| broker.proxied_servers());
         (setup.input, setup.output) = (unique_name("in"), unique_name("out"));
         setup.second_output = place.path().join("checkpoints").display().to_string();
         (setup.tasks, setup.batch_ms, setup.checkpoint_every) = (tasks, 200, 10);
@@ -169,26 +105,48 @@ impl Processes {
             setup.client = store.settings().map(|(key, value)| (key.to_owned(), value)).into();
         }
         let member = |number| {
-            let directory = place.path().join(format!("machine-{number}"));
-            let network = store.map(|store| Network::to(broker, store)).transpose()?;
-            Ok(Member { directory, process: None, returns: None, starts: 0, network })
+            let disk = place.path().join(format!("disk-{number}"));
+            std::fs::create_dir(&disk)?;
+            let directory = disk.join(format!("machine-{number}"));
+            let network = store.map(|store| Network::to(&setup.brokers, store)).transpose()?;
+            Ok(Member { directory, process: None, returns: None, starts: 0, network, ailment: None })
         };
         let members = (0..processes).map(member).collect::<Result<_>>()?;
         let producer = Producer::new(broker.bootstrap_servers())?;
         let (dice, report) = (Dice::new(seed), Report::default());
-        let mut processes = Processes { broker, place, setup, members, producer, dice, report, has_poison: false };
+        let mut processes = Processes {
+            broker,
+            place,
+            setup,
+            members,
+            producer,
+            dice,
+            report,
+            has_poison: false,
+            loses_directories: false,
+        };
         (0..processes.members.len()).try_for_each(|at| processes.launch(at))?;
         Ok(processes)
     }
 
-    fn launch(&mut self, at: usize) -> Result<()> {
+    /// Deletes the directory at every kill from now on, unless the fault needs it.
+    pub fn lose_directories(&mut self) {
+        self.loses_directories = true;
+    }
+
+    /// Returns the settings and the log file for another process of a member.
+    fn next_start(&mut self, at: usize) -> (Setup, PathBuf) {
         let member = &mut self.members[at];
         member.starts += 1;
-        let log = self.place.path().join(format!("machine-{at}.{}.log", member.starts));
         let mut setup = Setup { directory: member.directory.clone(), ..self.setup.clone() };
         member.network.iter().for_each(|network| network.apply(&mut setup));
+        (setup, self.place.path().join(format!("machine-{at}.{}.log", member.starts)))
+    }
+
+    fn launch(&mut self, at: usize) -> Result<()> {
+        let ((setup, log), member) = (self.next_start(at), &mut self.members[at]);
         member.process = Some(Process::start(&setup, "", &log)?);
-        member.returns = None;
+        (member.returns, member.ailment) = (None, None);
         Ok(())
     }
 
@@ -224,7 +182,7 @@ impl Processes {
             // From the middle of a start to long after it.
             let time = Duration::from_millis(self.dice.below(4_000));
             self.calm(time)?;
-            let event = self.draw();
+            let event = events::draw(&mut self.dice, self.members[0].network.is_some(), self.broker.proxy().is_some());
             let at = self.dice.below(self.members.len() as u64) as usize;
             if self.is_possible(event, at) {
                 *self.report.events.entry(event).or_default() += 1;
@@ -234,22 +192,23 @@ impl Processes {
         Ok(())
     }
 
-    fn draw(&mut self) -> Event {
-        let has_network = self.members[0].network.is_some();
-        if has_network && self.dice.below(OUTAGE.0) == 0 {
-            return Event::StoreAway;
-        }
-        let events = [&EVENTS[..], if has_network { &NETWORK_EVENTS } else { &[] }].concat();
-        events[self.dice.below(events.len() as u64) as usize]
+    /// Returns the number of processes that were killed so far.
+    pub fn kills(&self) -> u64 {
+        self.report.kills()
     }
 
     fn is_possible(&self, event: Event, at: usize) -> bool {
         let lasting: BTreeSet<Event> = self.members.iter().flat_map(Member::lasting).collect();
         let member = &self.members[at];
         // A graceful stop without its servers ends with an error, as it should.
-        let is_hindered = matches!(event, Event::Replaced | Event::Upgraded) && member.lasting().next().is_some();
-        // One that is away or paused has enough.
-        member.returns.is_none() && !is_hindered && (lasting.len() < KINDS || lasting.contains(&event))
+        let needs_servers =
+            matches!(event, Event::Replaced | Event::Upgraded | Event::SecondInstance | Event::Machine(_));
+        let is_hindered = needs_servers && member.lasting().next().is_some();
+        // One that is away, paused or ailing has enough.
+        member.returns.is_none()
+            && member.ailment.is_none()
+            && !is_hindered
+            && (lasting.len() < KINDS || lasting.contains(&event))
     }
 
     /// Returns what `millpond inspect` shows.
@@ -346,15 +305,23 @@ impl Processes {
         Ok((status, aborted))
     }
 
-    fn happen(&mut self, event: Event, at: usize) -> Result<()> {
+    /// Lets one thing happen to a process.
+    ///
+    /// # Errors
+    /// If it does not react as it should.
+    pub fn happen(&mut self, event: Event, at: usize) -> Result<()> {
         let member = &mut self.members[at];
         let Some(process) = &mut member.process else { return Ok(()) };
         match event {
-            Event::Killed | Event::MachineLost | Event::Away => {
+            Event::Killed | Event::MachineLost | Event::Away | Event::KilledWhileStopping => {
+                if event == Event::KilledWhileStopping {
+                    process.terminate()?;
+                    process.ends_within(Duration::from_millis(self.dice.below(500)))?;
+                }
                 process.kill()?;
                 member.process = None;
                 // It may have been killed before it made the directory.
-                if event == Event::MachineLost && member.directory.exists() {
+                if (event == Event::MachineLost || self.loses_directories) && member.directory.exists() {
                     std::fs::remove_dir_all(&member.directory)?;
                 }
                 if event == Event::Away {
@@ -386,6 +353,22 @@ impl Processes {
                 networks.for_each(|network| network.cut(event, OUTAGE.1));
                 return Ok(());
             }
+            Event::SecondInstance => {
+                process.wait_ready(PATIENCE)?;
+                let (setup, log) = self.next_start(at);
+                let mut second = Process::start(&setup, "", &log)?;
+                second.wait(PATIENCE)?;
+                let is_refused = second.said().contains("is in use");
+                return if is_refused { Ok(()) } else { Err(Finding::new(second.said())) };
+            }
+            Event::Machine(fault) => {
+                process.kill()?;
+                let (setup, log) = self.next_start(at);
+                let (ailment, process) = Ailment::start(fault, setup, &log, &mut self.dice)?;
+                (self.members[at].ailment, self.members[at].process) = (Some(ailment), Some(process));
+                return Ok(());
+            }
+            Event::Broker(fault) => return self.disturb_broker(fault),
         }
         self.launch(at)
     }
@@ -394,6 +377,14 @@ impl Processes {
     fn look(&mut self) -> Result<()> {
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
+            if let (Some(ailment), Some(process)) = (&mut member.ailment, &mut member.process) {
+                match ailment.look(process, &mut self.dice)? {
+                    Course::Lasts => {}
+                    Course::Frozen => (member.ailment, member.returns) = (None, Some(Instant::now() + PAUSE)),
+                    Course::Over => self.launch(at)?,
+                }
+                continue;
+            }
             let is_due = member.returns.is_some_and(|returns| returns <= Instant::now());
             match &mut member.process {
                 None if is_due => self.launch(at)?,

@@ -1,12 +1,13 @@
 //! Pushes and receivers through a Kafka topic.
 
-use std::io::Write;
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use millpond::ErrorKind;
 use millpond::prelude::*;
+use millpond::receivers::{FlumeSource, HttpSource, KinesisSource, MqttSource};
 use millpond::source::{Relay, SocketSource, channel};
-use millpond_chaos::{Outgoing, Producer};
+use millpond_chaos::{FlumeAgent, KinesisServer, MosquittoBroker, Outgoing, Producer};
 
 use crate::support::{TwoTasks, brokers, topic, values};
 
@@ -65,6 +66,45 @@ fn a_socket_needs_a_topic_and_records_of_other_producers_are_malformed() {
     });
     assert_eq!(values(output, 3), [&format!("topic {input}, partition 0, offset 0"), "a", "b"]);
     running.stop_gracefully().unwrap();
+}
+
+#[test]
+fn http_flume_mqtt_and_kinesis_run_through_topics() {
+    let (http, flume) =
+        (TcpListener::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    let url = format!("http://{}/", http.local_addr().unwrap());
+    let answer = std::thread::spawn(move || {
+        let mut client = http.accept().unwrap().0;
+        client.read_exact(&mut [0]).unwrap();
+        client.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\nid: 1\ndata: http\n\n").unwrap();
+        client
+    });
+    let agent = FlumeAgent::start(flume.port()).unwrap();
+    TcpStream::connect(agent.input()).unwrap().write_all(b"flume\n").unwrap();
+    let (mosquitto, kinesis) = (MosquittoBroker::start().unwrap(), KinesisServer::start().unwrap());
+    mosquitto.subscribe("reader", "in").unwrap();
+    mosquitto.publish("in", &["mqtt"]).unwrap();
+    kinesis.create_stream("in", 1).unwrap();
+    kinesis.put("in", &["kinesis"]).unwrap();
+
+    let (app, topics, output) = (TwoTasks::new(), [(); 4].map(|()| topic(1)), topic(1));
+    let (mqtt, settings) = (mosquitto.url(), kinesis.settings());
+    let running = app.start(move |graph| {
+        let relay = |number: usize| KafkaTopic::on(brokers(), topics[number]);
+        let stream =
+            settings.iter().fold(KinesisSource::stream("in"), |stream, (key, value)| stream.setting(*key, value));
+        graph
+            .source("http", HttpSource::get(&url).utf8().through(relay(0)))
+            .union(graph.source("flume", FlumeSource::listen(flume.to_string()).utf8().through(relay(1))))
+            .union(graph.source("mqtt", MqttSource::subscribe(&mqtt, "reader", ["in"]).utf8().through(relay(2))))
+            .union(graph.source("kinesis", stream.utf8().through(relay(3))))
+            .sink("out", KafkaSink::to(brokers(), output));
+    });
+    let mut arrived = values(output, 4);
+    arrived.sort();
+    assert_eq!(arrived, ["flume", "http", "kinesis", "mqtt"]);
+    running.stop().unwrap();
+    answer.join().unwrap();
 }
 
 #[test]

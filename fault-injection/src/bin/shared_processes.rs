@@ -27,6 +27,12 @@ struct Arguments {
     /// Upload checkpoints to an S3 server, and also interrupt the network to it and to Kafka.
     #[arg(long)]
     network: bool,
+    /// Also inflict the faults of machines and of the broker: disks, power, clocks, memory, named points, lost and repeated requests.
+    #[arg(long)]
+    all_faults: bool,
+    /// Delete the directory at every kill, unless the fault needs it.
+    #[arg(long)]
+    lose_directories: bool,
     /// Before the events, measure this often how long tasks pause after a kill and after a graceful stop.
     #[arg(long, default_value_t = 0)]
     pauses: u32,
@@ -40,13 +46,30 @@ struct Arguments {
 
 fn main() -> ExitCode {
     run_if_asked();
-    let Arguments { processes, tasks, followers, standbys, network, pauses, events, seed } = Arguments::parse();
+    let Arguments {
+        processes,
+        tasks,
+        followers,
+        standbys,
+        network,
+        all_faults,
+        lose_directories,
+        pauses,
+        events,
+        seed,
+    } = Arguments::parse();
     let seed = seed.unwrap_or_else(Dice::seed_of_now);
     println!("seed {seed}");
     let run = || {
         let store = network.then(S3Server::shared);
-        let mut processes =
-            Processes::start_with(KafkaBroker::shared(), store, processes, tasks, (followers, standbys), seed)?;
+        let broker = match all_faults {
+            true => Box::leak(Box::new(KafkaBroker::builder().with_proxy().start()?)),
+            false => KafkaBroker::shared(),
+        };
+        let mut processes = Processes::start_with(broker, store, processes, tasks, (followers, standbys), seed)?;
+        if lose_directories {
+            processes.lose_directories();
+        }
         for _ in 0..pauses {
             println!(
                 "longest pause: {:?} after SIGKILL, {:?} after SIGTERM",

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use millpond_chaos::broker::KafkaBroker;
 use millpond_chaos::{Link, Result, S3Server};
 
 use super::Event;
@@ -14,8 +13,8 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn to(broker: &KafkaBroker, store: &S3Server) -> Result<Network> {
-        Ok(Network { kafka: Link::to_kafka(broker.bootstrap_servers())?, store: Link::to(store.port())? })
+    pub(super) fn to(broker: &str, store: &S3Server) -> Result<Network> {
+        Ok(Network { kafka: Link::to_kafka(broker)?, store: Link::to(store.port())? })
     }
 
     /// Lets a process use the links.

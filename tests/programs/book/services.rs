@@ -39,7 +39,7 @@ fn start(page: &str, replacements: &str, variables: &[(&str, String)]) -> (TempD
 }
 
 /// The same with a broker, which has 1,000 lines in each of two partitions, and the payments of two cards.
-fn start_with_kafka(page: &str) -> (TempDir, Program) {
+fn start_with_kafka(page: &str, replacements: &str) -> (TempDir, Program) {
     static TOPICS: Once = Once::new();
     let broker = KafkaBroker::shared();
     let servers = broker.bootstrap_servers();
@@ -55,7 +55,7 @@ fn start_with_kafka(page: &str) -> (TempDir, Program) {
         });
         producer.produce("payments", payments).unwrap();
     });
-    start(page, &format!("localhost:9092={servers}\nkafka:9092={servers}"), &[])
+    start(page, &format!("{replacements}\nlocalhost:9092={servers}\nkafka:9092={servers}"), &[])
 }
 
 fn values(topic: &str) -> Vec<String> {
@@ -79,25 +79,35 @@ fn finish(mut program: Program, has_result: impl Fn() -> bool) {
 
 #[test]
 fn the_program_with_the_usual_settings_copies_a_topic() {
-    let (_place, program) = start_with_kafka("settings.md");
+    let (_place, program) = start_with_kafka("settings.md", "");
     finish(program, || values("copy").len() == 2000);
 }
 
 #[test]
-fn the_program_for_a_cluster_counts_the_words_of_all_partitions() {
-    let (_place, program) = start_with_kafka("cluster.md");
-    finish(program, || values("counts").iter().filter(|count| *count == "2000").count() == 2);
+fn the_program_for_a_cluster_counts_the_words_of_all_partitions_on_four_processes() {
+    let (id, store) = (unique_name("book"), TempDir::new().unwrap());
+    let shared = format!("word-count={id}\ns3://state={}", store.path().display());
+    let mut processes = [(); 4].map(|()| start_with_kafka("cluster.md", &shared));
+    let cluster = millpond::Cluster::on(KafkaBroker::shared().bootstrap_servers());
+    until("tasks in each process", || {
+        processes.iter_mut().for_each(|(_, program)| program.assert_running());
+        let members = cluster.inspect(&id).ok()?.members;
+        (members.iter().filter(|member| member.tasks.len() == 2).count() == 4).then_some(())
+    });
+    for (_place, program) in processes {
+        finish(program, || values("counts").iter().filter(|count| *count == "2000").count() == 2);
+    }
 }
 
 #[test]
 fn the_program_from_flink_flags_the_stolen_card() {
-    let (_place, program) = start_with_kafka("from-flink.md");
+    let (_place, program) = start_with_kafka("from-flink.md", "");
     finish(program, || values("alerts") == ["stolen"]);
 }
 
 #[test]
 fn the_program_that_reads_ranges_goes_live_afterwards() {
-    let (place, program) = start_with_kafka("operators/rdd.md");
+    let (place, program) = start_with_kafka("operators/rdd.md", "");
     finish(program, || place.path().join("lengths.pond/note").exists());
 }
 

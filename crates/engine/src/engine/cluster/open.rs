@@ -238,8 +238,8 @@ impl ClusterContext {
     /// ```
     ///
     /// # Errors
-    /// Fails if the group cannot be reached, if the application has another number of tasks, or if the clock of this machine
-    /// differs from that of the brokers by more than 10 seconds.
+    /// Fails if the directory is in use, if the group cannot be reached, if the application has another number of tasks, or if the clock
+    /// of this machine differs from that of the brokers by more than 10 seconds.
     pub fn start(self) -> Result<RunningCluster> {
         let process = Process::join(self.tasks)?;
         let running = RunningCluster(process.shared());

@@ -15,9 +15,11 @@ use super::roster::Roster;
 use super::running::{Shared, Slot, State, Stop};
 use super::slot;
 use crate::engine::actor::{Runtime, spawn};
+use crate::engine::directory;
 use millpond_connector::cluster::{Membership, Tail};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
+use millpond_wal::DirectoryLock;
 
 /// How long the thread waits for a heartbeat, before it looks what its tasks do.
 const STEP: Duration = Duration::from_millis(25);
@@ -52,12 +54,18 @@ pub(super) struct Process {
     since: Instant,
     ended: Receiver<(u32, Result<End>)>,
     reports: Sender<(u32, Result<End>)>,
+    _lock: Option<DirectoryLock>,
 }
 
 impl Process {
     /// Connects, and learns what the other processes do.
     pub(super) fn join(tasks: Arc<Tasks>) -> Result<Process> {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
+        // Each task locks its own directory. But the group could give a task to a second process here, and either would then fail.
+        let is_locked = storage.count > 1 && storage.only.is_none();
+        let lock = is_locked
+            .then(|| Ok::<_, Error>(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?))
+            .transpose()?;
         storage.tasks.create(application, storage.count)?;
         let log = storage.tasks.members(application)?;
         let version = storage.member.program_version.clone().map_or_else(version_of_executable, Ok)?;
@@ -90,6 +98,7 @@ impl Process {
             since: Instant::now(),
             ended,
             reports,
+            _lock: lock,
             tasks,
         };
         process.await_own_heartbeat()?;

@@ -1,0 +1,107 @@
+//! What can happen to the processes of a cluster, and what has.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use millpond_chaos::Dice;
+
+use super::{BrokerFault, MachineFault};
+
+/// What happens to one of the processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Event {
+    /// SIGKILL, and a new process in the same directory.
+    Killed,
+    /// SIGKILL, the directory is deleted, and a new process starts.
+    MachineLost,
+    /// SIGTERM, and a new process when it has ended, as in a rolling deployment.
+    Replaced,
+    /// The same, and the new process has another version of the program.
+    Upgraded,
+    /// SIGSTOP for longer than its session. Others take its tasks over, and it finds out.
+    Paused,
+    /// SIGKILL, and no new process for a while.
+    Away,
+    /// Nothing passes between the process and Kafka for up to twice its session. Then everything arrives late.
+    CutFromKafka,
+    /// The same with the object store.
+    CutFromStore,
+    /// No process reaches the object store for minutes.
+    StoreAway,
+    /// SIGTERM, and SIGKILL before the process has stopped.
+    KilledWhileStopping,
+    /// Another process starts in the same directory, and must be refused.
+    SecondInstance,
+    /// SIGKILL, and a new process with this fault.
+    Machine(MachineFault),
+    /// All processes meet this fault.
+    Broker(BrokerFault),
+}
+
+const EVENTS: [Event; 8] = [
+    Event::Killed,
+    Event::Killed,
+    Event::MachineLost,
+    Event::MachineLost,
+    Event::Replaced,
+    Event::Upgraded,
+    Event::Paused,
+    Event::Away,
+];
+
+/// In addition, if the processes have links of their own.
+const NETWORK_EVENTS: [Event; 3] = [Event::CutFromKafka, Event::CutFromKafka, Event::CutFromStore];
+/// Mean number of events between outages of the object store, and the length of an outage.
+pub(super) const OUTAGE: (u64, Duration) = (150, Duration::from_secs(120));
+/// Maximum number of kinds of events that last at the same time.
+pub(super) const KINDS: usize = 3;
+
+/// Returns the next event. `has_network` allows those that cut links, and `has_all` all others.
+pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool) -> Event {
+    if has_network && dice.below(OUTAGE.0) == 0 {
+        return Event::StoreAway;
+    }
+    let mut events = [&EVENTS[..], if has_network { &NETWORK_EVENTS } else { &[] }].concat();
+    if has_all {
+        events.extend([Event::KilledWhileStopping, Event::SecondInstance]);
+        events.extend(MachineFault::ALL.map(Event::Machine).into_iter().chain(BrokerFault::ALL.map(Event::Broker)));
+    }
+    *dice.one_of(&events)
+}
+
+/// What has happened.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Number of events of each kind.
+    pub events: BTreeMap<Event, u64>,
+    /// Number of lines written.
+    pub lines: u64,
+    /// Number of results that readers have seen.
+    pub results: usize,
+    /// Number of records that still exist of those on their way between tasks. Each result has at least one.
+    pub left: usize,
+}
+
+impl Report {
+    /// Returns the number of processes that were killed.
+    pub fn kills(&self) -> u64 {
+        use Event::{Away, Killed, Machine, MachineLost};
+        let kills = self.events.iter().filter(|(event, _)| matches!(event, Killed | MachineLost | Away | Machine(_)));
+        kills.map(|(_, count)| count).sum()
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} kills, {} lines, {} results, {} shuffled records left: {:?}",
+            self.kills(),
+            self.lines,
+            self.results,
+            self.left,
+            self.events
+        )
+    }
+}
