@@ -85,7 +85,7 @@ impl Driver {
         // Probation may have waited for Kafka, which is not the time of the batch.
         let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
         if is_new {
-            self.inputs.pace.started(batch, now, self.turn.time().is_some());
+            self.inputs.pace.started(batch, now, self.turn.is_current());
         }
         let store = self.state.store()?;
         self.read_state();
@@ -107,10 +107,10 @@ impl Driver {
                 self.member.iter_mut().for_each(|member| member.probation.passed());
                 tracing::debug!(%batch, ?took, "computed");
                 let unread = unread / self.settings.threads() as u32;
-                // Alone, a context waits only until its threads wake up.
-                let queued = self.member.as_ref().map(|_| reported.queued).unwrap_or_default();
+                let queued = reported.waits.queued;
                 if let Some(plan) = self.journal.plans.get(batch) {
-                    let allowed = self.turn.time().unwrap_or(self.settings.batch_interval + queued);
+                    let allowed =
+                        self.turn.time(reported.waits.slowdown()).unwrap_or(self.settings.batch_interval + queued);
                     self.inputs.pace.computed(plan.records(), took + unread, allowed);
                 }
                 if self.ends_replay(batch) {

@@ -77,8 +77,15 @@ pub(crate) struct SourceContext<'a> {
 }
 
 impl Inputs {
-    /// Takes the sources from the graph. Their positions are those of the newest plan, or of the checkpoint.
-    pub(crate) fn new(parts: &mut GraphParts, settings: &Settings, plans: &Plans, manifest: &Manifest) -> Self {
+    /// Takes the sources from the graph. Their positions are those of the newest plan, or of the checkpoint, whose batch had
+    /// `saved_records`.
+    pub(crate) fn new(
+        parts: &mut GraphParts,
+        settings: &Settings,
+        plans: &Plans,
+        manifest: &Manifest,
+        saved_records: u64,
+    ) -> Self {
         let sources = std::mem::take(&mut parts.sources);
         Inputs {
             positions: newest_positions(&sources, plans, manifest),
@@ -93,7 +100,7 @@ impl Inputs {
                 needs_every_batch: parts.needs_every_batch,
                 longest_slide_ms: parts.longest_slide_ms,
             },
-            pace: Pace::new(settings.batch_interval, plans.iter().map(BatchPlan::records).max()),
+            pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max()),
             align_ms: settings.align_ms,
             is_idle: false,
         }

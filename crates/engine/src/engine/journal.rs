@@ -51,6 +51,8 @@ pub(crate) struct Found {
     pub(crate) introduced: Vec<String>,
     /// Blocks that are in no plan, with their sources.
     pub(crate) unplanned: Vec<(BlockId, String)>,
+    /// Number of records in the batch of the checkpoint, if the log still has its plan.
+    pub(crate) saved_records: u64,
 }
 
 impl Journal {
@@ -83,7 +85,7 @@ impl Journal {
         names.check()?;
         let was_renamed = names.apply(&mut manifest, &mut state);
         let absent = names.absent(&manifest, &state)?;
-        let LogState { plans, runs, introduced, unplanned, .. } = state;
+        let LogState { plans, runs, introduced, unplanned, saved_records, .. } = state;
         let mut run = [0; 16];
         runtime.random(&mut run)?;
         let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
@@ -106,7 +108,7 @@ impl Journal {
             directory,
             manifest,
         };
-        Ok((journal, Found { introduced, unplanned }))
+        Ok((journal, Found { introduced, unplanned, saved_records }))
     }
 
     /// Logs the id of this start. From then on, a copy of the directory can detect that this one has run (H2).

@@ -21,12 +21,15 @@ const MISSED_BATCHES_LIMIT: u64 = 100_000;
 /// Maximum number of backlog records in a batch before anything is measured. A planned batch can never shrink: if the
 /// sink cannot write it within the transaction timeout, every start fails at this batch.
 const FIRST_RECORDS: u64 = 25_000;
+/// The same if an earlier process has committed as many in a batch. No more, because the program may have become slower.
+const PROVEN_RECORDS: u64 = 4 * FIRST_RECORDS;
 /// Minimum value of the record limit.
 pub(super) const LEAST_RECORDS: u64 = 1000;
 /// Minimum time that a backlog batch may take. With a shorter one, its fixed cost could leave no time for records.
 const LEAST_BATCH: Duration = Duration::from_millis(100);
-/// Share of an interval that a restart may take to compute a backlog batch. It also has to begin and to commit.
-const RESTART_SHARE: f64 = 0.85;
+/// Share of an interval that a restart may take to compute a backlog batch. It also has to begin and to commit. With
+/// less, a pipeline that needs 95 % of its intervals would fall behind.
+const RESTART_SHARE: f64 = 0.83;
 /// A plan takes a little more than fits, because the compute thread would idle otherwise.
 const PLANNED_PERCENT: u64 = 115;
 /// Maximum growth from one backlog batch to the next.
@@ -67,11 +70,12 @@ pub(crate) struct Done {
 }
 
 impl Pace {
-    /// `planned` is the size of the largest batch that an earlier process has planned and this one will compute.
-    pub(crate) fn new(batch_interval: Duration, planned: Option<u64>) -> Self {
+    /// `saved` is the size of the last batch that an earlier process has saved. `planned` is that of the largest one that it has
+    /// planned and this one will compute.
+    pub(crate) fn new(batch_interval: Duration, saved: u64, planned: Option<u64>) -> Self {
         Pace {
             missed_batches: FIRST_MISSED_BATCHES,
-            records: planned.unwrap_or_default().max(FIRST_RECORDS),
+            records: planned.unwrap_or_default().max(saved.clamp(FIRST_RECORDS, PROVEN_RECORDS)),
             per_record: Duration::ZERO,
             usual_records: 0,
             commit_limit: (4 * batch_interval).clamp(LEAST_COMMIT_LIMIT, COMMIT_LIMIT.max(2 * batch_interval)),
@@ -105,6 +109,8 @@ impl Pace {
         let target = allowed.max(LEAST_BATCH).mul_f64(RESTART_SHARE);
         // Ignore small batches: their duration is mostly fixed cost.
         if took > target || records >= self.records / 2 {
+            // One fast batch may have been luck, and a plan cannot be made smaller afterwards. But a stall stays in the mean for long.
+            let took = self.per_record.mul_f64(records as f64).clamp(took, took.mul_f64(1.5));
             self.limit(fitting(records, took, target, MOST_GROWTH));
         }
     }
@@ -194,7 +200,7 @@ mod tests {
 
     #[test]
     fn missed_batches_come_in_plans_of_about_the_same_time() {
-        let mut pace = Pace::new(ms(1000), None);
+        let mut pace = Pace::new(ms(1000), 0, None);
         assert_eq!(pace.missed_batches(), 10);
         pace.done(Done { plans: 1, batches: 10, records: 0, took: ms(1) });
         assert_eq!(pace.missed_batches(), 80, "grows eightfold at most");
@@ -206,21 +212,45 @@ mod tests {
 
     #[test]
     fn a_backlog_comes_in_batches_that_take_an_interval_to_compute() {
-        let mut pace = Pace::new(ms(1000), None);
+        let mut pace = Pace::new(ms(1000), 0, None);
         pace.computed(100_000, ms(500), ms(1000));
-        assert_eq!(pace.records(0), 195_500);
-        assert_eq!((pace.records(190_000), pace.records(500_000)), (5500, 1000), "what waits counts");
+        assert_eq!(pace.records(0), 190_900);
+        assert_eq!((pace.records(180_000), pace.records(500_000)), (10_900, 1000), "what waits counts");
         pace.computed(10, ms(5), ms(1000));
-        assert_eq!(pace.records(0), 195_500, "a quiet time changes nothing");
+        assert_eq!(pace.records(0), 190_900, "a quiet time changes nothing");
         pace.computed(200_000, ms(4000), ms(1000));
-        assert_eq!(pace.records(0), 48_875);
+        assert_eq!(pace.records(0), 47_725);
         pace.computed(10, Duration::from_secs(100), ms(1000));
-        assert_eq!(pace.records(0), 6095, "a machine that was busy once makes it an eighth at most");
+        assert_eq!(pace.records(0), 5865, "a machine that was busy once makes it an eighth at most");
+    }
+
+    #[test]
+    fn one_fast_batch_counts_half() {
+        let mut pace = Pace::new(ms(1000), 0, None);
+        pace.computed(100_000, ms(1000), ms(1000));
+        pace.computed(100_000, ms(500), ms(1000));
+        assert_eq!(pace.records, 110_666, "as if it had taken 750 ms");
+    }
+
+    #[test]
+    fn one_stall_is_soon_forgotten() {
+        let mut pace = Pace::new(ms(1000), 0, None);
+        pace.computed(83_000, ms(830), ms(1000));
+        pace.computed(83_000, ms(10_000), ms(1000));
+        pace.computed(10_000, ms(100), ms(1000));
+        assert_eq!(pace.records, 55_333);
+    }
+
+    #[test]
+    fn a_start_goes_on_with_what_earlier_processes_have_managed() {
+        let first = |saved, planned| Pace::new(ms(1000), saved, planned).records(0) * 100 / PLANNED_PERCENT;
+        assert_eq!([first(0, None), first(60_000, None), first(900_000, None)], [25_000, 60_000, 100_000]);
+        assert_eq!([first(60_000, Some(10)), first(60_000, Some(300_000))], [60_000, 300_000]);
     }
 
     #[test]
     fn a_restart_computes_what_is_not_saved_up_to_a_new_batch_of_the_usual_size() {
-        let mut pace = Pace::new(ms(1000), None);
+        let mut pace = Pace::new(ms(1000), 0, None);
         pace.computed(100_000, ms(800), ms(1000));
         let restart_ms = |pace: &Pace, plans: &[(u64, bool)]| pace.restart(plans.iter().copied()).as_millis();
         assert_eq!(restart_ms(&pace, &[(50_000, false), (100_000, false)]), 400);
@@ -234,10 +264,10 @@ mod tests {
 
     #[test]
     fn a_slow_sink_gets_smaller_batches() {
-        let mut pace = Pace::new(ms(1000), None);
+        let mut pace = Pace::new(ms(1000), 0, None);
         pace.computed(100_000, ms(1000), ms(1000));
         pace.done(Done { plans: 2, batches: 2, records: 200_000, took: ms(3000) });
-        assert_eq!(pace.records(0), 97_750, "it keeps up");
+        assert_eq!(pace.records(0), 95_450, "it keeps up");
         pace.done(Done { plans: 1, batches: 1, records: 100_000, took: ms(16_000) });
         assert_eq!(pace.records(0), 28_750);
         let range = Done { plans: 1, batches: 4, records: 25_000, took: ms(8000) };
@@ -251,7 +281,7 @@ mod tests {
     #[test]
     fn batches_that_keep_up_are_not_cut() {
         for interval in [ms(10), ms(100), Duration::from_secs(1), Duration::from_secs(60)] {
-            let mut pace = Pace::new(interval, None);
+            let mut pace = Pace::new(interval, 0, None);
             for _ in 0..100 {
                 pace.computed(90_000, interval.mul_f64(0.95), interval);
                 pace.done(Done { plans: 1, batches: 1, records: 90_000, took: interval.mul_f64(1.9) });

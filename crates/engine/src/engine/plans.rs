@@ -80,6 +80,8 @@ pub(crate) struct LogState {
     pub(crate) unplanned: Vec<(BlockId, String)>,
     /// Number of entries read.
     pub(crate) entries: u64,
+    /// Number of records in the newest plan up to S.
+    pub(crate) saved_records: u64,
     /// The last complete plan, which short plans refer to.
     whole: Option<WholePlan>,
 }
@@ -100,6 +102,8 @@ impl LogState {
                 self.whole = Some(WholePlan::new(at, &plan));
                 if plan.last > snapshot {
                     self.plans.push(plan, Logged { at, whole: None });
+                } else {
+                    self.saved_records = plan.records();
                 }
             }
             LogEntry::ShortPlan(short) => {
@@ -107,6 +111,8 @@ impl LogState {
                 if short.plan.last > snapshot {
                     let whole = Some(short.whole);
                     self.plans.push(self.complete(short)?, Logged { at, whole });
+                } else {
+                    self.saved_records = short.plan.records();
                 }
             }
             LogEntry::Run(run) => self.runs.push(run),

@@ -86,7 +86,7 @@ impl Driver {
             follows: self.follower.is_some(),
         };
         self.inputs.start(unplanned, &context)?;
-        self.replay.expect_records(self.clock.now());
+        self.replay.expect_records(self.clock.now(), self.settings.batch_interval);
         Ok(())
     }
 

@@ -8,9 +8,9 @@ use millpond_connector::time::BatchTime;
 
 /// The time after a replay whose batches have the processors to themselves. They find none of their keys in memory.
 const QUIET_MS: u64 = 800;
-/// Maximum time that the first plan waits for records that a server is known to have. It is overdue, and if it were empty, the
-/// next results would come an interval later.
-const FIRST_FETCH: Duration = Duration::from_millis(100);
+/// The first plan waits for records that a server is known to have: up to a quarter of an interval, within these limits. It is
+/// overdue, and if it were empty, the next results would come an interval later.
+const FIRST_FETCH: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
 /// Interval at which it looks whether they have arrived.
 const LOOK: Duration = Duration::from_millis(4);
 
@@ -31,8 +31,8 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// Notes that the sources begin to fetch.
-    pub(super) fn expect_records(&mut self, now: Instant) {
-        self.fetch_until = Some(now + FIRST_FETCH);
+    pub(super) fn expect_records(&mut self, now: Instant, interval: Duration) {
+        self.fetch_until = Some(now + (interval / 4).clamp(FIRST_FETCH.0, FIRST_FETCH.1));
     }
 
     pub(super) fn holds_plan(&self) -> bool {
@@ -85,7 +85,7 @@ impl Driver {
     pub(super) fn replayed(&mut self) {
         if std::mem::take(&mut self.replay.is_running) {
             self.inputs.pause_polling(false);
-            self.replay.expect_records(self.clock.now());
+            self.replay.expect_records(self.clock.now(), self.settings.batch_interval);
             self.replay.quiet_until_ms = Some(self.clock.now_ms() + QUIET_MS);
         } else {
             self.end_quiet();

@@ -26,7 +26,7 @@ pub(crate) struct Resources {
 
 impl Resources {
     pub(super) fn shared(settings: &Settings) -> Result<Resources> {
-        let pool = Pool::new(settings.threads(), &settings.application)?;
+        let pool = Pool::shared(settings.threads(), &settings.application)?;
         let turns = Some(Arc::new(Turns::new(pool.threads(), settings.batch_interval)));
         Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), turns, ..Resources::default() })
     }

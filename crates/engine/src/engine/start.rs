@@ -66,7 +66,7 @@ impl Opened {
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
         let (mut journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
-        let Found { introduced, unplanned } = found;
+        let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;
 
         let reporter = mailbox.reporter("commits");
@@ -81,7 +81,7 @@ impl Opened {
         };
         let member = settings.cluster.as_ref().map(member).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
-        let inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest);
+        let inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
         let schedule = Schedule {
             zero: manifest.zero,
             interval_ms: settings.interval_ms(),

@@ -21,6 +21,8 @@ use millpond_connector::time::BatchTime;
 const ROUND: Duration = Duration::from_secs(8);
 /// Number of intervals in which a task may gather records, for each task with a backlog.
 const GATHERED_INTERVALS: u32 = 2;
+/// How many times as long a turn may take if its threads have to wait for processors. A crash costs more by as much.
+const MOST_SLOWDOWN: f64 = 2.0;
 /// Interval at which a waiting task looks whether a turn has lasted too long.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -40,6 +42,15 @@ struct InLine {
     since: Option<Instant>,
 }
 
+/// How long the batch of a turn may take.
+#[derive(Clone, Copy)]
+struct Allowed {
+    /// If its threads have processors.
+    usual: Duration,
+    /// Its share of a round.
+    longest: Duration,
+}
+
 impl Turns {
     pub(super) fn new(threads: usize, interval: Duration) -> Self {
         Turns { at_once: threads, interval, line: Mutex::default(), behind: AtomicU32::new(0) }
@@ -54,7 +65,7 @@ impl Turns {
     }
 
     /// Puts a task in line, unless it is. If it is its turn, returns how long its batch may take.
-    fn ask(&self, driver: &Sender<Message>, now: Instant) -> Option<Duration> {
+    fn ask(&self, driver: &Sender<Message>, now: Instant) -> Option<Allowed> {
         let mut line = self.line();
         // A task that hangs must not stop the others.
         line.retain(|task| task.since.is_none_or(|since| now < since + self.round()));
@@ -63,11 +74,13 @@ impl Turns {
             line.len() - 1
         });
         self.call_next(&mut line, now);
-        // At most one interval of all threads, so that a crash costs no more than without turns.
+        // Usually at most one interval of all threads, so that a crash costs no more than without turns.
         let of_all_threads = self.interval.min(self.round() / line.len() as u32);
         // Tasks that gather are not in line, but their fetching takes the other threads.
         let busy = line.len().max(self.behind.load(Ordering::Relaxed) as usize);
-        (place < self.at_once).then(|| of_all_threads * busy.min(self.at_once) as u32)
+        let sharing = busy.min(self.at_once) as u32;
+        (place < self.at_once)
+            .then(|| Allowed { usual: of_all_threads * sharing, longest: self.round() / busy as u32 * sharing })
     }
 
     fn leave(&self, driver: &Sender<Message>, now: Instant) {
@@ -94,7 +107,7 @@ pub(crate) struct Turn {
     /// A batch is due, and may not be planned yet.
     is_awaited: bool,
     /// During a turn: the time in ms up to which it plans, and how long it may take.
-    current: Option<(u64, Duration)>,
+    current: Option<(u64, Allowed)>,
 }
 
 impl Turn {
@@ -139,7 +152,7 @@ impl Turn {
         let was_awaited = std::mem::replace(&mut self.is_awaited, due_ms.is_some());
         match due_ms {
             Some(due_ms) if is_ready => {
-                self.current = turns.ask(&self.driver, now).map(|time| (due_ms, time));
+                self.current = turns.ask(&self.driver, now).map(|allowed| (due_ms, allowed));
                 self.is_awaited = self.current.is_none();
             }
             _ if was_awaited && self.current.is_none() => turns.leave(&self.driver, now),
@@ -173,9 +186,15 @@ impl Turn {
         self.current.is_some() && self.turns.as_ref().is_some_and(|turns| turns.line().len() > turns.at_once)
     }
 
-    /// Returns how long the batch of the current turn may take.
-    pub(super) fn time(&self) -> Option<Duration> {
-        self.current.map(|(_, time)| time)
+    pub(super) fn is_current(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Returns how long the batch of the current turn may take, if other threads have made it take `slowdown` times as long. Smaller
+    /// batches would need even more of the processors, which are short already.
+    pub(super) fn time(&self, slowdown: f64) -> Option<Duration> {
+        let (_, Allowed { usual, longest }) = self.current?;
+        Some(usual.mul_f64(slowdown.min(MOST_SLOWDOWN)).min(longest).max(usual))
     }
 }
 
@@ -235,7 +254,17 @@ mod tests {
             let (mut tasks, now) = (tasks(count), Instant::now());
             admitted(&mut tasks, now);
             assert!(tasks[0].0.admits(Some(5500), true, now));
-            assert_eq!(tasks[0].0.time(), Some(time), "{count} tasks");
+            assert_eq!(tasks[0].0.time(1.0), Some(time), "{count} tasks");
+        }
+    }
+
+    #[test]
+    fn waiting_for_processors_makes_a_turn_longer_but_not_the_round() {
+        for (count, slowdown, time_ms) in [(4, 1.5, 3000), (4, 8.0, 4000), (1, 8.0, 2000), (32, 8.0, 500)] {
+            let (mut tasks, now) = (tasks(count), Instant::now());
+            admitted(&mut tasks, now);
+            assert!(tasks[0].0.admits(Some(5500), true, now));
+            assert_eq!(tasks[0].0.time(slowdown), Some(Duration::from_millis(time_ms)), "{count} tasks");
         }
     }
 

@@ -89,7 +89,7 @@ fn run_stage(executor: &Executor, batch: BatchTime, stage: &Arc<dyn Stage>) -> R
             }
         }
     };
-    executor.reports.queued(executor.pool.for_each(stage.tasks(), work)?);
+    executor.reports.waited(executor.pool.for_each(stage.tasks(), work)?);
     executor.failed_attempts.store(attempts_made.load(Ordering::Relaxed), Ordering::Relaxed);
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)

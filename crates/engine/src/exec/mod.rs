@@ -11,6 +11,7 @@ mod reports;
 mod speculate;
 mod stage;
 mod task;
+mod waits;
 
 pub use accumulator::Accumulator;
 pub(crate) use executor::{Executor, run_stages};

@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::thread::{JoinHandle, ThreadId};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use super::waits::Waits;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_wal::Process;
@@ -46,6 +47,8 @@ pub(crate) struct Pool {
     count: usize,
     /// The process in which the threads were started.
     started: OnceLock<Process>,
+    /// Several contexts use the pool, so it measures their waits.
+    is_shared: bool,
 }
 
 /// Tasks `0..count` of one call. Threads take the next number until none is left.
@@ -56,6 +59,8 @@ struct Job {
     next: AtomicUsize,
     /// When the first task began.
     began: OnceLock<Instant>,
+    /// `None` if they are not measured.
+    waits: Option<Mutex<Waits>>,
     finished: Mutex<usize>,
     all_finished: Condvar,
     /// The first panic in a task.
@@ -74,11 +79,26 @@ impl Pool {
         Ok(pool)
     }
 
+    /// Like [`new`](Pool::new), for the tasks of a cluster.
+    pub(crate) fn shared(threads: usize, name: &str) -> Result<Self> {
+        let mut pool = Pool::new(threads, name)?;
+        pool.is_shared = true;
+        Ok(pool)
+    }
+
     /// Like [`new`](Pool::new), but starts the threads with the first tasks.
     pub(crate) fn idle(threads: usize, name: &str) -> Self {
         let (jobs, queue) = unbounded::<Arc<Job>>();
         let (threads, count) = (Mutex::default(), threads);
-        Pool { jobs: Some(jobs), queue, name: name.to_owned(), threads, count, started: OnceLock::new() }
+        Pool {
+            jobs: Some(jobs),
+            queue,
+            name: name.to_owned(),
+            threads,
+            count,
+            started: OnceLock::new(),
+            is_shared: false,
+        }
     }
 
     fn start(&self) -> Result<()> {
@@ -135,7 +155,7 @@ impl Pool {
     pub(crate) fn submit(&self, count: usize, run: impl Fn(usize) + Send + Sync + 'static) -> Result<()> {
         refuse_in_task()?;
         self.start()?;
-        self.send(&Job::new(count, run));
+        self.send(&Job::new(count, run, false));
         Ok(())
     }
 
@@ -148,21 +168,21 @@ impl Pool {
         }
     }
 
-    /// Runs `run(0)` to `run(count - 1)` and waits for all of them. Returns how long the first one waited for a thread.
+    /// Runs `run(0)` to `run(count - 1)` and waits for all of them. Returns their waits, if the pool is shared.
     ///
     /// # Errors
     /// Fails if `run` panics, after all others have ended, or if called from a task, which might then wait for its own
     /// thread forever.
-    pub(crate) fn for_each(&self, count: usize, run: impl Fn(usize) + Send + Sync + 'static) -> Result<Duration> {
+    pub(crate) fn for_each(&self, count: usize, run: impl Fn(usize) + Send + Sync + 'static) -> Result<Waits> {
         if count == 0 {
-            return Ok(Duration::ZERO);
+            return Ok(Waits::default());
         }
         refuse_in_task()?;
-        let job = Job::new(count, run);
+        let job = Job::new(count, run, self.is_shared);
         if count == 1 || self.count == 1 {
             // Not worth waking other threads.
             as_task(|| job.work());
-            return job.outcome().map(|()| Duration::ZERO);
+            return job.outcome().map(|()| job.waits(None));
         }
         self.start()?;
         let sent = Instant::now();
@@ -172,7 +192,7 @@ impl Pool {
         // Waits for threads that are about to find that no task is left.
         let run = job.run.write().unwrap_or_else(PoisonError::into_inner).take();
         drop(run);
-        job.outcome().map(|()| job.began.get().map_or(Duration::ZERO, |began| *began - sent))
+        job.outcome().map(|()| job.waits(Some(sent)))
     }
 }
 
@@ -188,12 +208,13 @@ fn refuse_in_task() -> Result<()> {
 }
 
 impl Job {
-    fn new(count: usize, run: impl Fn(usize) + Send + Sync + 'static) -> Arc<Self> {
+    fn new(count: usize, run: impl Fn(usize) + Send + Sync + 'static, is_measured: bool) -> Arc<Self> {
         Arc::new(Job {
             run: RwLock::new(Some(Box::new(run))),
             count,
             next: AtomicUsize::new(0),
             began: OnceLock::new(),
+            waits: is_measured.then(Mutex::default),
             finished: Mutex::new(0),
             all_finished: Condvar::new(),
             panic: Mutex::new(None),
@@ -204,10 +225,24 @@ impl Job {
         self.panic.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
 
+    /// `sent` is when the job was passed to other threads.
+    fn waits(&self, sent: Option<Instant>) -> Waits {
+        let Some(waits) = &self.waits else { return Waits::default() };
+        let mut waits = *waits.lock().unwrap_or_else(PoisonError::into_inner);
+        waits.queued = self.began.get().zip(sent).map(|(began, sent)| *began - sent).unwrap_or_default();
+        waits
+    }
+
     fn work(&self) {
         let run = self.run.read().unwrap_or_else(PoisonError::into_inner);
         let Some(run) = &*run else { return };
         self.began.get_or_init(Instant::now);
+        let Some(waits) = &self.waits else { return self.take_tasks(run) };
+        let more = Waits::during(|| self.take_tasks(run));
+        *waits.lock().unwrap_or_else(PoisonError::into_inner) += more;
+    }
+
+    fn take_tasks(&self, run: &RunTask) {
         while !LEAVES.get() {
             let index = self.next.fetch_add(1, Ordering::Relaxed);
             if index >= self.count {

@@ -4,6 +4,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::waits::Waits;
+
 /// The reports of all tasks since the last call of [`TaskReports::take`].
 #[derive(Debug, Default)]
 pub(crate) struct Reported {
@@ -19,8 +21,8 @@ pub(crate) struct Reported {
     pub(crate) retries: u64,
     /// Number of attempts started while a slow first one ran.
     pub(crate) second_attempts: u64,
-    /// How long the stages waited for threads, which other tasks of a cluster may occupy.
-    pub(crate) queued: Duration,
+    /// Zero unless the tasks of a cluster share the threads.
+    pub(crate) waits: Waits,
 }
 
 /// How far event time is in an operator.
@@ -60,8 +62,8 @@ impl TaskReports {
         self.lock().second_attempts += 1;
     }
 
-    pub(super) fn queued(&self, time: Duration) {
-        self.lock().queued += time;
+    pub(super) fn waited(&self, waits: Waits) {
+        self.lock().waits += waits;
     }
 
     fn lock(&self) -> MutexGuard<'_, Reported> {
