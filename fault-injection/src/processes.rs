@@ -185,6 +185,7 @@ impl Processes {
             let event = events::draw(&mut self.dice, self.members[0].network.is_some(), self.broker.proxy().is_some());
             let at = self.dice.below(self.members.len() as u64) as usize;
             if self.is_possible(event, at) {
+                println!("{event:?} of process {at}");
                 *self.report.events.entry(event).or_default() += 1;
                 self.happen(event, at).map_err(|finding| finding.at(format!("{event:?} of process {at}")))?;
             }

@@ -12,9 +12,9 @@ use crate::points;
 use crate::victim::Setup;
 
 /// How long a fault lasts after the start of its process, at most.
-const TIME: Duration = Duration::from_secs(12);
+const TIME: Duration = Duration::from_secs(14);
 /// When the faults begin that need a running process.
-const ONSET: Duration = Duration::from_secs(4);
+const ONSET: Duration = Duration::from_secs(6);
 const SYNCS: [Call; 2] = [Call::Sync, Call::SyncDirectory];
 
 /// A fault of one machine.
@@ -106,6 +106,8 @@ impl Ailment {
             (None, _) => process.kill()?,
             (Some(Ended::Killed), KilledAtAPoint) | (Some(_), OutOfMemory) => {}
             (Some(_), DiskFull) if process.said().contains("No space left on device") => {}
+            // A process that is still starting refuses such a clock (CL12).
+            (Some(_), ClockJumps) if process.said().contains("Set the clock") => {}
             (Some(_), SyncFails) if process.said().contains("Input/output error") => {}
             (Some(ended), fault) => {
                 return Err(Finding::new(format!("{fault:?}: the process {ended}: {}", process.said())));
