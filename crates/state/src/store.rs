@@ -445,6 +445,7 @@ impl StateStore {
     /// ```
     pub fn start_compaction(&self) -> Result<()> {
         let operators = lock(&self.inner.operators);
+        self.inner.shared.database.steer_compaction()?;
         operators.stored.keys().try_for_each(|name| {
             let open = operators.open.iter().map(|open| open.operator()).find(|open| open.name == *name);
             self.inner.shared.database.start_compaction(name, open.map_or(Layout::Packed, |open| open.layout()))

@@ -32,7 +32,7 @@ impl Merges {
     /// Merging fewer runs would cost more than it saves in lookups.
     pub(super) const USUAL: Merges = Merges { runs: 12, widths: (4, 8), larger_percent: 1 };
 
-    /// Merges nothing for now.
+    /// Merges nothing unless writes would stall.
     const WAITING: Merges = Merges { runs: STALLING_RUNS, ..Merges::USUAL };
 
     /// Returns the settings of a young database until its next write. `runs` are their sizes in bytes, the newest first.

@@ -189,7 +189,7 @@ impl Database {
         }
     }
 
-    /// Adapts compactions to the age of the database and to its runs. Call it after each write.
+    /// Adapts compactions to the age of the database and to its runs. Call it before they start, and after each write.
     pub(crate) fn steer_compaction(&self) -> Result<()> {
         match self {
             #[cfg(feature = "rocksdb")]

@@ -237,7 +237,6 @@ impl RocksDatabase {
 
     /// Starts the compactions of an operator that was opened without them, and sets what they write.
     pub(crate) fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
-        self.steer_compaction()?;
         let blocks = format!("{{block_size={PLAIN_BLOCK_BYTES}}}");
         let mut settings = vec![("disable_auto_compactions", "false")];
         if layout == Layout::Plain {

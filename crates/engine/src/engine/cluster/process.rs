@@ -63,9 +63,7 @@ impl Process {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
         // Each task locks its own directory. But the group could give a task to a second process here, and either would then fail.
         let is_locked = storage.count > 1 && storage.only.is_none();
-        let lock = is_locked
-            .then(|| Ok::<_, Error>(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?))
-            .transpose()?;
+        let lock = if is_locked { Some(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?) } else { None };
         storage.tasks.create(application, storage.count)?;
         let log = storage.tasks.members(application)?;
         let version = storage.member.program_version.clone().map_or_else(version_of_executable, Ok)?;
