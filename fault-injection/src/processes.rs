@@ -129,7 +129,7 @@ impl Processes {
         Ok(processes)
     }
 
-    /// Deletes the directory at every kill from now on, unless the fault needs it.
+    /// Deletes the directory at every kill from now on, except those before and after a [`MachineFault`].
     pub fn lose_directories(&mut self) {
         self.loses_directories = true;
     }

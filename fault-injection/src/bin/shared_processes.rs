@@ -30,7 +30,7 @@ struct Arguments {
     /// Also inflict the faults of machines and of the broker: disks, power, clocks, memory, named points, lost and repeated requests.
     #[arg(long)]
     all_faults: bool,
-    /// Delete the directory at every kill, unless the fault needs it.
+    /// Delete the directory at every kill, except those before and after a fault of a machine.
     #[arg(long)]
     lose_directories: bool,
     /// Before the events, measure this often how long tasks pause after a kill and after a graceful stop.
