@@ -3,12 +3,14 @@
 //! since. Files that an earlier snapshot contains are neither read nor added again.
 
 use crate::database::Database;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::files;
 use crate::freeze::ChangeFile;
 use crate::live::LiveDirectory;
 use crate::options::StoreOptions;
-use crate::snapshot::{Manifest, OperatorRecord, Retention, Snapshot, SnapshotFile, SnapshotStore, checksum_file};
+use crate::snapshot::{
+    Manifest, OperatorRecord, Retention, Snapshot, SnapshotFile, SnapshotStore, checksum_file, refuse_bad,
+};
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -150,14 +152,6 @@ impl Checkpoints {
             Files::Linked(directory) => (self.add_linked(&directory, snapshots, &mut added)?, Some(directory)),
             Files::Changed { before, changes } => (add_changes(before, changes, batch, snapshots, &mut added)?, None),
         };
-        for (bad, reason) in snapshots.bad()? {
-            if named.iter().any(|file| file.name == bad) {
-                return Err(Error::corrupt(format!(
-                    "batch {batch} is not checkpointed: file {bad} of the state is marked bad ({reason}). \
-                     Restart: an older snapshot without it will be used"
-                )));
-            }
-        }
         let manifest = Manifest {
             batch,
             shards: options.shards,
@@ -166,6 +160,7 @@ impl Checkpoints {
             files: named,
             meta,
         };
+        refuse_bad(&manifest, &snapshots.bad()?)?;
         let encoded = manifest.encode()?;
         snapshots.publish(batch, &encoded)?;
         added.late.iter().try_for_each(|(name, path)| snapshots.put(name, path))?;
@@ -183,7 +178,7 @@ impl Checkpoints {
         self.newest = Some(Newest { files, increments, operators });
         self.retention.all_named(was_tidy);
         self.retention.published(&manifest, linked.is_none());
-        let oldest_batch = self.retention.apply(snapshots, batch, options.retained_snapshots)?;
+        let oldest_batch = self.retention.apply(snapshots, &manifest, options.retained_snapshots)?;
         Ok(SnapshotInfo {
             batch,
             incremental: linked.is_none(),

@@ -5,11 +5,14 @@ mod common;
 use common::*;
 use millpond_connector::codec;
 use millpond_state::{
-    CHANGES_LIMIT, Error, OperatorSpec, Snapshot, SnapshotInfo, SnapshotStore, StateBackend, StateReader, StateStore,
-    StoreOptions, StoredValue,
+    CHANGES_LIMIT, Error, ErrorKind, LocalSnapshotStore, Manifest, OperatorSpec, Result, Snapshot, SnapshotInfo,
+    SnapshotStore, StateBackend, StateReader, StateStore, StoreOptions, StoredValue,
 };
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
 
 impl Pond {
     fn save(&self, store: &StateStore, batch: u64) -> SnapshotInfo {
@@ -219,4 +222,68 @@ fn a_copy_of_an_incremental_snapshot_is_whole() {
     newest.copy_to(&*other.snapshots, &other.directory.path().join("scratch"), Vec::new()).unwrap();
     let (_store, copied) = other.open_with::<u64>("counts");
     assert_eq!(all(&copied), all(&counts));
+}
+
+/// Marks the first table file of each snapshot as bad while its manifest is published, as a verification may.
+struct FindsDamage(Arc<LocalSnapshotStore>);
+
+impl SnapshotStore for FindsDamage {
+    fn publish(&self, batch: u64, manifest: &[u8]) -> Result<()> {
+        let files = Manifest::decode(manifest)?.files;
+        self.mark_bad(&files.iter().find(|file| file.is_table()).unwrap().name, "a test")?;
+        self.0.publish(batch, manifest)
+    }
+    fn put(&self, name: &str, from: &Path) -> Result<()> {
+        self.0.put(name, from)
+    }
+    fn fetch(&self, name: &str, to: &Path, may_link: bool) -> Result<()> {
+        self.0.fetch(name, to, may_link)
+    }
+    fn read(&self, name: &str) -> Result<Box<dyn Read + Send>> {
+        self.0.read(name)
+    }
+    fn size(&self, name: &str) -> Result<Option<u64>> {
+        self.0.size(name)
+    }
+    fn files(&self) -> Result<Vec<String>> {
+        self.0.files()
+    }
+    fn delete(&self, name: &str) -> Result<()> {
+        self.0.delete(name)
+    }
+    fn batches(&self) -> Result<Vec<u64>> {
+        self.0.batches()
+    }
+    fn manifest(&self, batch: u64) -> Result<Vec<u8>> {
+        self.0.manifest(batch)
+    }
+    fn withdraw(&self, batch: u64) -> Result<()> {
+        self.0.withdraw(batch)
+    }
+    fn mark_bad(&self, name: &str, reason: &str) -> Result<()> {
+        self.0.mark_bad(name, reason)
+    }
+    fn bad(&self) -> Result<Vec<(String, String)>> {
+        self.0.bad()
+    }
+}
+
+#[test]
+fn h22_damage_that_is_found_during_a_checkpoint_fails_it_and_deletes_nothing() {
+    let pond = Pond::small();
+    let (store, counts) = pond.open_with::<u64>("counts");
+    put(&store, &counts, &[("a", Some(1))]);
+    pond.save(&store, 1);
+    let before = pond.snapshots.files().unwrap();
+
+    put(&store, &counts, &[("b", Some(2))]);
+    let outcome = store.checkpoint_changes(freeze(&store, 2), &FindsDamage(pond.snapshots.clone()), Vec::new());
+    let after = pond.snapshots.files().unwrap();
+    assert!(before.iter().all(|name| after.contains(name)), "{before:?} became {after:?}");
+    let error = outcome.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Corrupt);
+    let refusal = Snapshot::newest(pond.snapshots.clone()).unwrap_err();
+    for said in [error.to_string(), refusal.to_string()] {
+        assert!(said.contains(&pond.snapshots.bad().unwrap()[0].0) && said.contains("marked bad"), "{said}");
+    }
 }

@@ -13,8 +13,8 @@ mod retain;
 pub use local::LocalSnapshotStore;
 pub use manifest::{Manifest, OperatorRecord, SnapshotFile};
 pub use memory::MemorySnapshotStore;
-pub(crate) use retain::Retention;
 pub use retain::collect_garbage;
+pub(crate) use retain::{Retention, refuse_bad};
 
 use crate::error::{Error, ErrorKind, Result};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! Manifests are deleted before files. A crash in between leaves unreferenced files, which the next start deletes.
 
 use super::{Manifest, SnapshotStore, check};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Limits the number of stored snapshots. Caches its checks, because the cost of a checkpoint must not depend on the
@@ -46,8 +46,13 @@ impl Retention {
     ///
     /// Deletes newer snapshots, which remain after a fallback to an older one, unusable ones, incremental ones except
     /// `newest`, and all but the newest `keep` full ones. Then deletes the files that no remaining manifest lists.
-    pub(crate) fn apply(&mut self, store: &dyn SnapshotStore, newest: u64, keep: usize) -> Result<u64> {
-        let bad: BTreeSet<String> = store.bad()?.into_iter().map(|(name, _)| name).collect();
+    ///
+    /// Fails and deletes nothing if `newest` has become unusable. The next snapshot would rely on its files, and without any
+    /// manifest the store would look new.
+    pub(crate) fn apply(&mut self, store: &dyn SnapshotStore, newest: &Manifest, keep: usize) -> Result<u64> {
+        let bad = store.bad()?;
+        refuse_bad(newest, &bad)?;
+        let (newest, bad): (u64, BTreeSet<String>) = (newest.batch, bad.into_iter().map(|(name, _)| name).collect());
         let (mut kept, mut oldest, mut unknown) = (0, newest, false);
         for batch in store.batches()?.into_iter().rev() {
             let stays = if batch > newest {
@@ -106,6 +111,18 @@ impl Retention {
             }
             Err(error) => Err(error),
         }
+    }
+}
+
+/// Fails if a new snapshot has one of the files that are marked bad.
+pub(crate) fn refuse_bad(manifest: &Manifest, bad: &[(String, String)]) -> Result<()> {
+    match bad.iter().find(|(name, _)| manifest.files.iter().any(|file| file.name == *name)) {
+        None => Ok(()),
+        Some((name, reason)) => Err(Error::corrupt(format!(
+            "batch {} is not checkpointed: file {name} of the state is marked bad ({reason}). \
+             Restart: an older snapshot without it will be used",
+            manifest.batch
+        ))),
     }
 }
 
