@@ -183,6 +183,12 @@ impl<'a> MessageView<'a> {
         self.value
     }
 
+    /// Returns the size of key, value and headers.
+    #[inline]
+    pub(crate) fn content_bytes(self) -> u64 {
+        (self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len) + self.headers.len()) as u64
+    }
+
     /// Returns milliseconds since the epoch, if the message has a timestamp.
     pub(crate) fn timestamp_ms(self) -> Option<i64> {
         Some(self.entry.timestamp_ms).filter(|time| *time >= 0)

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use millpond_connector::batch::{BatchContent, BatchInput, BatchSource};
+use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::{DataLoss, Decode, Raw, SourcePartition};
 use millpond_connector::{Error, ErrorKind, Result};
 
@@ -150,7 +151,7 @@ impl<D: Decode> BatchSource for KafkaRanges<D> {
                 keyed_tasks: None,
                 key,
                 records: range.until - range.from,
-                content: Content::AtBroker { replayer: Arc::clone(&replayer), wanted },
+                content: Content::AtBroker { replayer: Arc::clone(&replayer), wanted, replayed: Replayed::unlimited() },
                 decoder: Arc::clone(&source.decoder),
                 on_malformed: options.on_malformed,
                 metrics: Arc::clone(&source.metrics),

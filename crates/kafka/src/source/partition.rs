@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millpond_connector::log::BlockLog;
+use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::{
     BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, RecordDetails, RecordRef,
     SourceOutput, SourcePartition,
@@ -13,7 +14,7 @@ use millpond_connector::{Error, Result};
 use super::content::{StoredRecord, decode_records, wrong_count};
 use super::keyed::misplaced;
 use super::metrics::KafkaSourceMetrics;
-use super::queues::{Held, Key};
+use super::queues::{DECODED_BYTES, Held, Key};
 use super::replay::{Replayer, Wanted};
 use crate::messages::MessageView;
 use crate::position::partition_name;
@@ -27,7 +28,7 @@ pub(crate) enum Content {
     /// In log blocks.
     Logged { log: BlockLog, blocks: Vec<BlockId> },
     /// On the broker.
-    AtBroker { replayer: Arc<Replayer>, wanted: Wanted },
+    AtBroker { replayer: Arc<Replayer>, wanted: Wanted, replayed: Replayed },
     /// Fed by a test.
     Fed(Vec<FedRecord>),
 }
@@ -75,8 +76,12 @@ impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
                     return Err(wrong_count(found, self.records).context(format!("{topic}/{partition}")));
                 }
             }
-            Content::AtBroker { replayer, wanted } => {
-                let found = replayer.read(wanted, |message| decoding.message(message))?;
+            Content::AtBroker { replayer, wanted, replayed } => {
+                let mut count = replayed.counter();
+                let found = replayer.read(wanted, |message| {
+                    count(message.content_bytes() + DECODED_BYTES);
+                    decoding.message(message)
+                })?;
                 // Only with `DataLoss::Skip`.
                 let missing = wanted.records.get().map_or(0, |records| records.saturating_sub(found));
                 if missing > 0 {

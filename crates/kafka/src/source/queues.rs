@@ -11,7 +11,7 @@ use crate::position::{Next, Position, TopicId, partition_name};
 
 /// What a batch takes for a record in addition to its content. Unless the budget counts it, a batch of small records takes several
 /// times the budget.
-const DECODED_BYTES: u64 = 96;
+pub(super) const DECODED_BYTES: u64 = 96;
 
 /// Topic and partition number. The partitions of a batch are sorted by this key.
 pub(crate) type Key = (Arc<str>, i32);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::partitioned::limits::Limits;
 use millpond_connector::source::partitioned::ranges::{PlannedRange, decode_ranges, with_ranges};
+use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::partitioned::shared::BACKLOG_PATIENCE;
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceEvents, SourceStart};
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
@@ -110,7 +111,7 @@ impl Running {
 
     /// Returns every partition of the plan, whether it was at its end, and the current location of its records.
     pub(super) fn read(&mut self, plan: &Plan) -> Result<Vec<(Key, u64, bool, Content)>> {
-        let mut blocks = plan.blocks.iter().copied();
+        let (mut blocks, replayed) = (plan.blocks.iter().copied(), Replayed::within(self.blocks.budget()));
         let mut parts = Vec::with_capacity(plan.positions.len());
         let partitions = with_ranges(decode_all(&plan.positions)?, decode_ranges(&plan.read)?)?;
         for ((topic, partition, position), range) in partitions {
@@ -120,7 +121,7 @@ impl Running {
                 continue;
             };
             let of_range = blocks.by_ref().take(range.blocks as usize).collect();
-            let content = self.content(&key, position, &range, of_range)?;
+            let content = self.content(&key, position, &range, of_range, &replayed)?;
             parts.push((key, range.records, is_at_end, content));
         }
         Ok(parts)
@@ -132,6 +133,7 @@ impl Running {
         position: Position,
         range: &PlannedRange,
         blocks: Vec<BlockId>,
+        replayed: &Replayed,
     ) -> Result<Content> {
         if let Some(held) = self.batches.take(key, range) {
             return Ok(Content::Held(held));
@@ -142,7 +144,7 @@ impl Running {
         }
         let PlannedRange { start, end, records, .. } = *range;
         let wanted = Wanted::new(key.clone(), position, start, end, records);
-        Ok(Content::AtBroker { replayer: self.replayer()?, wanted })
+        Ok(Content::AtBroker { replayer: self.replayer()?, wanted, replayed: replayed.clone() })
     }
 
     fn replayer(&mut self) -> Result<Arc<Replayer>> {

@@ -120,18 +120,20 @@ pub(super) fn retry<R>(
     }
 }
 
+/// Returns the memory that a record takes.
+pub(super) fn record_bytes(record: &OwnedRecord) -> u64 {
+    let of = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+    let headers: usize = record.headers.iter().map(|(name, value)| 48 + name.len() + of(value)).sum();
+    (size_of::<OwnedRecord>() + record.topic.len() + of(&record.key) + of(&record.value) + headers) as u64
+}
+
 impl Buffer for Vec<OwnedRecord> {
     fn records(&self) -> usize {
         self.len()
     }
 
     fn bytes(&self) -> u64 {
-        let of = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let size = |record: &OwnedRecord| {
-            let headers: usize = record.headers.iter().map(|(name, value)| 48 + name.len() + of(value)).sum();
-            size_of::<OwnedRecord>() + record.topic.len() + of(&record.key) + of(&record.value) + headers
-        };
-        self.iter().map(size).sum::<usize>() as u64
+        self.iter().map(record_bytes).sum()
     }
 
     fn last_offset(&self) -> Option<i64> {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use super::PartitionedLog;
+use super::connection::record_bytes;
 use super::queues::Held;
 use super::ranges::PlannedRange;
 use super::replay::Replayer;
+use super::replayed::Replayed;
 use crate::error::Result;
 use crate::source::{Chunks, Decode, FedRecord, OnMalformed, OwnedRecord, RecordRef, SourceOutput, SourcePartition};
 
@@ -16,7 +18,7 @@ pub(super) enum Content<L> {
     /// In memory, as fetched.
     Held(Held<Vec<OwnedRecord>>),
     /// In the log.
-    InLog(Arc<Replayer<L>>, PlannedRange),
+    InLog(Arc<Replayer<L>>, PlannedRange, Replayed),
     /// Fed by a test.
     Fed(Vec<FedRecord>),
 }
@@ -53,8 +55,12 @@ impl<L: PartitionedLog, D: Decode> SourcePartition<D::Item> for Partition<L, D> 
                     }
                 }
             }
-            Content::InLog(replayer, range) => {
-                replayer.read(&self.name, range, |record| self.decode(record, &mut chunks))?;
+            Content::InLog(replayer, range, replayed) => {
+                let mut count = replayed.counter();
+                replayer.read(&self.name, range, |record| {
+                    count(record_bytes(record));
+                    self.decode(record, &mut chunks)
+                })?;
             }
             Content::Fed(records) => {
                 for (record, offset) in records.iter().zip(0..) {

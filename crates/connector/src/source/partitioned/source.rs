@@ -15,8 +15,9 @@ use super::limits::PartitionLimits;
 use super::partition::{Content, Partition};
 use super::position::{End, InDoubt, decode, stored};
 use super::queues::PartitionQueue;
-use super::ranges::{decode_ranges, with_ranges};
+use super::ranges::{PlannedRange, decode_ranges, with_ranges};
 use super::replay::Replayer;
+use super::replayed::Replayed;
 use super::shared::{BACKLOG_PATIENCE, LiveBatches};
 use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::guard;
@@ -307,10 +308,11 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<D::Item>>>> {
         let running = self.running.as_mut().ok_or_else(not_started)?;
+        let replayed = Replayed::within(&running.budget);
         let partition = |(position, range): (&PartitionPosition, _)| -> Result<Arc<dyn SourcePartition<D::Item>>> {
             let PartitionPosition { partition, position } = position;
             let (name, is_at_end) = (Arc::from(&**partition), decode(position)?.1 == End::Reached);
-            let (records, content) = running.content(&name, range);
+            let (records, content) = running.content(&name, range, &replayed);
             let (decoder, on_malformed) = (Arc::clone(&self.decoder), self.options.on_malformed);
             Ok(Arc::new(Partition { name, is_at_end, records, content, decoder, on_malformed }))
         };
@@ -432,11 +434,11 @@ impl<L: PartitionedLog> Running<L> {
     }
 
     /// Returns the current location of a partition's records, and their number.
-    fn content(&mut self, name: &Arc<str>, range: Option<super::ranges::PlannedRange>) -> (u64, Content<L>) {
+    fn content(&mut self, name: &Arc<str>, range: Option<PlannedRange>, replayed: &Replayed) -> (u64, Content<L>) {
         let Some(range) = range else { return (0, Content::Empty) };
         let content = match self.batches.take(name, &range) {
             Some(held) => Content::Held(held),
-            None => Content::InLog(Arc::clone(&self.replayer), range.clone()),
+            None => Content::InLog(Arc::clone(&self.replayer), range.clone(), replayed.clone()),
         };
         (range.records, content)
     }

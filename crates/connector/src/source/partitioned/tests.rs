@@ -332,6 +332,33 @@ fn the_fetcher_stays_within_the_budget_and_gives_it_back() {
 }
 
 #[test]
+fn a_batch_that_was_planned_under_a_larger_limit_is_read_again_with_a_warning() {
+    for (records, warnings) in [(5, 0), (15, 1)] {
+        let log = TestLog::default();
+        for partition in ["a", "b"] {
+            log.append(partition, (0..records).map(|_| "x".repeat(100_000)));
+        }
+        let mut started = Started::new(log.source(), None);
+        started.budget.set_limit(1 << 30);
+        let deadline = Instant::now() + LIMIT;
+        while started.budget.used_bytes() < 2 * records * 100_000 {
+            assert!(Instant::now() < deadline, "not everything is fetched");
+            std::thread::yield_now();
+        }
+        let plan = started.plan().unwrap();
+        assert_eq!(plan.records, 2 * records);
+
+        let mut again = Started::new(log.source(), Some(plan.positions.clone()));
+        let said = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(Mutex::new(said.reopen().unwrap())).finish();
+        let values = tracing::subscriber::with_default(subscriber, || again.read(&plan)).unwrap();
+        assert_eq!(values.len() as u64, plan.records);
+        let said = std::fs::read_to_string(said.path()).unwrap();
+        assert_eq!(said.matches("was planned under a larger limit").count(), warnings, "{said}");
+    }
+}
+
+#[test]
 fn a_malformed_record_is_named_or_skipped() {
     let log = TestLog::default();
     log.append("a", ["one", "malformed", "three"]);
