@@ -11,6 +11,9 @@ use millpond::prelude::*;
 use millpond::source::channel;
 use serde::{Deserialize, Serialize};
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Rows that the pipeline makes of each input record, so that the source costs nothing.
 const ROWS: u64 = 10_000;
 /// Maximum number of input records that wait to be computed.

@@ -10,6 +10,9 @@ use clap::Parser;
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Counts clicks by the country of their user, over a window, from a stream and a file of users")]
 struct Options {

@@ -7,6 +7,9 @@ use clap::Parser;
 use millpond::prelude::*;
 use millpond::receivers::FlumeSource;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Counts the words of the last minute, from Flume to HDFS, exactly once from the log on")]
 struct Options {

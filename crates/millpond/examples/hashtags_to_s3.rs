@@ -7,6 +7,9 @@ use millpond::prelude::*;
 use millpond::receivers::HttpSource;
 use serde::Deserialize;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Counts hashtags, from an HTTP stream to S3")]
 struct Options {

@@ -8,6 +8,9 @@ use millpond::prelude::*;
 use millpond::receivers::KinesisSource;
 use serde::Deserialize;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Sums orders by shop, from Kinesis to Postgres, exactly once")]
 struct Options {

@@ -10,6 +10,9 @@ use clap::Parser;
 use millpond::prelude::*;
 use millpond::source::SocketSource;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Counts the words that a TCP server sends, into files, exactly once")]
 struct Options {

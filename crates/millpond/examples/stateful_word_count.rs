@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use clap::Parser;
 use millpond::prelude::*;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Counts the words of the text files in a directory, into files, exactly once")]
 struct Options {

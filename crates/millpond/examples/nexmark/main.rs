@@ -11,6 +11,9 @@ use std::time::Instant;
 use clap::Parser;
 use run::Input;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Parser)]
 #[command(about = "Runs a query of the Nexmark benchmark over generated events")]
 struct Options {
