@@ -40,6 +40,10 @@ const MAX_MISSED_PLANS_AHEAD: usize = 2;
 /// Maximum number of computed batches waiting for a shared commit.
 const MAX_SHARING_BATCHES: usize = 16;
 
+/// A batch is long if it takes this, and half an interval. The next one does not start before it can be frozen, or a crash would cost
+/// both. Short batches never wait for a checkpoint, because their latency matters more.
+const LONG_BATCH_MS: u64 = 500;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Computes the plans of another process, without output.
@@ -90,6 +94,8 @@ pub(crate) struct Machine {
     full: BatchTime,
     /// How long the batches since the last freeze were computed.
     unsaved_ms: u64,
+    /// Whether the newest batch was long, and is not frozen yet.
+    was_long: bool,
     over_limit: bool,
     now_ms: u64,
     /// Attempts at the first batch after C.
@@ -123,6 +129,7 @@ impl Machine {
             frozen: None,
             full: snapshot,
             unsaved_ms: 0,
+            was_long: false,
             over_limit: false,
             now_ms: 0,
             attempts: 0,
@@ -206,6 +213,8 @@ impl Machine {
             Event::Computed { batch, took_ms, over_limit } => {
                 self.computing = None;
                 self.unsaved_ms += took_ms;
+                let Schedule { interval_ms, unsaved_limit_ms, .. } = self.schedule;
+                self.was_long = took_ms >= LONG_BATCH_MS.max(interval_ms / 2).max(unsaved_limit_ms);
                 self.computed = batch;
                 self.over_limit = over_limit;
                 if batch > self.committed && self.phase != Phase::Following {
@@ -329,7 +338,7 @@ impl Machine {
             && let Some(frozen) = self.freeze_now()
         {
             self.frozen = Some(frozen);
-            self.unsaved_ms = 0;
+            (self.unsaved_ms, self.was_long) = (0, false);
             self.freezing = true;
             commands.push(Command::Freeze { batch: frozen.batch });
         }
@@ -354,7 +363,7 @@ impl Machine {
 
     /// Returns the next batch to compute, if one can start now.
     fn compute_now(&self) -> Option<BatchTime> {
-        let hold = self.over_limit && self.frozen.is_some();
+        let hold = (self.over_limit || self.was_long) && self.frozen.is_some();
         let may_wait = if self.schedule.shares_commits { MAX_SHARING_BATCHES } else { 1 };
         if self.computing.is_some() || self.freezing || hold || self.uncommitted.len() > may_wait {
             return None;
@@ -370,8 +379,9 @@ impl Machine {
         if batch == self.snapshot {
             return None;
         }
-        let Schedule { zero, checkpoint_interval_ms, unsaved_limit_ms, .. } = self.schedule;
-        let intervals = |time: BatchTime| time.as_ms().saturating_sub(zero.as_ms()) / checkpoint_interval_ms;
+        let Schedule { zero, checkpoint_interval_ms, checkpoint_lead_ms, unsaved_limit_ms, .. } = self.schedule;
+        let since_ms = |time: BatchTime| time.as_ms().saturating_sub(zero.as_ms()).saturating_add(checkpoint_lead_ms);
+        let intervals = |time: BatchTime| since_ms(time) / checkpoint_interval_ms;
         let last = self.compute_now().is_none() && self.nothing_left();
         let full = last || intervals(batch) > intervals(self.full);
         let is_drained = self.phase == (Phase::Draining { drained: true });
@@ -460,7 +470,7 @@ impl Machine {
         self.freezing = false;
         self.frozen = None;
         self.full = snapshot;
-        self.unsaved_ms = 0;
+        (self.unsaved_ms, self.was_long) = (0, false);
         self.over_limit = false;
     }
 }

@@ -105,6 +105,12 @@ impl Settings {
         self.checkpoint_interval.map_or(10_000_u64.div_ceil(interval) * interval, |chosen| chosen.as_millis() as u64)
     }
 
+    /// Returns how much earlier than task 0 this task makes its full checkpoints.
+    pub(crate) fn checkpoint_lead_ms(&self) -> u64 {
+        let Some(TaskStorage { task, .. }) = &self.cluster else { return 0 };
+        self.checkpoint_interval_ms() / u64::from(task.count) * u64::from(task.number)
+    }
+
     /// Returns the timeout; default 10 batch intervals, at least 10 s.
     pub(crate) fn graceful_stop_timeout(&self) -> Duration {
         self.graceful_stop_timeout.unwrap_or_else(|| (10 * self.batch_interval).max(Duration::from_secs(10)))

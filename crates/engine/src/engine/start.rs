@@ -86,6 +86,7 @@ impl Opened {
             zero: manifest.zero,
             interval_ms: settings.interval_ms(),
             checkpoint_interval_ms: settings.checkpoint_interval_ms(),
+            checkpoint_lead_ms: settings.checkpoint_lead_ms(),
             unsaved_limit_ms: u64::try_from(settings.unsaved_limit.as_millis()).unwrap_or(u64::MAX),
             max_attempts: settings.task_attempts,
             max_recoveries: settings.recovery_attempts,

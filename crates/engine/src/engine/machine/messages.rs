@@ -9,6 +9,8 @@ pub(crate) struct Schedule {
     pub(crate) interval_ms: u64,
     /// A multiple of the interval.
     pub(crate) checkpoint_interval_ms: u64,
+    /// How much earlier all full checkpoints are. The tasks of a cluster differ in it, or all would write and upload at once.
+    pub(crate) checkpoint_lead_ms: u64,
     /// How long batches may have been computed since the last freeze before the next one.
     pub(crate) unsaved_limit_ms: u64,
     /// Maximum number of attempts per batch, including recoveries, before it fails permanently.

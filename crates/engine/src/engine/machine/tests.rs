@@ -11,6 +11,7 @@ fn schedule(checkpoint_every: u64) -> Schedule {
         zero: T(0),
         interval_ms: 1000,
         checkpoint_interval_ms: checkpoint_every * 1000,
+        checkpoint_lead_ms: 0,
         unsaved_limit_ms: 100,
         max_attempts: 4,
         max_recoveries: 3,
@@ -150,6 +151,29 @@ fn over_the_memory_limit_batches_wait_until_state_is_written() {
     assert_eq!(machine.handle(Event::Committed { batch: T(1000) }), [write]);
     let written = machine.handle(Event::Written { batch: T(1000) });
     assert_eq!(written, [Command::Compute { batch: T(2000) }]);
+}
+
+#[test]
+fn only_after_a_long_batch_the_next_one_waits_for_the_checkpoint_before() {
+    for (took_ms, waits) in [(499, false), (500, true)] {
+        let mut machine = machine(1);
+        machine.handle(Event::Tick(3000));
+        let events = [planned(1000), planned(2000), planned(3000), computed(1000), Event::Frozen { batch: T(1000) }];
+        events.into_iter().chain([Event::Committed { batch: T(1000) }]).for_each(|event| drop(machine.handle(event)));
+        let commands = machine.handle(Event::Computed { batch: T(2000), took_ms, over_limit: false });
+        assert_eq!(commands.contains(&Command::Compute { batch: T(3000) }), !waits);
+        if waits {
+            assert_eq!(machine.handle(Event::Written { batch: T(1000) }), [Command::Freeze { batch: T(2000) }]);
+            assert_eq!(machine.handle(Event::Frozen { batch: T(2000) }), [Command::Compute { batch: T(3000) }]);
+        }
+    }
+}
+
+#[test]
+fn a_lead_moves_the_full_checkpoints() {
+    let mut machine = Machine::new(Schedule { checkpoint_lead_ms: 9000, ..schedule(10) }, T(0), T(0), []);
+    machine.handle(planned(1000));
+    assert!(machine.handle(computed(1000)).contains(&Command::Freeze { batch: T(1000) }));
 }
 
 #[test]
