@@ -16,6 +16,8 @@ const REST_MS: u64 = 1_000;
 const LONGEST_PAUSE_MS: u64 = 60_000;
 /// Time in which a task is not followed after that has failed. Other pauses are forgotten after it.
 const MEMORY_MS: u64 = 300_000;
+/// Time after the loss of a process in which no new copies start. Their fetches would slow down the takeovers.
+const TAKEOVER_MS: u64 = 1_500;
 /// Number of times that a follower starts again before that.
 const FOLLOW_RETRIES: u32 = 5;
 
@@ -46,6 +48,10 @@ pub(super) enum End {
 pub(super) struct Placement {
     policy: Policy,
     tasks: BTreeMap<u32, Task>,
+    /// Number of other processes that stay, at the last decision.
+    members: usize,
+    /// When new copies may start.
+    copy_from_ms: u64,
     /// When a process that leaves stops waiting for successors.
     pub(super) leave_by_ms: Option<u64>,
 }
@@ -102,6 +108,10 @@ impl Placement {
 
     /// Returns the tasks that have a new goal. `me` is the state of this process.
     pub(super) fn next(&mut self, me: &Heartbeat, roster: &Roster, now_ms: u64) -> Vec<(u32, Goal)> {
+        let members = roster.peers().filter(|(_, peer)| !peer.is_leaving).count();
+        if std::mem::replace(&mut self.members, members) > members {
+            self.copy_from_ms = now_ms + TAKEOVER_MS;
+        }
         let mut changes = Vec::new();
         for number in 0..me.task_count {
             let mut task = self.tasks.get(&number).copied().unwrap_or_default();
@@ -166,6 +176,9 @@ impl Placement {
             } else {
                 warmest
             });
+        }
+        if task.goal.is_none() && now_ms < self.copy_from_ms {
+            return None;
         }
         let own = case.affinity(&case.roster.me);
         let rank = case.members().filter(|(id, member)| !member.owns(number) && case.affinity(id) > own).count();

@@ -265,7 +265,11 @@ impl Process {
             && (&me.assigned, me.is_leaving) == (&sent.assigned, sent.is_leaving);
         if !is_same || Instant::now() >= *due {
             self.shared.links.log.append(&self.key, serde_json::to_vec(me).ok().as_deref(), Duration::ZERO);
-            self.sent = (me.clone(), Instant::now() + Duration::from_millis(me.timeout_ms / HEARTBEATS));
+            let interval_ms = me.timeout_ms / HEARTBEATS;
+            // Only its own heartbeats tell this process that the time of another one is up.
+            let is_urgent = self.shared.lock().roster.expects_death_within(2 * interval_ms);
+            let interval_ms = if is_urgent { interval_ms / 4 } else { interval_ms };
+            self.sent = (me.clone(), Instant::now() + Duration::from_millis(interval_ms));
         }
     }
 

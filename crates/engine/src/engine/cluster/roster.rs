@@ -101,6 +101,12 @@ impl Roster {
         self.all().filter(|(id, _, is_alive)| *is_alive && *id != self.me).map(|(id, heartbeat, _)| (id, heartbeat))
     }
 
+    /// Returns whether another process will count as dead unless it is heard within this time.
+    pub(super) fn expects_death_within(&self, time_ms: u64) -> bool {
+        let soon = self.now_ms..self.now_ms + time_ms;
+        self.members.iter().any(|(id, seen)| *id != self.me && soon.contains(&seen.alive_until_ms))
+    }
+
     /// Returns the other living process that owns a task, or is taking it over.
     pub(super) fn owner(&self, task: u32) -> Option<&Heartbeat> {
         let is_current = |peer: &&Heartbeat| peer.owns(task) && [0, self.epoch(task)].contains(&peer.epoch(task));

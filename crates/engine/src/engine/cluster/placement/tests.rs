@@ -208,6 +208,18 @@ fn copies_take_over_before_the_group_notices_a_death() {
 }
 
 #[test]
+fn lost_copies_are_replaced_only_after_the_takeovers() {
+    let mut world = World::settled(4, 1, 0);
+    let threads = |world: &World| world.processes[1..].iter().map(|process| process.threads.len()).sum::<usize>();
+    let before = threads(&world);
+    world.kill(0);
+    world.run(1_500);
+    assert_eq!(threads(&world), before);
+    world.run(1_500);
+    assert_eq!(threads(&world), 2 * TASKS as usize);
+}
+
+#[test]
 fn cl2_a_task_that_is_taken_again_and_again_is_retaken_less_and_less_often() {
     let mut world = World::settled(2, 1, 0);
     let mut away_s = Vec::new();
