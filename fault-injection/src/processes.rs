@@ -2,6 +2,7 @@
 //! every result exactly once.
 
 mod broker;
+mod deployment;
 mod events;
 mod machine;
 mod network;
@@ -35,6 +36,8 @@ struct Member {
     /// When it starts again.
     returns: Option<Instant>,
     starts: u32,
+    /// The graph of its newest process.
+    graph_version: u32,
     network: Option<Network>,
     ailment: Option<Ailment>,
 }
@@ -51,9 +54,12 @@ impl Member {
 /// The processes of an application, with its input and output.
 pub struct Processes {
     broker: &'static KafkaBroker,
+    store: Option<&'static S3Server>,
     place: tempfile::TempDir,
     setup: Setup,
     members: Vec<Member>,
+    /// Number of members that there have been.
+    machines: usize,
     producer: Producer,
     dice: Dice,
     report: Report,
@@ -84,7 +90,7 @@ impl Processes {
     /// If a process cannot be started.
     pub fn start_with(
         broker: &'static KafkaBroker,
-        store: Option<&S3Server>,
+        store: Option<&'static S3Server>,
         processes: usize,
         tasks: u32,
         copies: (usize, usize),
@@ -104,32 +110,26 @@ impl Processes {
             setup.second_output = format!("s3://{}/checkpoints", store.create_bucket()?);
             setup.client = store.settings().map(|(key, value)| (key.to_owned(), value)).into();
         }
-        let member = |number| {
-            let disk = place.path().join(format!("disk-{number}"));
-            std::fs::create_dir(&disk)?;
-            let directory = disk.join(format!("machine-{number}"));
-            let network = store.map(|store| Network::to(&setup.brokers, store)).transpose()?;
-            Ok(Member { directory, process: None, returns: None, starts: 0, network, ailment: None })
-        };
-        let members = (0..processes).map(member).collect::<Result<_>>()?;
         let producer = Producer::new(broker.bootstrap_servers())?;
         let (dice, report) = (Dice::new(seed), Report::default());
-        let mut processes = Processes {
+        let mut all = Processes {
             broker,
+            store,
             place,
             setup,
-            members,
+            members: Vec::new(),
+            machines: 0,
             producer,
             dice,
             report,
             has_poison: false,
             loses_directories: false,
         };
-        (0..processes.members.len()).try_for_each(|at| processes.launch(at))?;
-        Ok(processes)
+        (0..processes).try_for_each(|_| all.add_member())?;
+        Ok(all)
     }
 
-    /// Deletes the directory at every kill from now on, except those before and after a [`MachineFault`].
+    /// Deletes the directory at every kill from now on, except after a loss of power, which is about what the directory keeps.
     pub fn lose_directories(&mut self) {
         self.loses_directories = true;
     }
@@ -137,10 +137,26 @@ impl Processes {
     /// Returns the settings and the log file for another process of a member.
     fn next_start(&mut self, at: usize) -> (Setup, PathBuf) {
         let member = &mut self.members[at];
-        member.starts += 1;
+        (member.starts, member.graph_version) = (member.starts + 1, self.setup.graph_version);
         let mut setup = Setup { directory: member.directory.clone(), ..self.setup.clone() };
         member.network.iter().for_each(|network| network.apply(&mut setup));
-        (setup, self.place.path().join(format!("machine-{at}.{}.log", member.starts)))
+        let name = member.directory.file_name().unwrap_or_default().display();
+        (setup, self.place.path().join(format!("{name}.{}.log", member.starts)))
+    }
+
+    /// Kills the process of a member, if it is still alive.
+    fn kill(&mut self, at: usize, loses_directory: bool) -> Result<()> {
+        let member = &mut self.members[at];
+        if let Some(mut process) = member.process.take() {
+            let ended = process.ends_within(Duration::ZERO)?;
+            self.report.kills += u64::from(matches!(ended, None | Some(Ended::Killed)));
+            process.kill()?;
+        }
+        // It may have been killed before it made the directory.
+        if loses_directory && member.directory.exists() {
+            std::fs::remove_dir_all(&member.directory)?;
+        }
+        Ok(())
     }
 
     fn launch(&mut self, at: usize) -> Result<()> {
@@ -195,20 +211,28 @@ impl Processes {
 
     /// Returns the number of processes that were killed so far.
     pub fn kills(&self) -> u64 {
-        self.report.kills()
+        self.report.kills
     }
 
     fn is_possible(&self, event: Event, at: usize) -> bool {
         let lasting: BTreeSet<Event> = self.members.iter().flat_map(Member::lasting).collect();
         let member = &self.members[at];
         // A graceful stop without its servers ends with an error, as it should.
-        let needs_servers =
-            matches!(event, Event::Replaced | Event::Upgraded | Event::SecondInstance | Event::Machine(_));
+        let needs_servers = matches!(
+            event,
+            Event::Replaced
+                | Event::Upgraded
+                | Event::Changed
+                | Event::Removed
+                | Event::SecondInstance
+                | Event::Machine(_)
+        );
         let is_hindered = needs_servers && member.lasting().next().is_some();
         // One that is away, paused or ailing has enough.
         member.returns.is_none()
             && member.ailment.is_none()
             && !is_hindered
+            && self.has_room_for(event)
             && (lasting.len() < KINDS || lasting.contains(&event))
     }
 
@@ -277,35 +301,6 @@ impl Processes {
         Ok(Duration::from_millis(longest_ms.unsigned_abs()))
     }
 
-    /// Writes a line that aborts every process, and starts them again until its task is parked. Then deploys a corrected program.
-    /// Returns the status in between, and the number of aborted processes.
-    ///
-    /// # Errors
-    /// If no task is parked while all others run.
-    pub fn poison(&mut self) -> Result<(ClusterStatus, u32)> {
-        self.settle()?;
-        self.producer.produce(&self.setup.input, [Outgoing::value("poison")])?;
-        self.has_poison = true;
-        let mut aborted = 0;
-        let parked = wait_until(PATIENCE, "a parked task", || {
-            let status = self.status()?;
-            for at in 0..self.members.len() {
-                let Some(process) = &mut self.members[at].process else { continue };
-                if process.ends_within(Duration::from_millis(500))?.is_some() {
-                    aborted += 1;
-                    self.launch(at)?;
-                }
-            }
-            let mut waiting = status.tasks.iter().filter(|task| task.owner.is_none()).peekable();
-            let is_parked = waiting.peek().is_some() && waiting.all(|task| task.parked.is_some());
-            Ok(is_parked.then_some(status))
-        });
-        let status = parked.map_err(|finding| finding.at(self.said()))?;
-        self.setup.poison = Poison::None;
-        (0..self.members.len()).try_for_each(|at| self.happen(Event::Upgraded, at))?;
-        Ok((status, aborted))
-    }
-
     /// Lets one thing happen to a process.
     ///
     /// # Errors
@@ -319,26 +314,19 @@ impl Processes {
                     process.terminate()?;
                     process.ends_within(Duration::from_millis(self.dice.below(500)))?;
                 }
-                process.kill()?;
-                member.process = None;
-                // It may have been killed before it made the directory.
-                if (event == Event::MachineLost || self.loses_directories) && member.directory.exists() {
-                    std::fs::remove_dir_all(&member.directory)?;
-                }
+                self.kill(at, event == Event::MachineLost || self.loses_directories)?;
                 if event == Event::Away {
-                    member.returns = Some(Instant::now() + Duration::from_millis(self.dice.below(12_000)));
+                    self.members[at].returns = Some(Instant::now() + Duration::from_millis(self.dice.below(12_000)));
                     return Ok(());
                 }
             }
-            Event::Replaced | Event::Upgraded => {
-                self.setup.program_version += u32::from(event == Event::Upgraded);
-                process.wait_ready(PATIENCE)?;
-                process.terminate()?;
-                match process.wait(PATIENCE)? {
-                    Ended::Well => {}
-                    ended => return Err(Finding::new(format!("the process {ended}: {}", process.said()))),
-                }
+            Event::Replaced | Event::Upgraded | Event::Changed => {
+                self.setup.program_version += u32::from(event != Event::Replaced);
+                self.setup.graph_version += u32::from(event == Event::Changed);
+                self.stop(at)?;
             }
+            Event::Added => return self.add_member(),
+            Event::Removed => return self.stop(at).map(|()| drop(self.members.remove(at))),
             Event::Paused => {
                 process.freeze()?;
                 member.returns = Some(Instant::now() + PAUSE);
@@ -354,16 +342,9 @@ impl Processes {
                 networks.for_each(|network| network.cut(event, OUTAGE.1));
                 return Ok(());
             }
-            Event::SecondInstance => {
-                process.wait_ready(PATIENCE)?;
-                let (setup, log) = self.next_start(at);
-                let mut second = Process::start(&setup, "", &log)?;
-                second.wait(PATIENCE)?;
-                let is_refused = second.said().contains("is in use");
-                return if is_refused { Ok(()) } else { Err(Finding::new(second.said())) };
-            }
+            Event::SecondInstance => return self.start_second(at),
             Event::Machine(fault) => {
-                process.kill()?;
+                self.kill(at, self.loses_directories)?;
                 let (setup, log) = self.next_start(at);
                 let (ailment, process) = Ailment::start(fault, setup, &log, &mut self.dice)?;
                 (self.members[at].ailment, self.members[at].process) = (Some(ailment), Some(process));
@@ -379,10 +360,17 @@ impl Processes {
         for at in 0..self.members.len() {
             let member = &mut self.members[at];
             if let (Some(ailment), Some(process)) = (&mut member.ailment, &mut member.process) {
-                match ailment.look(process, &mut self.dice)? {
+                let (fault, course) = (ailment.fault, ailment.look(process, &mut self.dice));
+                let course = course.or_else(|finding| self.expect_outdated(at, finding).map(|()| Course::Over))?;
+                let member = &mut self.members[at];
+                match course {
                     Course::Lasts => {}
                     Course::Frozen => (member.ailment, member.returns) = (None, Some(Instant::now() + PAUSE)),
-                    Course::Over => self.launch(at)?,
+                    Course::Over | Course::AtThePoint => {
+                        self.report.points += u64::from(matches!(course, Course::AtThePoint));
+                        self.kill(at, self.loses_directories && fault != MachineFault::PowerLost)?;
+                        self.launch(at)?;
+                    }
                 }
                 continue;
             }
@@ -395,7 +383,9 @@ impl Processes {
                 }
                 Some(process) if member.returns.is_none() => {
                     if let Some(ended) = process.ends_within(Duration::ZERO)? {
-                        return Err(Finding::new(format!("process {at} {ended}: {}", process.said())));
+                        let finding = Finding::new(format!("process {at} {ended}: {}", process.said()));
+                        self.expect_outdated(at, finding)?;
+                        self.launch(at)?;
                     }
                 }
                 _ => {}
@@ -431,16 +421,7 @@ impl Processes {
             );
             return Err(Finding::new(what).at(self.said()));
         }
-        for process in self.members.iter_mut().flat_map(|member| &mut member.process) {
-            process.wait_ready(PATIENCE)?;
-            process.terminate()?;
-        }
-        for process in self.members.iter_mut().flat_map(|member| &mut member.process) {
-            let ended = process.wait(PATIENCE)?;
-            if ended != Ended::Well {
-                return Err(Finding::new(format!("a process {ended}: {}", process.said())));
-            }
-        }
+        self.stop_all()?;
         let shuffle = format!("{}.by-word", self.setup.application);
         self.report.left = read_committed(self.broker.bootstrap_servers(), &shuffle)?.len();
         Ok(self.report)

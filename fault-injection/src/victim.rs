@@ -83,6 +83,8 @@ pub struct Setup {
     pub copies: (usize, usize),
     /// Processes of different versions do not follow each other.
     pub program_version: u32,
+    /// From 1 on, [`Pipeline::KafkaTasks`] has an operator with state that no other version has.
+    pub graph_version: u32,
     /// Whether changes are saved between full checkpoints.
     pub saves_changes: bool,
     /// Memory of the context. `None` for the default.
@@ -198,6 +200,7 @@ impl Setup {
             tasks: 4,
             copies: (0, 0),
             program_version: 0,
+            graph_version: 0,
             saves_changes: true,
             memory_bytes: None,
             names: BTreeMap::new(),
@@ -246,6 +249,11 @@ pub fn run_if_asked() {
     }
 }
 
+/// Returns the name of the operator that only this [`Setup::graph_version`] has.
+pub(crate) fn operator_of_version(version: u32) -> String {
+    format!("newest-{version}")
+}
+
 fn run(setup: &Setup) -> millpond::Result<()> {
     millpond::failpoints::arm_from_env()?;
     if let Some(target) = &setup.savepoint_to {
@@ -282,6 +290,9 @@ fn run(setup: &Setup) -> millpond::Result<()> {
             .standbys(setup.copies.1)
             .program_version(setup.program_version.to_string());
         let cluster = cluster.member_address(setup.directory.file_name().unwrap_or_default().to_string_lossy());
+        // All processes of the old version can be dead at once, and leave batches to compute again.
+        builder = if setup.graph_version > 0 { builder.accept_changed_program() } else { builder };
+        builder = (1..setup.graph_version).fold(builder, |builder, old| builder.removed(operator_of_version(old)));
         let described = setup.clone();
         let context = builder.cluster(cluster).open(move |graph| pipelines::describe(&described, graph).map(drop))?;
         return context.run_until_signal_with(|_| eprintln!("ready"));

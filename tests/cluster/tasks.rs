@@ -30,6 +30,19 @@ fn processes_that_are_killed_paused_and_replaced_lose_and_double_nothing() {
 }
 
 #[test]
+fn cl14_an_old_program_refuses_a_task_that_has_state_of_a_new_operator() {
+    let mut processes = Processes::start(KafkaBroker::shared(), 2, 2, (0, 0), 1).expect("they start");
+    processes.settle().expect("the tasks run");
+    processes.happen(Event::Changed, 0).expect("it stops gracefully");
+    processes.settle().expect("the new program gets a task");
+    processes.calm(Duration::from_secs(2)).expect("both work");
+    processes.happen(Event::Removed, 0).expect("it stops gracefully");
+    // The old process is replaced with a new one when it has ended.
+    let report = processes.finish().expect("every result once");
+    assert_eq!(report.refusals, 1, "{report}");
+}
+
+#[test]
 fn a_second_process_in_the_same_directory_is_refused_and_disturbs_nothing() {
     let mut processes = Processes::start(KafkaBroker::shared(), 1, 2, (0, 0), 1).expect("it starts");
     processes.happen(Event::SecondInstance, 0).expect("the directory is in use");

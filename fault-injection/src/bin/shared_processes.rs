@@ -28,9 +28,10 @@ struct Arguments {
     #[arg(long)]
     network: bool,
     /// Also inflict the faults of machines and of the broker: disks, power, clocks, memory, named points, lost and repeated requests.
+    /// Also change the graph of the program, and add and remove members.
     #[arg(long)]
     all_faults: bool,
-    /// Delete the directory at every kill, except those before and after a fault of a machine.
+    /// Delete the directory at every kill, except after a loss of power.
     #[arg(long)]
     lose_directories: bool,
     /// Before the events, measure this often how long tasks pause after a kill and after a graceful stop.

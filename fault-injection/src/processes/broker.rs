@@ -50,6 +50,7 @@ impl Processes {
                     _ => {}
                 }
                 self.calm(SECOND / 2)?;
+                self.report.requests += u64::from(proxy.has_caught());
                 broker.kill()?;
                 proxy.calm();
                 broker.restart()?;
@@ -81,6 +82,7 @@ impl Processes {
             BrokerFault::Repeated => proxy.repeat(*self.dice.one_of(&[Request::Produce, Request::Offsets])),
         }
         self.calm(time)?;
+        self.report.requests += u64::from(proxy.has_caught());
         proxy.deliver()?;
         proxy.calm();
         Ok(())

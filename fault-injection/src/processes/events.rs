@@ -19,6 +19,13 @@ pub enum Event {
     Replaced,
     /// The same, and the new process has another version of the program.
     Upgraded,
+    /// The same, and the new program has another operator with state instead of its last one. The other processes get it at their
+    /// next start.
+    Changed,
+    /// A process starts on a new machine.
+    Added,
+    /// SIGTERM, and the machine never returns.
+    Removed,
     /// SIGSTOP for longer than its session. Others take its tasks over, and it finds out.
     Paused,
     /// SIGKILL, and no new process for a while.
@@ -64,7 +71,13 @@ pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool) -> Event {
     }
     let mut events = [&EVENTS[..], if has_network { &NETWORK_EVENTS } else { &[] }].concat();
     if has_all {
-        events.extend([Event::KilledWhileStopping, Event::SecondInstance]);
+        events.extend([
+            Event::KilledWhileStopping,
+            Event::SecondInstance,
+            Event::Changed,
+            Event::Added,
+            Event::Removed,
+        ]);
         events.extend(MachineFault::ALL.map(Event::Machine).into_iter().chain(BrokerFault::ALL.map(Event::Broker)));
     }
     *dice.one_of(&events)
@@ -75,6 +88,14 @@ pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool) -> Event {
 pub struct Report {
     /// Number of events of each kind.
     pub events: BTreeMap<Event, u64>,
+    /// Number of processes that ended by SIGKILL.
+    pub kills: u64,
+    /// How many of them had reached their named point.
+    pub points: u64,
+    /// Number of requests or responses that the proxy held back, lost or repeated.
+    pub requests: u64,
+    /// Number of processes that refused a task, because a newer program had added state to it.
+    pub refusals: u64,
     /// Number of lines written.
     pub lines: u64,
     /// Number of results that readers have seen.
@@ -83,25 +104,13 @@ pub struct Report {
     pub left: usize,
 }
 
-impl Report {
-    /// Returns the number of processes that were killed.
-    pub fn kills(&self) -> u64 {
-        use Event::{Away, Killed, Machine, MachineLost};
-        let kills = self.events.iter().filter(|(event, _)| matches!(event, Killed | MachineLost | Away | Machine(_)));
-        kills.map(|(_, count)| count).sum()
-    }
-}
-
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Report { events, kills, points, requests, refusals, lines, results, left } = self;
         write!(
             f,
-            "{} kills, {} lines, {} results, {} shuffled records left: {:?}",
-            self.kills(),
-            self.lines,
-            self.results,
-            self.left,
-            self.events
-        )
+            "{kills} kills, {points} of them at named points, {requests} requests caught, {refusals} old programs refused, "
+        )?;
+        write!(f, "{lines} lines, {results} results, {left} shuffled records left: {events:?}")
     }
 }

@@ -60,7 +60,9 @@ pub(super) enum Course {
     Lasts,
     /// It has frozen itself, and has no other fault.
     Frozen,
-    /// It has ended.
+    /// It has killed itself at its named point.
+    AtThePoint,
+    /// It has ended otherwise.
     Over,
 }
 
@@ -104,7 +106,8 @@ impl Ailment {
             (None, Zombie) if process.wait_frozen(Duration::ZERO).is_ok() => return Ok(Course::Frozen),
             (None, _) if self.since.elapsed() < TIME => return self.begin(process, dice).map(|()| Course::Lasts),
             (None, _) => process.kill()?,
-            (Some(Ended::Killed), KilledAtAPoint) | (Some(_), OutOfMemory) => {}
+            (Some(Ended::Killed), KilledAtAPoint) => return Ok(Course::AtThePoint),
+            (Some(_), OutOfMemory) => {}
             (Some(_), DiskFull) if process.said().contains("No space left on device") => {}
             // A process that is still starting refuses such a clock (CL12).
             (Some(_), ClockJumps) if process.said().contains("Set the clock") => {}
