@@ -11,7 +11,7 @@ use millpond_connector::cluster::{ClusterStorage, MemberSettings};
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 
-use crate::support::{LIMIT, until};
+use crate::support::{Bench, LIMIT, until};
 use crate::tasks::{TASKS, WordCount, await_shares};
 
 /// A process that is only slow must not count as dead here.
@@ -301,4 +301,53 @@ fn a_stop_waits_for_a_task_that_is_slow_to_start() {
     assert_eq!(told.recv_timeout(LIMIT), Ok("asked"));
     running.stop_gracefully().expect("it stops");
     assert_eq!(told.try_recv(), Ok("closed"));
+}
+
+#[test]
+fn cl8_a_copy_is_fetched_again_if_the_owner_has_deleted_its_shuffled_records() {
+    let (bench, mut words) = (Bench::new(), WordCount::new());
+    words.write(2_000);
+    let storage = ClusterStorage { count: 2, ..words.storage.clone() }.of_task("conformance", 0);
+    assert!((0..5).any(|number| storage.task.has_name(&format!("lines-{number}"))), "the task has input");
+    let open = |machine: &str| {
+        let (builder, lines) = (bench.builder().directory(words.directory(machine)), words.lines.clone());
+        builder.checkpoint_interval(seconds(2)).one_task(storage.clone()).open(|graph| {
+            graph
+                .source(
+                    "lines",
+                    PartitionedSource::new("lines", move || Ok(lines.clone())).utf8().max_records_per_partition(40),
+                )
+                .map(|line| (line, 1_u64))
+                .shuffle("by-line")
+                .fold_state("counts", 0, |total, one| total + one)
+                .sink("out", bench.collection.sink());
+            Ok(())
+        })
+    };
+    let one = open("one").and_then(StreamingContext::start).expect("it starts");
+    // The next batch names the checkpoint.
+    let upload = |second: u64| {
+        (0..2).for_each(|_| bench.tick(&one));
+        let is_uploaded =
+            |line: &str| line.starts_with("millpond_uploaded_check") && line.ends_with(&format!(" {second}"));
+        until("an upload", || one.prometheus().lines().any(is_uploaded));
+    };
+    [2, 4].into_iter().for_each(upload);
+    // It has the checkpoint of batch 2, and the plans up to 4.
+    let two = open("two").expect("it opens");
+    [6, 8].into_iter().for_each(upload);
+    until("the deletion of the plans up to batch 4", || {
+        let mut records = 0;
+        let counted = storage.log.read(&mut |_, _| {
+            records += 1;
+            Ok(())
+        });
+        counted.is_ok() && records == 4
+    });
+    one.stop().expect("it stops");
+
+    let continues = |two: StreamingContext| two.start()?.stop_gracefully();
+    let error = continues(two).expect_err("it cannot compute the batches 3 and 4");
+    assert_eq!(error.kind(), ErrorKind::Retry, "{error}");
+    open("two").and_then(continues).expect("it has fetched a newer checkpoint");
 }

@@ -234,7 +234,11 @@ impl TaskLog for MemoryLog {
         input.fetch("", from, usize::MAX, Duration::ZERO)?.into_iter().map(shuffled).try_for_each(visit)
     }
 
-    fn delete_shuffled(&self, _: &str, _: &[PartitionPosition]) -> Result<()> {
+    fn delete_shuffled(&self, name: &str, positions: &[PartitionPosition]) -> Result<()> {
+        let Some(first) = positions.first() else { return Ok(()) };
+        let (next, _) = position::decode(&first.position)?;
+        let mut all = self.all.lock();
+        all.shuffled.entry((name.to_owned(), self.task.number)).or_default().delete_before(next.cast_unsigned());
         Ok(())
     }
 }

@@ -46,6 +46,7 @@ pub(crate) struct Member {
     is_uploaded: bool,
     /// An output has effects that depend on the bounds of uncommitted batches.
     has_effects: bool,
+    pub(super) reads_shuffles: bool,
     pub(super) uploader: Worker<Job>,
     is_uploading: bool,
     /// There is a newer checkpoint than the one that is being uploaded.
@@ -110,6 +111,7 @@ impl Member {
             run: journal.run,
             is_uploaded: !checkpoints.is_empty(),
             has_effects: parts.with_effects.is_some(),
+            reads_shuffles: !parts.inboxes.is_empty(),
             checkpoints,
             recorded: journal.manifest.batch,
             names_newest: None,

@@ -80,6 +80,15 @@ impl Member {
         let newest = history.newest.as_ref().filter(|newest| newest.deployment == journal.manifest.deployment);
         let newest = newest.ok_or_else(|| is_gone(&self.storage))?;
         let mut is_outdated = newest.checkpoints.last().and_then(|name| batch_of(name)) > Some(journal.manifest.batch);
+        // The plans may be complete all the same, because they run ahead of the uploads (CL8).
+        let oldest_kept = newest.checkpoints.iter().rev().take(KEPT).filter_map(|name| batch_of(name)).min();
+        if self.reads_shuffles && oldest_kept > Some(journal.manifest.batch) {
+            let what = format!(
+                "the copy of {} is too old: its last owner may have deleted shuffled records that it needs. It has to be fetched again",
+                self.storage.task
+            );
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
         history.runs.iter().try_for_each(|run| journal.add_run(*run))?;
         for (_, plan) in &history.plans {
             is_outdated |= journal.adopt(plan)?;
