@@ -79,6 +79,15 @@ pub(crate) struct Member {
     program: Program,
 }
 
+/// The results of a run, with one number for each event.
+#[derive(Default)]
+struct Times {
+    /// From a kill until each task of that process has results again.
+    takeover_ms: Vec<u64>,
+    pause_after_end_ms: Vec<u64>,
+    pause_after_start_ms: Vec<u64>,
+}
+
 /// The processes of a run, and their input.
 struct Run<'a> {
     options: &'a Options,
@@ -97,13 +106,13 @@ pub(crate) fn run(options: &Options, place: &Path) -> Result<Report, Failure> {
     let send = |key: u64| input.send(&cluster::key(key), cluster::key(key).as_bytes());
     let (brokers, pauses) = (broker.bootstrap_servers(), Pauses::watch(&broker, tasks)?);
     let mut run = Run { options, brokers, place, pauses, members: BTreeMap::new() };
-    let (sent, pauses_ms) = std::thread::scope(|scope| {
+    let (sent, times) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| input.send_at_rate(options.rate, &is_done, &|n| send(uniform(n, keys))));
-        let pauses_ms = run.fill(keys, &send).and_then(|()| run.measure());
+        let times = run.fill(keys, &send).and_then(|()| run.measure());
         is_done.store(true, Ordering::Relaxed);
-        (writer.join(), pauses_ms)
+        (writer.join(), times)
     });
-    let (ended_ms, joined_ms) = pauses_ms?;
+    let times = times?;
     let records = keys + sent.map_err(|_| "the thread that writes the input panicked")??;
     let counted = || Ok::<_, Failure>(Output::new(&broker)?.counted(keys)?.1);
     let waiting = Instant::now();
@@ -113,8 +122,9 @@ pub(crate) fn run(options: &Options, place: &Path) -> Result<Report, Failure> {
         }
     }
     Ok(Report::new("kafka-moves", records, &Used { wall: began.elapsed(), ..Used::default() }, &[], &[])
-        .with("pause_after_end_ms", ended_ms)
-        .with("pause_after_start_ms", joined_ms))
+        .with("takeover_ms", times.takeover_ms)
+        .with("pause_after_end_ms", times.pause_after_end_ms)
+        .with("pause_after_start_ms", times.pause_after_start_ms))
 }
 
 impl Run<'_> {
@@ -136,17 +146,20 @@ impl Run<'_> {
         self.watch(CALM)
     }
 
-    /// Ends and replaces processes. Returns the pauses in ms after the ends, and after the starts.
-    fn measure(&mut self) -> Result<(Vec<u64>, Vec<u64>), Failure> {
-        let (options, mut ended_ms, mut joined_ms) = (self.options, Vec::new(), Vec::new());
+    /// Ends and replaces processes.
+    fn measure(&mut self) -> Result<Times, Failure> {
+        let (options, mut times) = (self.options, Times::default());
         for event in 0..options.events {
-            let owner = match options.other {
-                // The first processes have got a task each.
-                Some(_) => format!("m{event}"),
-                None => self.status()?.tasks[event % options.program.tasks as usize].owner.clone().unwrap_or_default(),
-            };
+            let mut tasks: Vec<usize> = (0..options.program.tasks as usize).collect();
+            // The first processes of another program have got a task each.
+            let mut owner = format!("m{event}");
+            if options.other.is_none() {
+                let status = self.status()?;
+                owner = status.tasks[event % tasks.len()].owner.clone().unwrap_or_default();
+                tasks.retain(|task| status.tasks[*task].owner.as_ref() == Some(&owner));
+            }
             let mut process = self.members.remove(&owner).ok_or("an unknown process owns a task")?;
-            ended_ms.push(self.longest_pause_ms(|run| {
+            times.pause_after_end_ms.push(self.longest_pause_ms(|run| {
                 if options.graceful {
                     process.close_input();
                 } else {
@@ -154,10 +167,13 @@ impl Run<'_> {
                 }
                 run.until("the end of a process", |_| Ok(process.check().is_err()))
             })?);
+            if !options.graceful {
+                times.takeover_ms.push(self.pauses.back_after(&tasks)?.as_millis() as u64);
+            }
             std::fs::remove_dir_all(self.place.join(&owner))?;
-            joined_ms.push(self.longest_pause_ms(|run| run.start(options.processes + event))?);
+            times.pause_after_start_ms.push(self.longest_pause_ms(|run| run.start(options.processes + event))?);
         }
-        Ok((ended_ms, joined_ms))
+        Ok(times)
     }
 
     fn start(&mut self, number: usize) -> Result<(), Failure> {
@@ -218,6 +234,7 @@ impl Run<'_> {
     /// Returns the longest pause of any task from an event until some time after everything has settled.
     fn longest_pause_ms(&mut self, event: impl FnOnce(&mut Self) -> Result<(), Failure>) -> Result<u64, Failure> {
         self.pauses.take_longest()?;
+        self.pauses.begin_event()?;
         event(self)?;
         self.settle()?;
         self.watch(CALM)?;

@@ -21,6 +21,9 @@ struct Seen {
     newest: Vec<Option<Instant>>,
     /// The longest pause, and its end.
     longest: (Duration, Instant),
+    /// For each task: the longest pause that began at most [`RECENT`] after the newest event, and its end.
+    after_event: Vec<(Duration, Instant)>,
+    event: Instant,
     failure: Option<Failure>,
 }
 
@@ -31,7 +34,9 @@ impl Pauses {
             return Err(format!("the number of tasks must divide the {PARTITIONS} partitions of the output").into());
         }
         let (newest, longest) = (vec![None; tasks as usize], (Duration::ZERO, Instant::now()));
-        let seen = Arc::new(Mutex::new(Seen { keys: HashSet::new(), newest, longest, failure: None }));
+        let (after_event, event) = (vec![longest; tasks as usize], Instant::now());
+        let seen = Seen { keys: HashSet::new(), newest, longest, after_event, event, failure: None };
+        let seen = Arc::new(Mutex::new(seen));
         let (output, wanted) = (Output::new(broker)?, Arc::downgrade(&seen));
         std::thread::spawn(move || {
             while let Some(seen) = wanted.upgrade() {
@@ -40,8 +45,12 @@ impl Pauses {
                 match result {
                     Ok(Some((partition, key))) => {
                         seen.keys.insert(key);
-                        let before = seen.newest[(partition % tasks) as usize].replace(now);
-                        seen.longest = seen.longest.max((now - before.unwrap_or(now), now));
+                        let task = (partition % tasks) as usize;
+                        let before = seen.newest[task].replace(now).unwrap_or(now);
+                        seen.longest = seen.longest.max((now - before, now));
+                        if before < seen.event + RECENT {
+                            seen.after_event[task] = seen.after_event[task].max((now - before, now));
+                        }
                     }
                     Ok(None) => {}
                     Err(failure) => seen.failure = Some(failure),
@@ -64,6 +73,21 @@ impl Pauses {
     /// Returns whether no task is in a pause.
     pub(crate) fn all_have_results(&self) -> Result<bool, Failure> {
         Ok(self.seen()?.newest.iter().all(|newest| newest.is_some_and(|newest| newest.elapsed() < RECENT)))
+    }
+
+    /// Notes that something happens to a process now.
+    pub(crate) fn begin_event(&self) -> Result<(), Failure> {
+        let (mut seen, now) = (self.seen()?, Instant::now());
+        seen.event = now;
+        seen.after_event.fill((Duration::ZERO, now));
+        Ok(())
+    }
+
+    /// Returns the time from the newest event until all these tasks had results again. The first result after the event would not do,
+    /// because it may have been committed before.
+    pub(crate) fn back_after(&self, tasks: &[usize]) -> Result<Duration, Failure> {
+        let seen = self.seen()?;
+        Ok(tasks.iter().map(|task| seen.after_event[*task].1 - seen.event).max().unwrap_or_default())
     }
 
     /// Returns the longest pause that has ended since the last call, and its end.
