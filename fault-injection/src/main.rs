@@ -227,7 +227,9 @@ fn work(shared: &Shared<'_>) -> Result<()> {
         arena.setup_mut().memory_bytes = arguments.memory_mib.map(|mib| mib << 20);
         let recipe = (pipeline == Pipeline::KafkaRandom).then(|| format!(" {:?}", arena.setup().recipe));
         let chaos = arena.chaos().faults(faults).at_random(FAULTS_A_ROUND).seed(seed);
+        // The last process works off most of the backlog, and is built without optimizations.
         let one = chaos
+            .patience(millpond_chaos::LIMIT + Duration::from_millis(lines as u64))
             .stop_after(shared.limit.saturating_sub(began.elapsed()))
             .disk_limit_bytes(DISK_LIMIT_BYTES)
             .progress(|fault, _| bar.set_message(format!("{name}, {fault}")))

@@ -87,7 +87,8 @@ impl Processes {
         let member = &self.members[at];
         let said = member.process.as_ref().map_or_else(String::new, Process::said);
         let mut newer = member.graph_version + 1..=self.setup.graph_version;
-        if !newer.any(|version| said.contains(&format!(".removed(\"{}\")", operator_of_version(version)))) {
+        let error = said.split_once("Error: ").map_or("", |(_, error)| error);
+        if !newer.any(|version| error.contains(&format!("`{}`", operator_of_version(version)))) {
             return Err(finding);
         }
         self.report.refusals += 1;
