@@ -31,6 +31,7 @@ impl Lifecycle {
             Flow::Continue(()) => Lifecycle::Running(driver),
             Flow::Break(failure) => {
                 let failure = failure.map(|error| driver.blame_at_end(error));
+                failure.iter().for_each(|error| driver.verify_after(error));
                 driver.finish(failure);
                 Lifecycle::Over
             }

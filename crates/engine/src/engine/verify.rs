@@ -2,7 +2,7 @@
 //! that the next start does not use it (H22).
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millpond_state::{ErrorKind, LocalSnapshotStore, Snapshot, SnapshotStore};
 
@@ -12,8 +12,19 @@ use super::status::ContextState;
 
 /// Pause between two MiB. The batches have a better use for processors and disk.
 const PAUSE: Duration = Duration::from_millis(2);
+/// Maximum time for which a verification delays the end of a context.
+const LAST_LIMIT: Duration = Duration::from_secs(10);
 
 impl Driver {
+    /// Verifies the checkpoint if damage may be what stops the context. A replay can meet it before the verification in the background
+    /// does. Without a mark, every start would then fail in the same way, although an older checkpoint is sound.
+    pub(super) fn verify_after(&self, failure: &millpond_connector::Error) {
+        if self.settings.verify_in_background && failure.kind() == millpond_connector::ErrorKind::Restore {
+            let (directory, until) = (&self.state.directory, Instant::now() + LAST_LIMIT);
+            verify(&directory.snapshots, &directory.name(), &|| Instant::now() < until);
+        }
+    }
+
     pub(super) fn verify_in_background(&self) {
         if !self.settings.verify_in_background {
             return;
