@@ -111,6 +111,7 @@ pub use key::KeyBytes;
 pub use operator::{Operator, PartitionGuard};
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
+pub use prefetch::prefetch_key;
 pub use reader::StateReader;
 pub use recorded::{Body, Fields, Leaf, Row, StoredValue, Structure, Type};
 pub use schema::Schema;

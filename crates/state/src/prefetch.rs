@@ -1,6 +1,8 @@
 //! Asks the processor to load memory that is needed soon. Such loads overlap, whereas a loop that reads scattered values
 //! waits for one after the other.
 
+use std::any::Any;
+
 /// How many steps ahead a loop prefetches. More would exceed the loads that a core can have under way.
 pub(crate) const AHEAD: usize = 12;
 
@@ -20,6 +22,25 @@ pub(crate) fn prefetch<T: ?Sized>(value: &T) {
     if bytes > align_of_val(value) {
         // The value need not begin where a line does.
         prefetch_line(start.wrapping_add(bytes - 1));
+    }
+}
+
+/// Asks the processor to load the bytes of a `String` or a `Vec<u8>`. Does nothing for keys of other types.
+///
+/// The keys of a batch were allocated long before, by other threads. Call it for some hundred keys before they are read.
+///
+/// ```
+/// let words = ["apple".to_owned(), "pear".to_owned()];
+/// words.iter().for_each(millpond_state::prefetch_key);
+/// assert_eq!(words.concat(), "applepear");
+/// ```
+#[inline(always)]
+pub fn prefetch_key<K: Any>(key: &K) {
+    let key: &dyn Any = key;
+    if let Some(text) = key.downcast_ref::<String>() {
+        prefetch(text.as_bytes());
+    } else if let Some(bytes) = key.downcast_ref::<Vec<u8>>() {
+        prefetch(bytes.as_slice());
     }
 }
 

@@ -3,10 +3,10 @@
 use millpond_connector::codec;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millpond_state::{KeyBlock, PartitionGuard, Slot};
+use millpond_state::{KeyBlock, PartitionGuard, Slot, prefetch_key};
 
 use super::DStream;
-use super::state::{Gathered, KeyedBatch, StagedState, Times};
+use super::state::{Gathered, KeyedBatch, StagedState, Times, find};
 use super::updates::{END, Group, Updated, Updates, Values};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
@@ -295,9 +295,8 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
         for piece in buckets.into_iter().flat_map(Bucket::into_pieces) {
             let mut records = piece.into_iter();
             while !records.as_slice().is_empty() {
-                let mut together = records.as_slice().iter().take(KeyBlock::KEYS);
-                together.try_for_each(|record| block.push(record.hash, &record.key))?;
-                state.slots(&mut block, &mut slots);
+                let rest = records.as_slice();
+                find(&mut state, &rest[..rest.len().min(KeyBlock::KEYS)], &mut block, &mut slots)?;
                 for (slot, Keyed { key, value, .. }) in slots.drain(..).zip(records.by_ref()) {
                     if groups.add(slot) {
                         keys.push(key);
@@ -314,6 +313,8 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
         let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some())
             .then(|| Gathered::new(&self.batch.label, self.batch.env.partitions));
         for (number, chunk) in groups.groups.chunks(room).enumerate() {
+            // The next operator reads them.
+            keys.as_slice().iter().take(chunk.len()).for_each(prefetch_key);
             let updates = Updates {
                 groups: chunk,
                 slots: &groups.slots[number * room..],

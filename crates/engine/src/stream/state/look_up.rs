@@ -1,6 +1,6 @@
 //! Finds the states of many keys at once.
 
-use millpond_state::{KeyBlock, PartitionGuard, Slot, hash};
+use millpond_state::{KeyBlock, PartitionGuard, Slot, hash, prefetch_key};
 
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use millpond_connector::error::Result;
@@ -45,13 +45,15 @@ pub(crate) fn for_each_looked_up<K: Key, V, S: Value>(
 }
 
 /// Appends the slots of the records' keys.
-fn find<K: Key, V, S: Value>(
+#[inline]
+pub(crate) fn find<K: Key, V, S: Value>(
     state: &mut PartitionGuard<S>,
     records: &[Keyed<K, V>],
     block: &mut KeyBlock,
     slots: &mut Vec<Slot>,
 ) -> Result<()> {
     for together in records.chunks(KeyBlock::KEYS) {
+        together.iter().for_each(|record| prefetch_key(&record.key));
         together.iter().try_for_each(|record| block.push(record.hash, &record.key))?;
         state.slots(block, slots);
     }

@@ -26,7 +26,7 @@ use super::DStream;
 pub(crate) use batch::KeyedBatch;
 pub(crate) use initial::GivenStates;
 pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, SchemaStep, TIMED, Timed};
-pub(crate) use look_up::{for_each_looked_up, look_up, look_up_encoded};
+pub(crate) use look_up::{find, for_each_looked_up, look_up, look_up_encoded};
 pub(crate) use reads::{Access, ReadState, Readable, ScanStored, WindowValues};
 pub(crate) use salts::{PartitionKeys, Salts};
 pub(crate) use snapshots::{Gathered, Snapshots};
