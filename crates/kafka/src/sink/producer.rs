@@ -31,6 +31,10 @@ const LOOK_LIMIT: Duration = Duration::from_millis(500);
 /// First and longest time between checks for errors while records wait for their acknowledgements. Each check wakes all threads
 /// of the client.
 const FLUSH: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+/// librdkafka spins during a flush while a partition has more than one request to send, which it does without a flush too. From
+/// this number of records, a flush is therefore short, and a pause follows it.
+const MANY_RECORDS: usize = 100_000;
+const SHORT_FLUSH: Duration = Duration::from_millis(1);
 /// Pause before a call is repeated.
 const REST: Duration = Duration::from_millis(1);
 
@@ -199,7 +203,7 @@ impl TransactionalProducer {
                     if self.now() >= deadline {
                         return Err(Failure::Abort(self.too_slow("the producer's queue is full")));
                     }
-                    self.client.flush(FLUSH.0);
+                    self.flush(FLUSH.0);
                 }
                 Some(code) => {
                     self.check_alive()?;
@@ -231,8 +235,18 @@ impl TransactionalProducer {
             if self.now() >= deadline {
                 return Err(Failure::Abort(self.too_slow("the broker has not acknowledged all records")));
             }
-            self.client.flush(step);
+            self.flush(step);
             step = FLUSH.1.min(4 * step);
+        }
+    }
+
+    /// Sends the waiting records, and waits up to `limit` for their acknowledgements.
+    fn flush(&self, limit: Duration) {
+        if self.client.in_flight() >= MANY_RECORDS {
+            self.client.flush(SHORT_FLUSH);
+            self.cluster.sleep(FLUSH.0 - SHORT_FLUSH);
+        } else {
+            self.client.flush(limit);
         }
     }
 

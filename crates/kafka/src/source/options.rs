@@ -45,8 +45,9 @@ pub(crate) enum Subscription {
 
 /// Smallest and largest limit of a fetch response, in bytes.
 const FETCH_BYTES: (u64, u64) = (1 << 20, 4 << 20);
-/// Limit for one partition in a response, in bytes: librdkafka's default, and the least that many tasks make of it.
-const PARTITION_BYTES: (u32, u32) = (1 << 20, 256 << 10);
+/// Limit for one partition in a response, in bytes, and the least that many tasks make of it. With librdkafka's default of 1 MiB, a
+/// restart parses several batches of small records while it computes its first.
+const PARTITION_BYTES: (u32, u32) = (512 << 10, 256 << 10);
 /// A keyed count spends about a quarter of its CPU time on fetching.
 const CORES_PER_CONSUMER: usize = 4;
 /// Maximum number of consumers, unless the program asks for more.
