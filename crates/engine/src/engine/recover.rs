@@ -184,20 +184,23 @@ impl Driver {
         // A window stores its panes separately, under `name/panes`.
         let of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
         let allowed = |name: &str| self.settings.removed.iter().any(|removed| *removed == of(name));
-        let refuse = |what: String| {
+        let refuse = |name: &str, what: String| {
             Err(Error::configuration(format!(
-                "{what}. Put it back, or say that it was removed on purpose: .removed(name) on the builder"
+                "{what}. Put it back, or say that it was removed on purpose: .removed({name:?}) on the builder"
             )))
         };
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
             if !allowed(&operator.name) {
-                return refuse(format!(
-                    "operator `{}` keeps {} keys in {}, but is not in the program any more",
-                    of(&operator.name),
-                    operator.keys,
-                    self.state.directory.name()
-                ));
+                return refuse(
+                    &of(&operator.name),
+                    format!(
+                        "operator `{}` keeps {} keys in {}, but is not in the program any more",
+                        of(&operator.name),
+                        operator.keys,
+                        self.state.directory.name()
+                    ),
+                );
             }
             store.remove_operator(&operator.name)?;
         }
@@ -207,10 +210,13 @@ impl Driver {
         let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
         let mut removed = manifest.sinks.iter().filter(was_there).filter(is_gone);
         match removed.find(|sink| !allowed(&sink.name)) {
-            Some(sink) if committed > manifest.batch => refuse(format!(
-                "sink `{}` is not in the program any more, and may not have committed up to {committed}",
-                sink.name
-            )),
+            Some(sink) if committed > manifest.batch => refuse(
+                &sink.name,
+                format!(
+                    "sink `{}` is not in the program any more, and may not have committed up to {committed}",
+                    sink.name
+                ),
+            ),
             _ => Ok(()),
         }
     }

@@ -158,6 +158,17 @@ mod tests {
     }
 
     #[test]
+    fn a_death_is_expected_only_until_it_is_known() {
+        let (mut roster, heartbeat) = (Roster::new("me"), Heartbeat { timeout_ms: 500, ..Heartbeat::default() });
+        roster.heard("other", Some(heartbeat.clone()), 1_000);
+        let expected = [1_100, 1_300, 1_400, 1_500, 1_501].map(|time_ms| {
+            roster.heard("me", Some(heartbeat.clone()), time_ms);
+            roster.expects_death_within(200)
+        });
+        assert_eq!(expected, [false, false, true, true, false]);
+    }
+
+    #[test]
     fn after_a_silence_of_all_a_process_has_time_to_return_once() {
         assert!(is_alive_after(&[1_100, 9_000, 9_100]));
         assert!(!is_alive_after(&[1_100, 9_000, 11_000]));
