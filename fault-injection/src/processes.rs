@@ -137,7 +137,7 @@ impl Processes {
     /// Returns the settings and the log file for another process of a member.
     fn next_start(&mut self, at: usize) -> (Setup, PathBuf) {
         let member = &mut self.members[at];
-        (member.starts, member.graph_version) = (member.starts + 1, self.setup.graph_version);
+        member.starts += 1;
         let mut setup = Setup { directory: member.directory.clone(), ..self.setup.clone() };
         member.network.iter().for_each(|network| network.apply(&mut setup));
         let name = member.directory.file_name().unwrap_or_default().display();
@@ -162,7 +162,7 @@ impl Processes {
     fn launch(&mut self, at: usize) -> Result<()> {
         let ((setup, log), member) = (self.next_start(at), &mut self.members[at]);
         member.process = Some(Process::start(&setup, "", &log)?);
-        (member.returns, member.ailment) = (None, None);
+        (member.returns, member.ailment, member.graph_version) = (None, None, setup.graph_version);
         Ok(())
     }
 
@@ -346,6 +346,7 @@ impl Processes {
             Event::Machine(fault) => {
                 self.kill(at, self.loses_directories)?;
                 let (setup, log) = self.next_start(at);
+                self.members[at].graph_version = setup.graph_version;
                 let (ailment, process) = Ailment::start(fault, setup, &log, &mut self.dice)?;
                 (self.members[at].ailment, self.members[at].process) = (Some(ailment), Some(process));
                 return Ok(());

@@ -68,11 +68,9 @@ impl Processes {
         if let Err(finding) = first.wait_ready(PATIENCE) {
             return self.expect_outdated(at, finding).and_then(|()| self.launch(at));
         }
-        let graph_version = self.members[at].graph_version;
         let (setup, log) = self.next_start(at);
-        self.members[at].graph_version = graph_version;
         let mut second = Process::start(&setup, "", &log)?;
-        let ended = second.wait(Duration::from_secs(20));
+        let ended = second.wait(PATIENCE);
         if ended.is_ok() && second.said().contains("is in use") {
             return Ok(());
         }
