@@ -31,7 +31,9 @@ pub(crate) fn prefetch<T: ?Sized>(value: &T) {
 ///
 /// ```
 /// let words = ["apple".to_owned(), "pear".to_owned()];
-/// words.iter().for_each(millpond_state::prefetch_key);
+/// for word in &words {
+///     millpond_state::prefetch_key(word);
+/// }
 /// assert_eq!(words.concat(), "applepear");
 /// ```
 #[inline(always)]
