@@ -88,6 +88,7 @@ mod options;
 mod partition;
 mod prefetch;
 mod publish;
+mod read_ahead;
 mod reader;
 mod recorded;
 mod rows;

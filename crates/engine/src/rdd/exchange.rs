@@ -67,6 +67,11 @@ impl<B: Send + 'static> Exchange<B> {
         self.buckets.len()
     }
 
+    /// Shows each bucket that no reader has taken.
+    pub(crate) fn peek(&self, mut each: impl FnMut(&B)) {
+        (0..self.readers()).for_each(|r| self.lock(r).iter().flatten().for_each(&mut each));
+    }
+
     /// Takes the buckets of partition `r`, in the order of the filling tasks.
     pub(crate) fn take(&self, r: usize, task: &Task) -> Result<Vec<B>> {
         let mut buckets = self.lock(r);

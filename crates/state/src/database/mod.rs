@@ -4,6 +4,8 @@ mod memory;
 #[cfg(feature = "rocksdb")]
 mod merges;
 #[cfg(feature = "rocksdb")]
+mod readers;
+#[cfg(feature = "rocksdb")]
 mod rocks;
 mod table;
 
@@ -96,6 +98,28 @@ impl Database {
             #[cfg(feature = "rocksdb")]
             Database::Rocks(rocks) => rocks.get_sorted(operator, layout, keys, &mut found),
             Database::Memory(memory) => memory.get_sorted(operator, keys, &mut found),
+        }
+    }
+
+    /// Returns whether recent look-ups have waited for the disk.
+    pub(crate) fn is_cold(&self) -> bool {
+        match self {
+            #[cfg(feature = "rocksdb")]
+            Database::Rocks(rocks) => rocks.readers.is_cold(),
+            Database::Memory(_) => false,
+        }
+    }
+
+    /// Brings the values of sorted `keys` into the caches.
+    #[cfg_attr(not(feature = "rocksdb"), expect(unused_variables))]
+    pub(crate) fn read_ahead(&self, operator: &str, layout: Layout, keys: &[&[u8]]) {
+        #[cfg(feature = "rocksdb")]
+        if let Database::Rocks(rocks) = self
+            && keys.len() > 1
+        {
+            rocks.readers.expect_waits();
+            // The read that needs a value reports its error.
+            let _ = rocks.get_sorted(operator, layout, keys, &mut |_, _| Ok(()));
         }
     }
 

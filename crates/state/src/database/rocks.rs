@@ -2,6 +2,7 @@
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
 
 use super::merges::{Merges, STALLING_RUNS, YOUTH};
+use super::readers::Readers;
 use super::{EachRow, Found, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
@@ -43,6 +44,7 @@ pub(crate) struct RocksDatabase {
     /// For table files with [`Layout::Plain`].
     plain_options: Options,
     writes: WriteOptions,
+    pub(super) readers: Readers,
     operators: Mutex<BTreeSet<String>>,
     opened: Instant,
     /// While the database is young: the settings of the operators that it was restored with.
@@ -85,6 +87,7 @@ impl RocksDatabase {
             family_options,
             plain_options,
             writes,
+            readers: Readers::default(),
             operators,
             opened,
             merges,
@@ -127,7 +130,8 @@ impl RocksDatabase {
         let mut options = ReadOptions::default();
         options.fill_cache(layout == Layout::Packed);
         for (chunk, keys) in keys.chunks(CHUNK).enumerate() {
-            let values = self.db.batched_multi_get_cf_opt(&family, keys, true, &options);
+            let values =
+                self.readers.read(keys, |keys| self.db.batched_multi_get_cf_opt(&family, keys, true, &options));
             for (position, value) in values.into_iter().enumerate() {
                 let value = value.map_err(|error| self.error(&format!("read keys of `{operator}`"), error))?;
                 found(chunk * CHUNK + position, value.as_deref())?;

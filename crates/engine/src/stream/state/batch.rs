@@ -1,13 +1,18 @@
 //! One batch of a keyed stateful operator: the parts that all kinds of operators share.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
-use super::{AnyOperator, ComputeOnce, KeyedState, Opened, Readable, Snapshots};
+use millpond_state::KeyBytes;
+
+use super::{AnyOperator, ComputeOnce, Held, KeyedState, Opened, Readable, Snapshots};
 use crate::exec::Task;
 use crate::rdd::{Bucket, Compute, Key, Keyed, KeyedExchange, Rdd, RddEnv, Value, shuffle};
 use crate::stream::{BatchRun, DStream};
 use millpond_connector::error::Result;
+
+/// Maximum number of records of a batch whose states are read ahead. In a larger one, each partition keeps the disk busy.
+const READ_AHEAD_RECORDS: usize = 1024;
 
 /// The records of a partition, by the task that produced them.
 type Records<K, V> = Vec<Bucket<Keyed<K, V>>>;
@@ -22,15 +27,33 @@ pub(crate) struct KeyedBatch<K, V, S: Value> {
     pub(crate) env: Arc<RddEnv>,
     pub(crate) label: Arc<str>,
     computed: Vec<Arc<AtomicBool>>,
+    read_ahead: OnceLock<()>,
 }
 
 impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     /// Starts a partition's task: takes its records and ensures that no other task computes the same state.
     pub(crate) fn begin(&self, partition: usize, task: &Task) -> Result<(ComputeOnce, Records<K, V>)> {
         let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
+        // The other tasks wait here, so all records are still in the exchange.
+        self.read_ahead.get_or_init(|| match &self.opened.held {
+            Held::Plain(operator) => operator.read_ahead(|| self.few_keys()),
+            Held::Timed(operator, _) => operator.read_ahead(|| self.few_keys()),
+        });
         let buckets = self.exchange.take(partition, task)?;
         task.enter(&self.label);
         Ok((once, buckets))
+    }
+
+    /// Returns the keys of all partitions; none if there are more than [`READ_AHEAD_RECORDS`].
+    fn few_keys(&self) -> Vec<KeyBytes> {
+        let (mut records, mut keys) = (0, Vec::new());
+        self.exchange.peek(|bucket| records += bucket.len());
+        if records <= READ_AHEAD_RECORDS {
+            // A key that cannot be encoded fails in its own task.
+            let encoded = |record: &Keyed<K, V>| KeyBytes::encode(&record.key).ok();
+            self.exchange.peek(|bucket| keys.extend(bucket.pieces().flatten().filter_map(encoded)));
+        }
+        keys
     }
 }
 
@@ -62,6 +85,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
                     env: env.clone(),
                     label: name.clone(),
                     computed: (0..env.partitions).map(|_| Arc::default()).collect(),
+                    read_ahead: OnceLock::new(),
                 };
                 Ok(Rdd::new(env, compute(batch, run)?))
             })
