@@ -44,6 +44,9 @@ const MAX_SHARING_BATCHES: usize = 16;
 /// both. Short batches never wait for a checkpoint, because their latency matters more.
 const LONG_BATCH_MS: u64 = 500;
 
+/// If a crash has interrupted so many records, no batch is computed during so many commits. Readers have been waiting for them.
+const URGENT: (u64, u32) = (5000, 3);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Computes the plans of another process, without output.
@@ -96,6 +99,8 @@ pub(crate) struct Machine {
     unsaved_ms: u64,
     /// Whether the newest batch was long, and is not frozen yet.
     was_long: bool,
+    /// How many of the [`URGENT`] commits are still to come.
+    urgent_commits: u32,
     over_limit: bool,
     now_ms: u64,
     /// Attempts at the first batch after C.
@@ -113,6 +118,7 @@ impl Machine {
         plans: impl IntoIterator<Item = Planned>,
     ) -> Self {
         let plans: VecDeque<Planned> = plans.into_iter().collect();
+        let interrupted: u64 = plans.iter().filter(|plan| plan.last > committed).map(|plan| plan.records).sum();
         Machine {
             schedule,
             phase: Phase::Live,
@@ -130,6 +136,7 @@ impl Machine {
             full: snapshot,
             unsaved_ms: 0,
             was_long: false,
+            urgent_commits: if interrupted >= URGENT.0 { URGENT.1 } else { 0 },
             over_limit: false,
             now_ms: 0,
             attempts: 0,
@@ -139,7 +146,7 @@ impl Machine {
 
     /// Follows another process until [`Event::TookOver`].
     pub(crate) fn follow(&mut self) {
-        self.phase = Phase::Following;
+        (self.phase, self.urgent_commits) = (Phase::Following, 0);
     }
 
     /// Returns whether only the changes of the newest planned batch are saved, so that a stop now would end without a full checkpoint.
@@ -234,8 +241,8 @@ impl Machine {
                 self.uncommitted.retain(|&uncommitted| uncommitted > batch);
                 self.committing = self.committing.filter(|&committing| committing > batch);
                 self.commit_what_waits(&mut commands);
-                self.attempts = 0;
-                self.recoveries = 0;
+                self.urgent_commits = self.urgent_commits.saturating_sub(1);
+                (self.attempts, self.recoveries) = (0, 0);
             }
             Event::Written { batch } => {
                 if self.frozen.take().is_some_and(|frozen| frozen.full) {
@@ -365,6 +372,7 @@ impl Machine {
     fn compute_now(&self) -> Option<BatchTime> {
         let hold = (self.over_limit || self.was_long) && self.frozen.is_some();
         let may_wait = if self.schedule.shares_commits { MAX_SHARING_BATCHES } else { 1 };
+        let may_wait = if self.urgent_commits > 0 { 0 } else { may_wait };
         if self.computing.is_some() || self.freezing || hold || self.uncommitted.len() > may_wait {
             return None;
         }

@@ -44,6 +44,19 @@ fn nothing_is_computed_before_its_plan_is_durable() {
 }
 
 #[test]
+fn the_first_commits_after_a_crash_under_load_have_the_processors_to_themselves() {
+    let plans = (1..=5).map(|batch| Planned { first: T(batch * 1000), last: T(batch * 1000), records: 1000 });
+    let mut machine = Machine::new(schedule(10), T(0), T(0), plans);
+    assert_eq!(machine.handle(Event::Tick(0)), [Command::Compute { batch: T(1000) }]);
+    for ms in [1000, 2000, 3000] {
+        assert_eq!(machine.handle(computed(ms)), [Command::Commit { batch: T(ms) }]);
+        assert_eq!(machine.handle(Event::Committed { batch: T(ms) }), [Command::Compute { batch: T(ms + 1000) }]);
+    }
+    let both = [Command::Commit { batch: T(4000) }, Command::Compute { batch: T(5000) }];
+    assert_eq!(machine.handle(computed(4000)), both);
+}
+
+#[test]
 fn a_tick_before_its_time_plans_nothing() {
     let mut machine = machine(10);
     assert_eq!(machine.handle(Event::Tick(999)), []);
