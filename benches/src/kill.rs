@@ -60,8 +60,9 @@ pub(crate) struct Options {
 
 /// Maximum time for a step.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Interval between two looks at the committed offsets.
-const LOOK: Duration = Duration::from_millis(10);
+/// Time until the committed offsets are asked for again: after a commit has appeared, and at the most. Each request takes
+/// processor time from the restart.
+const LOOK: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
 /// Time for the broker to complete a commit of the killed process, which must not count for the next one.
 const LAST_COMMIT: Duration = Duration::from_millis(50);
 
@@ -180,7 +181,11 @@ fn is_moving(error: &KafkaError) -> bool {
 }
 
 /// Reads the offsets that the pipeline has committed.
-struct Progress(BaseConsumer);
+struct Progress {
+    group: BaseConsumer,
+    /// Reads the topic in which the broker keeps offsets, only to learn when they have changed.
+    commits: BaseConsumer,
+}
 
 impl Progress {
     fn new(brokers: &str) -> Result<Self, Failure> {
@@ -189,9 +194,15 @@ impl Progress {
             .set("bootstrap.servers", brokers)
             .set("group.id", format!("{APPLICATION}.millpond"))
             .set("enable.auto.commit", "false");
+        let commits = config.create()?;
         // Offsets of an open transaction are not waited for.
-        config.set("isolation.level", "read_uncommitted");
-        Ok(Progress(config.create()?))
+        let progress = Progress { commits, group: config.set("isolation.level", "read_uncommitted").create()? };
+        // The first request for offsets creates their topic, with one partition.
+        progress.committed()?;
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition_offset("__consumer_offsets", 0, Offset::Beginning)?;
+        progress.commits.assign(&offsets)?;
+        Ok(progress)
     }
 
     /// Returns the number of committed input records.
@@ -202,9 +213,9 @@ impl Progress {
         }
         let started = Instant::now();
         let offsets = loop {
-            match self.0.committed_offsets(partitions.clone(), LIMIT) {
+            match self.group.committed_offsets(partitions.clone(), LIMIT) {
                 // The broker appoints a coordinator when the group is first asked for.
-                Err(error) if is_moving(&error) && started.elapsed() < LIMIT => std::thread::sleep(LOOK),
+                Err(error) if is_moving(&error) && started.elapsed() < LIMIT => std::thread::sleep(LOOK.0),
                 offsets => break offsets?,
             }
         };
@@ -213,13 +224,15 @@ impl Progress {
     }
 
     fn wait_for(&self, records: u64, running: &mut crate::pipeline::Running) -> Result<(), Failure> {
-        let started = Instant::now();
+        let (started, mut wait) = (Instant::now(), LOOK.1);
         while self.committed()? < records {
             running.check()?;
             if started.elapsed() > LIMIT {
                 return Err(format!("{records} records were not committed within {LIMIT:?}").into());
             }
-            std::thread::sleep(LOOK);
+            // The coordinator may answer with the old offsets for a moment.
+            wait = if self.commits.poll(wait).transpose()?.is_some() { LOOK.0 } else { LOOK.1.min(8 * wait) };
+            while self.commits.poll(Duration::ZERO).transpose()?.is_some() {}
         }
         Ok(())
     }
