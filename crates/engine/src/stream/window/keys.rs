@@ -2,7 +2,7 @@
 
 use millpond_connector::codec;
 use millpond_state::hash;
-use millpond_state::{KeyBlock, Partition, Slot};
+use millpond_state::{KeyBlock, Partition, Slot, prefetch_key};
 
 use super::panes::{Pane, Panes};
 use crate::exec::Task;
@@ -21,10 +21,8 @@ pub(super) fn look_up<R, K: Key, S: Value>(
     let mut block = KeyBlock::default();
     slots.reserve(records.len());
     for together in records.chunks(KeyBlock::KEYS) {
-        for record in together {
-            let key = key(record);
-            block.push(hash::hash_of(key)?, key)?;
-        }
+        together.iter().map(&key).for_each(prefetch_key);
+        together.iter().map(&key).try_for_each(|key| block.push(hash::hash_of(key)?, key))?;
         state.slots(&mut block, slots);
     }
     Ok(())
