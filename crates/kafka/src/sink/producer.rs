@@ -240,7 +240,8 @@ impl TransactionalProducer {
         }
     }
 
-    /// Sends the waiting records, and waits up to `limit` for their acknowledgements.
+    /// Sends the waiting records, and waits up to `limit` for their acknowledgements. With [`MANY_RECORDS`], it returns after the
+    /// first time of [`FLUSH`] instead, so that the next flush comes soon.
     fn flush(&self, limit: Duration) {
         if self.client.in_flight() >= MANY_RECORDS {
             self.client.flush(SHORT_FLUSH);
