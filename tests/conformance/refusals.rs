@@ -191,7 +191,7 @@ fn h12_a_changed_program_needs_a_graceful_stop_or_the_operators_word() {
     queue.push(vec![3]);
     queue.push(vec![4]);
     let text = message(start(bench.builder(), 10, "total"));
-    assert!(text.contains("`sum`") && text.contains("1 keys"), "{text}");
+    assert!(text.contains("operator `sum` keeps 1 keys") && text.contains(".removed(\"sum\")"), "{text}");
     let running = start(bench.builder().removed("sum"), 10, "total").expect("it starts");
     bench.tick(&running);
     assert_eq!(bench.outputs::<(u8, i64)>("out", 3)[2], [(0, 30)]);

@@ -184,23 +184,17 @@ impl Driver {
         // A window stores its panes separately, under `name/panes`.
         let of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
         let allowed = |name: &str| self.settings.removed.iter().any(|removed| *removed == of(name));
-        let refuse = |name: &str, what: String| {
+        let refuse = |kind: &str, name: &str, what: String| {
             Err(Error::configuration(format!(
-                "{what}. Put it back, or say that it was removed on purpose: .removed({name:?}) on the builder"
+                "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) on the builder"
             )))
         };
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
             if !allowed(&operator.name) {
-                return refuse(
-                    &of(&operator.name),
-                    format!(
-                        "operator `{}` keeps {} keys in {}, but is not in the program any more",
-                        of(&operator.name),
-                        operator.keys,
-                        self.state.directory.name()
-                    ),
-                );
+                let (keys, directory) = (operator.keys, self.state.directory.name());
+                let what = format!("keeps {keys} keys in {directory}, but is not in the program any more");
+                return refuse("operator", &of(&operator.name), what);
             }
             store.remove_operator(&operator.name)?;
         }
@@ -210,13 +204,10 @@ impl Driver {
         let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
         let mut removed = manifest.sinks.iter().filter(was_there).filter(is_gone);
         match removed.find(|sink| !allowed(&sink.name)) {
-            Some(sink) if committed > manifest.batch => refuse(
-                &sink.name,
-                format!(
-                    "sink `{}` is not in the program any more, and may not have committed up to {committed}",
-                    sink.name
-                ),
-            ),
+            Some(sink) if committed > manifest.batch => {
+                let what = format!("is not in the program any more, and may not have committed up to {committed}");
+                refuse("sink", &sink.name, what)
+            }
             _ => Ok(()),
         }
     }
