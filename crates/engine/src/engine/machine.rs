@@ -44,8 +44,10 @@ const MAX_SHARING_BATCHES: usize = 16;
 /// both. Short batches never wait for a checkpoint, because their latency matters more.
 const LONG_BATCH_MS: u64 = 500;
 
-/// If a crash has interrupted so many records, no batch is computed during so many commits. Readers have been waiting for them.
-const URGENT: (u64, u32) = (5000, 3);
+/// Number of commits after a crash under load during which no batch is computed. Readers have been waiting for them.
+const URGENT_COMMITS: u32 = 3;
+/// A crash was under load if at least this number of records were planned but not committed.
+const UNDER_LOAD_RECORDS: u64 = 5000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -99,7 +101,7 @@ pub(crate) struct Machine {
     unsaved_ms: u64,
     /// Whether the newest batch was long, and is not frozen yet.
     was_long: bool,
-    /// How many of the [`URGENT`] commits are still to come.
+    /// How many of the [`URGENT_COMMITS`] are still to come.
     urgent_commits: u32,
     over_limit: bool,
     now_ms: u64,
@@ -136,7 +138,7 @@ impl Machine {
             full: snapshot,
             unsaved_ms: 0,
             was_long: false,
-            urgent_commits: if interrupted >= URGENT.0 { URGENT.1 } else { 0 },
+            urgent_commits: if interrupted >= UNDER_LOAD_RECORDS { URGENT_COMMITS } else { 0 },
             over_limit: false,
             now_ms: 0,
             attempts: 0,
@@ -371,8 +373,11 @@ impl Machine {
     /// Returns the next batch to compute, if one can start now.
     fn compute_now(&self) -> Option<BatchTime> {
         let hold = (self.over_limit || self.was_long) && self.frozen.is_some();
-        let may_wait = if self.schedule.shares_commits { MAX_SHARING_BATCHES } else { 1 };
-        let may_wait = if self.urgent_commits > 0 { 0 } else { may_wait };
+        let may_wait = match self.urgent_commits {
+            0 if self.schedule.shares_commits => MAX_SHARING_BATCHES,
+            0 => 1,
+            _ => 0,
+        };
         if self.computing.is_some() || self.freezing || hold || self.uncommitted.len() > may_wait {
             return None;
         }
