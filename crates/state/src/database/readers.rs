@@ -13,6 +13,9 @@ const DISK_BYTES_PER_KEY: u64 = 256;
 /// Number of keys that must be found without the disk before a database is no longer cold. It exceeds the keys that are read ahead
 /// for a batch, because their tasks find them in the caches.
 const COLD_KEYS: usize = 4096;
+/// A first look-up of at least this size reads [`PROBED_KEYS`] alone, to see whether it needs threads.
+const MANY_KEYS: usize = 512;
+const PROBED_KEYS: usize = 16;
 
 /// Runs the look-ups of one database.
 pub(super) struct Readers {
@@ -47,11 +50,28 @@ impl Readers {
         if keys.len() < 2 {
             return get(keys);
         }
+        let waits = self.waits.load(Ordering::Relaxed);
+        if waits && !self.is_cold() && keys.len() >= MANY_KEYS {
+            // After a crash, the files are usually in the page cache, and starting the threads would delay the first commit.
+            let (first, others) = keys.split_at(PROBED_KEYS);
+            let mut values = self.read_with(1, first, &get);
+            values.extend(self.read_with(if self.is_cold() { THREADS } else { 1 }, others, &get));
+            return values;
+        }
+        self.read_with(if waits { THREADS } else { 1 }, keys, &get)
+    }
+
+    /// Divides the keys among threads, and notes whether they have used the disk.
+    fn read_with<K: Sync, R: Send>(
+        &self,
+        threads: usize,
+        keys: &[K],
+        get: &(impl Fn(&[K]) -> Vec<R> + Sync),
+    ) -> Vec<R> {
         let measured = |keys| {
             let before = (self.disk_bytes)();
             (get(keys), (self.disk_bytes)().saturating_sub(before))
         };
-        let threads = if self.waits.load(Ordering::Relaxed) { THREADS } else { 1 };
         let (own, others) = keys.split_at(keys.len().div_ceil(threads));
         let (values, bytes) = std::thread::scope(|scope| {
             let spawn = |keys| {
@@ -110,7 +130,7 @@ mod tests {
     #[test]
     fn keys_are_read_at_the_same_time_only_while_the_disk_has_them() {
         let readers = Readers { disk_bytes: || READ_BYTES.get(), ..Readers::default() };
-        read_in(THREADS, &readers, 1000, DISK_BYTES_PER_KEY);
+        read_in(THREADS, &readers, 500, DISK_BYTES_PER_KEY);
         read_in(5, &readers, 5, 16 << 10);
         // A single key says too little.
         read_in(1, &readers, 1, 0);
@@ -121,5 +141,19 @@ mod tests {
         assert!(readers.is_cold());
         read_in(1, &readers, COLD_KEYS as u64, 0);
         assert!(!readers.is_cold());
+    }
+
+    #[test]
+    fn a_large_first_look_up_starts_threads_only_if_its_first_keys_were_on_the_disk() {
+        for (bytes, parts) in [(0, 1), (16 << 10, THREADS)] {
+            let readers = Readers { disk_bytes: || READ_BYTES.get(), ..Readers::default() };
+            let (keys, calls): (Vec<u64>, _) = ((0..1000).collect(), AtomicUsize::new(0));
+            let values = readers.read(&keys, |keys| {
+                calls.fetch_add(1, Ordering::Relaxed);
+                READ_BYTES.set(READ_BYTES.get() + bytes * keys.len() as u64);
+                keys.to_vec()
+            });
+            assert_eq!((values, calls.into_inner()), (keys, 1 + parts));
+        }
     }
 }

@@ -129,6 +129,10 @@ impl RocksDatabase {
         let family = self.family(operator)?;
         let mut options = ReadOptions::default();
         options.fill_cache(layout == Layout::Packed);
+        // By default, RocksDB counts each step in a thread-local. Single keys are also read on the program's threads, which may use that.
+        if keys.len() > 1 {
+            rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::Disable);
+        }
         for (chunk, keys) in keys.chunks(CHUNK).enumerate() {
             let values =
                 self.readers.read(keys, |keys| self.db.batched_multi_get_cf_opt(&family, keys, true, &options));
