@@ -11,6 +11,8 @@ use millpond_connector::{Error, ErrorKind, Result, controls};
 
 /// Number of producers that ask one after the other whether the last transaction has ended, before one waits for it.
 const QUICK_PRODUCERS: usize = 4;
+/// Number of them that connect while a start reads the cursors. The second one usually finds the transaction aborted.
+const SPARE_PRODUCERS: usize = 2;
 /// Time after which no further one asks. librdkafka lets the first one ask again after half a second.
 const QUICK_LIMIT: Duration = Duration::from_millis(250);
 /// Time after which the first one may be about to ask again.
@@ -80,24 +82,37 @@ impl Group {
         state.transaction = Transaction::Unknown;
         state.offsets.forget();
         self.cursors.create(state.replicas.max(1))?;
-        let mut id = self.transactional_id.clone();
-        if controls::broken("break-fence-skipped") {
-            id += &format!("-{}", std::process::id());
-        }
-        let fenced = fence(&*self.clients, self.broker_timeout, &mut || self.new_producer(state, &id))?;
+        let mut spare = std::mem::take(&mut state.spare);
+        let fenced = fence(&*self.clients, self.broker_timeout, &mut || {
+            let mut producer = spare.pop().map_or_else(|| self.new_producer(state), Ok)?;
+            for (topic, placement) in &state.topics {
+                producer.add_topic(topic, *placement)?;
+            }
+            producer.add_topic(self.cursors.topic(), self.cursors.placement())?;
+            Ok(producer)
+        })?;
         state.producer = Some(fenced.map_err(|failure| self.lose(state, failure))?);
         Ok(())
     }
 
-    fn new_producer(&self, state: &State, id: &str) -> Result<TransactionalProducer> {
+    /// Creates the producers of the first fence. They connect in the background, and disturb nobody.
+    pub(super) fn connect_ahead(&self) {
+        let mut state = self.state();
+        // A follower would keep their threads for hours.
+        if state.generation == 0 && state.spare.is_empty() && !self.is_in_cluster {
+            // What fails here fails again in the fence, and is reported then.
+            state.spare = (0..SPARE_PRODUCERS).map_while(|_| self.new_producer(&state).ok()).collect();
+        }
+    }
+
+    fn new_producer(&self, state: &State) -> Result<TransactionalProducer> {
+        let mut id = self.transactional_id.clone();
+        if controls::broken("break-fence-skipped") {
+            id += &format!("-{}", std::process::id());
+        }
         let mut settings = state.settings.for_application(&self.application);
         settings.limit_queue(self.buffer_bytes);
-        let mut producer = TransactionalProducer::new(&self.clients, &self.brokers, id, &settings)?;
-        for (topic, placement) in &state.topics {
-            producer.add_topic(topic, *placement)?;
-        }
-        producer.add_topic(self.cursors.topic(), self.cursors.placement())?;
-        Ok(producer)
+        TransactionalProducer::new(&self.clients, &self.brokers, &id, &settings)
     }
 
     /// Fences the producers of an earlier id.

@@ -51,6 +51,8 @@ pub(super) struct State {
     /// Largest replica count of any output topic.
     pub(super) replicas: usize,
     pub(super) producer: Option<TransactionalProducer>,
+    /// Producers that have fenced nobody yet, and have no topics.
+    pub(super) spare: Vec<TransactionalProducer>,
     /// Number of fences so far. Each one creates a producer.
     pub(super) generation: u64,
     pub(super) transaction: Transaction,
@@ -102,6 +104,7 @@ impl Group {
         if let Some(cursor) = self.state().peeked.remove(sink) {
             return Ok(cursor);
         }
+        self.connect_ahead();
         let mut cursors = self.cursors.peek_cursors()?;
         let mut state = self.state();
         let cursor = cursors.remove(sink);
@@ -300,6 +303,7 @@ impl Group {
     pub(crate) fn close(&self) {
         let mut state = self.state();
         state.producer = None;
+        state.spare.clear();
         state.transaction = Transaction::Unknown;
     }
 

@@ -133,6 +133,7 @@ impl Group {
         // A producer's settings are fixed, so the next fence creates a new one.
         if state.settings != before {
             state.producer = None;
+            state.spare.clear();
         }
         Ok(())
     }

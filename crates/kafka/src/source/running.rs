@@ -82,8 +82,9 @@ impl Running {
             events: start.events.clone(),
             metrics: Arc::clone(metrics),
         };
-        let thread = if options.keep_records_in_log && !first_start {
-            // Everything that recovery reads is in the log, so the start does not wait for a broker.
+        let is_replaying = prefetched.is_some() && start.blocks.budget().is_paused();
+        let thread = if !first_start && (options.keep_records_in_log || is_replaying) {
+            // A replay reads the log, or has a client of its own that checks the cluster and the topics. It need not wait for this one.
             spawn(&start.name, start.events, Arc::clone(&shared), move || Fetcher::connect(task))?
         } else {
             let fetcher = Fetcher::connect(task)?;
