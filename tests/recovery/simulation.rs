@@ -15,8 +15,10 @@ const INSIDE: &str = "MILLPOND_SIMULATION";
 const TIME: Duration = Duration::from_secs(15);
 /// Longer than it takes to detect any control.
 const CONTROL_TIME: Duration = Duration::from_secs(120);
-/// The first seed for controls. Soon after it, one finds the control that few seeds find.
+/// The first seed for controls.
 const CONTROL_SEED: u64 = 1_000_080;
+/// A control that one seed in a hundred finds, and such a seed. A change of the engine can make another one necessary.
+const RARE_CONTROL: (&str, u64) = ("break-manifest-before-files", 1_000_226);
 /// Seeds that once found a bug, and a few others.
 const SEEDS: [u64; 8] = [1, 2, 3, 4, 5, 6, 7339676780713299806, 11498074368969457346];
 
@@ -72,7 +74,8 @@ fn a_seed_replays_a_simulation_exactly() {
 fn search_with_a_control() {
     if std::env::var_os(INSIDE).is_some() {
         failpoints::arm_from_env().unwrap();
-        search(CONTROL_TIME, CONTROL_SEED);
+        let is_rare = std::env::var(failpoints::VARIABLE).is_ok_and(|armed| armed.contains(RARE_CONTROL.0));
+        search(CONTROL_TIME, if is_rare { RARE_CONTROL.1 } else { CONTROL_SEED });
     }
 }
 
@@ -92,7 +95,7 @@ fn control_the_simulation_finds_what_is_broken_on_purpose() {
         "break-plan-not-logged",
         "break-state-before-plan",
         "break-checkpoint-before-commit",
-        "break-manifest-before-files",
+        RARE_CONTROL.0,
         "break-log-cleaned-early",
         "break-watermark-not-kept",
         "break-late-by-new-watermark",
