@@ -25,8 +25,6 @@ const CAUGHT_UP_PLANS: usize = 1;
 const BEHIND_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum time until the thread that reads the task log notices that it can end.
 const TAIL_STEP: Duration = Duration::from_millis(200);
-/// Maximum time that a handover waits for a commit of the owner, if two batch intervals are longer.
-const COMMIT_LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Follower {
     /// Dropping it ends the thread that reads the task log.
@@ -37,15 +35,6 @@ pub(crate) struct Follower {
     committed: BatchTime,
     /// The owner's digests of the batches that are not computed yet.
     digests: BTreeMap<BatchTime, u64>,
-    /// Once the process wants the task: when the follower fences a living owner.
-    fence_at: Option<Instant>,
-}
-
-impl Follower {
-    /// Returns when the wait for a commit of the owner ends.
-    pub(crate) fn due(&self) -> Option<Instant> {
-        self.fence_at
-    }
 }
 
 impl Driver {
@@ -64,7 +53,6 @@ impl Driver {
             caught_up_at: self.clock.now(),
             committed: snapshot,
             digests: BTreeMap::new(),
-            fence_at: None,
         });
         self.start_sources(Vec::new())?;
         self.machine.follow();
@@ -104,7 +92,6 @@ impl Driver {
         self.journal.add_run(record.run)?;
         if let Some(plan) = &record.plan {
             self.journal.adopt(plan)?;
-            follower.fence_at = follower.fence_at.map(|_| self.clock.now());
             follower.committed = follower.committed.max(record.committed);
             if record.digest != 0 && plan.last > self.machine.computed {
                 follower.digests.insert(plan.last, record.digest);
@@ -136,7 +123,7 @@ impl Driver {
             self.state.totals.committed(committed);
             self.handle(Event::Committed { batch: committed })?;
         }
-        if self.settings.resources.control.goal() != Goal::Own || self.awaits_commit() {
+        if self.settings.resources.control.goal() != Goal::Own {
             return stop_on(self.report_distance());
         }
         let committed = stop_on(self.take_over().map_err(|error| self.blame(error)))?;
@@ -144,14 +131,6 @@ impl Driver {
         self.handle(Event::TookOver { committed, plans: self.new_plans() })?;
         self.go_live();
         self.first_tick()
-    }
-
-    /// Returns whether the takeover waits for the next commit of a living owner. Right after it, no transaction has to be aborted, and
-    /// the takeover uses time in which the owner would wait for its next batch.
-    fn awaits_commit(&mut self) -> bool {
-        let Some(follower) = &mut self.follower else { return false };
-        let (now, limit) = (self.clock.now(), self.settings.batch_interval.saturating_mul(2).min(COMMIT_LIMIT));
-        self.settings.resources.control.has_other_owner() && now < *follower.fence_at.get_or_insert(now + limit)
     }
 
     /// Returns the logged plans that the machine does not know.
