@@ -408,7 +408,7 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn is_fetching(&self, request: &PlanRequest) -> bool {
         let limits = self.options.limits.of_batch(request);
-        self.running.as_ref().is_some_and(|running| running.is_fetching(&limits))
+        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
     }
 
     fn status(&self) -> SourceStatus {

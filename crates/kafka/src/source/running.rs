@@ -1,7 +1,6 @@
 //! A started [`KafkaSource`](super::KafkaSource): its fetcher thread, and where the records of live batches are.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -34,8 +33,6 @@ pub(super) struct Running {
     batches: LiveBatches,
     pub(super) replayer: Option<Arc<Replayer>>,
     prefetched: Option<Prefetched>,
-    /// Disconnects when the fetcher has found its partitions, or has failed to.
-    connecting: Option<Receiver<()>>,
     /// Remaining time that missed batches may wait for their records.
     patience: Duration,
 }
@@ -59,7 +56,6 @@ impl Running {
             batches: LiveBatches::default(),
             replayer: None,
             prefetched: None,
-            connecting: None,
             patience: BACKLOG_PATIENCE,
         }
     }
@@ -89,14 +85,6 @@ impl Running {
         let thread = if options.keep_records_in_log && !first_start {
             // Everything that recovery reads is in the log, so the start does not wait for a broker.
             spawn(&start.name, start.events, Arc::clone(&shared), move || Fetcher::connect(task))?
-        } else if prefetched.is_some() && start.blocks.budget().is_paused() {
-            // The replay has a client of its own, which checks the cluster and the topics. Only new plans need this one.
-            let (unconnected, connecting) = channel();
-            running.connecting = Some(connecting);
-            spawn(&start.name, start.events, Arc::clone(&shared), move || {
-                let _until_it_returns = unconnected;
-                Fetcher::connect(task)
-            })?
         } else {
             let fetcher = Fetcher::connect(task)?;
             spawn(&start.name, start.events, Arc::clone(&shared), move || Ok(fetcher))?
@@ -105,19 +93,7 @@ impl Running {
         Ok(running)
     }
 
-    /// Waits up to `broker_timeout` for each request of the connection. An earlier plan would take a backlog for no input.
-    fn await_connection(&mut self) {
-        let _ = self.connecting.take().map(|connecting| connecting.recv());
-    }
-
-    /// See [`Shared::is_fetching`].
-    pub(super) fn is_fetching(&self, limits: &Limits) -> bool {
-        let is_connecting = self.connecting.iter().any(|connecting| connecting.try_recv() == Err(TryRecvError::Empty));
-        self.shared.is_fetching(limits) || is_connecting
-    }
-
     pub(super) fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
-        self.await_connection();
         let mut limits = self.options.limits.of_batch(request);
         let mut queues = self.shared.queues();
         limits.leave_room(self.blocks.budget(), &queues);
@@ -130,7 +106,6 @@ impl Running {
 
     /// See [`Shared::has_backlog`].
     pub(super) fn has_backlog(&mut self, limits: &Limits) -> bool {
-        self.await_connection();
         self.shared.has_backlog(limits, self.blocks.budget(), &mut self.patience)
     }
 
