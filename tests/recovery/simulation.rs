@@ -20,7 +20,7 @@ const CONTROL_SEED: u64 = 1_000_080;
 /// A control that one seed in a hundred finds, and such a seed. A change of the engine can make another one necessary.
 const RARE_CONTROL: (&str, u64) = ("break-manifest-before-files", 1_000_226);
 /// Seeds that once found a bug, and a few others.
-const SEEDS: [u64; 8] = [1, 2, 3, 4, 5, 6, 7339676780713299806, 11498074368969457346];
+const SEEDS: [u64; 9] = [1, 2, 3, 4, 5, 6, 3280419785579333347, 7339676780713299806, 11498074368969457346];
 
 /// Runs a test in a separate process with failpoints armed. Returns `None` in that process.
 fn outside(test: &str, failpoints: &str) -> Option<Output> {

@@ -160,7 +160,9 @@ impl World {
         let is_there = |name: &Name| now.sources.iter().any(|(source, _)| source == name);
         let gone = places.into_iter().filter(|name| !is_there(name));
         let (given_up, left_out): (BTreeSet<Name>, BTreeSet<Name>) = gone.partition(|name| now.removed.contains(name));
-        self.left_out = left_out;
+        // Before the first plan, the directory has no position by which it could remember a source.
+        let is_untouched = self.zero_ms == Some(snapshot_ms) && planned_ms == snapshot_ms;
+        self.left_out = if is_untouched { BTreeSet::new() } else { left_out };
         let gave_up_source = !given_up.is_empty();
         if given_up.iter().any(|name| PUSHED.contains(name)) {
             let (acknowledged, _) = self.producers.outcomes();
