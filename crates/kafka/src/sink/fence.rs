@@ -95,7 +95,7 @@ impl Group {
         Ok(())
     }
 
-    /// Creates the producers of the first fence. They connect in the background, and disturb nobody.
+    /// Creates the producers of the first fence. They connect in the background, and do not affect a running process.
     pub(super) fn connect_ahead(&self) {
         let mut state = self.state();
         // A follower would keep their threads for hours.

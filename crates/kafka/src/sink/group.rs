@@ -51,7 +51,7 @@ pub(super) struct State {
     /// Largest replica count of any output topic.
     pub(super) replicas: usize,
     pub(super) producer: Option<TransactionalProducer>,
-    /// Producers that have fenced nobody yet, and have no topics.
+    /// Producers for the first fence. They are not initialized, and have no topics.
     pub(super) spare: Vec<TransactionalProducer>,
     /// Number of fences so far. Each one creates a producer.
     pub(super) generation: u64,
