@@ -54,7 +54,7 @@ fn a_flipped_byte_in_a_table_file_is_found_and_the_file_is_not_marked() {
 
 #[test]
 fn a_missing_table_file_is_found_by_both_and_the_older_checkpoint_counts() {
-    let pond = pond();
+    let pond = pond_with_a_checkpoint_of_its_first_start();
     let before = pond.inspect();
     let checkpoints = before["checkpoints"].as_array().unwrap();
     assert!(checkpoints.len() > 1, "{before:#}");
@@ -69,7 +69,21 @@ fn a_missing_table_file_is_found_by_both_and_the_older_checkpoint_counts() {
     assert!(found["snapshot_ms"].as_u64() < before["snapshot_ms"].as_u64(), "{found:#}");
 }
 
-/// Returns a file that only the newest manifest names.
+/// Returns an application whose oldest checkpoint lacks the newest words.
+///
+/// Checkpoints without changes follow each other quickly, so those that a killed process leaves may all have the same files.
+fn pond_with_a_checkpoint_of_its_first_start() -> Pond {
+    let pond = Pond::killed();
+    let paths = [pond.files("checkpoints/manifests", ""), pond.files("checkpoints/files", "")].concat();
+    let first: Vec<_> = paths.into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
+    pond.run("second.txt", "that is the question\n", 8);
+    for (bytes, path) in first.into_iter().filter(|(_, path)| !path.exists()) {
+        fs::write(path, bytes).unwrap();
+    }
+    pond
+}
+
+/// Returns a file that the newest manifest names, and the oldest does not.
 fn file_that_the_oldest_has_not(pond: &Pond) -> String {
     let manifests = pond.files("checkpoints/manifests", "");
     let names = |path: &std::path::Path| {

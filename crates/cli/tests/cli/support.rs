@@ -161,6 +161,8 @@ impl Pond {
         let entries = fs::read_dir(self.directory().join(folder)).expect("a folder");
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
         paths.retain(|path| path.to_string_lossy().ends_with(ending));
+        // A killed process can leave a file that it was about to rename.
+        paths.retain(|path| path.extension().is_none_or(|extension| extension != "aside"));
         paths.sort();
         paths
     }
