@@ -59,12 +59,30 @@ fn tells(said: &str, failure: Failure) -> bool {
 }
 
 /// Returns whether the message contains the path, its file name, or its directory. If there is no space at all, a later
-/// call may have stopped the process.
+/// call may have stopped the process. The removal of a whole tree knows only the path of its root.
 fn names(said: &str, seen: &Seen) -> bool {
     let named = |path: &Path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let known = path.ancestors().take(2).any(|path| said.contains(&*path.to_string_lossy()));
-        known || name.len() > 8 && said.contains(&*name)
+        let is_root = |root: &Path, verb: &str| said.contains(&format!("cannot {verb} {}: ", root.display()));
+        let is_in_tree = path.ancestors().any(|root| is_root(root, "delete") || is_root(root, "remove directory"));
+        known || is_in_tree || name.len() > 8 && said.contains(&*name)
     };
     seen.paths.iter().any(|path| named(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tree_that_cannot_be_deleted_is_named_by_its_root() {
+        let stopped = |what: &str| {
+            let answer = Answer::Stopped(format!("cannot {what}: Input/output error"));
+            let paths = vec!["/pond/spill/of-a-killed-process/10".into()];
+            check(Failure::Change, &Seen { paths, kind: Kind::Spill, phase: Phase::Start, answer }).is_ok()
+        };
+        assert!(stopped("delete /pond/spill") && stopped("remove directory /pond/spill"));
+        assert!(!stopped("delete /pond/log") && !stopped("write /pond/spill"));
+    }
 }
