@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::{Instant, UNIX_EPOCH};
 
 use millpond::prelude::*;
 use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
@@ -17,6 +18,10 @@ use crate::tasks::{TASKS, WordCount, await_shares};
 /// A process that is only slow must not count as dead here.
 fn member(address: &str) -> MemberSettings {
     MemberSettings { address: Some(address.into()), heartbeat_timeout: Some(LIMIT), ..MemberSettings::default() }
+}
+
+fn wall_ms() -> u64 {
+    UNIX_EPOCH.elapsed().expect("a time").as_millis() as u64
 }
 
 fn start(words: &WordCount, member: MemberSettings) -> RunningCluster {
@@ -79,6 +84,35 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     await_copied(&out, 110);
     assert_eq!(calls.load(Ordering::Relaxed), 110);
     two.stop_gracefully().expect("it stops");
+}
+
+#[test]
+fn a_planned_move_waits_for_a_commit_of_the_owner_but_only_for_two_seconds() {
+    let (words, out) = (WordCount::new(), Collection::new());
+    let start = |member| {
+        let (lines, out) = (words.lines.clone(), out.clone());
+        // No batch becomes due, so the owner commits nothing.
+        let clock = Arc::new(ManualClock::at_ms(wall_ms()));
+        let context = single(&words, member).batch_interval(seconds(1)).clock(clock).open(move |graph| {
+            let lines = lines.clone();
+            let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
+            source.sink("out", out.sink());
+            Ok(())
+        });
+        context.and_then(ClusterContext::start).expect("it starts")
+    };
+    let one = start(member("one"));
+    await_shares(&[&one], &[1]);
+    let two = start(MemberSettings { followers: 1, ..member("two") });
+    until("the follower", || one.status().tasks[0].followers == ["two"]);
+    let since = Instant::now();
+    let took = std::thread::scope(|scope| {
+        scope.spawn(|| one.stop_gracefully().expect("it stops"));
+        two.await_tasks(1, LIMIT).expect("it takes over");
+        since.elapsed()
+    });
+    assert!(took >= seconds(2), "{took:?}");
+    two.stop().expect("it stops");
 }
 
 /// Two processes that start a new task at the same time both fence its sinks, in any order.
@@ -221,7 +255,7 @@ fn cl10_effects_get_an_epoch_that_rises_and_no_follower_repeats_them() {
 #[test]
 fn cl12_a_machine_with_a_wrong_clock_takes_no_task() {
     let words = WordCount::new();
-    let now_ms = std::time::UNIX_EPOCH.elapsed().expect("a time").as_millis() as u64;
+    let now_ms = wall_ms();
     for (time_ms, how) in [(now_ms + 3_600_000, "s ahead of"), (now_ms - 3_600_000, "s behind")] {
         let lines = words.lines.clone();
         let builder = StreamingContext::builder("words")

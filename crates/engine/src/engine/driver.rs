@@ -129,11 +129,11 @@ impl Driver {
         !self.mailbox.is_empty()
     }
 
-    /// Returns the next deadline: the next batch, the limit of a graceful stop, or that of a question.
+    /// Returns the next deadline: the next batch, or the limit of a graceful stop, a question or a handover.
     pub(crate) fn due(&self) -> Option<Instant> {
         let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.plan_waits()));
-        let now = self.clock.now();
-        [next, self.turn.due(now), self.replay.due(now), self.questions.due()].into_iter().flatten().min()
+        let (now, handover) = (self.clock.now(), self.follower.as_ref().and_then(Follower::due));
+        [next, self.turn.due(now), self.replay.due(now), self.questions.due(), handover].into_iter().flatten().min()
     }
 
     /// Passes an event to the machine and executes the commands, including those that result from them.
@@ -275,7 +275,7 @@ impl Driver {
         let hopeless = matches!(error.kind(), ErrorKind::Restore | ErrorKind::Stopped | ErrorKind::TakenOver)
             || error.kind() == ErrorKind::Configuration
             || error.kind() == ErrorKind::Restart && batch.is_none();
-        if error.kind() == ErrorKind::TakenOver || self.settings.resources.control.has_successor() {
+        if error.kind() == ErrorKind::TakenOver || self.settings.resources.control.has_other_owner() {
             tracing::info!(%error, "the task moves to another process");
         } else {
             tracing::error!(%error, hopeless, "a batch or a part of the context failed");

@@ -83,6 +83,7 @@ impl Group {
         state.offsets.forget();
         self.cursors.create(state.replicas.max(1))?;
         let mut spare = std::mem::take(&mut state.spare);
+        tracing::debug!(id = self.transactional_id, spare = spare.len(), "fencing");
         let fenced = fence(&*self.clients, self.broker_timeout, &mut || {
             let mut producer = spare.pop().map_or_else(|| self.new_producer(state), Ok)?;
             for (topic, placement) in &state.topics {
@@ -92,14 +93,14 @@ impl Group {
             Ok(producer)
         })?;
         state.producer = Some(fenced.map_err(|failure| self.lose(state, failure))?);
+        tracing::debug!(id = self.transactional_id, spare = spare.len(), "fenced");
         Ok(())
     }
 
     /// Creates the producers of the first fence. They connect in the background, and do not affect a running process.
     pub(super) fn connect_ahead(&self) {
         let mut state = self.state();
-        // A follower would keep their threads for hours.
-        if state.generation == 0 && state.spare.is_empty() && !self.is_in_cluster {
+        if state.generation == 0 && state.spare.is_empty() {
             // What fails here fails again in the fence, and is reported then.
             state.spare = (0..SPARE_PRODUCERS).map_while(|_| self.new_producer(&state).ok()).collect();
         }

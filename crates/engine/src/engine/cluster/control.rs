@@ -52,8 +52,8 @@ pub(super) struct ControlState {
     pub(super) reached: Option<Goal>,
     /// 0 until the task is claimed.
     pub(super) epoch: u64,
-    /// Another process is about to take over.
-    pub(super) has_successor: bool,
+    /// Another living process owns the task, or is about to take it over.
+    pub(super) has_other_owner: bool,
     /// What earlier owners have tried in vain.
     pub(super) attempt: Option<Attempt>,
 }
@@ -98,7 +98,7 @@ impl Control {
         self.lock().epoch = epoch;
     }
 
-    pub(crate) fn has_successor(&self) -> bool {
-        self.lock().has_successor
+    pub(crate) fn has_other_owner(&self) -> bool {
+        self.lock().has_other_owner
     }
 }

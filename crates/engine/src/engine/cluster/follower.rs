@@ -25,6 +25,10 @@ const CAUGHT_UP_PLANS: usize = 1;
 const BEHIND_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum time until the thread that reads the task log notices that it can end.
 const TAIL_STEP: Duration = Duration::from_millis(200);
+/// A handover waits for a commit of the owner for at most this many batch intervals, and at most this time.
+const COMMIT_LIMIT: (u32, Duration) = (10, Duration::from_secs(2));
+/// Time in ms that a fence may need to reach the broker. A commit that is closer to the owner's next batch comes too late.
+const FENCE_MS: u64 = 40;
 
 pub(crate) struct Follower {
     /// Dropping it ends the thread that reads the task log.
@@ -35,6 +39,15 @@ pub(crate) struct Follower {
     committed: BatchTime,
     /// The owner's digests of the batches that are not computed yet.
     digests: BTreeMap<BatchTime, u64>,
+    /// Once the process wants the task: when the follower fences a living owner.
+    fence_at: Option<Instant>,
+}
+
+impl Follower {
+    /// Returns when the wait for a commit of the owner ends.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        self.fence_at
+    }
 }
 
 impl Driver {
@@ -53,6 +66,7 @@ impl Driver {
             caught_up_at: self.clock.now(),
             committed: snapshot,
             digests: BTreeMap::new(),
+            fence_at: None,
         });
         self.start_sources(Vec::new())?;
         self.machine.follow();
@@ -92,6 +106,9 @@ impl Driver {
         self.journal.add_run(record.run)?;
         if let Some(plan) = &record.plan {
             self.journal.adopt(plan)?;
+            if self.clock.now_ms() + FENCE_MS <= plan.last.as_ms() + self.settings.interval_ms() {
+                follower.fence_at = follower.fence_at.map(|_| self.clock.now());
+            }
             follower.committed = follower.committed.max(record.committed);
             if record.digest != 0 && plan.last > self.machine.computed {
                 follower.digests.insert(plan.last, record.digest);
@@ -123,7 +140,7 @@ impl Driver {
             self.state.totals.committed(committed);
             self.handle(Event::Committed { batch: committed })?;
         }
-        if self.settings.resources.control.goal() != Goal::Own {
+        if self.settings.resources.control.goal() != Goal::Own || self.awaits_commit() {
             return stop_on(self.report_distance());
         }
         let committed = stop_on(self.take_over().map_err(|error| self.blame(error)))?;
@@ -131,6 +148,15 @@ impl Driver {
         self.handle(Event::TookOver { committed, plans: self.new_plans() })?;
         self.go_live();
         self.first_tick()
+    }
+
+    /// Returns whether the takeover waits for the next commit of a living owner. Right after it, no transaction has to be aborted, and
+    /// the takeover uses time in which the owner would wait for its next batch.
+    fn awaits_commit(&mut self) -> bool {
+        let Some(follower) = &mut self.follower else { return false };
+        let limit = self.settings.batch_interval.saturating_mul(COMMIT_LIMIT.0).min(COMMIT_LIMIT.1);
+        let now = self.clock.now();
+        self.settings.resources.control.has_other_owner() && now < *follower.fence_at.get_or_insert(now + limit)
     }
 
     /// Returns the logged plans that the machine does not know.

@@ -244,7 +244,7 @@ impl Process {
                 (shown.progress.committed.as_ms(), shown.behind.iter().map(|behind| behind.records).sum())
             });
             let mut control = slot.control.lock();
-            control.has_successor = state.roster.owner(*task).is_some();
+            control.has_other_owner = state.roster.owner(*task).is_some();
             self.me.roles.extend(control.goal.role(control.reached).map(|role| (*task, role)));
             if control.goal == Goal::Own {
                 self.me.progress.remove(task);
