@@ -263,7 +263,7 @@ fn shared_directory(path: PathBuf) -> Result<Arc<dyn FileStore>> {
         Error::configuration(what).with_source(error)
     };
     std::fs::create_dir_all(&path).map_err(cannot)?;
-    Ok(Arc::new(LocalFiles::directory(Path::new(&path))))
+    Ok(Arc::new(LocalFiles::directory(Path::new(&path)).uncached()))
 }
 
 #[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs"))]

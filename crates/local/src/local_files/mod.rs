@@ -1,11 +1,13 @@
 //! [`LocalFiles`]: files on a local disk as a [`FileStore`].
 //!
 //! - `listing` finds files in a directory, or those that match a pattern
+//! - `uncached` keeps files out of the page cache
 //! - `writing` makes a new file visible when it is complete
 
 mod listing;
 #[cfg(test)]
 mod tests;
+mod uncached;
 mod writing;
 
 use std::fmt;
@@ -19,6 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use self::listing::Place;
 pub(crate) use self::listing::accepts;
+use self::uncached::Uncached;
 use self::writing::NewFile;
 use millpond_connector::error::Result;
 use millpond_connector::files::{FileReader, FileStore, FileVersion, FileWriter, StoredFile};
@@ -51,6 +54,7 @@ pub struct LocalFiles {
     filter: Filter,
     /// Nobody reads the directory before it is complete, so files are written under their own names.
     is_staging: bool,
+    is_uncached: bool,
 }
 
 impl fmt::Debug for LocalFiles {
@@ -74,6 +78,17 @@ impl LocalFiles {
         LocalFiles::new(Place::Glob(pattern), root)
     }
 
+    /// Removes the content of files from the page cache after reading or writing it. Use this for large files that this machine
+    /// does not read again, which would displace others. A cluster uses it for the checkpoints in a shared directory.
+    ///
+    /// ```
+    /// # use millpond::files::LocalFiles;
+    /// let files = LocalFiles::directory("/mnt/archive").uncached();
+    /// ```
+    pub fn uncached(self) -> Self {
+        LocalFiles { is_uncached: true, ..self }
+    }
+
     /// Returns a new directory that is renamed when it is complete. A file in it needs no name of its own while it is
     /// written, which saves a sync.
     pub(crate) fn staging(directory: &Path) -> Self {
@@ -81,7 +96,7 @@ impl LocalFiles {
     }
 
     fn new(place: Place, root: PathBuf) -> Self {
-        LocalFiles { place, root, filter: Arc::new(|_| true), is_staging: false }
+        LocalFiles { place, root, filter: Arc::new(|_| true), is_staging: false, is_uncached: false }
     }
 
     /// Lists only the files that `filter` returns true for. It is called with their full paths.
@@ -106,7 +121,7 @@ impl FileStore for LocalFiles {
             Ok(file.take(range.end.saturating_sub(range.start)))
         });
         match opened {
-            Ok(file) => Ok(Some(Box::new(OpenFile { file, path }))),
+            Ok(file) => Ok(Some(Box::new(OpenFile { file, path, uncached: self.is_uncached.then(Uncached::default) }))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(input_failed("read", &path, error)),
         }
@@ -114,7 +129,9 @@ impl FileStore for LocalFiles {
 
     fn create(&self, path: &Path) -> Result<Box<dyn FileWriter>> {
         let path = self.root.join(path);
-        Ok(Box::new(if self.is_staging { NewFile::in_place(path)? } else { NewFile::aside(path)? }))
+        let mut file = if self.is_staging { NewFile::in_place(path)? } else { NewFile::aside(path)? };
+        file.uncached = self.is_uncached.then(Uncached::default);
+        Ok(Box::new(file))
     }
 
     fn delete(&self, path: &Path) -> Result<()> {
@@ -126,11 +143,20 @@ impl FileStore for LocalFiles {
 struct OpenFile {
     file: io::Take<File>,
     path: PathBuf,
+    uncached: Option<Uncached>,
 }
 
 impl Read for OpenFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.file.read(buffer)
+        let bytes = self.file.read(buffer)?;
+        self.uncached.iter_mut().for_each(|uncached| uncached.passed(self.file.get_ref(), bytes));
+        Ok(bytes)
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        self.uncached.take().into_iter().for_each(|uncached| uncached.finish(self.file.get_ref()));
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use super::uncached::Uncached;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::{FileWriter, Finished};
 use millpond_wal::durable::{delete, failed, sync_directory, sync_file};
@@ -25,13 +26,14 @@ pub(super) struct NewFile {
     /// The hidden name under which the file is written, if it is not its own.
     aside: Option<PathBuf>,
     is_finished: bool,
+    pub(super) uncached: Option<Uncached>,
 }
 
 impl NewFile {
     /// Begins a file under its own name, in a directory that nobody reads yet.
     pub(super) fn in_place(path: PathBuf) -> Result<Self> {
         let file = File::create_new(&path).map_err(|error| failed("create", &path, error))?;
-        Ok(NewFile { file, path, aside: None, is_finished: false })
+        Ok(NewFile { file, path, aside: None, is_finished: false, uncached: None })
     }
 
     /// Begins a file under a hidden name.
@@ -44,17 +46,20 @@ impl NewFile {
         name.push(format!(".{:016x}{UNFINISHED}", u64::from_le_bytes(random)));
         let aside = path.with_file_name(name);
         let file = File::create_new(&aside).map_err(|error| failed("create", &path, error))?;
-        Ok(NewFile { file, path, aside: Some(aside), is_finished: false })
+        Ok(NewFile { file, path, aside: Some(aside), is_finished: false, uncached: None })
     }
 }
 
 impl FileWriter for NewFile {
     fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.file.write_all(bytes).map_err(|error| failed("write to", &self.path, error))
+        self.file.write_all(bytes).map_err(|error| failed("write to", &self.path, error))?;
+        self.uncached.iter_mut().for_each(|uncached| uncached.passed(&self.file, bytes.len()));
+        Ok(())
     }
 
     fn finish(mut self: Box<Self>) -> Result<Finished> {
         sync_file(&self.file, &self.path)?;
+        self.uncached.take().into_iter().for_each(|uncached| uncached.finish(&self.file));
         if let Some(aside) = &self.aside {
             if !link(aside, &self.path)? {
                 return Ok(Finished::Exists);
