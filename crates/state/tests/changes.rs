@@ -100,11 +100,6 @@ fn a_restored_store_merges_its_new_small_runs_and_leaves_large_ones_alone() {
         put::<Vec<u64>>(store, rows, &keys.iter().map(|key| (key.as_str(), Some(row(key)))).collect::<Vec<_>>());
         pond.save(store, batch);
     };
-    let runs = |store: &StateStore| {
-        store.settle().unwrap();
-        let files = fs::read_dir(pond.live().join("db")).unwrap().map(|file| file.unwrap().path());
-        files.filter(|file| file.extension().is_some_and(|ending| ending == "sst")).count()
-    };
     {
         let (store, rows) = pond.open_with("rows");
         (1..=12).for_each(|batch| save(&store, &rows, batch, if batch == 12 { 500 } else { 1 }));
@@ -112,10 +107,32 @@ fn a_restored_store_merges_its_new_small_runs_and_leaves_large_ones_alone() {
     let (store, rows) = pond.open_with("rows");
     store.start_compaction().unwrap();
     (13..=16).for_each(|batch| save(&store, &rows, batch, 1));
-    assert_eq!(runs(&store), 12 + 4);
+    assert_eq!(runs(&pond, &store), 12 + 4);
     save(&store, &rows, 17, 2);
-    assert_eq!(runs(&store), 12 + 1);
+    assert_eq!(runs(&pond, &store), 12 + 1);
     assert_eq!(get(&store, &rows, "7").map(|row| row.len()), Some(2));
+}
+
+#[cfg(feature = "rocksdb")]
+#[test]
+fn the_first_merge_of_a_new_store_leaves_no_small_runs_behind() {
+    let pond = Pond::new(StoreOptions { shards: 8, partitions: 1, defer_compaction: true, ..StoreOptions::default() });
+    let keys: Vec<String> = (0..2500).map(|key| key.to_string()).collect();
+    let (store, counts) = pond.open_with::<u64>("counts");
+    for batch in 1..=12 {
+        put(&store, &counts, &keys.iter().map(|key| (key.as_str(), Some(batch))).collect::<Vec<_>>());
+        pond.save(&store, batch);
+    }
+    store.start_compaction().unwrap();
+    assert_eq!(runs(&pond, &store), 1);
+}
+
+/// Returns the number of table files after all merges.
+#[cfg(feature = "rocksdb")]
+fn runs(pond: &Pond, store: &StateStore) -> usize {
+    store.settle().unwrap();
+    let files = fs::read_dir(pond.live().join("db")).unwrap().map(|file| file.unwrap().path());
+    files.filter(|file| file.extension().is_some_and(|ending| ending == "sst")).count()
 }
 
 /// Reads the newest snapshot without types. The keys have none in these tests, so they are in hexadecimal.

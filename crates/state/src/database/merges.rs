@@ -32,6 +32,10 @@ impl Merges {
     /// Merging fewer runs would cost more than it saves in lookups.
     pub(super) const USUAL: Merges = Merges { runs: 12, widths: (4, 8), larger_percent: 1 };
 
+    /// The settings of a new operator while the database is young. A narrower merge would leave its first, small runs behind a large
+    /// one, where they stay if the next processes die young.
+    pub(super) const FIRST: Merges = Merges { widths: (4, 16), ..Merges::USUAL };
+
     /// Merges nothing unless writes would stall.
     const WAITING: Merges = Merges { runs: STALLING_RUNS, ..Merges::USUAL };
 

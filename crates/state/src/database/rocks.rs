@@ -47,7 +47,7 @@ pub(crate) struct RocksDatabase {
     pub(super) readers: Readers,
     operators: Mutex<BTreeSet<String>>,
     opened: Instant,
-    /// While the database is young: the settings of the operators that it was restored with.
+    /// While the database is young: the settings of its operators.
     merges: Mutex<BTreeMap<String, Merges>>,
 }
 
@@ -105,9 +105,12 @@ impl RocksDatabase {
     }
 
     pub(crate) fn create_operator(&self, operator: &str) -> Result<()> {
+        let mut options = self.family_options.clone();
+        set_merges(&mut options, Merges::FIRST);
         self.db
-            .create_cf(family_name(operator), &self.family_options)
+            .create_cf(family_name(operator), &options)
             .map_err(|error| self.error(&format!("create the column family of `{operator}`"), error))?;
+        lock(&self.merges).insert(operator.to_owned(), Merges::FIRST);
         lock(&self.operators).insert(operator.to_owned());
         Ok(())
     }
@@ -263,7 +266,11 @@ impl RocksDatabase {
         }
         let (tables, is_young) = (self.tables()?, self.opened.elapsed() < YOUTH);
         for (operator, current) in merges.iter_mut() {
-            let wanted = if is_young { Merges::in_youth(&runs(&tables, operator)) } else { Merges::USUAL };
+            let wanted = match *current {
+                _ if !is_young => Merges::USUAL,
+                Merges::FIRST => Merges::FIRST,
+                _ => Merges::in_youth(&runs(&tables, operator)),
+            };
             if wanted != *current {
                 let Merges { runs, widths: (least, most), larger_percent } = wanted;
                 let universal =
@@ -351,19 +358,22 @@ fn family_options(options: &StoreOptions, layout: Layout) -> Options {
     // Each checkpoint adds a run of keys from the whole key space. Universal compaction merges runs of similar size and
     // leaves large ones alone. Leveled compaction would rewrite everything every few checkpoints.
     family.set_compaction_style(rocksdb::DBCompactionStyle::Universal);
+    set_merges(&mut family, Merges::USUAL);
+    family.set_level_zero_slowdown_writes_trigger(STALLING_RUNS as i32);
+    family.set_level_zero_stop_writes_trigger(2 * STALLING_RUNS as i32);
+    family
+}
+
+fn set_merges(family: &mut Options, Merges { runs, widths, larger_percent }: Merges) {
     // A process that dies every few seconds must get on with merging, or each life begins with more runs and slower
     // lookups. So one compaction merges few runs, and none merges everything because old values take much space.
     let mut universal = rocksdb::UniversalCompactOptions::default();
-    let Merges { runs, widths, larger_percent } = Merges::USUAL;
     universal.set_min_merge_width(widths.0 as i32);
     universal.set_max_merge_width(widths.1 as i32);
     universal.set_size_ratio(larger_percent as i32);
     universal.set_max_size_amplification_percent(i32::MAX);
     family.set_universal_compaction_options(&universal);
     family.set_level_zero_file_num_compaction_trigger(runs as i32);
-    family.set_level_zero_slowdown_writes_trigger(STALLING_RUNS as i32);
-    family.set_level_zero_stop_writes_trigger(2 * STALLING_RUNS as i32);
-    family
 }
 
 /// Writer for a sorted table file. The file is created with its first row.
