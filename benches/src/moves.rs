@@ -20,12 +20,14 @@ use crate::generated::uniform;
 use crate::pauses::Pauses;
 use crate::pipeline::{APPLICATION, INPUT, OUTPUT, Running};
 use crate::report::Report;
-use crate::usage::Used;
+use crate::usage::{Meter, Used};
 
 /// Maximum time of a step.
 const LIMIT: Duration = Duration::from_secs(900);
 /// Time under steady load before each event, and after it. Longer than the interval of uploads.
 const CALM: Duration = Duration::from_secs(12);
+/// Maximum number of times that a changed value is written under steady load: saved, merged and uploaded.
+const STEADY_WRITES: u64 = 20;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -138,12 +140,21 @@ impl Run<'_> {
         eprintln!("the state is complete after {:?}", began.elapsed());
         self.settle()?;
         // RocksDB is still compacting the new state, and all processes share one disk.
-        let usual = Duration::from_millis(3 * self.options.program.batch_ms);
-        while self.options.other.is_none() && began.elapsed() < LIMIT && self.pauses.take_longest()?.0 > usual {
-            self.watch(2 * CALM)?;
-        }
+        while self.options.other.is_none() && began.elapsed() < LIMIT && !self.is_steady(2 * CALM)? {}
         eprintln!("the events begin after {:?}", began.elapsed());
         self.watch(CALM)
+    }
+
+    /// Watches the processes for some time. Returns whether they had no long pause, and wrote no more than the load explains.
+    fn is_steady(&mut self, time: Duration) -> Result<bool, Failure> {
+        let meters: Result<Vec<_>, _> = self.members.values().map(|member| Meter::of_process(member.id())).collect();
+        self.pauses.take_longest()?;
+        self.watch(time)?;
+        let written_bytes = meters?.iter().map(Meter::written).sum::<Result<u64, _>>()?;
+        let Program { followers, value_bytes, batch_ms, .. } = self.options.program;
+        let changed_bytes = self.options.rate * time.as_secs() * ((1 + followers) * value_bytes) as u64;
+        let has_paused = self.pauses.take_longest()?.0 > Duration::from_millis(3 * batch_ms);
+        Ok(!has_paused && written_bytes <= STEADY_WRITES * changed_bytes)
     }
 
     /// Ends and replaces processes.
