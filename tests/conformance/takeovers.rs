@@ -87,7 +87,7 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
 }
 
 #[test]
-fn a_planned_move_waits_for_a_commit_of_the_owner_but_only_for_two_seconds() {
+fn a_planned_move_waits_for_a_commit_of_the_owner_and_takes_place_without_one() {
     let (words, out) = (WordCount::new(), Collection::new());
     let start = |member| {
         let (lines, out) = (words.lines.clone(), out.clone());

@@ -11,7 +11,7 @@ use millpond_connector::{Error, ErrorKind, Result, controls};
 
 /// Number of producers that ask one after the other whether the last transaction has ended, before one waits for it.
 const QUICK_PRODUCERS: usize = 4;
-/// Number of them that connect while a start reads the cursors. The second one usually finds the transaction aborted.
+/// Number of them that connect while a start reads the cursors, or a follower waits. The second one usually finds the transaction aborted.
 const SPARE_PRODUCERS: usize = 2;
 /// Time after which no further one asks. librdkafka lets the first one ask again after half a second.
 const QUICK_LIMIT: Duration = Duration::from_millis(250);

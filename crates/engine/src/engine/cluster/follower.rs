@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Sender, TryRecvError};
 
 use super::control::Goal;
+use super::handover::Handover;
 use super::record::TaskRecord;
 use crate::engine::actor::spawn;
 use crate::engine::driver::{Driver, Flow};
@@ -25,10 +26,6 @@ const CAUGHT_UP_PLANS: usize = 1;
 const BEHIND_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum time until the thread that reads the task log notices that it can end.
 const TAIL_STEP: Duration = Duration::from_millis(200);
-/// A handover waits for a commit of the owner for at most this many batch intervals, and at most this time.
-const COMMIT_LIMIT: (u32, Duration) = (10, Duration::from_secs(2));
-/// Time in ms that a fence may need to reach the broker. A commit that is closer to the owner's next batch comes too late.
-const FENCE_MS: u64 = 40;
 
 pub(crate) struct Follower {
     /// Dropping it ends the thread that reads the task log.
@@ -39,14 +36,13 @@ pub(crate) struct Follower {
     committed: BatchTime,
     /// The owner's digests of the batches that are not computed yet.
     digests: BTreeMap<BatchTime, u64>,
-    /// Once the process wants the task: when the follower fences a living owner.
-    fence_at: Option<Instant>,
+    handover: Handover,
 }
 
 impl Follower {
     /// Returns when the wait for a commit of the owner ends.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.fence_at
+        self.handover.due()
     }
 }
 
@@ -66,7 +62,7 @@ impl Driver {
             caught_up_at: self.clock.now(),
             committed: snapshot,
             digests: BTreeMap::new(),
-            fence_at: None,
+            handover: Handover::default(),
         });
         self.start_sources(Vec::new())?;
         self.machine.follow();
@@ -106,9 +102,8 @@ impl Driver {
         self.journal.add_run(record.run)?;
         if let Some(plan) = &record.plan {
             self.journal.adopt(plan)?;
-            if self.clock.now_ms() + FENCE_MS <= plan.last.as_ms() + self.settings.interval_ms() {
-                follower.fence_at = follower.fence_at.map(|_| self.clock.now());
-            }
+            let left_ms = (plan.last.as_ms() + self.settings.interval_ms()).saturating_sub(self.clock.now_ms());
+            follower.handover.committed(self.clock.now(), Duration::from_millis(left_ms));
             follower.committed = follower.committed.max(record.committed);
             if record.digest != 0 && plan.last > self.machine.computed {
                 follower.digests.insert(plan.last, record.digest);
@@ -150,13 +145,11 @@ impl Driver {
         self.first_tick()
     }
 
-    /// Returns whether the takeover waits for the next commit of a living owner. Right after it, no transaction has to be aborted, and
-    /// the takeover uses time in which the owner would wait for its next batch.
+    /// Returns whether the takeover waits for a commit of a living owner.
     fn awaits_commit(&mut self) -> bool {
         let Some(follower) = &mut self.follower else { return false };
-        let limit = self.settings.batch_interval.saturating_mul(COMMIT_LIMIT.0).min(COMMIT_LIMIT.1);
-        let now = self.clock.now();
-        self.settings.resources.control.has_other_owner() && now < *follower.fence_at.get_or_insert(now + limit)
+        self.settings.resources.control.has_other_owner()
+            && follower.handover.waits(self.clock.now(), self.settings.batch_interval)
     }
 
     /// Returns the logged plans that the machine does not know.

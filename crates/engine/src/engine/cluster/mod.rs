@@ -17,7 +17,7 @@
 //! - `checkpoints` uploads and fetches checkpoints
 //! - `join` decides at a start which state counts, and makes the directory again
 //! - `rescale` makes its first state from that of an application with other tasks
-//! - `follower` computes the plans of the owner, `ownership` takes the task from it
+//! - `follower` computes the plans of the owner, `handover` chooses the moment, and `ownership` takes the task from it
 //! - `member` belongs to the driver: it adds records to batches, and orders uploads
 //! - `probation` finds the batch that kills every owner
 //! - `uploader` is the thread that uploads
@@ -27,6 +27,7 @@ mod checkpoints;
 mod console;
 mod control;
 mod follower;
+mod handover;
 mod heartbeat;
 mod join;
 mod member;

@@ -243,8 +243,8 @@ impl Process {
             let (committed_ms, lag_records) = shown.map_or((0, 0), |shown| {
                 (shown.progress.committed.as_ms(), shown.behind.iter().map(|behind| behind.records).sum())
             });
-            let mut control = slot.control.lock();
-            control.has_other_owner = state.roster.owner(*task).is_some();
+            slot.set_other_owner(state.roster.owner(*task).is_some());
+            let control = slot.control.lock();
             self.me.roles.extend(control.goal.role(control.reached).map(|role| (*task, role)));
             if control.goal == Goal::Own {
                 self.me.progress.remove(task);

@@ -43,6 +43,14 @@ impl Slot {
         }
     }
 
+    /// Tells the task whether another living process owns it. A follower may be waiting for a commit of one that has died.
+    pub(super) fn set_other_owner(&self, has_other_owner: bool) {
+        let had = std::mem::replace(&mut self.control.lock().has_other_owner, has_other_owner);
+        if let Some(running) = self.running.as_ref().filter(|_| had && !has_other_owner) {
+            drop(running.outbox.send(Message::Wake));
+        }
+    }
+
     /// The goal may have changed while the task was opened.
     pub(super) fn opened(&mut self, running: Running) {
         self.running = Some(running);
