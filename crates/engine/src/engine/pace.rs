@@ -39,6 +39,8 @@ const MOST_GROWTH: f64 = 32.0;
 const LEAST_COMMIT_LIMIT: Duration = Duration::from_secs(2);
 /// The same if the batch interval is long, unless that is longer.
 const COMMIT_LIMIT: Duration = Duration::from_secs(20);
+/// Time that a restart needs in addition to recovering and computing: it loads the program, fetches, and commits over new connections.
+const RESTART_EXTRA: Duration = Duration::from_millis(100);
 
 /// The limits for the next plan.
 #[derive(Debug)]
@@ -116,7 +118,7 @@ impl Pace {
     }
 
     /// Estimates how long a restart takes to compute the batches that are not saved, up to the first of the usual size that is not
-    /// committed. `unsaved` has the number of records of each, and whether it is committed.
+    /// committed, and to commit that one. `unsaved` has the number of records of each, and whether it is committed.
     pub(crate) fn restart(&self, unsaved: impl Iterator<Item = (u64, bool)>) -> Duration {
         let (mut again, mut new) = (0, 0);
         for (records, is_committed) in unsaved {
@@ -127,7 +129,7 @@ impl Pace {
         }
         // Otherwise that batch is not planned yet.
         let new = if 4 * new > self.usual_records { new } else { self.usual_records };
-        self.per_record.mul_f64((again + new) as f64)
+        self.per_record.mul_f64((again + new) as f64) + RESTART_EXTRA
     }
 
     /// Changes the number of records in a batch, down to an eighth at most.
@@ -253,13 +255,13 @@ mod tests {
         let mut pace = Pace::new(ms(1000), 0, None);
         pace.computed(100_000, ms(800), ms(1000));
         let restart_ms = |pace: &Pace, plans: &[(u64, bool)]| pace.restart(plans.iter().copied()).as_millis();
-        assert_eq!(restart_ms(&pace, &[(50_000, false), (100_000, false)]), 400);
-        assert_eq!(restart_ms(&pace, &[(100_000, true), (1000, false), (99_000, false)]), 1600);
-        assert_eq!(restart_ms(&pace, &[]), 800, "the next batch is not planned yet");
+        assert_eq!(restart_ms(&pace, &[(50_000, false), (100_000, false)]), 500);
+        assert_eq!(restart_ms(&pace, &[(100_000, true), (1000, false), (99_000, false)]), 1700);
+        assert_eq!(restart_ms(&pace, &[]), 900, "the next batch is not planned yet");
         pace.computed(10, ms(5), ms(1000));
-        assert_eq!(restart_ms(&pace, &[(100_000, false)]), 804, "a small batch says little about records");
+        assert_eq!(restart_ms(&pace, &[(100_000, false)]), 904, "a small batch says little about records");
         (0..20).for_each(|_| pace.computed(0, ms(1), ms(1000)));
-        assert_eq!(restart_ms(&pace, &[]), 0, "the input has ended");
+        assert_eq!(restart_ms(&pace, &[]), 100, "the input has ended");
     }
 
     #[test]
