@@ -414,11 +414,13 @@ impl Processes {
         if newest.is_err() {
             let counts = self.counts()?;
             let differs = wanted.iter().find(|(word, count)| counts.get(*word) != Some(count));
+            // The tasks tell a slow machine from a task without an owner.
             let what = format!(
-                "{} of {} words; {differs:?} is {:?}",
+                "{} of {} words; {differs:?} is {:?}; {:?}",
                 counts.len(),
                 wanted.len(),
-                differs.map(|(word, _)| counts.get(word))
+                differs.map(|(word, _)| counts.get(word)),
+                self.status().map(|status| status.tasks)
             );
             return Err(Finding::new(what).at(self.said()));
         }
