@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use millpond::{Cluster, ClusterStatus};
+use millpond::{BatchTime, Cluster, ClusterStatus};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, S3Server, read_committed, wait_until};
 
@@ -96,7 +96,9 @@ impl Processes {
         copies: (usize, usize),
         seed: u64,
     ) -> Result<Processes> {
-        let place = tempfile::tempdir()?;
+        // A seed does not fix the timing, so a failure may never come again.
+        let place = tempfile::Builder::new().prefix("millpond-processes-").disable_cleanup(true).tempdir()?;
+        println!("logs and directories stay in {} if the run fails", place.path().display());
         let mut setup = Setup::new(Pipeline::KafkaTasks, unique_name("shared"), place.path());
         setup.brokers =
             broker.proxy().map_or_else(|| broker.bootstrap_servers().to_owned(), |_| broker.proxied_servers());
@@ -201,7 +203,8 @@ impl Processes {
             let event = events::draw(&mut self.dice, self.members[0].network.is_some(), self.broker.proxy().is_some());
             let at = self.dice.below(self.members.len() as u64) as usize;
             if self.is_possible(event, at) {
-                println!("{event:?} of process {at}");
+                let (now, directory) = (BatchTime::from_ms(wall_ms()), &self.members[at].directory);
+                println!("{now} {event:?} of process {at}, {}", directory.file_name().unwrap_or_default().display());
                 *self.report.events.entry(event).or_default() += 1;
                 self.happen(event, at).map_err(|finding| finding.at(format!("{event:?} of process {at}")))?;
             }
@@ -278,7 +281,7 @@ impl Processes {
         self.calm(Duration::from_secs(2))?;
         let Some(mut process) = self.members[0].process.take() else { return Err(Finding::new("no process runs")) };
         let cursors = format!("{}.millpond-cursor", self.setup.application);
-        let since_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+        let since_ms = wall_ms().cast_signed();
         if is_killed {
             process.kill().map(drop)?
         } else {
@@ -427,6 +430,7 @@ impl Processes {
         self.stop_all()?;
         let shuffle = format!("{}.by-word", self.setup.application);
         self.report.left = read_committed(self.broker.bootstrap_servers(), &shuffle)?.len();
+        self.place.disable_cleanup(false);
         Ok(self.report)
     }
 
@@ -459,4 +463,8 @@ impl Processes {
         }
         Ok(counts)
     }
+}
+
+fn wall_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
