@@ -47,7 +47,7 @@ pub(super) struct Uploader {
     /// Temporary directory for links to the files that are being uploaded.
     pub(super) scratch: PathBuf,
     pub(super) run: [u8; 16],
-    /// Earlier runs of this application. What they have left behind is deleted once.
+    /// Earlier runs of this application. Their objects are deleted when no kept checkpoint contains them.
     pub(super) earlier_runs: Vec<[u8; 16]>,
     /// The sources that receive what was shuffled.
     pub(super) shuffles: Vec<String>,
@@ -122,7 +122,7 @@ impl Uploader {
         let shuffled = self.shuffled_before(oldest)?;
         let oldest = BatchTime::from_ms(oldest.manifest.batch);
         // Only runs that are known to be over, and this one: a successor's objects are not this process's to judge.
-        let runs: Vec<[u8; 16]> = self.earlier_runs.drain(..).chain([self.run]).collect();
+        let runs: Vec<[u8; 16]> = self.earlier_runs.iter().copied().chain([self.run]).collect();
         let deleted = Checkpoints(self.storage.checkpoints.clone()).retain(&self.stored, &runs)?;
         let history = TaskHistory::read(&*self.storage.log)?;
         let needed = history.plans.iter().find(|(_, plan)| plan.last > oldest);
@@ -155,37 +155,50 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn cl5_a_checkpoint_that_no_record_names_yet_is_not_deleted_with_the_old_ones() {
-        let place = tempfile::tempdir().expect("a directory");
+    /// Returns an uploader with four checkpoints, and their names. An earlier run has uploaded the first two.
+    fn with_checkpoints(place: &tempfile::TempDir) -> (Uploader, Vec<String>) {
         let snapshots = Arc::new(LocalSnapshotStore::open(&place.path().join("checkpoints")).expect("a store"));
         let store = StateStore::open(&place.path().join("live"), None, StoreOptions::default()).expect("a state");
-        let checkpoints: Arc<MemoryFiles> = Arc::default();
         let mut uploader = Uploader {
-            storage: ClusterStorage {
-                checkpoints: checkpoints.clone(),
-                ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new())
-            }
-            .of_task("test", 0),
+            storage: ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()).of_task("test", 0),
             snapshots: snapshots.clone(),
             scratch: place.path().join("transfer"),
             run: [1; 16],
-            earlier_runs: Vec::new(),
+            earlier_runs: vec![[0; 16]],
             shuffles: Vec::new(),
             stored: Vec::new(),
             unread: Vec::new(),
         };
         let mut upload = |batch| {
+            uploader.run = [u8::from(batch > 2); 16];
             store.write_behind(store.freeze(batch, &on_this_thread).expect("frozen")).expect("written");
             store.checkpoint(batch, &*snapshots, Vec::new()).expect("a checkpoint");
             uploader.upload().expect("an upload").expect("a new one").name
         };
         let names: Vec<String> = (1..=4).map(&mut upload).collect();
+        (uploader, names)
+    }
+
+    fn existing(uploader: &Uploader, names: &[String]) -> Vec<bool> {
+        names.iter().map(|name| Checkpoints(uploader.storage.checkpoints.clone()).find(name).is_ok()).collect()
+    }
+
+    #[test]
+    fn cl5_a_checkpoint_that_no_record_names_yet_is_not_deleted_with_the_old_ones() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (mut uploader, names) = with_checkpoints(&place);
         uploader.retain(&names[1..3]).expect("old ones are deleted");
-        let exists = |name: &String| Checkpoints(checkpoints.clone()).find(name).is_ok();
-        assert_eq!(names.iter().map(exists).collect::<Vec<_>>(), [false, true, true, true]);
+        assert_eq!(existing(&uploader, &names), [false, true, true, true]);
         uploader.stored.remove(1);
         uploader.retain(&names[2..]).expect("nothing is deleted");
-        assert!(exists(&names[2]), "it is named, although it could not be read");
+        assert!(existing(&uploader, &names)[2], "it is named, although it could not be read");
+    }
+
+    #[test]
+    fn what_an_earlier_owner_has_uploaded_is_deleted_even_if_it_outlives_the_first_cleaning() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (mut uploader, names) = with_checkpoints(&place);
+        names.windows(2).for_each(|kept| uploader.retain(kept).expect("old ones are deleted"));
+        assert_eq!(existing(&uploader, &names), [false, false, true, true]);
     }
 }
