@@ -3,19 +3,18 @@
 //!
 //! A machine is a directory here. It is lost when the directory is deleted. There is one task; `tasks.rs` has several.
 
-use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use millpond::sink::{Cursor, Encoded, FileSink, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
 use millpond::source::Queue;
 use millpond::{BatchTime, Builder, ErrorKind, Graph, Result, Running, StreamingContext, seconds};
-use millpond_connector::Error;
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks, Task, Tasks};
-use millpond_connector::files::{FileReader, FileStore, FileWriter, MemoryFiles, StoredFile};
+use millpond_connector::files::FileStore;
 
+use crate::cluster_store::Objects;
 use crate::support::{Bench, LIMIT, queue_of, source, words};
 
 /// Machines that share a task log and an object store.
@@ -24,59 +23,6 @@ pub(crate) struct Machines {
     log: MemoryTasks,
     objects: Objects,
     input: Queue<String>,
-}
-
-/// Objects in memory, which can be out of reach.
-#[derive(Clone, Default)]
-struct Objects {
-    files: MemoryFiles,
-    is_away: Arc<AtomicBool>,
-    /// Makes the next read send its path, and wait until that object is deleted.
-    slow_read: Arc<Mutex<Option<mpsc::Sender<PathBuf>>>>,
-}
-
-impl Objects {
-    fn check(&self) -> Result<()> {
-        match self.is_away.load(Ordering::Relaxed) {
-            true => Err(Error::new(ErrorKind::Retry, "the object store is away")),
-            false => Ok(()),
-        }
-    }
-}
-
-impl FileStore for Objects {
-    fn root(&self) -> &Path {
-        self.files.root()
-    }
-
-    fn list(&self, known: &mut dyn FnMut(&Path) -> bool) -> Result<Vec<StoredFile>> {
-        self.check()?;
-        self.files.list(known)
-    }
-
-    fn open(&self, path: &Path, range: Range<u64>) -> Result<Option<Box<dyn FileReader>>> {
-        self.check()?;
-        let slow_read = self.slow_read.lock().expect("nobody panicked").take();
-        if let Some(begun) = slow_read {
-            begun.send(path.to_owned()).expect("the test waits");
-            let since = std::time::Instant::now();
-            while self.files.open(path, range.clone())?.is_some() {
-                assert!(since.elapsed() < LIMIT, "{path:?} was not deleted");
-                std::thread::sleep(Duration::from_millis(5));
-            }
-        }
-        self.files.open(path, range)
-    }
-
-    fn create(&self, path: &Path) -> Result<Box<dyn FileWriter>> {
-        self.check()?;
-        self.files.create(path)
-    }
-
-    fn delete(&self, path: &Path) -> Result<()> {
-        self.check()?;
-        self.files.delete(path)
-    }
 }
 
 /// The application of a [`Bench`].
@@ -355,6 +301,35 @@ fn after_a_graceful_stop_another_machine_has_nothing_to_compute_again() {
     let running = machines.start("two");
     assert_eq!(running.progress().snapshot, running.progress().planned);
     running.stop().expect("it stops");
+}
+
+#[test]
+fn cl14_a_changed_program_commits_nothing_before_its_checkpoint_is_uploaded_however_often_it_starts() {
+    let machines = Machines::new();
+    let running = machines.start("one");
+    machines.ticks(&running, 12);
+    running.stop_gracefully().expect("it stops");
+    let start_changed = |machine| {
+        let opened = machines.builder(machine).open(|graph| {
+            graph.source("more", source(&machines.input)).sink("copies", machines.bench.collection.sink());
+            machines.pipeline()(graph)
+        });
+        opened?.start()
+    };
+    let set_away = |is_away| machines.objects.is_away.store(is_away, Ordering::Relaxed);
+    set_away(true);
+    for _ in 0..2 {
+        let error = start_changed("one").expect_err("no other machine could compute its batches again");
+        assert_eq!(error.kind(), ErrorKind::Retry, "{error}");
+    }
+    // After its first batch, the program needs the store no more.
+    for (machine, is_away) in [("one", false), ("one", true), ("two", false)] {
+        set_away(is_away);
+        let running = start_changed(machine).expect("it starts");
+        machines.ticks(&running, 2);
+        running.stop().expect("it stops");
+    }
+    machines.check(18);
 }
 
 #[test]

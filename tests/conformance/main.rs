@@ -6,6 +6,7 @@ mod changed_programs;
 mod chunks;
 mod cluster;
 mod cluster_log;
+mod cluster_store;
 mod console;
 mod crashes;
 mod edges;

@@ -36,11 +36,13 @@ use millpond_wal::durable::{delete, sync_above};
 const PARTITIONS: usize = 16;
 
 const CHECKPOINTS: &str = "checkpoints";
-const PARTS: [&str; 6] = ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING];
+const PARTS: [&str; 7] = ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING, CHANGED];
 /// Files on their way to or from an object store.
 pub(crate) const TRANSFER: &str = "transfer";
 /// Exists while the directory is a copy of a task that this process does not own. A start uses only its files then.
 pub(crate) const RESTORING: &str = "restoring";
+/// Exists from a change of the program until the task log names a checkpoint of the new one.
+pub(crate) const CHANGED: &str = "changed";
 /// Prefix of the directory of a sink. The sink's name follows, which may be `..`.
 const SINK: &str = "sink-";
 

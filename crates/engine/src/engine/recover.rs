@@ -57,10 +57,11 @@ impl Driver {
             self.check_removed(committed)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let manifest = self.manifest_for_new_program();
+            self.member.iter_mut().try_for_each(Member::changes)?;
             directory::publish(&self.state.store()?, &*self.state.directory.snapshots, &manifest)?;
             self.journal.manifest = manifest;
-            self.member.iter_mut().try_for_each(Member::changed)?;
         }
+        self.member.iter_mut().try_for_each(Member::upload_if_changed)?;
         self.introduce_sinks(snapshot)?;
         self.create_note(committed);
         self.inputs.pause_polling(self.has_records_to_replay());

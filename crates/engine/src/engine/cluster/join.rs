@@ -135,7 +135,12 @@ pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Se
 
 /// From now on, a start uses only the files of the directory, and not its checkpoints or plans.
 pub(super) fn mark_as_copy(path: &Path) -> Result<()> {
-    let marker = path.join(RESTORING);
+    mark(path, RESTORING)
+}
+
+/// Creates an empty file in a directory, durably.
+pub(super) fn mark(path: &Path, name: &str) -> Result<()> {
+    let marker = path.join(name);
     File::create(&marker).and_then(|file| file.sync_all()).map_err(|error| failed("create", &marker, error))?;
     sync_directory(path)
 }

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::checkpoints::prefix;
+use super::join::mark;
 use super::probation::Probation;
 use super::record::TaskRecord;
 use super::uploader::{Job, KEPT, Uploaded, Uploader};
 use crate::engine::actor::{Runtime, Worker};
 use crate::engine::aside::at_low_priority;
-use crate::engine::directory::{Directory, RESTORING, TRANSFER};
+use crate::engine::directory::{CHANGED, Directory, RESTORING, TRANSFER};
 use crate::engine::journal::Journal;
 use crate::engine::mailbox::{Message, Reporter};
 use crate::engine::outputs::Outputs;
@@ -20,6 +21,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Records};
 use millpond_connector::time::BatchTime;
+use millpond_wal::durable::delete;
 
 pub(crate) struct Member {
     pub(super) storage: TaskStorage,
@@ -29,8 +31,11 @@ pub(crate) struct Member {
     pub(super) epoch: Epoch,
     /// The hash of the fingerprint.
     program: u64,
-    /// The directory, while it is marked as a copy.
-    pub(super) copy: Option<PathBuf>,
+    pub(super) directory: PathBuf,
+    /// The directory is marked as a copy.
+    pub(super) is_copy: bool,
+    /// The directory is marked as changed: the checkpoints that committed records name may be those of an earlier program.
+    is_changed: bool,
     /// The newest cursor that was sent to the sink for records.
     pub(crate) cursor: Option<Cursor>,
     /// A sink has failed since the last recovery.
@@ -102,7 +107,9 @@ impl Member {
         Ok(Member {
             epoch: parts.epoch.clone(),
             program: xxhash_rust::xxh3::xxh3_64(described.as_bytes()),
-            copy: directory.path().join(RESTORING).exists().then(|| directory.path().to_owned()),
+            directory: directory.path().to_owned(),
+            is_copy: directory.path().join(RESTORING).exists(),
+            is_changed: directory.path().join(CHANGED).exists(),
             cursor: None,
             may_be_fenced: false,
             probation: Probation::new(storage.task.number, settings.resources.control.clone()),
@@ -130,11 +137,20 @@ impl Member {
         self.names_newest = None;
     }
 
+    /// Called before the checkpoint of a changed program is published. After that, a start could not tell that it has to be uploaded.
+    pub(crate) fn changes(&mut self) -> Result<()> {
+        // Without an earlier checkpoint no other machine can continue yet, and the state may be large.
+        if self.checkpoints.is_empty() {
+            return Ok(());
+        }
+        self.is_changed = true;
+        mark(&self.directory, CHANGED)
+    }
+
     /// Uploads the checkpoint of a changed program before its first batch. With the earlier one, another machine would refuse
     /// to compute that batch again (H12).
-    pub(crate) fn changed(&mut self) -> Result<()> {
-        // Without an earlier checkpoint no other machine can continue yet, and the state may be large.
-        if self.checkpoints.is_empty() { Ok(()) } else { self.upload_now() }
+    pub(crate) fn upload_if_changed(&mut self) -> Result<()> {
+        if self.is_changed { self.upload_now() } else { Ok(()) }
     }
 
     fn upload_now(&mut self) -> Result<()> {
@@ -217,6 +233,10 @@ impl Member {
     pub(crate) fn committed(&mut self, batch: BatchTime) {
         let is_named = self.names_newest.is_some_and(|first| first <= batch);
         self.is_uploaded |= is_named && !self.checkpoints.is_empty();
+        if is_named && std::mem::take(&mut self.is_changed) {
+            // If it stays, it costs the next start one upload.
+            let _ = delete(&self.directory.join(CHANGED));
+        }
         if is_named && self.checkpoints.len() > KEPT {
             self.checkpoints.drain(..self.checkpoints.len() - KEPT);
             self.uploader.send(Job::Retain(self.checkpoints.clone()));

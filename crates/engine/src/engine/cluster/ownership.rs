@@ -28,7 +28,7 @@ const CLAIM_STEP: Duration = Duration::from_millis(200);
 impl Member {
     /// Returns whether the directory was fetched, and this process has not taken over yet.
     pub(crate) fn is_copy(&self) -> bool {
-        self.copy.is_some()
+        self.is_copy
     }
 
     /// Becomes the owner, and returns the final cursors of all sinks. A copy gets the plans that it lacks.
@@ -48,9 +48,9 @@ impl Member {
         let own = outputs.without_taken_over(own, &journal.manifest, settings);
         let history = TaskHistory::read_final(&*self.storage.log)?;
         history.check_not_continued(&self.storage.task)?;
-        match self.copy {
-            Some(_) => self.complete_copy(&history, journal, settings)?,
-            None => self.check_newest(&history, &journal.runs)?,
+        match self.is_copy {
+            true => self.complete_copy(&history, journal, settings)?,
+            false => self.check_newest(&history, &journal.runs)?,
         }
         // The time keeps epochs rising even if the task log is lost.
         self.epoch.set(history.newest.map_or(1, |newest| newest.epoch + 1).max(wall_ms));
@@ -67,9 +67,9 @@ impl Member {
         fail::fail_point!("task-claimed");
         tracing::debug!(task = self.storage.task.number, epoch = self.epoch.get(), "task claimed");
         control.claimed(self.epoch.get());
-        if let Some(directory) = self.copy.take() {
+        if std::mem::take(&mut self.is_copy) {
             // Not synced: if it returns after a loss of power, the next start fetches what the directory has already.
-            delete(&directory.join(RESTORING))?;
+            delete(&self.directory.join(RESTORING))?;
         }
         let others = outputs.cursors_of(true, starts, |sink| !outputs.is_for_records(sink))?;
         Ok(own.into_iter().zip(others).map(|(own, other)| own.or(other)).collect())

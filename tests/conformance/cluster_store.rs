@@ -1,0 +1,65 @@
+//! An object store with faults, for the tests of `cluster.rs`.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
+
+use millpond::{Error, ErrorKind, Result};
+use millpond_connector::files::{FileReader, FileStore, FileWriter, MemoryFiles, StoredFile};
+
+use crate::support::LIMIT;
+
+/// Objects in memory, which can be out of reach.
+#[derive(Clone, Default)]
+pub(crate) struct Objects {
+    pub(crate) files: MemoryFiles,
+    pub(crate) is_away: Arc<AtomicBool>,
+    /// Makes the next read send its path, and wait until that object is deleted.
+    pub(crate) slow_read: Arc<Mutex<Option<mpsc::Sender<PathBuf>>>>,
+}
+
+impl Objects {
+    fn check(&self) -> Result<()> {
+        match self.is_away.load(Ordering::Relaxed) {
+            true => Err(Error::new(ErrorKind::Retry, "the object store is away")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl FileStore for Objects {
+    fn root(&self) -> &Path {
+        self.files.root()
+    }
+
+    fn list(&self, known: &mut dyn FnMut(&Path) -> bool) -> Result<Vec<StoredFile>> {
+        self.check()?;
+        self.files.list(known)
+    }
+
+    fn open(&self, path: &Path, range: Range<u64>) -> Result<Option<Box<dyn FileReader>>> {
+        self.check()?;
+        let slow_read = self.slow_read.lock().expect("nobody panicked").take();
+        if let Some(begun) = slow_read {
+            begun.send(path.to_owned()).expect("the test waits");
+            let since = std::time::Instant::now();
+            while self.files.open(path, range.clone())?.is_some() {
+                assert!(since.elapsed() < LIMIT, "{path:?} was not deleted");
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        }
+        self.files.open(path, range)
+    }
+
+    fn create(&self, path: &Path) -> Result<Box<dyn FileWriter>> {
+        self.check()?;
+        self.files.create(path)
+    }
+
+    fn delete(&self, path: &Path) -> Result<()> {
+        self.check()?;
+        self.files.delete(path)
+    }
+}
