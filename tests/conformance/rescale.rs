@@ -217,6 +217,19 @@ fn an_application_that_has_begun_on_its_own_cannot_continue_another() {
 }
 
 #[test]
+fn a_task_cannot_begin_without_state_beside_one_that_has_continued_another_application() {
+    let mut new = stopped(2, mergeable).successor(4);
+    new.start(1..2, "one").stop_gracefully().unwrap();
+    let before = new.before.take();
+    let error = new.refusal();
+    assert!(error.contains(".rescale_from(\"clicks-in-2\", ..)"), "{error}");
+    // A task that has its state needs the call no more.
+    new.start(1..2, "two").stop().unwrap();
+    new.before = before;
+    new.start(0..1, "refused").stop().unwrap();
+}
+
+#[test]
 fn output_that_a_sink_has_left_for_the_next_owner_is_not_abandoned() {
     static IS_AWAY: AtomicBool = AtomicBool::new(true);
     let old = Application::new(1, |clicks, out| {

@@ -26,7 +26,7 @@ use super::savepoint;
 use super::settings::{SHARDS, Settings};
 use super::status_file;
 use crate::stream::{Fingerprint, GraphParts};
-use millpond_connector::cluster::Task;
+use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
@@ -109,10 +109,11 @@ impl Directory {
                 sync_above(&directory.path)?;
                 match (&settings.savepoint, predecessor) {
                     (Some(savepoint), _) => directory.create_from(savepoint, settings, runtime)?,
-                    (_, Some((predecessor, storage))) => {
-                        directory.inherit(predecessor, &storage.task, settings, parts)?
+                    (_, Some((predecessor, storage))) => directory.inherit(predecessor, storage, settings, parts)?,
+                    _ => {
+                        storage.map_or(Ok(()), cluster::check_no_predecessor)?;
+                        directory.create(settings, runtime, zero)?
                     }
-                    _ => directory.create(settings, runtime, zero)?,
                 }
             }
         };
@@ -250,11 +251,11 @@ impl Directory {
     fn inherit(
         &mut self,
         from: &Predecessor,
-        task: &Task,
+        storage: &TaskStorage,
         settings: &Settings,
         parts: &GraphParts,
     ) -> Result<Manifest> {
-        let (store, manifest) = from.assemble(task, settings, parts, &self.path.join(TRANSFER), |partitions| {
+        let (store, manifest) = from.assemble(storage, settings, parts, &self.path.join(TRANSFER), |partitions| {
             self.options.partitions = partitions;
             Ok(StateStore::open(&self.path.join("live"), None, self.options.clone())?)
         })?;

@@ -104,15 +104,19 @@ impl Checkpoints {
 
     /// Reads the description of an uploaded checkpoint.
     pub(super) fn find(&self, name: &str) -> Result<Stored> {
-        let path = Path::new(name);
         let missing = || {
             let root = self.0.root().display();
             Error::new(ErrorKind::Restore, format!("checkpoint {name} is missing in {root}. Was it deleted?"))
         };
+        Stored::decode(name, &self.read(Path::new(name))?.ok_or_else(missing)?)
+    }
+
+    /// Reads a whole object that is not a file of a checkpoint; `None` if it does not exist.
+    pub(super) fn read(&self, path: &Path) -> Result<Option<Vec<u8>>> {
+        let Some(mut object) = self.0.open(path, 0..LARGEST_DESCRIPTION_BYTES)? else { return Ok(None) };
         let mut bytes = Vec::new();
-        let read = self.0.open(path, 0..LARGEST_DESCRIPTION_BYTES)?.ok_or_else(missing)?.read_to_end(&mut bytes);
-        read.map_err(|error| failed("read", &self.0.root().join(path), error))?;
-        Stored::decode(name, &bytes)
+        object.read_to_end(&mut bytes).map_err(|error| failed("read", &self.0.root().join(path), error))?;
+        Ok(Some(bytes))
     }
 
     /// Refuses checkpoints of which a file is missing.

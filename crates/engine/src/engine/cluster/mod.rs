@@ -53,7 +53,7 @@ pub(crate) use member::Member;
 pub use open::{ClusterContext, InCluster};
 pub(crate) use record::TaskRecord;
 pub(crate) use refusals::{SINK, prepare};
-pub(crate) use rescale::Predecessor;
+pub(crate) use rescale::{Predecessor, check_no_predecessor};
 pub use running::RunningCluster;
 pub use state::ClusterState;
 pub use status::{ClusterStatus, MemberStatus, TaskMove, TaskStatus};

@@ -28,13 +28,14 @@ impl Predecessor {
     /// [`ErrorKind::Configuration`] if the old application has not stopped, or if this program cannot continue it.
     pub(crate) fn assemble(
         &self,
-        task: &Task,
+        storage: &TaskStorage,
         settings: &Settings,
         parts: &GraphParts,
         scratch: &Path,
         open: impl FnOnce(usize) -> Result<StateStore>,
     ) -> Result<(StateStore, Manifest)> {
-        let assembled = self.sealed(task, settings, parts).and_then(|old| {
+        let task = &storage.task;
+        let assembled = self.sealed(storage, settings, parts).and_then(|old| {
             let store = open(old[0].checkpoint.manifest.partitions as usize)?;
             let own = shards_of(task.number, task.count);
             let parents = tasks_with(&own, self.storage.count);

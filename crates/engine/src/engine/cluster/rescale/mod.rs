@@ -5,11 +5,15 @@
 //!
 //! - `shares` says which old tasks have the keys of a new one, and refuses what cannot be divided
 //! - `seal` ends the old application for good, so that no record is processed by both
+//! - `mark` keeps the new application from beginning a task without state
 //! - `assemble` makes the first checkpoint
 
 mod assemble;
+mod mark;
 mod seal;
 mod shares;
+
+pub(crate) use mark::check_no_predecessor;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -67,7 +71,8 @@ impl Predecessor {
     }
 
     /// Returns the old tasks, none of which can run again. They are sealed only if this program can continue all of them.
-    fn sealed(&self, task: &Task, settings: &Settings, parts: &GraphParts) -> Result<Arc<[OldTask]>> {
+    fn sealed(&self, storage: &TaskStorage, settings: &Settings, parts: &GraphParts) -> Result<Arc<[OldTask]>> {
+        let task = &storage.task;
         let mut known = self.sealed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*known {
             return Ok(known.clone());
@@ -82,6 +87,7 @@ impl Predecessor {
                 let check = |(number, old)| assemble::check_in_flight(&self.storage_of(number), old, parts);
                 (0..).zip(&old).try_for_each(check)?;
             }
+            mark::write(storage, &self.application)?;
             for (number, old) in (0..).zip(&mut old).filter(|(_, old)| !old.is_sealed) {
                 *old = seal::seal(&self.storage_of(number), old, &task.application)?;
             }
