@@ -176,6 +176,28 @@ fn followers_and_standbys_continue_the_counts_of_processes_that_stop_at_once() {
 }
 
 #[test]
+fn the_directory_of_a_task_that_has_moved_away_is_deleted_and_the_task_can_return() {
+    let mut words = WordCount::new();
+    // What a crash during a deletion leaves.
+    std::fs::create_dir_all(words.directory("one/task-1.deleted/log")).expect("a directory");
+    let one = start(&words, MemberSettings { directory_retention: Duration::ZERO, ..member("one") });
+    words.write(100);
+    words.check();
+    let two = start(&words, member("two"));
+    await_shares(&[&one, &two], &[2, 2]);
+    until("the deletion", || {
+        let entries = std::fs::read_dir(words.directory("one")).expect("the directory");
+        let mut names: Vec<_> = entries.map(|entry| entry.expect("an entry").file_name()).collect();
+        names.sort();
+        names == ["LOCK", "task-0", "task-2"]
+    });
+    two.stop_gracefully().expect("it stops");
+    words.write(100);
+    words.check();
+    one.stop_gracefully().expect("it stops");
+}
+
+#[test]
 fn a_key_is_answered_by_its_owner_and_every_other_process_names_that_one() {
     let mut words = WordCount::new();
     let all = ["one:80", "two:80"].map(|name| start(&words, member(name)));

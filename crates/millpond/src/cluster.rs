@@ -150,6 +150,17 @@ impl Cluster {
         self
     }
 
+    /// Time after which this process deletes the directory of a task that has moved to another one. Default: 10 minutes. A task that
+    /// returns earlier fetches only the files that have changed. With a single task, or with [`only`](Self::only), directories stay.
+    ///
+    /// ```
+    /// let cluster = millpond::Cluster::on("kafka:9092").tasks(8).directory_retention(millpond::minutes(1));
+    /// ```
+    pub fn directory_retention(mut self, retention: Duration) -> Self {
+        self.member.directory_retention = retention;
+        self
+    }
+
     /// Sets the address at which clients reach this process. Millpond does not listen there. It names the address in the console, and
     /// when another process is asked for [state](crate::RunningCluster::state) that is here. Default: host name and process id.
     ///

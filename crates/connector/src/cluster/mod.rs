@@ -192,6 +192,8 @@ pub struct MemberSettings {
     pub heartbeat_timeout: Option<Duration>,
     /// Maximum time that a process that stops waits until others have taken its tasks over.
     pub handover_timeout: Duration,
+    /// Time after which the directory of a task that runs elsewhere is deleted.
+    pub directory_retention: Duration,
     /// Identifies the program. `None`: a hash of the executable.
     pub program_version: Option<String>,
 }
@@ -204,6 +206,7 @@ impl Default for MemberSettings {
             standbys: 0,
             heartbeat_timeout: None,
             handover_timeout: Duration::from_secs(15),
+            directory_retention: Duration::from_secs(600),
             program_version: None,
         }
     }

@@ -20,13 +20,15 @@ pub(crate) enum Goal {
     HandOver,
     /// Stop at once.
     Drop,
+    /// Delete its directory. Only a task without a thread gets this goal.
+    Delete,
 }
 
 impl Goal {
     /// Returns what other processes are told about a task with this goal.
     pub(super) fn role(self, reached: Option<Goal>) -> Option<Role> {
         Some(match (self, reached) {
-            (Goal::Drop, _) => return None,
+            (Goal::Drop | Goal::Delete, _) => return None,
             (Goal::HandOver, _) => Role::Stopping,
             (Goal::Own, Some(Goal::Own)) => Role::Owner,
             (Goal::Own, _) => Role::Starting,

@@ -71,6 +71,11 @@ impl Heartbeat {
         self.role(task).is_some_and(Role::owns)
     }
 
+    /// Returns what stays in the log when the process has left: nothing, unless it has unfinished tasks.
+    pub(super) fn last(&self) -> Option<Heartbeat> {
+        (!self.progress.is_empty()).then(|| Heartbeat { timeout_ms: 0, ..self.clone() })
+    }
+
     /// Returns 0 unless the process has claimed the task.
     pub(super) fn epoch(&self, task: u32) -> u64 {
         self.progress.get(&task).map_or(0, |progress| progress.epoch)

@@ -6,7 +6,7 @@
 //!
 //! For the process:
 //! - `open` checks a pipeline, and opens its tasks
-//! - `heartbeat` is what a process says of itself, `roster` what it knows of all others
+//! - `heartbeat` is what a process says of itself, `report` fills it in, and `roster` is what it knows of all others
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
 //! - `running` is the handle to the process, `state` reads keys, `status` describes the application, `console` shows it
 //!
@@ -38,6 +38,7 @@ mod probation;
 mod process;
 mod record;
 mod refusals;
+mod report;
 mod rescale;
 mod roster;
 mod running;

@@ -195,7 +195,7 @@ impl Builder<InCluster> {
         let (mut settings, _) =
             tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start), &Arc::default());
         let parts = described(&mut settings, Replace::default(), Box::new(&*tasks.describe))?;
-        let MemberSettings { followers, standbys, .. } = tasks.storage.member;
+        let MemberSettings { followers, standbys, directory_retention, .. } = tasks.storage.member;
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
             return Err(Error::configuration(format!(
@@ -205,8 +205,10 @@ impl Builder<InCluster> {
         if tasks.heartbeat_timeout() < Duration::from_millis(100) {
             return Err(Error::configuration("heartbeat_timeout must be at least 100 ms"));
         }
-        tasks.policy =
-            Policy { followers, standbys, can_follow: obstacle.is_none(), has_group: tasks.storage.only.is_none() };
+        let retention_ms =
+            u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
+        let has_group = tasks.storage.only.is_none();
+        tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), has_group, retention_ms };
         (tasks.readable, tasks.sharded) = (parts.readable, parts.sharded);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
@@ -315,6 +317,17 @@ impl Tasks {
         // `open` has refused a program without one.
         let directory = self.settings.directory.clone().unwrap_or_default();
         if self.storage.count == 1 { directory } else { directory.join(format!("task-{number}")) }
+    }
+
+    /// Returns the name that the directory of a task has while it is deleted.
+    pub(super) fn deleted_directory(&self, number: u32) -> PathBuf {
+        self.directory(number).with_extension("deleted")
+    }
+
+    /// Returns whether this process locks a directory above those of its tasks. Each task locks its own. But the group could give a task to
+    /// a second process here, and either would then fail.
+    pub(super) fn is_alone_in_directory(&self) -> bool {
+        self.storage.count > 1 && self.storage.only.is_none()
     }
 
     /// Returns whether a task has had an owner in the directory of this process.

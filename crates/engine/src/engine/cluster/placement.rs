@@ -30,6 +30,8 @@ pub(super) struct Policy {
     pub(super) can_follow: bool,
     /// Whether a group assigns the tasks of a process that leaves to others.
     pub(super) has_group: bool,
+    /// Time after which the directory of a task that runs elsewhere is deleted. `None`: never.
+    pub(super) retention_ms: Option<u64>,
 }
 
 /// How the thread of a task has ended.
@@ -65,6 +67,8 @@ struct Task {
     failed_followers: u32,
     pause_ms: u64,
     take_back_from_ms: u64,
+    /// When its directory was last used. `None` if it has none.
+    used_ms: Option<u64>,
 }
 
 impl Task {
@@ -89,13 +93,24 @@ impl Placement {
         Placement { policy, ..Placement::default() }
     }
 
-    /// The task starts without a decision, because its last owner has died in the directory of this process.
-    pub(super) fn adopt(&mut self, task: u32) {
-        self.tasks.entry(task).or_default().goal = Some(Goal::Own);
+    /// Notes a directory that an earlier process has left.
+    pub(super) fn found_directory(&mut self, task: u32, now_ms: u64) {
+        self.tasks.entry(task).or_default().used_ms = Some(now_ms);
+    }
+
+    /// Decides about a task that has had an owner in the directory of this process. Returns whether it starts at once, before any other
+    /// process has noticed that death.
+    pub(super) fn adopt(&mut self, task: u32, me: &Heartbeat, roster: &Roster) -> bool {
+        let is_ours = roster.owner(task).is_none_or(|owner| owner.version == me.version)
+            && roster.interrupted_by(task).is_none_or(|version| version == me.version)
+            && !roster.is_parked(task, &me.version);
+        self.tasks.entry(task).or_default().goal = is_ours.then_some(Goal::Own);
+        is_ours
     }
 
     pub(super) fn ended(&mut self, number: u32, end: End, me: &Heartbeat, now_ms: u64) {
         let task = self.tasks.entry(number).or_default();
+        task.used_ms = (task.goal != Some(Goal::Delete)).then_some(now_ms);
         match (task.goal.take(), end) {
             (Some(Goal::Drop), _) | (_, End::Stopped) => return,
             (Some(Goal::Follow), End::Failed) if task.failed_followers < FOLLOW_RETRIES => task.failed_followers += 1,
@@ -117,7 +132,7 @@ impl Placement {
             let mut task = self.tasks.get(&number).copied().unwrap_or_default();
             let case = Case { number, task, me, roster, now_ms };
             let wanted = match task.goal {
-                Some(Goal::HandOver | Goal::Drop) => continue,
+                Some(Goal::HandOver | Goal::Drop | Goal::Delete) => continue,
                 None if now_ms < task.rest_until_ms => continue,
                 Some(Goal::Own) => Some(self.as_owner(&case)),
                 _ if me.is_leaving => None,
@@ -165,7 +180,7 @@ impl Placement {
         if owner.role(number) != Some(Role::Owner) {
             return task.goal;
         }
-        let Policy { followers, standbys, can_follow, .. } = self.policy;
+        let Policy { followers, standbys, can_follow, retention_ms, .. } = self.policy;
         let can_follow = can_follow && owner.version == me.version && now_ms >= task.follow_from_ms;
         let warmest = if can_follow { Goal::Follow } else { Goal::StandBy };
         if me.assigned.contains(&number) {
@@ -182,7 +197,12 @@ impl Placement {
         }
         let own = case.affinity(&case.roster.me);
         let rank = case.members().filter(|(id, member)| !member.owns(number) && case.affinity(id) > own).count();
-        (rank < followers.saturating_add(standbys)).then_some(if rank < followers { warmest } else { Goal::StandBy })
+        if rank < followers.saturating_add(standbys) {
+            return Some(if rank < followers { warmest } else { Goal::StandBy });
+        }
+        // The owner has a newer directory, so this one could only shorten a fetch.
+        let is_old = task.used_ms.zip(retention_ms).is_some_and(|(used_ms, limit_ms)| now_ms - used_ms >= limit_ms);
+        (task.goal.is_none() && is_old).then_some(Goal::Delete)
     }
 }
 
@@ -216,5 +236,7 @@ impl Case<'_> {
     }
 }
 
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! The thread of the process. It reads the heartbeats and the group, lets `placement` decide, and sends its own heartbeats.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use super::control::{Control, Goal, ProcessLinks};
 use super::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
 use super::open::Tasks;
 use super::placement::{End, Placement};
+use super::report::{Report, ThreadState};
 use super::roster::Roster;
 use super::running::{Shared, Slot, State, Stop};
 use super::slot;
@@ -49,8 +50,7 @@ pub(super) struct Process {
     sent: (Heartbeat, Instant),
     /// The parked tasks that are reported.
     parked: BTreeSet<u32>,
-    /// The tasks that have ended here without a graceful stop. Their epochs show which version has to continue them (CL14).
-    unfinished: BTreeMap<u32, TaskProgress>,
+    report: Report,
     since: Instant,
     ended: Receiver<(u32, Result<End>)>,
     reports: Sender<(u32, Result<End>)>,
@@ -61,8 +61,7 @@ impl Process {
     /// Connects, and learns what the other processes do.
     pub(super) fn join(tasks: Arc<Tasks>) -> Result<Process> {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
-        // Each task locks its own directory. But the group could give a task to a second process here, and either would then fail.
-        let is_locked = storage.count > 1 && storage.only.is_none();
+        let is_locked = tasks.is_alone_in_directory();
         let lock = if is_locked { Some(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?) } else { None };
         storage.tasks.create(application, storage.count)?;
         let log = storage.tasks.members(application)?;
@@ -92,7 +91,7 @@ impl Process {
             sent: (me.clone(), Instant::now()),
             me,
             parked: BTreeSet::new(),
-            unfinished: BTreeMap::new(),
+            report: Report::default(),
             since: Instant::now(),
             ended,
             reports,
@@ -157,10 +156,9 @@ impl Process {
             outcome = self.step();
         }
         let stopped = self.stop(outcome.is_err());
-        let last = (!self.me.progress.is_empty()).then(|| Heartbeat { timeout_ms: 0, ..self.me.clone() });
         self.shared.links.log.append(
             &self.key,
-            last.and_then(|last| serde_json::to_vec(&last).ok()).as_deref(),
+            self.me.last().and_then(|last| serde_json::to_vec(&last).ok()).as_deref(),
             PATIENCE,
         );
         let _ = self.leaving.map(JoinHandle::join);
@@ -173,11 +171,10 @@ impl Process {
         let shared = self.shared();
         let mut state = shared.lock();
         for task in 0..self.me.task_count {
-            let is_other_version = |peer: &Heartbeat| peer.version != self.me.version;
-            let is_ours = !state.roster.owner(task).is_some_and(is_other_version)
-                && state.roster.interrupted_by(task).is_none_or(|version| version == self.me.version);
-            if is_ours && self.tasks.has_run_here(task) && !state.roster.is_parked(task, &self.me.version) {
-                self.placement.adopt(task);
+            if self.tasks.directory(task).exists() || self.tasks.deleted_directory(task).exists() {
+                self.placement.found_directory(task, self.now_ms());
+            }
+            if self.tasks.has_run_here(task) && self.placement.adopt(task, &self.me, &state.roster) {
                 self.direct(&mut state, task, Goal::Own, true)?;
             }
         }
@@ -209,10 +206,9 @@ impl Process {
             while let Ok((task, end)) = self.ended.try_recv() {
                 tracing::debug!(task, ?end, "the thread of a task has ended");
                 let goal = state.slots.remove(&task).map(|slot| slot.control.goal());
-                if !matches!((goal, &end), (Some(Goal::HandOver), Ok(End::Stopped))) {
-                    self.unfinished.extend(self.me.progress.remove_entry(&task));
-                }
-                self.placement.ended(task, *end.as_ref().unwrap_or(&End::Failed), &self.me, self.now_ms());
+                let how = *end.as_ref().unwrap_or(&End::Failed);
+                self.report.ended(task, goal, how, &self.me);
+                self.placement.ended(task, how, &self.me, self.now_ms());
                 if let Err(error) = end {
                     outcome = std::mem::replace(&mut outcome, Ok(())).and(Err(error));
                 }
@@ -236,23 +232,17 @@ impl Process {
 
     /// Updates what this process says of its tasks.
     fn describe(&mut self, state: &State) {
-        self.unfinished.retain(|task, progress| progress.epoch >= state.roster.epoch(*task));
-        (self.me.roles, self.me.progress) = (BTreeMap::new(), self.unfinished.clone());
-        for (task, slot) in &state.slots {
+        let threads = state.slots.iter().map(|(task, slot)| {
             let shown = slot.running.as_ref().map(|running| running.status.read());
             let (committed_ms, lag_records) = shown.map_or((0, 0), |shown| {
                 (shown.progress.committed.as_ms(), shown.behind.iter().map(|behind| behind.records).sum())
             });
             slot.set_other_owner(state.roster.owner(*task).is_some());
             let control = slot.control.lock();
-            self.me.roles.extend(control.goal.role(control.reached).map(|role| (*task, role)));
-            if control.goal == Goal::Own {
-                self.me.progress.remove(task);
-            }
-            if control.epoch > 0 {
-                self.me.progress.insert(*task, TaskProgress { epoch: control.epoch, committed_ms, lag_records });
-            }
-        }
+            let progress = TaskProgress { epoch: control.epoch, committed_ms, lag_records };
+            (*task, ThreadState { goal: control.goal, reached: control.reached, progress })
+        });
+        self.report.describe(&mut self.me, &state.roster, threads);
     }
 
     /// Sends a heartbeat if one is due, or if others wait for what has changed.

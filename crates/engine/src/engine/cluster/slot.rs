@@ -15,6 +15,7 @@ use crate::engine::status::ContextState;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_wal::DirectoryLock;
+use millpond_wal::durable::{delete, rename};
 
 /// Interval at which a standby looks for a newer checkpoint.
 const STANDBY_STEP: Duration = Duration::from_secs(1);
@@ -30,6 +31,12 @@ pub(super) fn run(
     control: &Arc<Control>,
     only_if_here: bool,
 ) -> Result<End> {
+    if control.goal() == Goal::Delete {
+        if let Err(error) = delete_directory(tasks, task) {
+            tracing::warn!(task, %error, "the directory of a task that runs elsewhere could not be deleted");
+        }
+        return Ok(End::Stopped);
+    }
     let mut has_followed = false;
     let outcome = guard::caught(|| {
         let (settings, storage) = tasks.settings_of(task, control);
@@ -88,4 +95,15 @@ pub(super) fn run(
     // The owner may have deleted input that a newer checkpoint does not need.
     let may_pass = matches!(error.kind(), ErrorKind::Retry | ErrorKind::Restore);
     Ok(if goal == Goal::Follow && !may_pass { End::CannotFollow } else { End::Failed })
+}
+
+/// Renames the directory first, so that a crash leaves no part of it for a start to find.
+fn delete_directory(tasks: &Tasks, task: u32) -> Result<()> {
+    let (path, deleted) = (tasks.directory(task), tasks.deleted_directory(task));
+    delete(&deleted)?;
+    if path.exists() {
+        look_for_strangers(&path)?;
+        rename(&path, &deleted)?;
+    }
+    delete(&deleted)
 }

@@ -1,197 +1,27 @@
-//! Simulates processes that place tasks, with deaths, pauses, network partitions and zombies.
+//! Tests of placement in the simulation, with deaths, pauses, network partitions and zombies.
 
 use std::collections::BTreeSet;
 
-use super::super::heartbeat::{Attempt, TaskProgress};
+use super::super::heartbeat::Attempt;
+use super::simulation::World;
 use super::*;
 
-const STEP_MS: u64 = 100;
-const SESSION_MS: u64 = 6_000;
 const TASKS: u32 = 6;
 
-struct Thread {
-    goal: Goal,
-    reached: Option<Goal>,
-    epoch: u64,
-    /// When it reaches its goal.
-    done_ms: u64,
+fn policy(followers: usize, standbys: usize) -> Policy {
+    Policy { followers, standbys, can_follow: true, has_group: true, retention_ms: Some(20_000) }
 }
 
-struct Process {
-    me: Heartbeat,
-    roster: Roster,
-    placement: Placement,
-    threads: BTreeMap<u32, Thread>,
-    /// Number of records of the member log that it has read.
-    read: usize,
-    heard_ms: u64,
-    /// It does nothing until then: for ever if it is dead.
-    paused_until_ms: u64,
-    /// It decides, but reaches neither log, group nor fence until then.
-    cut_off_until_ms: u64,
-}
-
-#[derive(Default)]
-struct World {
-    policy: Policy,
-    now_ms: u64,
-    processes: Vec<Process>,
-    log: Vec<(String, Option<Heartbeat>, u64)>,
-    /// The process that has fenced each task last, and its epoch.
-    fences: BTreeMap<u32, (usize, u64)>,
-    takeovers: u64,
-    /// Replaces what the group assigns to each process.
-    fixed: Option<BTreeSet<u32>>,
-}
-
-impl World {
-    fn settled(processes: usize, followers: usize, standbys: usize) -> World {
-        let policy = Policy { followers, standbys, can_follow: true, has_group: true };
-        let mut world = World { policy, now_ms: 1_000_000, ..World::default() };
-        (0..processes).for_each(|_| world.add("old"));
-        world.run(10_000);
-        world.check();
-        world
-    }
-
-    fn add(&mut self, version: &str) {
-        self.processes.push(Process {
-            me: Heartbeat { version: version.into(), timeout_ms: 500, task_count: TASKS, ..Heartbeat::default() },
-            roster: Roster::new(&self.processes.len().to_string()),
-            placement: Placement::new(self.policy),
-            threads: BTreeMap::new(),
-            read: 0,
-            heard_ms: self.now_ms,
-            paused_until_ms: 0,
-            cut_off_until_ms: 0,
-        });
-    }
-
-    fn kill(&mut self, at: usize) {
-        self.processes[at].paused_until_ms = u64::MAX;
-    }
-
-    fn stop(&mut self, at: usize) {
-        self.processes[at].me.is_leaving = true;
-        self.processes[at].placement.leave_by_ms.get_or_insert(self.now_ms + 15_000);
-    }
-
-    fn assignment(&self, at: usize) -> BTreeSet<u32> {
-        let is_member = |process: &Process| !process.me.is_leaving && process.heard_ms + SESSION_MS > self.now_ms;
-        let group: Vec<usize> = (0..self.processes.len()).filter(|at| is_member(&self.processes[*at])).collect();
-        let of_group = (0..TASKS).filter(|task| group.get(*task as usize % group.len().max(1)) == Some(&at));
-        self.fixed.clone().unwrap_or_else(|| of_group.collect())
-    }
-
-    /// Returns the process that can commit a task.
-    fn owner(&self, task: u32) -> Option<usize> {
-        let &(at, epoch) = self.fences.get(&task)?;
-        let process = &self.processes[at];
-        let works = process.paused_until_ms.max(process.cut_off_until_ms) <= self.now_ms;
-        (works && process.threads.get(&task)?.epoch == epoch).then_some(at)
-    }
-
-    /// Lets time pass, and returns for how long of it some task could not commit.
-    fn run(&mut self, time_ms: u64) -> u64 {
-        let mut gap_ms = 0;
-        for _ in 0..time_ms / STEP_MS {
-            self.now_ms += STEP_MS;
-            (0..self.processes.len()).for_each(|at| self.step(at));
-            gap_ms += STEP_MS * u64::from((0..TASKS).any(|task| self.owner(task).is_none()));
-        }
-        gap_ms
-    }
-
-    fn step(&mut self, at: usize) {
-        let now_ms = self.now_ms;
-        if self.processes[at].paused_until_ms > now_ms {
-            return;
-        }
-        let is_connected = self.processes[at].cut_off_until_ms <= now_ms;
-        if is_connected {
-            self.processes[at].heard_ms = now_ms;
-            self.processes[at].me.assigned = self.assignment(at);
-            self.work(at);
-        }
-        let process = &mut self.processes[at];
-        process.describe();
-        if process.roster.now_ms > 0 {
-            for (task, goal) in process.placement.next(&process.me, &process.roster, now_ms) {
-                let thread =
-                    process.threads.entry(task).or_insert(Thread { goal, reached: None, epoch: 0, done_ms: 0 });
-                assert!(thread.goal <= goal, "a goal went back");
-                let must_fetch = thread.reached.is_none() && goal <= Goal::Own;
-                (thread.goal, thread.done_ms) = (goal, now_ms + if must_fetch { 3_000 } else { STEP_MS });
-            }
-        }
-        process.describe();
-        if is_connected {
-            let has_left = process.me.is_leaving && process.threads.is_empty();
-            self.log.push((at.to_string(), (!has_left).then(|| process.me.clone()), now_ms));
-            for (id, heartbeat, time_ms) in &self.log[std::mem::replace(&mut process.read, self.log.len())..] {
-                process.roster.heard(id, heartbeat.clone(), *time_ms);
-            }
-            if has_left {
-                self.kill(at);
-            }
-        }
-    }
-
-    /// Lets the threads of a process reach their goals.
-    fn work(&mut self, at: usize) {
-        let Process { threads, placement, me, .. } = &mut self.processes[at];
-        threads.retain(|task, thread| {
-            let is_fenced = thread.epoch > 0 && self.fences[task].1 != thread.epoch;
-            if thread.done_ms > self.now_ms && !is_fenced {
-                return true;
-            }
-            if is_fenced || thread.goal > Goal::Own {
-                placement.ended(*task, if is_fenced { End::TakenOver } else { End::Stopped }, me, self.now_ms);
-                return false;
-            }
-            if thread.goal == Goal::Own && thread.epoch == 0 {
-                self.takeovers += 1;
-                thread.epoch = self.takeovers;
-                self.fences.insert(*task, (at, thread.epoch));
-            }
-            thread.reached = Some(thread.goal);
-            true
-        });
-    }
-
-    /// Checks that each task runs where the group wants it, has its copies, and stays there.
-    fn check(&mut self) {
-        let takeovers = self.takeovers;
-        assert_eq!((self.run(2_000), self.takeovers), (0, takeovers));
-        let living: Vec<&Process> =
-            self.processes.iter().filter(|process| process.paused_until_ms < u64::MAX).collect();
-        for task in 0..TASKS {
-            assert!(self.owner(task).is_some_and(|at| self.assignment(at).contains(&task)), "task {task}");
-            let threads = living.iter().filter(|process| process.threads.contains_key(&task)).count();
-            assert_eq!(threads, living.len().min(1 + self.policy.followers + self.policy.standbys), "task {task}");
-        }
-    }
-}
-
-impl Process {
-    fn describe(&mut self) {
-        let threads = || self.threads.iter();
-        self.me.roles =
-            threads().filter_map(|(task, thread)| Some((*task, thread.goal.role(thread.reached)?))).collect();
-        let progress = |epoch| TaskProgress { epoch, ..TaskProgress::default() };
-        self.me.progress = threads()
-            .filter(|(_, thread)| thread.epoch > 0)
-            .map(|(task, thread)| (*task, progress(thread.epoch)))
-            .collect();
-    }
+fn settled(processes: usize, followers: usize, standbys: usize) -> World {
+    World::new(policy(followers, standbys), processes, TASKS, 10)
 }
 
 #[test]
 fn tasks_move_without_a_gap_when_processes_come_and_go() {
-    let mut world = World::settled(2, 0, 0);
+    let mut world = settled(2, 0, 0);
     world.add("old");
     assert_eq!(world.run(10_000), 0);
-    world.stop(0);
+    world.processes[0].stop(world.now_ms);
     assert_eq!(world.run(10_000), 0);
     world.check();
 }
@@ -199,8 +29,8 @@ fn tasks_move_without_a_gap_when_processes_come_and_go() {
 #[test]
 fn copies_take_over_before_the_group_notices_a_death() {
     for (followers, standbys, gap_ms) in [(1, 0, 500..1_000), (0, 1, 500..1_000), (0, 0, 8_000..10_000)] {
-        let mut world = World::settled(4, followers, standbys);
-        world.kill(1);
+        let mut world = settled(4, followers, standbys);
+        world.processes[1].kill();
         let found_ms = world.run(20_000);
         assert!(gap_ms.contains(&found_ms), "{found_ms} ms");
         world.check();
@@ -209,10 +39,10 @@ fn copies_take_over_before_the_group_notices_a_death() {
 
 #[test]
 fn lost_copies_are_replaced_only_after_the_takeovers() {
-    let mut world = World::settled(4, 1, 0);
+    let mut world = settled(4, 1, 0);
     let threads = |world: &World| world.processes[1..].iter().map(|process| process.threads.len()).sum::<usize>();
     let before = threads(&world);
-    world.kill(0);
+    world.processes[0].kill();
     world.run(1_500);
     assert_eq!(threads(&world), before);
     world.run(1_500);
@@ -221,7 +51,7 @@ fn lost_copies_are_replaced_only_after_the_takeovers() {
 
 #[test]
 fn cl2_a_task_that_is_taken_again_and_again_is_retaken_less_and_less_often() {
-    let mut world = World::settled(2, 1, 0);
+    let mut world = settled(2, 1, 0);
     let mut away_s = Vec::new();
     for _ in 0..7 {
         world.processes[0].paused_until_ms = world.now_ms + 1_500;
@@ -234,17 +64,17 @@ fn cl2_a_task_that_is_taken_again_and_again_is_retaken_less_and_less_often() {
 
 #[test]
 fn cl9_tasks_go_on_while_the_group_assigns_nothing() {
-    let mut world = World::settled(3, 1, 0);
-    let takeovers = world.takeovers;
-    world.fixed = Some(BTreeSet::new());
-    assert_eq!((world.run(30_000), world.takeovers), (0, takeovers));
+    let mut world = settled(3, 1, 0);
+    let takeovers = world.broker.takeovers;
+    world.broker.fixed = Some(BTreeSet::new());
+    assert_eq!((world.run(30_000), world.broker.takeovers), (0, takeovers));
 }
 
 #[test]
 fn cl13_only_another_version_takes_a_parked_task() {
-    let mut world = World::settled(2, 1, 0);
+    let mut world = settled(2, 1, 0);
     world.processes[1].roster.attempts.insert(0, Attempt { attempts: 3, version: "old".into(), ..Attempt::default() });
-    world.kill(0);
+    world.processes[0].kill();
     world.run(20_000);
     assert_eq!((world.owner(0), world.owner(2)), (None, Some(1)));
     world.processes[1].me.version = "new".into();
@@ -254,12 +84,12 @@ fn cl13_only_another_version_takes_a_parked_task() {
 
 #[test]
 fn cl14_a_task_of_a_dead_process_goes_to_its_version_first() {
-    let mut world = World::settled(2, 0, 0);
+    let mut world = settled(2, 0, 0);
     world.add("new");
     let gap_ms = world.run(10_000);
     assert!((100..500).contains(&gap_ms), "the owner stops when the state is fetched: {gap_ms} ms");
     // The group gives task 1 to the new version.
-    world.kill(1);
+    world.processes[1].kill();
     world.run(10_000);
     assert_eq!(world.owner(1), Some(0));
     world.run(10_000);
@@ -268,39 +98,72 @@ fn cl14_a_task_of_a_dead_process_goes_to_its_version_first() {
 
 #[test]
 fn cl16_of_two_processes_with_the_same_tasks_the_second_waits() {
-    let mut world = World::settled(1, 0, 0);
-    world.fixed = Some((0..TASKS).collect());
+    let mut world = settled(1, 0, 0);
+    world.broker.fixed = Some((0..TASKS).collect());
     world.add("old");
-    assert_eq!((world.run(30_000), world.takeovers), (0, u64::from(TASKS)));
-    world.kill(0);
+    assert_eq!((world.run(30_000), world.broker.takeovers), (0, u64::from(TASKS)));
+    world.processes[0].kill();
     assert!(world.run(5_000) < 1_000);
 }
 
 #[test]
+fn a_process_that_starts_in_the_directory_of_a_dead_one_continues_before_the_group_notices() {
+    let mut world = settled(2, 0, 0);
+    world.restart(1, "old");
+    assert_eq!(world.run(20_000), 200);
+    world.check();
+}
+
+#[test]
+fn a_directory_is_deleted_after_its_retention_and_only_while_another_process_runs_its_task() {
+    let mut world = settled(1, 0, 0);
+    let directories = |world: &World| Vec::from_iter(world.processes[0].directories.keys().copied());
+    world.add("old");
+    world.run(22_000);
+    world.processes[1].paused_until_ms = world.now_ms + 4_000;
+    world.run(3_900);
+    assert_eq!(directories(&world), [0, 1, 2, 3, 4, 5]);
+    world.run(1_000);
+    assert_eq!(directories(&world), [0, 2, 4]);
+}
+
+#[test]
+#[should_panic(expected = "lost or doubled")]
+fn without_the_fence_a_process_that_wakes_up_doubles_results() {
+    let mut world = settled(2, 1, 0);
+    world.broker.accepts_zombies = true;
+    world.processes[0].paused_until_ms = world.now_ms + 2_000;
+    world.run(20_000);
+    world.check();
+}
+
+/// `MILLPOND_PLACEMENTS` sets the number of seeds, and `MILLPOND_SEED` the first one.
+#[test]
 fn after_any_trouble_each_task_has_one_owner_that_the_group_agrees_with() {
-    let seeds = std::env::var("MILLPOND_PLACEMENTS").ok().and_then(|seeds| seeds.parse().ok());
-    for seed in 0..seeds.unwrap_or(12) {
-        println!("seed {seed}");
+    let number = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
+    let (first, seeds) = (number("MILLPOND_SEED").unwrap_or(0), number("MILLPOND_PLACEMENTS").unwrap_or(12));
+    let (mut takeovers, mut zombie_commits) = (0, 0);
+    for seed in (0..seeds).map(|number| first.wrapping_add(number)) {
+        println!("MILLPOND_SEED={seed}");
         let mut drawn = 0_u64;
         let mut below = |limit: u64| {
             drawn += 1;
             xxhash_rust::xxh3::xxh3_64_with_seed(&drawn.to_le_bytes(), seed) % limit
         };
-        let mut world = World::settled(4, below(2) as usize, below(2) as usize);
-        for _ in 0..12 {
-            let (at, until_ms) = (below(world.processes.len() as u64) as usize, world.now_ms + below(9_000));
-            let process = &mut world.processes[at];
-            match below(6) {
-                0 => world.kill(at),
-                1 => world.stop(at),
-                2 => process.paused_until_ms = process.paused_until_ms.max(until_ms),
-                3 => process.cut_off_until_ms = until_ms,
-                version => world.add(if version == 4 { "old" } else { "new" }),
-            }
-            world.run(below(4_000));
+        // Small worlds take less time, and their faults meet more often.
+        let (processes, tasks) = if seed % 100 == 99 { (16, 64) } else { (5, 8) };
+        let policy = Policy { can_follow: below(4) > 0, ..policy(below(3) as usize, below(2) as usize) };
+        let mut world =
+            World::new(policy, 1 + below(processes) as usize, 1 + below(tasks) as u32, 1 + below(4 * tasks) as usize);
+        for _ in 0..20 {
+            world.trouble(&mut below);
+            world.run(below(3_000));
         }
         world.add("new");
         world.run(45_000);
         world.check();
+        takeovers += world.broker.takeovers;
+        zombie_commits += world.broker.zombie_commits;
     }
+    println!("{seeds} seeds, {takeovers} takeovers, {zombie_commits} commits of zombies refused");
 }
