@@ -1,40 +1,24 @@
 //! Topics that need no shuffle.
 
-use std::task::{Context, Waker};
-
-use millpond::ClusterContext;
 use millpond::prelude::*;
+use millpond::{ClusterContext, RunningCluster};
 use millpond_chaos::{LIMIT, Outgoing, Producer, wait_until};
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 
-use crate::support::{TwoTasks, brokers, topic, values};
+use crate::support::{TwoTasks, brokers, failure, set_partitions, topic, values};
 
 fn read<'g>(graph: &Graph<'g>, topic: &str) -> DStream<'g, (String, u64)> {
     let source = KafkaSource::subscribe(brokers(), [topic]).discovery_interval(milliseconds(100));
     graph.source(topic, source.json().skip_malformed().co_partitioned())
 }
 
+fn key_of_length(length: usize) -> String {
+    format!("{}é", "k".repeat(length))
+}
+
 /// Writes a 1 for each of 20 keys of different lengths.
 fn write(topic: &str) {
-    let records = (1..=20).map(|length| Outgoing::value("1").key(format!("{}é", "k".repeat(length))));
+    let records = (1..=20).map(|length| Outgoing::value("1").key(key_of_length(length)));
     Producer::new(brokers()).unwrap().produce(topic, records).unwrap();
-}
-
-fn set_partitions(topic: &str, count: usize) {
-    let admin: AdminClient<_> = rdkafka::ClientConfig::new().set("bootstrap.servers", brokers()).create().unwrap();
-    let (partitions, options) = ([NewPartitions::new(topic, count)], AdminOptions::new());
-    let mut request = std::pin::pin!(admin.create_partitions(&partitions, &options));
-    let mut context = Context::from_waker(Waker::noop());
-    wait_until(LIMIT, "the answer", || Ok(request.as_mut().poll(&mut context).is_ready().then_some(()))).unwrap();
-    let found = || admin.inner().fetch_metadata(Some(topic), LIMIT).unwrap().topics()[0].partitions().len();
-    wait_until(LIMIT, "the partitions", || Ok((found() == count).then_some(()))).unwrap();
-}
-
-/// Returns the error that ends a process.
-fn failure(running: millpond::RunningCluster) -> String {
-    let (sender, ended) = std::sync::mpsc::channel();
-    std::thread::spawn(move || sender.send(running.await_termination()));
-    ended.recv_timeout(LIMIT).expect("it ends").unwrap_err().to_string()
 }
 
 #[test]
@@ -104,4 +88,33 @@ fn keys_of_a_topic_are_not_mixed_with_those_of_a_shuffle() {
         |graph| read(graph, "a").fold_state("sums", 0, |a, b| a + b).initial_state([("key", 1_u64)]).print(),
         "co_partitioned()",
     );
+}
+
+#[test]
+fn a_key_after_co_partitioned_or_gather_is_answered_by_its_owner_and_the_other_process_names_that_one() {
+    let (app, input, output) = (TwoTasks::new(), topic(4), topic(1));
+    let pipeline = move |graph: &Graph<'_>| {
+        let (ones, add) = (read(graph, input), |total, one| total + one);
+        ones.clone().fold_state("by-topic", 0, add).sink("first", KafkaSink::to(brokers(), output));
+        ones.clone().gather("all").fold_state("gathered", 0, add).sink("second", KafkaSink::to(brokers(), output));
+        ones.per_task().fold_state("own", 0, add).sink("third", KafkaSink::to(brokers(), output));
+    };
+    write(input);
+    let all = [0..1, 1..2].map(|tasks| app.open_only(tasks, pipeline).and_then(ClusterContext::start).unwrap());
+    values(output, 60);
+    let knows_owners = |one: &RunningCluster| one.status().tasks.iter().all(|task| task.owner.is_some());
+    wait_until(LIMIT, "the heartbeats", || Ok(all.iter().all(knows_owners).then_some(()))).unwrap();
+    for operator in ["by-topic", "gathered"] {
+        let states = all.each_ref().map(|process| process.state::<String, u64>(operator).unwrap());
+        for length in 1..=30 {
+            let key = key_of_length(length);
+            let owner = usize::from(states[0].owner_of(&key).unwrap().is_some());
+            assert_eq!(states[owner].get(key.as_str()).unwrap(), (length <= 20).then_some(1), "{operator} {key}");
+            let error = states[1 - owner].get(&key).unwrap_err().to_string();
+            assert!(error.contains(&format!("runs at host-{owner}:80")), "{error}");
+        }
+    }
+    let error = all[0].state::<String, u64>("own").unwrap_err().to_string();
+    assert!(error.contains("running.tasks()"), "{error}");
+    all.iter().for_each(|process| process.stop().unwrap());
 }

@@ -1,9 +1,13 @@
 //! An application with two tasks on a real Kafka, for tests that bring their own pipeline.
 
+use std::ops::Range;
+use std::task::{Context, Waker};
+
 use millpond::prelude::*;
 use millpond::{ClusterContext, Result, RunningCluster};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{LIMIT, read_committed, wait_until};
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use tempfile::TempDir;
 
 pub(crate) fn brokers() -> &'static str {
@@ -15,6 +19,17 @@ pub(crate) fn topic(partitions: u32) -> &'static str {
     let name = unique_name("topic");
     KafkaBroker::shared().create_topic(&name, partitions, &[]).unwrap();
     name.leak()
+}
+
+/// Raises the number of partitions of a topic.
+pub(crate) fn set_partitions(topic: &str, count: usize) {
+    let admin: AdminClient<_> = rdkafka::ClientConfig::new().set("bootstrap.servers", brokers()).create().unwrap();
+    let (partitions, options) = ([NewPartitions::new(topic, count)], AdminOptions::new());
+    let mut request = std::pin::pin!(admin.create_partitions(&partitions, &options));
+    let mut context = Context::from_waker(Waker::noop());
+    wait_until(LIMIT, "the answer", || Ok(request.as_mut().poll(&mut context).is_ready().then_some(()))).unwrap();
+    let found = || admin.inner().fetch_metadata(Some(topic), LIMIT).unwrap().topics()[0].partitions().len();
+    wait_until(LIMIT, "the partitions", || Ok((found() == count).then_some(()))).unwrap();
 }
 
 pub(crate) struct TwoTasks {
@@ -29,9 +44,19 @@ impl TwoTasks {
 
     /// Opens both tasks with an empty directory.
     pub(crate) fn open(&self, describe: impl Fn(&Graph<'_>) + Send + Sync + 'static) -> Result<ClusterContext> {
+        self.open_only(0..2, describe)
+    }
+
+    /// Opens some tasks with an empty directory. The address of the process has the number of the first one.
+    pub(crate) fn open_only(
+        &self,
+        tasks: Range<u32>,
+        describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
+    ) -> Result<ClusterContext> {
         let cluster = crate::cluster()
             .tasks(2)
-            .only(0..2)
+            .member_address(format!("host-{}:80", tasks.start))
+            .only(tasks)
             .checkpoints(self.place.path().join("checkpoints").display().to_string());
         let builder =
             StreamingContext::builder(&self.application).directory(self.place.path().join(unique_name("machine")));
@@ -54,4 +79,11 @@ pub(crate) fn values(topic: &str, count: usize) -> Vec<String> {
         Ok(Some(read_committed(brokers(), topic)?).filter(|records| records.len() >= count))
     });
     records.unwrap().iter().map(|record| record.value_text()).collect()
+}
+
+/// Returns the error that ends a process.
+pub(crate) fn failure(running: RunningCluster) -> String {
+    let (sender, ended) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(running.await_termination()));
+    ended.recv_timeout(LIMIT).expect("it ends").unwrap_err().to_string()
 }

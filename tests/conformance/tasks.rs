@@ -215,16 +215,20 @@ fn a_program_can_choose_its_tasks() {
 }
 
 /// Returns the error of a pipeline that must not run in several tasks.
+#[track_caller]
 fn refused(describe: impl Fn(DStream<'_, String>) + Send + Sync + 'static) -> String {
+    opened(describe).expect_err("it is refused").to_string()
+}
+
+fn opened(describe: impl Fn(DStream<'_, String>) + Send + Sync + 'static) -> millpond::Result<ClusterContext> {
     let words = WordCount::new();
     let builder = StreamingContext::builder("words").directory(words.directory("one")).cluster(words.storage.clone());
     let lines = words.lines.clone();
-    let opened = builder.open(move |graph| {
+    builder.open(move |graph| {
         let lines = lines.clone();
         describe(graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8()));
         Ok(())
-    });
-    opened.expect_err("it is refused").to_string()
+    })
 }
 
 #[test]
@@ -263,6 +267,50 @@ fn an_operator_that_would_see_the_records_of_one_task_is_refused_with_the_line_t
         lines.union(queued).print();
     });
     assert!(error.contains("source `queue`") && error.contains("cannot be divided"), "{error}");
+}
+
+type Pairs<'g> = DStream<'g, (String, u64)>;
+
+fn sums(pairs: Pairs<'_>) -> Pairs<'_> {
+    pairs.reduce_by_key(|a, b| a + b)
+}
+
+fn totals(pairs: Pairs<'_>) -> Pairs<'_> {
+    pairs.fold_state("totals", 0, |a, b| a + b)
+}
+
+#[test]
+fn a_shuffle_does_not_make_the_results_of_single_tasks_complete() {
+    let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 7] = [
+        |pairs| sums(pairs).shuffle("s"),
+        |pairs| totals(sums(pairs).filter(|(_, sum)| *sum >= 10).shuffle("s")),
+        |pairs| totals(sums(pairs).shuffle("s").filter(|(_, sum)| *sum >= 10)),
+        |pairs| totals(sums(pairs).flat_map_values(|sum| sum.checked_sub(10)).shuffle("s")),
+        |pairs| totals(sums(pairs).map(|(_, sum)| (sum.to_string(), 1)).shuffle("s")),
+        |pairs| totals(sums(pairs.clone()).shuffle("s").union(pairs)),
+        |pairs| sums(pairs.clone()).shuffle("s").join(pairs.shuffle("t")).map_values(|(sum, _)| sum),
+    ];
+    for (number, pipeline) in pipelines.into_iter().enumerate() {
+        let error = refused(move |lines| pipeline(lines.map(|line| (line, 1))).print());
+        assert!(error.contains("`lines.map.reduce_by_key` combines only"), "{number}: {error}");
+    }
+    let error = refused(|lines| totals(lines.map(|line| (line, 1)).transform(|all, _| all).shuffle("s")).print());
+    assert!(error.contains("`lines.map.transform` sees only"), "{error}");
+}
+
+#[test]
+fn the_results_of_single_tasks_may_be_shuffled_and_combined_again() {
+    let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 5] = [
+        |pairs| sums(sums(pairs).shuffle("s")),
+        |pairs| totals(sums(pairs).shuffle("s")).filter(|(_, total)| *total >= 10),
+        |pairs| sums(pairs).shuffle("s").reduce_by_key_and_window("recent", |a, b| a + b, seconds(2), seconds(1)),
+        |pairs| totals(sums(pairs.clone()).shuffle("s").union(pairs.shuffle("t"))),
+        |pairs| totals(sums(pairs.per_task()).filter(|(key, _)| !key.is_empty()).shuffle("s")),
+    ];
+    for (number, pipeline) in pipelines.into_iter().enumerate() {
+        let opened = opened(move |lines| pipeline(lines.map(|line| (line, 1))).print());
+        assert!(opened.is_ok(), "{number}: {opened:?}");
+    }
 }
 
 #[test]

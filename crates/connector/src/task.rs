@@ -61,3 +61,35 @@ impl fmt::Display for Task {
         }
     }
 }
+
+/// Returns the task that reads the records with this key from a source with [`Division::Keys`](crate::source::Division::Keys).
+///
+/// ```
+/// use millpond_connector::cluster::task_of_record_key;
+///
+/// assert_eq!(task_of_record_key(b"abc", 8), 3);
+/// ```
+///
+/// # Panics
+/// If `tasks` is 0.
+#[inline]
+pub fn task_of_record_key(key: &[u8], tasks: u32) -> u32 {
+    (murmur2(key) & 0x7fff_ffff) % tasks
+}
+
+/// The hash of Kafka's Java client.
+#[inline]
+fn murmur2(key: &[u8]) -> u32 {
+    const M: u32 = 0x5bd1_e995;
+    let mut hash = 0x9747_b28c ^ key.len() as u32;
+    let (words, rest) = key.as_chunks();
+    for word in words {
+        let word = u32::from_le_bytes(*word).wrapping_mul(M);
+        hash = hash.wrapping_mul(M) ^ (word ^ (word >> 24)).wrapping_mul(M);
+    }
+    if !rest.is_empty() {
+        hash = (hash ^ rest.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte))).wrapping_mul(M);
+    }
+    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
+    hash ^ (hash >> 15)
+}

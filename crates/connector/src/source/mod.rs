@@ -55,7 +55,7 @@ pub enum Division {
     /// Each task has some partitions, and [`Source::read`] returns all of them for every batch. Event time does not wait for records
     /// of a task that has none.
     Partitions,
-    /// Like `Partitions`. The records are pairs, and the task of each is the murmur2 hash of its key modulo the number of tasks, as in Kafka.
+    /// Like `Partitions`. The records are pairs with a `String` as key, and the task of each is the murmur2 hash of its key modulo the number of tasks, as in Kafka.
     Keys,
 }
 

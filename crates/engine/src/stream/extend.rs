@@ -92,6 +92,9 @@ impl<'g> Graph<'g> {
     /// Adds a source of which every task of a cluster reads all records, for example a topic with rules. The stream is as after
     /// [`per_task`](DStream::per_task). Without a cluster, this is [`source`](Self::source).
     ///
+    /// A sink, a shuffle or a gather gets each record once from every task. To use the records in another stream, keep them in a
+    /// [`global_state`](DStream::global_state).
+    ///
     /// ```
     /// # use millpond::prelude::*;
     /// # fn f(graph: &Graph<'_>, rules: impl millpond::source::Source<Item = String>) {

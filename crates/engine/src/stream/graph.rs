@@ -1,7 +1,7 @@
 //! The graph of a pipeline during its description, and the parts the engine takes from it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::marker::PhantomData;
 use std::rc::Rc;
@@ -90,10 +90,8 @@ pub(crate) struct GraphParts {
     pub(crate) sinks: Vec<SinkEntry>,
     /// The reading ends of the shuffles.
     pub(crate) inboxes: Vec<Arc<super::Inbox>>,
-    /// The operators whose keys are divided among the tasks of a cluster by their shards.
-    pub(crate) sharded: Vec<String>,
-    /// The operators whose state is all in the first task.
-    pub(crate) gathered: Vec<String>,
+    /// Which task of a cluster has a key, for each operator that has every key in only one.
+    pub(crate) homes: BTreeMap<String, super::Home>,
     /// Parts whose results can differ between machines. `finish` adds all parts downstream.
     pub(crate) machine_dependent: Vec<Arc<str>>,
     /// An output that has effects outside of sinks, which a follower would repeat.

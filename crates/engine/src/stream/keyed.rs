@@ -124,7 +124,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     where
         K: Clone,
     {
-        let (f, scope) = (Arc::new(f), self.scope.clone());
+        let (f, scope) = (Arc::new(f), self.scope.filtered());
         let mapped = self.apply("flat_map_values", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.flat_map_values_labelled(label, move |value| f(value)))

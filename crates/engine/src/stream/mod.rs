@@ -56,6 +56,7 @@ pub(crate) use fingerprint::Fingerprint;
 pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntry};
 pub(crate) use output::{BatchOutputs, Output, OutputTarget};
 pub(crate) use run::BatchRun;
+pub(crate) use scope::Home;
 pub(crate) use source::{AnySource, Input};
 pub(crate) use state::{AnyOperator, ReadState, Readable, ScanStored, TIMED};
 pub(crate) use upstream::Upstream;

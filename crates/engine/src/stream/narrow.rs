@@ -131,7 +131,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// ```
     pub fn filter(self, f: impl Fn(&T) -> bool + Send + Sync + 'static) -> DStream<'g, T> {
         let f = Arc::new(f);
-        let scope = self.scope.clone();
+        let scope = self.scope.filtered();
         let filtered = self.apply("filter", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.filter_labelled(label, move |record| f(record)))

@@ -24,12 +24,34 @@ pub(crate) enum Scope {
     CoPartitioned,
     /// All records in the first task, and none in the others.
     Gathered,
-    /// What an operator has combined by key from the records of one task. Its label.
-    Partial(Arc<str>),
+    /// What an operator has combined by key from the records of one task. Its label, and what has happened since.
+    Partial(Arc<str>, Pieces),
     /// What an operator has computed from all records of one task. Its label.
     Total(Arc<str>),
     /// Any records, and the program accepts that each task computes its own.
     Own,
+}
+
+/// The state of the results that several tasks have for the same key. Later variants are further from a complete result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pieces {
+    /// A shuffle has brought them to one task, where an operator can combine them.
+    Together,
+    /// Each is in the task that has computed it.
+    Apart,
+    /// A function may have dropped some, or changed their keys, as if each were complete.
+    Used,
+}
+
+/// Which task has the state of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Home {
+    /// The task of its shard, after `shuffle`.
+    ByShard,
+    /// The task that reads its partition, after `co_partitioned`.
+    ByRecordKey,
+    /// After `gather`.
+    FirstTask,
 }
 
 impl Scope {
@@ -37,6 +59,22 @@ impl Scope {
     pub(super) fn with_new_keys(&self) -> Scope {
         match self {
             Scope::WholeKeys | Scope::CoPartitioned => Scope::Any,
+            other => other.filtered(),
+        }
+    }
+
+    /// Returns the scope after an operator that can drop records.
+    pub(super) fn filtered(&self) -> Scope {
+        match self {
+            Scope::Partial(label, _) => Scope::Partial(label.clone(), Pieces::Used),
+            other => other.clone(),
+        }
+    }
+
+    /// Returns the scope in which an operator works that combines all values of a key.
+    pub(super) fn combined(&self) -> Scope {
+        match self {
+            Scope::Partial(_, Pieces::Together) => Scope::WholeKeys,
             other => other.clone(),
         }
     }
@@ -45,7 +83,14 @@ impl Scope {
     pub(super) fn and(self, other: Scope) -> Scope {
         match (self, other) {
             (Scope::Total(label), _) | (_, Scope::Total(label)) => Scope::Total(label),
-            (Scope::Partial(label), _) | (_, Scope::Partial(label)) => Scope::Partial(label),
+            (Scope::Partial(label, pieces), other) | (other, Scope::Partial(label, pieces)) => {
+                let others = match other {
+                    Scope::Partial(_, others) => others,
+                    Scope::WholeKeys => Pieces::Together,
+                    _ => Pieces::Apart,
+                };
+                Scope::Partial(label, pieces.max(others))
+            }
             (one, other) if one == other => one,
             _ => Scope::Any,
         }
@@ -101,14 +146,14 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn needs_whole_keys(&self, operator: &str) {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
-            Scope::CoPartitioned => self.graph.place(operator, CO_PARTITIONED),
+            Scope::CoPartitioned => { self.graph.place(operator, CO_PARTITIONED); self.graph.set_home(operator, Home::ByRecordKey); }
             Scope::Gathered => {
                 self.graph.place(operator, GATHERED);
-                self.graph.with_parts(|parts| parts.gathered.push(operator.to_owned()));
+                self.graph.set_home(operator, Home::FirstTask);
             }
-            Scope::WholeKeys => self.graph.with_parts(|parts| parts.sharded.push(operator.to_owned())),
+            Scope::WholeKeys => self.graph.set_home(operator, Home::ByShard),
             Scope::Own => {}
-            Scope::Partial(_) | Scope::Total(_) => self.needs_complete_results(),
+            Scope::Partial(..) | Scope::Total(_) => self.needs_complete_results(),
             Scope::Any => self.graph.fail(format!(
                 "`{operator}` needs all records of a key in one place, but each of the {tasks} tasks of this cluster has some of those in \
                  `{}`. Add a line before it: .shuffle(\"by-key\")",
@@ -117,11 +162,26 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         }
     }
 
+    /// Like [`needs_whole_keys`](Self::needs_whole_keys), for an operator that also completes what single tasks have combined.
+    pub(super) fn combines_whole_keys(&mut self, operator: &str) {
+        self.scope = self.scope.combined();
+        self.needs_whole_keys(operator);
+    }
+
+    /// Returns the scope after a shuffle. Refuses results of single tasks that no operator could complete after it.
+    pub(super) fn scope_of_shuffled(&self) -> Scope {
+        if let Scope::Partial(label, Pieces::Apart | Pieces::Together) = &self.scope {
+            return Scope::Partial(label.clone(), Pieces::Together);
+        }
+        self.needs_complete_results();
+        Scope::WholeKeys
+    }
+
     /// Refuses to put out what was computed from the records of one task.
     pub(super) fn needs_complete_results(&self) {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
-            Scope::Partial(operator) => self.graph.fail(format!(
+            Scope::Partial(operator, _) => self.graph.fail(format!(
                 "`{operator}` combines only the records that one of the {tasks} tasks of this cluster has. Add .shuffle(\"by-key\") \
                  before it; or .per_task() if each task should have a result of its own"
             )),
@@ -149,8 +209,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Returns the scope after an operator that combines records of the same key.
     pub(super) fn scope_of_combined(&self, operator: &str) -> Scope {
         match &self.scope {
-            Scope::Any => Scope::Partial(format!("{}.{operator}", self.label).into()),
-            other => other.clone(),
+            Scope::Any => Scope::Partial(format!("{}.{operator}", self.label).into(), Pieces::Apart),
+            other => other.combined(),
         }
     }
 
@@ -172,6 +232,11 @@ impl Graph<'_> {
     /// Returns the number of tasks if there are several.
     pub(super) fn tasks(&self) -> Option<u32> {
         self.cluster().map(|storage| storage.task.count)
+    }
+
+    /// Notes which task has a key of an operator.
+    pub(super) fn set_home(&self, operator: &str, home: Home) {
+        self.with_parts(|parts| _ = parts.homes.insert(operator.to_owned(), home));
     }
 
     /// Returns whether another task computes all of a stream.

@@ -37,7 +37,8 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
     ///
     /// The records go through the Kafka topic `APPLICATION.NAME`, which is created with a partition for each task. They are written in
     /// the transaction of their batch, and arrive in one of the next batches. To send fewer, combine them first, with
-    /// [`reduce_by_key`](Self::reduce_by_key).
+    /// [`reduce_by_key`](Self::reduce_by_key). Each task then sends its own result for a key, so an operator after the shuffle must combine
+    /// these again. Otherwise `open` fails.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -55,17 +56,14 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self.in_scope(Scope::WholeKeys) };
         let Shuffle { sink, source } = storage.log.shuffle(name);
-        let upstream = self.in_scope(Scope::Own);
+        let (scope, upstream) = (self.scope_of_shuffled(), self.in_scope(Scope::Own));
         upstream.sink_encoded(
             &format!("{name}.out"),
             Boxed(sink),
             |pair| serde_json::to_value(pair),
             |(key, value), _, out| encode_by_key(key, value, out),
         );
-        graph
-            .add_shuffle(name, source, |_| Route::ByShard)
-            .try_map(|record| decode::<K, V>(&record))
-            .in_scope(Scope::WholeKeys)
+        graph.add_shuffle(name, source, |_| Route::ByShard).try_map(|record| decode::<K, V>(&record)).in_scope(scope)
     }
 }
 

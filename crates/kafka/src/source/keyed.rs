@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use millpond_connector::cluster::Task;
+use millpond_connector::cluster::{Task, task_of_record_key};
 use millpond_connector::source::{Decode, RecordRef};
 use millpond_connector::{BoxError, Error, Result};
 
@@ -75,7 +75,7 @@ pub(super) fn check_topic(topic: &TopicInfo, task: &Task) -> Result<()> {
 /// Returns why a record does not belong to the task that reads its partition, if so.
 #[inline]
 pub(super) fn misplaced(record: &RecordRef<'_>, tasks: u32) -> Option<String> {
-    let owner = (murmur2(record.key()?) & 0x7fff_ffff) % tasks;
+    let owner = task_of_record_key(record.key()?, tasks);
     let partition = record.partition().unsigned_abs();
     // Usually each task has one partition, which saves the second division.
     (owner != partition && owner != partition % tasks).then(|| {
@@ -84,21 +84,4 @@ pub(super) fn misplaced(record: &RecordRef<'_>, tasks: u32) -> Option<String> {
              number of partitions was no multiple of {tasks} when it was written"
         )
     })
-}
-
-/// The hash of Kafka's Java client.
-#[inline]
-fn murmur2(key: &[u8]) -> u32 {
-    const M: u32 = 0x5bd1_e995;
-    let mut hash = 0x9747_b28c ^ key.len() as u32;
-    let (words, rest) = key.as_chunks();
-    for word in words {
-        let word = u32::from_le_bytes(*word).wrapping_mul(M);
-        hash = hash.wrapping_mul(M) ^ (word ^ (word >> 24)).wrapping_mul(M);
-    }
-    if !rest.is_empty() {
-        hash = (hash ^ rest.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte))).wrapping_mul(M);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
-    hash ^ (hash >> 15)
 }

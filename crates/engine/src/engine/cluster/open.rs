@@ -1,5 +1,6 @@
 //! Opens an application in a cluster: each task is a context of its own.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::engine::settings::Settings;
 use crate::engine::signals::StopSignals;
 use crate::engine::supervisor;
 use crate::listen::{BatchInfo, CheckpointInfo, OutputOperationInfo, ReceiverInfo, RecoveryInfo, StreamingListener};
-use crate::stream::{Graph, GraphParts, Readable, Replace};
+use crate::stream::{Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
@@ -177,7 +178,7 @@ impl Builder<InCluster> {
         let mut tasks = Tasks {
             policy: Policy::default(),
             readable: Vec::new(),
-            sharded: Vec::new(),
+            homes: BTreeMap::new(),
             resources,
             clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
             listeners: listeners
@@ -209,7 +210,7 @@ impl Builder<InCluster> {
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
         let has_group = tasks.storage.only.is_none();
         tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), has_group, retention_ms };
-        (tasks.readable, tasks.sharded) = (parts.readable, parts.sharded);
+        (tasks.readable, tasks.homes) = (parts.readable, parts.homes);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
 }
@@ -302,8 +303,8 @@ pub(super) struct Tasks {
     pub(super) policy: Policy,
     /// The operators whose state can be read, for their names and types.
     pub(super) readable: Vec<Readable>,
-    /// The operators whose keys are divided among the tasks by their shards.
-    pub(super) sharded: Vec<String>,
+    /// Which task has a key, by operator.
+    pub(super) homes: BTreeMap<String, Home>,
     resources: Resources,
     listeners: Vec<(&'static str, Shared)>,
     unsaved_limit: Option<Duration>,

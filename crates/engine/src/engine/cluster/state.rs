@@ -8,7 +8,9 @@ use serde::Serialize;
 use super::running::RunningCluster;
 use crate::engine::live_state::{LiveState, find_operator};
 use crate::rdd::{Key, Value};
-use millpond_connector::cluster::{SHARDS, task_of_shard};
+use crate::stream::Home;
+use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};
+use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{KeyBytes, hash};
 
@@ -19,6 +21,7 @@ use millpond_state::{KeyBytes, hash};
 pub struct ClusterState<K, V> {
     running: RunningCluster,
     operator: String,
+    home: Home,
     types: PhantomData<fn() -> (K, V)>,
 }
 
@@ -33,17 +36,18 @@ impl RunningCluster {
     /// ```
     ///
     /// # Errors
-    /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, if it has other types, or if it does not follow a
-    /// `shuffle`. Ask each of the [`tasks`](Self::tasks) in the last case.
+    /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, if it has other types, or if it follows
+    /// `per_task`. Ask each of the [`tasks`](Self::tasks) in the last case.
     pub fn state<K: Key, V: Value>(&self, name: &str) -> Result<ClusterState<K, V>> {
         let tasks = &self.0.tasks;
         find_operator::<K, V>(name, &tasks.readable)?;
-        if tasks.storage.count > 1 && !tasks.sharded.iter().any(|sharded| sharded == name) {
-            return Err(Error::configuration(format!(
-                "`{name}` does not follow a shuffle, so a key does not say which task has it. Ask each of running.tasks()"
-            )));
-        }
-        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), types: PhantomData })
+        let home = if tasks.storage.count == 1 { Some(Home::FirstTask) } else { tasks.homes.get(name).copied() };
+        let home = home.ok_or_else(|| {
+            Error::configuration(format!(
+                "each task has its own state of `{name}`, so a key does not say which one to ask. Ask each of running.tasks()"
+            ))
+        })?;
+        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), home, types: PhantomData })
     }
 }
 
@@ -108,8 +112,12 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     }
 
     fn task_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<u32> {
-        let shard = hash::shard_of(hash::key_hash(KeyBytes::encode(key)?.as_bytes()), SHARDS);
-        Ok(task_of_shard(shard as u8, self.running.0.tasks.storage.count))
+        let (key, tasks) = (KeyBytes::encode(key)?, self.running.0.tasks.storage.count);
+        Ok(match self.home {
+            Home::ByShard => task_of_shard(hash::shard_of(hash::key_hash(key.as_bytes()), SHARDS) as u8, tasks),
+            Home::ByRecordKey => task_of_record_key(codec::decode::<String>(key.as_bytes())?.as_bytes(), tasks),
+            Home::FirstTask => 0,
+        })
     }
 
     fn of_task(&self, task: u32) -> Result<LiveState<K, V>> {

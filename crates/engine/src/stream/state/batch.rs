@@ -60,13 +60,13 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Creates the stream of a named keyed operator. `compute` creates the computation of each batch.
     pub(crate) fn keyed_operator<S: Value, U: Send + 'static, C: Compute<U> + 'static>(
-        self,
+        mut self,
         name: &str,
         kind: &'static str,
         has_timeouts: bool,
         compute: impl Fn(KeyedBatch<K, V, S>, &Arc<BatchRun>) -> Result<C> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        self.needs_whole_keys(name);
+        self.combines_whole_keys(name);
         let name = self.graph.name(name, kind, "", &self.upstream);
         let keyed = KeyedState::<K, S>::new(name.clone(), kind, has_timeouts);
         self.graph.add_operator(keyed.clone());

@@ -72,7 +72,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     {
         let place = self.place(name, "window", length, slide);
         if self.scope == Scope::Gathered {
-            self.graph.with_parts(|parts| parts.gathered.push(name.to_owned()));
+            self.graph.set_home(name, super::Home::FirstTask);
         }
         let scope = self.scope.clone();
         let spread = self.apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
@@ -123,7 +123,7 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn reduce_by_key_and_window_incremental_filtered(
-        self,
+        mut self,
         name: &str,
         f: impl Fn(V, V) -> V + Send + Sync + 'static,
         inverse: impl Fn(V, V) -> V + Send + Sync + 'static,
@@ -131,7 +131,7 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         length: Duration,
         slide: Duration,
     ) -> DStream<'g, (K, V)> {
-        self.needs_whole_keys(name);
+        self.combines_whole_keys(name);
         let (place, scope) = (self.place(name, WINDOW, length, slide), self.scope.clone());
         let keys = Stateful::new::<K>(place.name.clone(), place.kind);
         self.graph.add_operator(keys.clone());
@@ -160,13 +160,13 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn reduce_by_key_and_window(
-        self,
+        mut self,
         name: &str,
         f: impl Fn(V, V) -> V + Send + Sync + 'static,
         length: Duration,
         slide: Duration,
     ) -> DStream<'g, (K, V)> {
-        self.needs_whole_keys(name);
+        self.combines_whole_keys(name);
         let scope = self.scope.clone();
         let place = self.place(name, "reduce_by_key_and_window_without_inverse", length, slide);
         let keys = Stateful::new::<K>(place.name.clone(), place.kind);

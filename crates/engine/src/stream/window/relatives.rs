@@ -112,8 +112,13 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// clicks.group_by_key_and_window("clicks-by-user", minutes(10), seconds(30)).print();
     /// # }
     /// ```
-    pub fn group_by_key_and_window(self, name: &str, length: Duration, slide: Duration) -> DStream<'g, (K, Vec<V>)> {
-        self.needs_whole_keys(name);
+    pub fn group_by_key_and_window(
+        mut self,
+        name: &str,
+        length: Duration,
+        slide: Duration,
+    ) -> DStream<'g, (K, Vec<V>)> {
+        self.combines_whole_keys(name);
         let scope = self.scope.clone();
         let place = self.place(name, "group_by_key_and_window", length, slide);
         run::stream(self.group_by_key(), place, Groups).in_scope(scope)

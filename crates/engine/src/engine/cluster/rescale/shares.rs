@@ -10,7 +10,7 @@ use crate::engine::directory::partitions_of;
 use crate::engine::manifest::SourceState;
 use crate::engine::rules;
 use crate::engine::settings::{SHARDS, Settings};
-use crate::stream::{GraphParts, INHERITED, is_by_partition};
+use crate::stream::{GraphParts, Home, INHERITED, is_by_partition};
 use millpond_connector::cluster::task_of_shard;
 use millpond_connector::error::{Error, Result};
 
@@ -48,11 +48,10 @@ pub(super) fn base_of(stored: &str) -> &str {
 }
 
 pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
-    let is_in = |names: &[String]| names.iter().any(|name| name == base_of(stored));
-    match (is_in(&parts.sharded), is_in(&parts.gathered)) {
-        (true, _) => Heirs::ByShard,
-        (_, true) => Heirs::First,
-        _ => Heirs::None,
+    match parts.homes.get(base_of(stored)) {
+        Some(Home::ByShard) => Heirs::ByShard,
+        Some(Home::FirstTask) => Heirs::First,
+        Some(Home::ByRecordKey) | None => Heirs::None,
     }
 }
 
