@@ -5,6 +5,7 @@
 mod co_partitioned;
 mod killed;
 mod models;
+mod new_partitions;
 mod rescale;
 mod sinks;
 mod support;

@@ -30,6 +30,7 @@ fn describe_position(bytes: &[u8]) -> Option<String> {
     Some(match position.kind {
         Next::Offset | Next::End | Next::UnconfirmedEnd => format!("offset {}", position.next),
         Next::Parked => format!("offset {}, not read at present", position.next),
+        Next::Absent => "its first record, once the partition exists".into(),
         Next::Ahead => format!("offset {}, which the partition has not reached yet", position.next),
         Next::Time => {
             let since = BatchTime::from_ms(position.next as u64);

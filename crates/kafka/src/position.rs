@@ -46,6 +46,8 @@ pub(crate) enum Next {
     UnconfirmedEnd,
     /// Like `Offset`, but the program no longer reads the partition.
     Parked,
+    /// Nothing: the partition does not exist yet. It would be the first that a task of a cluster has of its topic.
+    Absent,
 }
 
 /// Position of a partition. All records before `next` belong to a batch.
@@ -58,6 +60,9 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    pub(crate) const ABSENT: Position =
+        Position { cluster: 0, topic_id: TopicId([0; 16]), next: 0, kind: Next::Absent };
+
     /// Whether the partition had no further records, as far as the source knew.
     pub(crate) fn is_at_end(&self) -> bool {
         matches!(self.kind, Next::End | Next::UnconfirmedEnd)
@@ -91,6 +96,7 @@ impl Position {
             3 if version > 1 => Next::Time,
             4 if version > 1 => Next::UnconfirmedEnd,
             5 if version > 1 => Next::Parked,
+            6 if version > 1 => Next::Absent,
             kind => return Err(reader.broken(&format!("a position of kind {kind}"))),
         };
         let cluster = reader.u64()?;
@@ -113,7 +119,7 @@ pub(crate) fn parse_partition_name(name: &str) -> Result<(&str, i32)> {
         .ok_or_else(|| Error::new(ErrorKind::Restore, format!("`{name}` is not a partition of a Kafka topic")))
 }
 
-/// Decodes the positions of a plan or a restart.
+/// Decodes the positions of a plan or a restart, without those of absent partitions. A plan has these last, so its ranges keep their indexes.
 pub(crate) fn decode_all(positions: &[PartitionPosition]) -> Result<Vec<(String, i32, Position)>> {
     positions
         .iter()
@@ -122,6 +128,7 @@ pub(crate) fn decode_all(positions: &[PartitionPosition]) -> Result<Vec<(String,
             let decoded = Position::decode(&position.position).map_err(|error| error.context(&position.partition))?;
             Ok((topic.to_owned(), partition, decoded))
         })
+        .filter(|decoded| !matches!(decoded, Ok((_, _, Position::ABSENT))))
         .collect()
 }
 
@@ -132,7 +139,8 @@ mod tests {
     #[test]
     fn positions_come_back_as_written() {
         let position = Position { cluster: 7, topic_id: TopicId([3; 16]), next: 1 << 40, kind: Next::Offset };
-        for kind in [Next::Ahead, Next::Offset, Next::End, Next::Time, Next::UnconfirmedEnd, Next::Parked] {
+        for kind in [Next::Ahead, Next::Offset, Next::End, Next::Time, Next::UnconfirmedEnd, Next::Parked, Next::Absent]
+        {
             let position = Position { kind, ..position };
             assert_eq!(Position::decode(&position.encode()).ok(), Some(position));
         }

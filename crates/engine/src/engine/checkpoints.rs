@@ -6,10 +6,9 @@ use super::checkpoint_writer::Written;
 use super::cluster::Member;
 use super::driver::Driver;
 use super::machine::Event;
-use super::manifest::{Manifest, SourceState};
+use super::manifest::Manifest;
 use crate::listen::CheckpointInfo;
 use millpond_connector::error::Result;
-use millpond_connector::sink::SourcePositions;
 use millpond_connector::time::BatchTime;
 
 impl Driver {
@@ -35,11 +34,7 @@ impl Driver {
         // Read the end first: a block that is logged meanwhile is then either unplanned or after it.
         let log_end = self.journal.log.end();
         let needed = [self.journal.plans.needed_after(batch), self.inputs.oldest_unplanned()];
-        let source = |source: SourcePositions| SourceState {
-            name: source.source,
-            positions: (!source.positions.is_empty()).then_some(source.positions),
-        };
-        let sources = self.positions_after(batch).into_iter().map(source);
+        let sources = self.inputs.states_after(self.journal.plans.get(batch), newest);
         Manifest {
             application: newest.application.clone(),
             deployment: newest.deployment,

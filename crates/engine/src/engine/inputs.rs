@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::mailbox::{Mailbox, Message};
-use super::manifest::Manifest;
+use super::manifest::{Manifest, SourceState};
 use super::missed::{Extent, Missed};
 use super::observe::Observer;
 use super::pace::Pace;
@@ -279,17 +279,28 @@ impl Inputs {
     }
 
     /// Returns the positions of all sources after a batch. `plan` is that of the batch; without one, they are those of
-    /// the checkpoint.
-    pub(crate) fn positions_after(&self, plan: Option<&BatchPlan>, manifest: &Manifest) -> Vec<SourcePositions> {
-        let one = |source: &dyn AnySource| {
+    /// the checkpoint. A source without partitions has an empty list, because `None` would make its next start a first one.
+    pub(crate) fn states_after(
+        &self,
+        plan: Option<&BatchPlan>,
+        manifest: &Manifest,
+    ) -> impl Iterator<Item = SourceState> {
+        self.sources.iter().map(move |source| {
             let planned = plan.and_then(|plan| planned(plan, source.name())).map(|plan| &plan.positions);
-            SourcePositions {
-                source: source.name().to_string(),
-                kind: source.kind(),
-                positions: planned.or_else(|| manifest.positions_of(source.name())).cloned().unwrap_or_default(),
-            }
+            let positions = planned.or_else(|| manifest.positions_of(source.name())).cloned();
+            SourceState { name: source.name().to_string(), positions }
+        })
+    }
+
+    /// Like [`states_after`](Self::states_after), for sinks.
+    pub(crate) fn positions_after(&self, plan: Option<&BatchPlan>, manifest: &Manifest) -> Vec<SourcePositions> {
+        let kinds = self.sources.iter().map(|source| source.kind());
+        let one = |(SourceState { name, positions }, kind)| SourcePositions {
+            source: name,
+            kind,
+            positions: positions.unwrap_or_default(),
         };
-        self.sources.iter().map(|source| one(&**source)).collect()
+        self.states_after(plan, manifest).zip(kinds).map(one).collect()
     }
 
     /// Returns the oldest block in the log that is in no plan.

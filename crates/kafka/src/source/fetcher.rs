@@ -48,6 +48,8 @@ pub(crate) struct Task {
     pub(crate) group: String,
     /// No batch was planned before, so the starting offsets apply.
     pub(crate) first_start: bool,
+    /// The topics that had positions at the start. The starting offsets do not apply to their new partitions.
+    pub(crate) known_topics: HashSet<String>,
     /// Start time in milliseconds since the epoch.
     pub(crate) started_ms: u64,
     pub(crate) batch_interval: Duration,

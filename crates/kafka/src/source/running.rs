@@ -20,7 +20,8 @@ use super::partition::Content;
 use super::prefetch::{Prefetched, replay_of};
 use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, stored};
 use super::replay::{FOLLOW_WAIT_MS, REPLAY_WAIT_MS, Replayer, Wanted};
-use crate::position::{Position, decode_all};
+use super::starting::absent_partitions;
+use crate::position::{Position, decode_all, parse_partition_name};
 
 /// A started source.
 pub(super) struct Running {
@@ -70,11 +71,13 @@ impl Running {
         let shared = Arc::clone(&running.shared);
         add_known(&mut shared.queues(), &start)?;
         let first_start = start.positions.is_none();
+        let names = start.positions.iter().flatten().flat_map(|position| parse_partition_name(&position.partition));
         let task = Task {
             options: Arc::clone(&options),
             name: start.name.clone(),
             group: start.application.clone(),
             first_start,
+            known_topics: names.map(|(topic, _)| topic.to_owned()).collect(),
             started_ms: start.clock.wall_ms(),
             batch_interval: start.batch_interval,
             shared: Arc::clone(&shared),
@@ -97,7 +100,8 @@ impl Running {
         let mut limits = self.options.limits.of_batch(request);
         let mut queues = self.shared.queues();
         limits.leave_room(self.blocks.budget(), &queues);
-        let (plan, taken) = queues.plan(&limits, stored)?;
+        let (mut plan, taken) = queues.plan(&limits, stored)?;
+        plan.positions.extend(absent_partitions(&self.options, &queues));
         drop(queues);
         self.batches.keep(request.time, taken);
         self.wake_fetcher();

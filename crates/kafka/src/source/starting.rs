@@ -3,15 +3,29 @@
 use std::collections::BTreeMap;
 
 use millpond_connector::Result;
+use millpond_connector::source::PartitionPosition;
 
 use super::discovery::{ends, starting_offsets};
 use super::fetcher::{Fetcher, WatchedTopic};
-use super::options::StartingOffsets;
-use super::queues::{Key, queue_at};
+use super::options::{Options, StartingOffsets, Subscription};
+use super::queues::{Key, Queues, queue_at};
 use super::topics::keys;
 use super::watch::WHILE_FETCHING;
 use crate::native::TopicInfo;
-use crate::position::{Next, Position, TopicId};
+use crate::position::{Next, Position, TopicId, partition_name};
+
+/// Returns a position for each named topic of which a task has no partition. Without it, a later start would take the topic for one that
+/// the program has added, and skip the first records of a new partition.
+pub(super) fn absent_partitions(options: &Options, queues: &Queues) -> Vec<PartitionPosition> {
+    let task = options.task.as_ref().filter(|_| options.starting != StartingOffsets::Earliest);
+    let (Some(task), Subscription::Topics(topics)) = (task, &options.subscription) else { return Vec::new() };
+    let is_absent = |topic: &&String| !queues.partitions.keys().any(|key| *key.0 == ***topic);
+    let position = |topic: &String| PartitionPosition {
+        partition: partition_name(topic, task.number.cast_signed()),
+        position: Position::ABSENT.encode(),
+    };
+    topics.iter().filter(is_absent).map(position).collect()
+}
 
 impl Fetcher {
     /// Adds unknown partitions that have a leader. Partitions that existed at the first start, or whose topic the

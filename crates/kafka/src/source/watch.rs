@@ -70,7 +70,7 @@ impl Fetcher {
             self.check_ends(key, ends)?;
         }
         let known: HashSet<&str> = known.iter().map(|(key, _)| &*key.0).collect();
-        let is_new = |topic: &str| !known.contains(topic);
+        let is_new = |topic: &str| !known.contains(topic) && !self.task.known_topics.contains(topic);
         let named: Vec<Key> = keys(topics).filter(|key| self.discovery.names(is_new(&key.0))).collect();
         self.by_starting_offsets.extend(named);
         if self.task.first_start {
