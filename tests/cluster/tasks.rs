@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use millpond::prelude::{Graph, KafkaSink, KafkaSource};
 use millpond_chaos::broker::KafkaBroker;
+use millpond_chaos::{Outgoing, Producer};
 use millpond_fault_injection::Dice;
 use millpond_fault_injection::processes::{Event, Processes};
+
+use crate::support::{TwoTasks, brokers, failure, topic, values};
 
 #[test]
 fn cl8_shuffled_records_stay_until_no_checkpoint_needs_them() {
@@ -57,4 +61,27 @@ fn cl13_a_task_that_kills_its_owners_is_parked_until_the_program_is_corrected() 
     assert!(parked.len() == 1 && parked[0].contains("`lines` in-") && parked[0].contains("at offsets"), "{status}");
     assert!(aborted >= 3, "{aborted}");
     processes.finish().expect("every result once");
+}
+
+#[test]
+fn cl13_a_task_whose_output_a_sink_refuses_is_parked_and_the_other_one_continues() {
+    let (app, input, output) = (TwoTasks::new(), topic(2), topic(1));
+    let write = |partition, length: &str| {
+        Producer::new(brokers()).unwrap().produce(input, [Outgoing::value(length).partition(partition)]).unwrap();
+    };
+    let pipeline = move |graph: &Graph<'_>| {
+        let lengths = graph.source("lengths", KafkaSource::subscribe(brokers(), [input]).json::<usize>());
+        lengths.map(|length| "x".repeat(length)).sink("out", KafkaSink::to(brokers(), output));
+    };
+    write(1, "2000000");
+    for _ in 0..3 {
+        let error = failure(app.open_only(1..2, pipeline).unwrap().start().unwrap());
+        assert!(error.contains("is too large"), "{error}");
+    }
+    let running = app.open(pipeline).unwrap().start().unwrap();
+    let parked = running.status().tasks[1].parked.clone().expect("it is parked");
+    assert!(parked.contains(&format!("{input}/1 at offsets 0 to 0")), "{parked}");
+    write(0, "3");
+    assert_eq!(values(output, 1), ["xxx"]);
+    running.stop_gracefully().unwrap();
 }

@@ -231,6 +231,7 @@ impl Member {
 
     /// Deletes old checkpoints when the newest one is published, which is when a committed record names it.
     pub(crate) fn committed(&mut self, batch: BatchTime) {
+        self.probation.committed(batch);
         let is_named = self.names_newest.is_some_and(|first| first <= batch);
         self.is_uploaded |= is_named && !self.checkpoints.is_empty();
         if is_named && std::mem::take(&mut self.is_changed) {

@@ -2,6 +2,7 @@
 //!
 //! After a start, the first batch with records of each partition is announced in the member log before it is computed, and withdrawn
 //! afterwards. An announcement that stays counts against the task. So a process that dies at any other moment counts against none.
+//! If a sink then refuses the batch for good, the context announces it again when it stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use super::heartbeat::{ATTEMPT, Attempt};
 use millpond_connector::error::ErrorKind;
 use millpond_connector::log::{BatchPlan, SourcePlan};
 use millpond_connector::source::partitioned::ranges::{decode_ranges, with_ranges};
+use millpond_connector::time::BatchTime;
 
 /// Maximum time that a batch waits until it is announced.
 const ANNOUNCE_LIMIT: Duration = Duration::from_secs(1);
@@ -25,6 +27,8 @@ pub(crate) struct Probation {
     passed: BTreeSet<String>,
     /// The announced batch.
     current: Option<Attempt>,
+    /// The batches that were announced and computed, oldest first, until they are committed.
+    uncommitted: Vec<Attempt>,
     /// The member log has an announcement of this run.
     is_announced: bool,
     has_turn: bool,
@@ -37,6 +41,7 @@ impl Probation {
             control,
             passed: BTreeSet::new(),
             current: None,
+            uncommitted: Vec::new(),
             is_announced: false,
             has_turn: false,
         }
@@ -61,7 +66,8 @@ impl Probation {
     /// Called after any batch is computed.
     pub(crate) fn passed(&mut self) {
         let Some(attempt) = self.current.take() else { return };
-        self.passed.extend(attempt.input.into_keys());
+        self.passed.extend(attempt.input.keys().cloned());
+        self.uncommitted.push(attempt);
         self.control
             .lock()
             .attempt
@@ -70,9 +76,18 @@ impl Probation {
         self.interrupted();
     }
 
-    /// Called when the context stops. Only a failure of the program counts against the task.
+    pub(super) fn committed(&mut self, batch: BatchTime) {
+        self.uncommitted.retain(|attempt| attempt.batch_ms > batch.as_ms());
+    }
+
+    /// Called when the context stops. Only a failure that another owner would meet too counts against the task.
     pub(crate) fn end(&mut self, failure: Option<ErrorKind>) {
-        if self.is_announced && failure != Some(ErrorKind::Program) {
+        let counts = matches!(failure, Some(ErrorKind::Program | ErrorKind::Configuration));
+        // The next batch may be computing while a sink refuses an earlier one.
+        let suspect = self.uncommitted.iter().chain(&self.current).max_by_key(|attempt| attempt.attempts);
+        if counts && suspect.is_some() {
+            self.announce(suspect, ANNOUNCE_LIMIT);
+        } else if !counts && self.is_announced {
             self.withdraw();
         }
     }
