@@ -1,6 +1,4 @@
 # Four processes that share an application (docs/cluster.md). They need no volume: Kafka has their plans, and an object store their state.
-#
-# There are no probes. A process that cannot go on ends by itself, and one that hangs loses its tasks to the others.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,6 +16,9 @@ spec:
   template:
     metadata:
       labels: { app: word-count }
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "4040"
     spec:
       # Longer than `handover_timeout` and the graceful stop after it, which take up to 27 s by default.
       terminationGracePeriodSeconds: 60
@@ -25,6 +26,22 @@ spec:
       containers:
         - name: word-count
           image: registry.example/word-count:1.0.0
+          env:
+            - { name: MILLPOND_CONSOLE, value: "0.0.0.0:4040" }
+            - name: MILLPOND_CONSOLE_TOKEN
+              valueFrom:
+                secretKeyRef: { name: word-count, key: console-token }
+          ports:
+            - { name: console, containerPort: 4040 }
+          # A rolling update continues only when the new process has joined. That waits up to 5 minutes for a broker.
+          startupProbe:
+            httpGet: { path: /readyz, port: console }
+            periodSeconds: 5
+            failureThreshold: 72
+          # A process that hangs as a whole loses its tasks. If only a task hangs, the heartbeats continue, and this probe fails.
+          livenessProbe:
+            httpGet: { path: /livez, port: console }
+            periodSeconds: 20
           volumeMounts:
             - { name: cache, mountPath: /var/cache/word-count }
           resources:
