@@ -94,6 +94,12 @@ fn the_program_for_a_cluster_counts_the_words_of_all_partitions_on_four_processe
         let members = cluster.inspect(&id).ok()?.members;
         (members.iter().filter(|member| member.tasks.len() == 2).count() == 4).then_some(())
     });
+    let address = format!("{}/{id}", KafkaBroker::shared().bootstrap_servers());
+    until("the same from the command", || {
+        let shown = Command::new(super::millpond()).args(["inspect", &address]).output().unwrap();
+        assert!(shown.status.success(), "{shown:?}");
+        String::from_utf8_lossy(&shown.stdout).contains("4 processes run 8 of 8 tasks").then_some(())
+    });
     for (_place, program) in processes {
         finish(program, || values("counts").iter().filter(|count| *count == "2000").count() == 2);
     }
