@@ -48,6 +48,9 @@ pub(crate) struct Options {
     /// Stop them gracefully instead of killing them.
     #[arg(long)]
     graceful: bool,
+    /// Give each new process another `program_version`, as a deployment of a changed pipeline does.
+    #[arg(long)]
+    upgrade: bool,
     /// Runs another program instead, such as `benches/streams/run`.
     #[arg(long = "program", value_name = "PROGRAM")]
     other: Option<PathBuf>,
@@ -77,6 +80,8 @@ pub(crate) struct Member {
     /// Has the directories of all processes, and the uploaded checkpoints.
     place: PathBuf,
     name: String,
+    #[arg(long)]
+    program_version: String,
     #[command(flatten)]
     program: Program,
 }
@@ -193,6 +198,8 @@ impl Run<'_> {
         command.args(["member", self.brokers]).arg(self.place).arg(&name).stdin(Stdio::piped());
         command.args([format!("--tasks={tasks}"), format!("--followers={followers}")]);
         command.args([format!("--value-bytes={value_bytes}"), format!("--batch-ms={batch_ms}")]);
+        let version = if self.options.upgrade && number >= self.options.processes { number } else { 0 };
+        command.arg(format!("--program-version={version}"));
         self.members.insert(name, Running::spawn(&mut command)?);
         Ok(())
     }
@@ -233,7 +240,8 @@ impl Run<'_> {
             let is_placed = |task: &TaskStatus| {
                 task.owner.as_ref().is_some_and(|owner| run.members.contains_key(owner))
                     && task.moving_to.is_none()
-                    && task.followers.len() == followers.min(run.members.len() - 1)
+                    // Another version cannot follow, and is a standby instead.
+ && task.followers.len() + task.standbys.len() * usize::from(run.options.upgrade) == followers.min(run.members.len() - 1)
             };
             let alive = || status.members.iter().filter(|member| run.members.contains_key(&member.address));
             let owners = alive().filter(|member| !member.tasks.is_empty()).count();
@@ -267,7 +275,7 @@ impl Member {
             .batch_interval(milliseconds(batch_ms))
             .memory(2 << 30)
             .graceful_stop_timeout(LIMIT)
-            .cluster(cluster.program_version("1").handover_timeout(LIMIT / 2))
+            .cluster(cluster.program_version(&self.program_version).handover_timeout(LIMIT / 2))
             .open(move |graph| {
                 graph
                     .source("records", KafkaSource::subscribe(&brokers, [INPUT]).utf8().co_partitioned())
