@@ -281,12 +281,13 @@ fn totals(pairs: Pairs<'_>) -> Pairs<'_> {
 
 #[test]
 fn a_shuffle_does_not_make_the_results_of_single_tasks_complete() {
-    let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 7] = [
+    let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 8] = [
         |pairs| sums(pairs).shuffle("s"),
         |pairs| totals(sums(pairs).filter(|(_, sum)| *sum >= 10).shuffle("s")),
         |pairs| totals(sums(pairs).shuffle("s").filter(|(_, sum)| *sum >= 10)),
         |pairs| totals(sums(pairs).flat_map_values(|sum| sum.checked_sub(10)).shuffle("s")),
-        |pairs| totals(sums(pairs).map(|(_, sum)| (sum.to_string(), 1)).shuffle("s")),
+        |pairs| totals(sums(pairs).filter_map(|pair| (pair.1 >= 10).then_some(pair)).shuffle("s")),
+        |pairs| totals(sums(pairs).shuffle("s").map(|(key, sum)| (key.to_lowercase(), sum))),
         |pairs| totals(sums(pairs.clone()).shuffle("s").union(pairs)),
         |pairs| sums(pairs.clone()).shuffle("s").join(pairs.shuffle("t")).map_values(|(sum, _)| sum),
     ];
@@ -300,7 +301,8 @@ fn a_shuffle_does_not_make_the_results_of_single_tasks_complete() {
 
 #[test]
 fn the_results_of_single_tasks_may_be_shuffled_and_combined_again() {
-    let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 5] = [
+    let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 6] = [
+        |pairs| totals(sums(pairs).map(|(key, sum)| (key.to_lowercase(), sum)).shuffle("s")),
         |pairs| sums(sums(pairs).shuffle("s")),
         |pairs| totals(sums(pairs).shuffle("s")).filter(|(_, total)| *total >= 10),
         |pairs| sums(pairs).shuffle("s").reduce_by_key_and_window("recent", |a, b| a + b, seconds(2), seconds(1)),

@@ -160,7 +160,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Returns the upstream of a stream derived from this one.
     pub(crate) fn as_upstream(&self) -> Upstream {
-        Upstream::of(self.upstream.clone(), self.kept.clone(), self.scope.with_new_keys())
+        Upstream::of(self.upstream.clone(), self.kept.clone(), self.scope.with_new_keys().filtered())
     }
 
     pub(crate) fn node(&self) -> Arc<dyn Node<T>> {

@@ -25,11 +25,12 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn map<U: Send + 'static>(self, f: impl Fn(T) -> U + Send + Sync + 'static) -> DStream<'g, U> {
-        let f = Arc::new(f);
-        self.apply("map", move |rdd, label, _| {
+        let (f, scope) = (Arc::new(f), self.scope.with_new_keys());
+        let mapped = self.apply("map", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.map_labelled(label, move |record| f(record)))
-        })
+        });
+        mapped.in_scope(scope)
     }
 
     /// As [`map`](DStream::map) with a function that can fail: an error fails the task as a panic does.
@@ -44,11 +45,12 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self,
         f: impl Fn(T) -> Result<U, E> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        let f = Arc::new(f);
-        self.apply("try_map", move |rdd, label, _| {
+        let (f, scope) = (Arc::new(f), self.scope.with_new_keys());
+        let mapped = self.apply("try_map", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.try_map_labelled(label, move |record| f(record).map_err(failed)))
-        })
+        });
+        mapped.in_scope(scope)
     }
 
     /// Any number of records for each. The function must be deterministic.

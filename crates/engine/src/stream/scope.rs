@@ -39,7 +39,7 @@ pub(crate) enum Pieces {
     Together,
     /// Each is in the task that has computed it.
     Apart,
-    /// A function may have dropped some, or changed their keys, as if each were complete.
+    /// A function may have dropped some, as if each were complete.
     Used,
 }
 
@@ -55,11 +55,12 @@ pub(crate) enum Home {
 }
 
 impl Scope {
-    /// Returns the scope after an operator that can change the keys.
+    /// Returns the scope after an operator that can change the keys, and keeps every record.
     pub(super) fn with_new_keys(&self) -> Scope {
         match self {
             Scope::WholeKeys | Scope::CoPartitioned => Scope::Any,
-            other => other.filtered(),
+            Scope::Partial(label, Pieces::Together) => Scope::Partial(label.clone(), Pieces::Apart),
+            other => other.clone(),
         }
     }
 
@@ -146,7 +147,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn needs_whole_keys(&self, operator: &str) {
         let Some(tasks) = self.graph.tasks() else { return };
         match &self.scope {
-            Scope::CoPartitioned => { self.graph.place(operator, CO_PARTITIONED); self.graph.set_home(operator, Home::ByRecordKey); }
+            Scope::CoPartitioned => {
+                self.graph.place(operator, CO_PARTITIONED);
+                self.graph.set_home(operator, Home::ByRecordKey);
+            }
             Scope::Gathered => {
                 self.graph.place(operator, GATHERED);
                 self.graph.set_home(operator, Home::FirstTask);
