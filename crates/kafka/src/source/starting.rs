@@ -1,6 +1,6 @@
 //! Start positions of partitions that no plan contains yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_connector::Result;
 use millpond_connector::source::PartitionPosition;
@@ -24,7 +24,7 @@ pub(super) fn absent_partitions(options: &Options, queues: &Queues) -> Vec<Parti
         partition: partition_name(topic, task.number.cast_signed()),
         position: Position::ABSENT.encode(),
     };
-    topics.iter().filter(is_absent).map(position).collect()
+    BTreeSet::from_iter(topics).into_iter().filter(is_absent).map(position).collect()
 }
 
 impl Fetcher {
