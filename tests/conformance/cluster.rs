@@ -309,23 +309,25 @@ fn cl14_a_changed_program_commits_nothing_before_its_checkpoint_is_uploaded_howe
     let running = machines.start("one");
     machines.ticks(&running, 12);
     running.stop_gracefully().expect("it stops");
-    let start_changed = |machine| {
+    let open_changed = |machine| {
         let opened = machines.builder(machine).open(|graph| {
             graph.source("more", source(&machines.input)).sink("copies", machines.bench.collection.sink());
             machines.pipeline()(graph)
         });
-        opened?.start()
+        opened.expect("it opens")
     };
     let set_away = |is_away| machines.objects.is_away.store(is_away, Ordering::Relaxed);
     set_away(true);
     for _ in 0..2 {
-        let error = start_changed("one").expect_err("no other machine could compute its batches again");
+        let error = open_changed("one").start().expect_err("no other machine could compute its batches again");
         assert_eq!(error.kind(), ErrorKind::Retry, "{error}");
     }
-    // After its first batch, the program needs the store no more.
-    for (machine, is_away) in [("one", false), ("one", true), ("two", false)] {
+    // After the first batch, a start owes no upload: neither in that directory, nor in the one whose upload has failed.
+    for (machine, is_away) in [("two", false), ("two", true), ("one", true)] {
+        set_away(false);
+        let opened = open_changed(machine);
         set_away(is_away);
-        let running = start_changed(machine).expect("it starts");
+        let running = opened.start().expect("it starts");
         machines.ticks(&running, 2);
         running.stop().expect("it stops");
     }

@@ -87,6 +87,38 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
 }
 
 #[test]
+fn a_follower_that_fails_just_when_it_should_take_over_starts_again_and_its_process_lives_on() {
+    let (mut words, out) = (WordCount::new(), Collection::new());
+    let (one, _) = copying(&words, &out, member("one"), "");
+    await_shares(&[&one], &[1]);
+    let (lines, sink, calls, (tell, told)) = (words.lines.clone(), out.clone(), AtomicU64::new(0), mpsc::channel());
+    let context = single(&words, MemberSettings { followers: 1, ..member("two") }).open(move |graph| {
+        // The first call checks the pipeline, and the second opens the follower.
+        if calls.fetch_add(1, Ordering::Relaxed) == 1 {
+            let (fail, failure) = mpsc::channel();
+            tell.send(fail).expect("the test waits");
+            return Err(failure.recv_timeout(LIMIT).expect("an error"));
+        }
+        let lines = lines.clone();
+        let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
+        source.filter(|line| !line.is_empty()).sink("out", sink.sink());
+        Ok(())
+    });
+    let two = context.and_then(ClusterContext::start).expect("it starts");
+    let fail = told.recv_timeout(LIMIT).expect("the follower starts");
+    one.stop().expect("it stops");
+    until("the takeover", || {
+        let task = two.status().tasks.remove(0);
+        (task.owner, task.moving_to) == (None, Some("two".into()))
+    });
+    fail.send(millpond::Error::new(ErrorKind::Program, "other output")).expect("the follower waits");
+    await_shares(&[&two], &[1]);
+    words.write(10);
+    await_copied(&out, 10);
+    two.stop().expect("it stops");
+}
+
+#[test]
 fn a_planned_move_waits_for_a_commit_of_the_owner_and_takes_place_without_one() {
     let (words, out) = (WordCount::new(), Collection::new());
     let start = |member| {

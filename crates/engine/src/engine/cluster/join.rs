@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use super::checkpoints::{Checkpoints, Need, Stored, batch_of};
 use super::control::Goal;
 use super::record::{TaskHistory, TaskRecord};
-use crate::engine::directory::{RESTORING, TRANSFER};
+use crate::engine::directory::{CHANGED, RESTORING, TRANSFER, look_for_strangers};
 use crate::engine::manifest::Manifest;
 use crate::engine::plans::LogState;
 use crate::engine::rules::check_plans;
@@ -43,6 +43,26 @@ impl Local {
         Ok(Some(Local { runs: manifest.runs.iter().copied().chain(state.runs).collect(), planned, manifest }))
     }
 
+    /// Like [`read`](Self::read), and `None` also for a copy or a damaged directory. Refuses the state of another deployment.
+    fn read_own(path: &Path, log: &dyn BatchLog, storage: &TaskStorage, newest: &TaskRecord) -> Result<Option<Local>> {
+        if path.join(RESTORING).exists() {
+            return Ok(None);
+        }
+        let local = Local::read(path, log).unwrap_or_else(|error| {
+            tracing::warn!(%error, directory = %path.display(), "the directory cannot be used; it is made again");
+            None
+        });
+        if local.as_ref().is_none_or(|local| local.manifest.deployment == newest.deployment || local.is_empty()) {
+            return Ok(local);
+        }
+        let (path, application, log) = (path.display(), storage.task.id(), storage.log.describe());
+        let what = format!(
+            "{path} holds other state than that of application `{application}` in {log}. Choose an empty directory to \
+             continue that state; or give this application another id"
+        );
+        Err(Error::new(ErrorKind::Restore, what))
+    }
+
     /// Whether there is no batch yet: a process that died before it joined leaves such a directory.
     fn is_empty(&self) -> bool {
         self.planned == self.manifest.zero
@@ -71,7 +91,6 @@ const FETCHES: usize = 8;
 pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Settings) -> Result<TaskHistory> {
     let application = &settings.application;
     let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
-    let marker = path.join(RESTORING);
     delete(&path.join(TRANSFER))?;
     let mut history = TaskHistory::read(&*storage.log)?;
     history.check_not_continued(&storage.task)?;
@@ -84,31 +103,14 @@ pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Se
         Ok(history)
     };
     let Some(newest) = &history.newest else { return is_current(history) };
-    let local = match marker.exists() {
-        true => None,
-        false => Local::read(path, &log).unwrap_or_else(|error| {
-            tracing::warn!(%error, directory = %path.display(), "the directory cannot be used; it is made again");
-            None
-        }),
-    };
-    match local {
-        Some(local) if local.manifest.deployment != newest.deployment && !local.is_empty() => {
-            return Err(Error::new(
-                ErrorKind::Restore,
-                format!(
-                    "{} holds other state than that of application `{application}` in {}. Choose an empty directory to continue \
-                     that state; or give this application another id",
-                    path.display(),
-                    storage.log.describe()
-                ),
-            ));
-        }
-        Some(local) if local.has_all(&history) => return is_current(history),
-        _ => {}
+    if Local::read_own(path, &log, storage, newest)?.is_some_and(|local| local.has_all(&history)) {
+        return is_current(history);
     }
     let mut name = newest_checkpoint(&history, storage, application)?;
     tracing::debug!(directory = %path.display(), "fetching the state, which another process has continued");
     mark_as_copy(path)?;
+    // A copy owes no upload, and its checkpoint may be older than the newest when it takes over.
+    delete(&path.join(CHANGED))?;
     let fetching = Fetching { path, storage, snapshots: LocalSnapshotStore::open(&path.join("checkpoints"))? };
     let mut fetches = 0;
     // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
@@ -131,6 +133,14 @@ pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Se
     fetching.make_again(&stored, &history, &log)?;
     fail::fail_point!("directory-current");
     Ok(history)
+}
+
+/// Refuses a directory that a start of the task would not replace.
+pub(super) fn check_replaceable(path: &Path, storage: &TaskStorage, settings: &Settings) -> Result<()> {
+    look_for_strangers(path)?;
+    let newest = TaskHistory::read(&*storage.log)?.newest.ok_or_else(|| is_gone(storage))?;
+    let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
+    Local::read_own(path, &log, storage, &newest).map(drop)
 }
 
 /// From now on, a start uses only the files of the directory, and not its checkpoints or plans.

@@ -110,7 +110,7 @@ impl Placement {
 
     pub(super) fn ended(&mut self, number: u32, end: End, me: &Heartbeat, now_ms: u64) {
         let task = self.tasks.entry(number).or_default();
-        task.used_ms = (task.goal != Some(Goal::Delete)).then_some(now_ms);
+        task.used_ms = ((task.goal, end) != (Some(Goal::Delete), End::Stopped)).then_some(now_ms);
         match (task.goal.take(), end) {
             (Some(Goal::Drop), _) | (_, End::Stopped) => return,
             (Some(Goal::Follow), End::Failed) if task.failed_followers < FOLLOW_RETRIES => task.failed_followers += 1,

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::{Control, Goal};
-use super::join::{bring_up_to_date, is_continued_here, mark_as_copy};
+use super::join::{bring_up_to_date, check_replaceable, is_continued_here, mark_as_copy};
 use super::open::Tasks;
 use super::placement::End;
 use super::record::TaskHistory;
 use super::running::Shared;
 use crate::engine::directory::look_for_strangers;
 use crate::engine::exit::stop_at_exit;
+use crate::engine::settings::Settings;
 use crate::engine::status::ContextState;
+use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_wal::DirectoryLock;
@@ -31,15 +33,12 @@ pub(super) fn run(
     control: &Arc<Control>,
     only_if_here: bool,
 ) -> Result<End> {
-    if control.goal() == Goal::Delete {
-        if let Err(error) = delete_directory(tasks, task) {
-            tracing::warn!(task, %error, "the directory of a task that runs elsewhere could not be deleted");
-        }
-        return Ok(End::Stopped);
-    }
     let mut has_followed = false;
     let outcome = guard::caught(|| {
         let (settings, storage) = tasks.settings_of(task, control);
+        if control.goal() == Goal::Delete {
+            return delete_directory(tasks, &storage, &settings);
+        }
         if only_if_here && !is_continued_here(&tasks.directory(task), &storage, &settings)? {
             return Ok(());
         }
@@ -72,13 +71,19 @@ pub(super) fn run(
     });
     let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its thread panicked: {text}")));
     let Err(error) = outcome.unwrap_or_else(panicked) else { return Ok(End::Stopped) };
-    let goal = control.goal();
+    // The process may have asked a follower to take over after that had failed.
+    let is_follower = has_followed && control.lock().epoch == 0;
+    let goal = match control.goal() {
+        Goal::Own if is_follower => Goal::Follow,
+        goal => goal,
+    };
     let was_live = control.lock().reached == Some(Goal::Own);
     match (error.kind(), goal) {
         (ErrorKind::TakenOver, _) => return Ok(End::TakenOver),
         // What is left to recover is for the next owner.
         (ErrorKind::Stopped | ErrorKind::Retry, Goal::Drop) => return Ok(End::Stopped),
         (_, Goal::HandOver | Goal::Drop) if !was_live => return Ok(End::Stopped),
+        (_, Goal::Delete) => tracing::warn!(task, %error, "the directory of a task that runs elsewhere stays"),
         (_, Goal::StandBy | Goal::Follow) => {
             tracing::warn!(task, %error, "the copy of a task is given up, and fetched again")
         }
@@ -98,11 +103,12 @@ pub(super) fn run(
 }
 
 /// Renames the directory first, so that a crash leaves no part of it for a start to find.
-fn delete_directory(tasks: &Tasks, task: u32) -> Result<()> {
+fn delete_directory(tasks: &Tasks, storage: &TaskStorage, settings: &Settings) -> Result<()> {
+    let task = storage.task.number;
     let (path, deleted) = (tasks.directory(task), tasks.deleted_directory(task));
     delete(&deleted)?;
     if path.exists() {
-        look_for_strangers(&path)?;
+        check_replaceable(&path, storage, settings)?;
         rename(&path, &deleted)?;
     }
     delete(&deleted)
