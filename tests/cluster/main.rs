@@ -14,12 +14,13 @@ mod through;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use millpond::files::{FileStore, LocalFiles};
 use millpond::objects::ObjectFiles;
 use millpond::prelude::*;
-use millpond::{Cluster, Result};
+use millpond::{Builder, Cluster, Result};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{
     AzureServer, GcsServer, HdfsCluster, LIMIT, Outgoing, Point, Producer, S3Server, Transaction, faults,
@@ -29,6 +30,7 @@ use millpond_connector::cluster::IntoClusterStorage;
 use millpond_fault_injection::arena::Arena;
 use millpond_fault_injection::victim::{Pipeline, run_if_asked};
 use millpond_fault_injection::{Dice, points};
+use millpond_testkit::ManualClock;
 
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]
@@ -63,12 +65,19 @@ impl WordCount {
         self.written += lines;
     }
 
-    fn open(&self, machine: &Path, cluster: Cluster) -> Result<StreamingContext> {
-        let brokers = KafkaBroker::shared().bootstrap_servers();
-        let builder = StreamingContext::builder(&self.application)
+    fn builder(&self, machine: &Path) -> Builder {
+        StreamingContext::builder(&self.application)
             .directory(machine)
             .batch_interval(milliseconds(50))
-            .checkpoint_interval(self.checkpoint_interval);
+            .checkpoint_interval(self.checkpoint_interval)
+    }
+
+    fn open(&self, machine: &Path, cluster: Cluster) -> Result<StreamingContext> {
+        self.open_with(self.builder(machine), cluster)
+    }
+
+    fn open_with(&self, builder: Builder, cluster: Cluster) -> Result<StreamingContext> {
+        let brokers = KafkaBroker::shared().bootstrap_servers();
         builder.one_task(cluster.into_storage()?.of_task(&self.application, 0)).open(|graph| {
             graph
                 .source("lines", KafkaSource::subscribe(brokers, [self.input.as_str()]).utf8())
@@ -238,6 +247,30 @@ fn cl7_the_next_owner_ends_the_transaction_that_holds_up_readers() {
     let running = words.start(&place.path().join("machine"), cluster().checkpoints(checkpoints));
     words.write(50);
     words.check();
+    running.stop().expect("it stops");
+}
+
+/// A producer that fails leaves such a transaction, and so does a successor that dies before its first commit.
+#[test]
+fn cl7_an_owner_that_recovers_ends_an_open_transaction_of_its_task_instead_of_waiting_for_it() {
+    let (place, mut words) = (tempfile::tempdir().expect("a directory"), WordCount::new());
+    let checkpoints = place.path().join("checkpoints").display().to_string();
+    // The owner notices the fence only at its next batch, when the transaction is open.
+    let clock = Arc::new(ManualClock::at_ms(UNIX_EPOCH.elapsed().expect("a time").as_millis() as u64));
+    let builder = words.builder(&place.path().join("machine")).clock(clock.clone());
+    let opened = words.open_with(builder, cluster().checkpoints(checkpoints));
+    let running = opened.and_then(StreamingContext::start).expect("it starts");
+    let mut left_open = Transaction::begin(support::brokers(), &words.application, minutes(10)).expect("a transaction");
+    let task_topic = format!("{}.millpond-tasks", words.application);
+    left_open.produce(&task_topic, [Outgoing::value("no record")]).expect("it is written");
+    words.write(50);
+    let planned = wait_until(LIMIT, "the plans of all lines", || {
+        clock.advance(milliseconds(50));
+        Ok((running.progress().records == 50).then_some(()))
+    });
+    planned.expect("the owner continues");
+    words.check();
+    assert!(running.progress().recoveries > 0);
     running.stop().expect("it stops");
 }
 

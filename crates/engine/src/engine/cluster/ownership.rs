@@ -110,14 +110,18 @@ impl Member {
 
     /// Like [`check_owner`](Self::check_owner), before this process fences again. If a sink has failed, a successor may be between
     /// its fence and its first record.
+    ///
+    /// Does not wait for an open transaction. It may be that of a failed producer, which only the fence ends (CL7).
     pub(crate) fn await_successor(&mut self, runs: &[[u8; 16]], runtime: &Runtime) -> Result<()> {
         let limit = if std::mem::take(&mut self.may_be_fenced) { CLAIM_LIMIT } else { Duration::ZERO };
         let deadline = runtime.now() + limit;
-        while runtime.now() < deadline {
-            runtime.sleep(CLAIM_STEP);
+        loop {
             self.check_newest(&TaskHistory::read(&*self.storage.log)?, runs)?;
+            if runtime.now() >= deadline {
+                return Ok(());
+            }
+            runtime.sleep(CLAIM_STEP);
         }
-        self.check_owner(runs)
     }
 
     fn check_newest(&self, history: &TaskHistory, runs: &[[u8; 16]]) -> Result<()> {
