@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::task::{Context, Waker};
 
 use millpond::prelude::*;
-use millpond::{ClusterContext, Result, RunningCluster};
+use millpond::{Cluster, ClusterContext, Result, RunningCluster};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{LIMIT, read_committed, wait_until};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
@@ -33,7 +33,7 @@ pub(crate) fn set_partitions(topic: &str, count: usize) {
 }
 
 pub(crate) struct TwoTasks {
-    application: String,
+    pub(crate) application: String,
     place: TempDir,
 }
 
@@ -53,11 +53,16 @@ impl TwoTasks {
         tasks: Range<u32>,
         describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
     ) -> Result<ClusterContext> {
-        let cluster = crate::cluster()
-            .tasks(2)
-            .member_address(format!("host-{}:80", tasks.start))
-            .only(tasks)
-            .checkpoints(self.place.path().join("checkpoints").display().to_string());
+        self.open_on(crate::cluster().member_address(format!("host-{}:80", tasks.start)).only(tasks), describe)
+    }
+
+    /// Opens a process with these settings and an empty directory.
+    pub(crate) fn open_on(
+        &self,
+        cluster: Cluster,
+        describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
+    ) -> Result<ClusterContext> {
+        let cluster = cluster.tasks(2).checkpoints(self.place.path().join("checkpoints").display().to_string());
         let builder =
             StreamingContext::builder(&self.application).directory(self.place.path().join(unique_name("machine")));
         builder.batch_interval(milliseconds(100)).cluster(cluster).open(move |graph| {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use millpond::prelude::{Graph, KafkaSink, KafkaSource};
 use millpond_chaos::broker::KafkaBroker;
-use millpond_chaos::{Outgoing, Producer};
+use millpond_chaos::{LIMIT, Outgoing, Producer, wait_until};
 use millpond_fault_injection::Dice;
 use millpond_fault_injection::processes::{Event, Processes};
+use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use crate::support::{TwoTasks, brokers, failure, topic, values};
 
@@ -84,4 +85,32 @@ fn cl13_a_task_whose_output_a_sink_refuses_is_parked_and_the_other_one_continues
     write(0, "3");
     assert_eq!(values(output, 1), ["xxx"]);
     running.stop_gracefully().unwrap();
+}
+
+#[test]
+fn cl9_tasks_get_an_owner_while_a_member_holds_up_the_rebalance() {
+    let (app, input, output) = (TwoTasks::new(), topic(2), topic(1));
+    let pipeline = move |graph: &Graph<'_>| {
+        let lines = graph.source("lines", KafkaSource::subscribe(brokers(), [input]).utf8());
+        lines.sink("out", KafkaSink::to(brokers(), output));
+    };
+    app.start(pipeline).stop().unwrap();
+    // It gets both tasks, and then only sends heartbeats.
+    let stuck: BaseConsumer = rdkafka::ClientConfig::new()
+        .set("bootstrap.servers", brokers())
+        .set("group.id", format!("{}.millpond-members", app.application))
+        .set("partition.assignment.strategy", "cooperative-sticky")
+        .create()
+        .unwrap();
+    stuck.subscribe(&[&format!("{}.millpond-tasks", app.application)]).unwrap();
+    let assigned = wait_until(LIMIT, "the assignment", || {
+        stuck.poll(Duration::ZERO);
+        Ok((stuck.assignment().unwrap().count() == 2).then_some(()))
+    });
+    assigned.unwrap();
+    let running = app.open_on(crate::cluster(), pipeline).unwrap().start().unwrap();
+    let lines = [0, 1].map(|partition| Outgoing::value("line").partition(partition));
+    Producer::new(brokers()).unwrap().produce(input, lines).unwrap();
+    assert_eq!(values(output, 2), ["line"; 2]);
+    running.stop().unwrap();
 }

@@ -44,6 +44,12 @@ pub trait Tasks: Send + Sync + 'static {
     /// # Errors
     /// Fails if the settings are invalid.
     fn join(&self, application: &str, tasks: u32) -> Result<Box<dyn Membership>>;
+
+    /// Returns the time after which the group assigns the tasks of a dead process to others. Default: 6 seconds. After twice that
+    /// time, a task without an owner is taken without an assignment.
+    fn session_timeout(&self) -> Duration {
+        Duration::from_secs(6)
+    }
 }
 
 /// The membership of a process in the group that shares an application. Dropping it leaves the group.

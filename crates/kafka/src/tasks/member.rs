@@ -23,6 +23,8 @@ use crate::sink::Options;
 
 /// How long to poll at a time. A member that leaves waits for the end of a poll.
 const STEP: Duration = Duration::from_millis(50);
+/// Number of sessions that a rebalance waits for a member. With the default of five minutes, no task could move for that long.
+const REBALANCE_SESSIONS: u32 = 3;
 
 pub(super) struct Member {
     shared: Arc<Shared>,
@@ -68,11 +70,13 @@ impl Member {
     pub(super) fn join(options: &Options, session: Duration, application: &str) -> Result<Member> {
         let group = members_name(application);
         let (session_ms, heartbeat_ms) = (session.as_millis().to_string(), (session / 12).as_millis().to_string());
+        let rebalance_ms = session.saturating_mul(REBALANCE_SESSIONS).as_millis().to_string();
         let must = [
             ("group.id", &*group),
             ("partition.assignment.strategy", "cooperative-sticky"),
             ("session.timeout.ms", &*session_ms),
             ("heartbeat.interval.ms", &*heartbeat_ms),
+            ("max.poll.interval.ms", &*rebalance_ms),
             ("enable.auto.commit", "false"),
             ("enable.auto.offset.store", "false"),
             // No record is read, and an error about a deleted one would only disturb.

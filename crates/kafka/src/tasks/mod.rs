@@ -88,6 +88,10 @@ impl Tasks for KafkaTasks {
         Ok(Arc::new(Heartbeats::connect(&self.options, application)?))
     }
 
+    fn session_timeout(&self) -> Duration {
+        self.session
+    }
+
     fn join(&self, application: &str, _: u32) -> Result<Box<dyn Membership>> {
         Ok(Box::new(Member::join(&self.options, self.session, application)?))
     }

@@ -208,8 +208,8 @@ impl Builder<InCluster> {
         }
         let retention_ms =
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
-        let has_group = tasks.storage.only.is_none();
-        tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), has_group, retention_ms };
+        let session_ms = tasks.storage.only.is_none().then(|| tasks.storage.tasks.session_timeout().as_millis() as u64);
+        tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), session_ms, retention_ms };
         (tasks.readable, tasks.homes) = (parts.readable, parts.homes);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }

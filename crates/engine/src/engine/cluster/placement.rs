@@ -20,6 +20,8 @@ const MEMORY_MS: u64 = 300_000;
 const TAKEOVER_MS: u64 = 1_500;
 /// Number of times that a follower starts again before that.
 const FOLLOW_RETRIES: u32 = 5;
+/// Number of sessions after which a task without an owner is taken, although the group has not assigned it (CL9).
+const ORPHAN_SESSIONS: u64 = 2;
 
 /// The settings that placement depends on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,8 +30,8 @@ pub(super) struct Policy {
     pub(super) standbys: usize,
     /// Whether the program can be followed at all.
     pub(super) can_follow: bool,
-    /// Whether a group assigns the tasks of a process that leaves to others.
-    pub(super) has_group: bool,
+    /// Time after which the group assigns the tasks of a dead process to others. `None` without a group.
+    pub(super) session_ms: Option<u64>,
     /// Time after which the directory of a task that runs elsewhere is deleted. `None`: never.
     pub(super) retention_ms: Option<u64>,
 }
@@ -69,6 +71,8 @@ struct Task {
     take_back_from_ms: u64,
     /// When its directory was last used. `None` if it has none.
     used_ms: Option<u64>,
+    /// Since when it has no owner, by the clock of the roster, which stands still while this process is cut off.
+    orphaned_ms: Option<u64>,
 }
 
 impl Task {
@@ -129,14 +133,16 @@ impl Placement {
         }
         let mut changes = Vec::new();
         for number in 0..me.task_count {
-            let mut task = self.tasks.get(&number).copied().unwrap_or_default();
+            let (owner, task) = (roster.owner(number), self.tasks.entry(number).or_default());
+            task.orphaned_ms = (owner.is_none() && !me.owns(number)).then(|| task.orphaned_ms.unwrap_or(roster.now_ms));
+            let mut task = *task;
             let case = Case { number, task, me, roster, now_ms };
             let wanted = match task.goal {
                 Some(Goal::HandOver | Goal::Drop | Goal::Delete) => continue,
                 None if now_ms < task.rest_until_ms => continue,
                 Some(Goal::Own) => Some(self.as_owner(&case)),
                 _ if me.is_leaving => None,
-                _ => roster.owner(number).map_or_else(|| case.without_owner(), |owner| self.with_owner(&case, owner)),
+                _ => owner.map_or_else(|| case.without_owner(&self.policy), |owner| self.with_owner(&case, owner)),
             };
             if wanted == task.goal {
                 continue;
@@ -169,7 +175,7 @@ impl Placement {
         // A successor that cannot follow needs a last checkpoint (CL14).
         let is_awaited = me.role(number) == Some(Role::Owner)
             && successor.is_some_and(|peer| peer.role(number) == Some(Role::Standby));
-        let expects_one = successor.is_some() || self.policy.has_group && staying().next().is_some();
+        let expects_one = successor.is_some() || self.policy.session_ms.is_some() && staying().next().is_some();
         let must_go = self.leave_by_ms.is_some_and(|by_ms| now_ms >= by_ms || !expects_one);
         if is_awaited || must_go { Goal::HandOver } else { Goal::Own }
     }
@@ -218,14 +224,17 @@ impl Case<'_> {
     }
 
     /// Decides about a task that no living process owns: the one that is best prepared takes it.
-    fn without_owner(&self) -> Option<Goal> {
+    fn without_owner(&self, policy: &Policy) -> Option<Goal> {
         let &Case { number, task, roster, .. } = self;
         let willing = || self.members().filter(|(_, member)| !roster.is_parked(number, &member.version));
         // Only the version that has committed the batches after the checkpoint can compute them again (CL14).
         let needed =
             roster.interrupted_by(number).filter(|version| willing().any(|(_, member)| member.version == *version));
         let is_able = |member: &Heartbeat| needed.is_none_or(|version| member.version == version);
-        let needs_substitute = willing().any(|(_, member)| member.assigned.contains(&number) && !is_able(member));
+        let orphaned_for_ms = task.orphaned_ms.map_or(0, |since_ms| roster.now_ms.saturating_sub(since_ms));
+        let is_overdue = policy.session_ms.is_some_and(|session_ms| orphaned_for_ms / ORPHAN_SESSIONS >= session_ms);
+        let needs_substitute =
+            is_overdue || willing().any(|(_, member)| member.assigned.contains(&number) && !is_able(member));
         let candidates = willing().filter(|(_, member)| is_able(member)).filter_map(|(id, member)| {
             let copy = member.role(number).filter(|role| (Role::Standby..=Role::Follower).contains(role));
             let is_assigned = member.assigned.contains(&number);

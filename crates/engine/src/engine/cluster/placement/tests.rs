@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::super::heartbeat::Attempt;
-use super::simulation::World;
+use super::simulation::{SESSION_MS, World};
 use super::*;
 
 const TASKS: u32 = 6;
 
 fn policy(followers: usize, standbys: usize) -> Policy {
-    Policy { followers, standbys, can_follow: true, has_group: true, retention_ms: Some(20_000) }
+    Policy { followers, standbys, can_follow: true, session_ms: Some(SESSION_MS), retention_ms: Some(20_000) }
 }
 
 fn settled(processes: usize, followers: usize, standbys: usize) -> World {
@@ -68,6 +68,20 @@ fn cl9_tasks_go_on_while_the_group_assigns_nothing() {
     let takeovers = world.broker.takeovers;
     world.broker.fixed = Some(BTreeSet::new());
     assert_eq!((world.run(30_000), world.broker.takeovers), (0, takeovers));
+}
+
+#[test]
+fn cl9_the_tasks_of_a_dead_process_are_taken_although_the_group_assigns_nothing() {
+    let mut world = settled(3, 0, 0);
+    let takeovers = world.broker.takeovers;
+    world.broker.fixed = Some(BTreeSet::new());
+    world.processes[0].kill();
+    let gap_ms = world.run(30_000);
+    assert!((15_000..16_000).contains(&gap_ms), "two sessions and a fetch: {gap_ms} ms");
+    assert_eq!(world.broker.takeovers, takeovers + 2);
+    world.broker.fixed = None;
+    world.run(10_000);
+    world.check();
 }
 
 #[test]

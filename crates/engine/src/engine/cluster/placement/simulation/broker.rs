@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::SESSION_MS;
 use crate::engine::cluster::heartbeat::Heartbeat;
 use millpond_connector::cluster::Task;
-
-const SESSION_MS: u64 = 6_000;
 
 /// The next offset of each partition that a task has read.
 pub(super) type Positions = BTreeMap<u32, u64>;

@@ -11,6 +11,7 @@ use self::process::Process;
 use super::{End, Policy};
 
 const STEP_MS: u64 = 100;
+pub(super) const SESSION_MS: u64 = 6_000;
 
 pub(super) struct World {
     policy: Policy,
