@@ -45,9 +45,17 @@ CASES := PROPTEST_CASES=$${PROPTEST_CASES:-32}
 
 # One profile (dev) and one set of features (all) for tests, lints and docs, so that dependencies are built once. The tests are
 # compiled by clippy, which saves a second pass for the lints.
-test: clippy ## all tests, those against a real Apache Kafka included
+test: test-suites test-docs test-outside ## all tests, those against a real Apache Kafka included
+
+test-suites: clippy
 	"$${CARGO_TARGET_DIR:-target}/debug/millpond-kafka" --fetch-only
-	$(THREADS) $(CASES) $(LINT) $(CARGO) test --workspace --all-features --no-fail-fast
+	$(THREADS) $(CASES) $(LINT) $(CARGO) test --workspace --all-features --no-fail-fast --tests
+
+# `--doc` ignores `doctest = false`.
+test-docs: clippy
+	$(THREADS) $(LINT) $(CARGO) test --workspace --exclude millpond-decoders-state --all-features --no-fail-fast --doc
+
+test-outside: clippy
 	$(MAKE) --jobs=3 --output-sync example-service example-operators example-nats example-axum
 
 outside-build: setup-test
