@@ -72,7 +72,7 @@ impl Jars {
 /// # Errors
 /// [`ErrorKind::Install`] if pip is missing, and [`ErrorKind::Failed`] with its message.
 pub fn python_package(name: &str, version: &str) -> Result<PathBuf> {
-    let home = target_or_cache().join(name).join(version);
+    let home = cache_directory().join(name).join(version);
     once(&home, "python", |partial| {
         let mut pip = Command::new("pip3");
         pip.args(["install", "--quiet", "--disable-pip-version-check", "--root-user-action=ignore", "--target"]);
@@ -111,18 +111,19 @@ pub(crate) fn once(home: &Path, name: &str, make: impl FnOnce(&Path) -> Result<(
     fs::rename(&partial, &complete).map_err(|error| failed("rename", &partial, error))
 }
 
-/// Returns cargo's target directory, or the user's cache directory if this program is not in one.
-pub(crate) fn target_or_cache() -> PathBuf {
-    target_directory().unwrap_or_else(|| match std::env::var_os("HOME") {
-        Some(home) => PathBuf::from(home).join(".cache/millpond"),
-        None => std::env::temp_dir().join("millpond"),
-    })
+/// Returns Millpond's directory in the user's cache, which all clones share.
+pub(crate) fn cache_directory() -> PathBuf {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+    cache.unwrap_or_else(std::env::temp_dir).join("millpond")
 }
 
-/// Finds cargo's target directory, which contains a tag for backup programs.
-fn target_directory() -> Option<PathBuf> {
-    let program = std::env::current_exe().ok()?;
-    program.ancestors().find(|directory| directory.join("CACHEDIR.TAG").is_file()).map(Path::to_path_buf)
+/// Returns `go build` or `go install` for a server. Inlining and debug information only make its build longer.
+pub(crate) fn go(verb: &str) -> Command {
+    let mut go = Command::new("go");
+    go.env("CGO_ENABLED", "0").env("GOGC", "400");
+    go.args([verb, "-trimpath", "-gcflags=all=-l -dwarf=false", "-ldflags=-s -w"]);
+    go
 }
 
 fn failed(doing: &str, path: &Path, error: std::io::Error) -> Error {

@@ -98,7 +98,7 @@ impl KafkaBrokerBuilder {
     /// Starts the broker, and blocks until it answers clients.
     ///
     /// The first start on a machine downloads Kafka from Maven Central (about 45 MB) to `$MILLPOND_KAFKA_HOME`, by
-    /// default `kafka/4.2.2` in cargo's target directory.
+    /// default `millpond/kafka/4.2.2` in the user's cache directory.
     ///
     /// # Errors
     ///

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use super::Server;
 use crate::broker::Result;
 use crate::broker::config::Ports;
-use crate::install::{Jars, target_or_cache};
+use crate::install::{Jars, cache_directory};
 
 const VERSION: &str = "1.11.0";
 
@@ -55,7 +55,7 @@ impl FlumeAgent {
     }
 
     fn start_with(port: u16, more: &str) -> Result<Self> {
-        let home = target_or_cache().join("flume").join(VERSION);
+        let home = cache_directory().join("flume").join(VERSION);
         let pom = include_str!("flume.xml").replace("@FLUME_VERSION@", VERSION);
         let jars = Jars::fetch(home, &format!("Flume {VERSION}"), &pom)?;
         let server = Server::new("the Flume agent")?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use super::{INSTALL_LIMIT, Server, between, curl, done, found};
 use crate::broker::config::Ports;
 use crate::broker::{Error, ErrorKind, Result, unique_name};
-use crate::install::{finish_within, once, target_or_cache};
+use crate::install::{cache_directory, finish_within, go, once};
 
 const VERSION: &str = "v1.56.1";
 
@@ -96,15 +96,15 @@ impl GcsServer {
 
 /// Returns the program, building it if it is missing.
 fn program() -> Result<PathBuf> {
-    let home = target_or_cache().join("fake-gcs-server").join(VERSION);
+    let home = cache_directory().join("fake-gcs-server").join(VERSION);
     once(&home, "server", |partial| {
         let module = format!("module gcs\n\ngo 1.25\n\nrequire github.com/fsouza/fake-gcs-server {VERSION}\n");
         let cannot = |error: std::io::Error| Error::new(ErrorKind::Failed, "cannot write a program").because(error);
         fs::create_dir(partial).map_err(cannot)?;
         fs::write(partial.join("go.mod"), module).map_err(cannot)?;
         fs::write(partial.join("main.go"), include_str!("gcs/main.go")).map_err(cannot)?;
-        let mut go = Command::new("go");
-        go.env("GOFLAGS", "-mod=mod").current_dir(partial).args(["build", "-trimpath", "-o", "server", "."]);
+        let mut go = go("build");
+        go.env("GOFLAGS", "-mod=mod").current_dir(partial).args(["-o", "server", "."]);
         finish_within(INSTALL_LIMIT, "Go (go), 1.25 or newer", go).map(drop)
     })?;
     Ok(home.join("server/server"))

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use super::{Server, between, curl, finish, found};
 use crate::broker::config::Ports;
 use crate::broker::{Error, ErrorKind, Result};
-use crate::install::{Jars, target_or_cache};
+use crate::install::{Jars, cache_directory};
 
 const VERSION: &str = "3.5.0";
 
@@ -39,7 +39,7 @@ impl HdfsCluster {
     /// [`ErrorKind::Install`] if Java or Maven is missing. [`ErrorKind::Retry`] if the download fails or the cluster is not
     /// ready in time. [`ErrorKind::Failed`] if it exits.
     pub fn start() -> Result<Self> {
-        let home = target_or_cache().join("hadoop").join(VERSION);
+        let home = cache_directory().join("hadoop").join(VERSION);
         let pom = include_str!("hadoop.xml").replace("@HADOOP_VERSION@", VERSION);
         let jars = Jars::fetch(home, &format!("Hadoop {VERSION}"), &pom)?;
         let cannot = |error: std::io::Error| Error::new(ErrorKind::Failed, "cannot start HDFS").because(error);

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use super::{INSTALL_LIMIT, LIMIT, Server, curl, done};
 use crate::broker::config::Ports;
 use crate::broker::{Error, ErrorKind, Result};
-use crate::install::{Jars, finish_within, once, target_or_cache};
+use crate::install::{Jars, cache_directory, finish_within, once};
 
 /// Raise it when `PACKAGES` or `lake.xml` change.
 const EDITION: &str = "1";
@@ -16,7 +16,7 @@ const PACKAGES: [&str; 5] =
     ["deltalake==1.7.0", "duckdb==1.5.5", "duckdb-extension-delta==1.5.5", "pyarrow==27.0.0", "pyiceberg==0.12.0"];
 
 fn jars() -> Result<Jars> {
-    Jars::fetch(target_or_cache().join("lake-java").join(EDITION), "Delta and Iceberg", include_str!("lake.xml"))
+    Jars::fetch(cache_directory().join("lake-java").join(EDITION), "Delta and Iceberg", include_str!("lake.xml"))
 }
 
 /// Runs programs that read and change tables, with the libraries that your readers use.
@@ -44,7 +44,7 @@ impl TableReaders {
     }
 
     fn start() -> Result<Self> {
-        let home = target_or_cache().join("lake-python").join(EDITION);
+        let home = cache_directory().join("lake-python").join(EDITION);
         once(&home, "python", |partial| {
             let mut pip = Command::new("pip3");
             pip.args([

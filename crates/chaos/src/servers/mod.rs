@@ -35,7 +35,7 @@ use tempfile::TempDir;
 
 use crate::broker::process::{Finished, Watched, log_tail, wait_until};
 use crate::broker::{Error, ErrorKind, Result, unique_name};
-use crate::install::{finish_within, once, target_or_cache};
+use crate::install::{cache_directory, finish_within, once};
 
 /// Maximum time until a server answers, and of each command of a test.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -118,7 +118,7 @@ impl Server {
 
 /// Returns the directory of an npm package, installing it if it is missing.
 fn npm_package(name: &str, version: &str) -> Result<PathBuf> {
-    let home = target_or_cache().join(name).join(version);
+    let home = cache_directory().join(name).join(version);
     once(&home, "package", |partial| {
         let mut npm = Command::new("npm");
         npm.args(["install", "--no-audit", "--no-fund", "--prefix"]).arg(partial).arg(format!("{name}@{version}"));

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use super::{INSTALL_LIMIT, Server, between, curl, done, found};
 use crate::broker::config::Ports;
 use crate::broker::{Error, ErrorKind, Result, unique_name};
-use crate::install::{finish_within, once, target_or_cache};
+use crate::install::{cache_directory, finish_within, go, once};
 
 const VERSION: &str = "v1.8.0";
 const USER: &str = "pond";
@@ -168,11 +168,10 @@ fn encoded(name: &str) -> String {
 
 /// Returns the program, building it if it is missing.
 fn program() -> Result<PathBuf> {
-    let home = target_or_cache().join("versitygw").join(VERSION);
+    let home = cache_directory().join("versitygw").join(VERSION);
     once(&home, "versitygw", |partial: &Path| {
-        let mut go = Command::new("go");
-        go.env("GOBIN", partial).env("GOFLAGS", "-trimpath");
-        go.args(["install", &format!("github.com/versity/versitygw/cmd/versitygw@{VERSION}")]);
+        let mut go = go("install");
+        go.env("GOBIN", partial).arg(format!("github.com/versity/versitygw/cmd/versitygw@{VERSION}"));
         finish_within(INSTALL_LIMIT, "Go (go), 1.25 or newer", go).map(drop)
     })?;
     Ok(home.join("versitygw/versitygw"))
