@@ -1,0 +1,1 @@
+//! Continues what earlier releases stored without a server: operators, checkpoints and local connectors.

@@ -1,0 +1,1 @@
+//! Continues what earlier releases stored together with a server.
