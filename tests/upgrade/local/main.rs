@@ -1,1 +1,11 @@
-//! Continues what earlier releases stored without a server: operators, checkpoints and local connectors.
+//! Continues what earlier releases stored without a server.
+//!
+//! - `operators`: a use of each stateful operator
+//! - `state`: their fixtures, by backend and kind of checkpoint
+//! - `connectors`: the fixtures of local sources and sinks
+//! - `stored`: reads a fixture's output and checkpoint
+
+mod connectors;
+mod operators;
+mod state;
+mod stored;

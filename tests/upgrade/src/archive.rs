@@ -22,14 +22,16 @@ pub(crate) fn path(set: &Path, name: &str) -> PathBuf {
     set.join(format!("{name}.tar.gz"))
 }
 
-pub(crate) fn pack(directory: &Path, archive: &Path) {
+/// Writes everything below `directory` into an archive, whose path is absolute.
+pub fn pack(directory: &Path, archive: &Path) {
     // The POSIX format keeps nanoseconds, by which the file source recognizes a file.
     let format = ["--format=posix", "--pax-option=exthdr.name=header,delete=atime,delete=ctime", "--sort=name"];
     let owner = ["--owner=0", "--group=0", "--numeric-owner"];
     tar(directory, archive, &[&format[..], &owner, &["--create", "."]].concat());
 }
 
-pub(crate) fn unpack(archive: &Path, directory: &Path) {
+/// Writes the files of an archive, whose path is absolute, into `directory`.
+pub fn unpack(archive: &Path, directory: &Path) {
     tar(directory, archive, &["--extract", "--no-same-owner"]);
 }
 

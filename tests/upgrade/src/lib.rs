@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fmt, fs};
 
-pub use archive::{commits, fixtures};
+pub use archive::{commits, fixtures, pack, unpack};
 pub use child::{Child, block_at, kill_self};
 
 /// Time limit of every wait.
