@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::distribution;
@@ -44,6 +45,7 @@ pub struct KafkaBrokerBuilder {
     pub(super) with_proxy: bool,
     /// Id of the cluster to join, and the broker's node id there.
     pub(super) joins: Option<(String, u32)>,
+    pub(super) data: Option<PathBuf>,
     pub(super) heap_limit_mib: u32,
     pub(super) ready_limit: Duration,
 }
@@ -80,6 +82,22 @@ impl KafkaBrokerBuilder {
         self.setting("process.roles", "broker")
             .setting("node.id", node.to_string())
             .setting("controller.quorum.bootstrap.servers", format!("127.0.0.1:{}", first.ports.controller))
+    }
+
+    /// Keeps the data of a single broker in a directory that outlives it. A later broker with this directory, or with a
+    /// copy, has the same cluster id, topics and transactions at another address.
+    ///
+    /// ```no_run
+    /// let builder = millpond_chaos::broker::KafkaBroker::builder().data_in("kafka-data");
+    /// let first = builder.clone().start()?;
+    /// first.stop()?;
+    /// assert_eq!(builder.start()?.cluster_id(), first.cluster_id());
+    /// # Ok::<(), millpond_chaos::broker::Error>(())
+    /// ```
+    pub fn data_in(mut self, directory: impl Into<PathBuf>) -> Self {
+        let directory = directory.into();
+        self.data = Some(std::path::absolute(&directory).unwrap_or(directory));
+        self
     }
 
     /// Maximum Java heap of the broker. Default: 512 MiB.

@@ -114,6 +114,12 @@ pub(crate) fn meta_properties(cluster_id: &str, node: u32) -> String {
     format!("version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={}\n", random_id())
 }
 
+/// Returns the id of the cluster whose data is in a directory, if there is any.
+pub(crate) fn cluster_id_in(data: &Path) -> Option<String> {
+    let properties = std::fs::read_to_string(data.join("meta.properties")).ok()?;
+    properties.lines().find_map(|line| line.strip_prefix("cluster.id=")).map(str::to_owned)
+}
+
 /// Returns a new cluster or directory id in Kafka's UUID format: 22 characters of URL-safe base64.
 pub(crate) fn random_id() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

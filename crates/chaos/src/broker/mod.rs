@@ -85,6 +85,7 @@ pub struct KafkaBroker {
     proxy: Option<Proxy>,
     is_shared: bool,
     directory: TempDir,
+    data: PathBuf,
     kafka: Jars,
     cluster_id: String,
     /// The node id, if the broker has joined another broker's cluster.
@@ -103,6 +104,7 @@ impl KafkaBroker {
             proxy: None,
             with_proxy: false,
             joins: None,
+            data: None,
             heap_limit_mib: 512,
             ready_limit: Duration::from_secs(60),
         }
@@ -285,7 +287,7 @@ impl KafkaBroker {
     /// Returns the broker's data directory. It contains a directory `TOPIC-PARTITION` for each partition, with Kafka's
     /// log files.
     pub fn data_directory(&self) -> PathBuf {
-        self.directory.path().join("data")
+        self.data.clone()
     }
 
     /// Freezes the broker with `SIGSTOP`. Connections stay open, but get no answers.
@@ -345,12 +347,15 @@ impl KafkaBroker {
                 .because(error)
         })?;
         let ports = Ports::free()?;
+        let stored_id = builder.data.as_deref().and_then(config::cluster_id_in);
+        let known_id = stored_id.as_ref().or(builder.joins.as_ref().map(|(id, _)| id));
         let broker = KafkaBroker {
             process: Arc::default(),
             proxy: None,
             is_shared: false,
             kafka,
-            cluster_id: builder.joins.as_ref().map_or_else(config::random_id, |(id, _)| id.clone()),
+            cluster_id: known_id.cloned().unwrap_or_else(config::random_id),
+            data: builder.data.clone().unwrap_or_else(|| directory.path().join("data")),
             joined_as: builder.joins.as_ref().map(|(_, node)| *node),
             bootstrap_servers: format!("127.0.0.1:{}", ports.clients),
             ports,
@@ -363,6 +368,13 @@ impl KafkaBroker {
         broker.write(&broker.log_config_path(), LOG_CONFIG)?;
         match broker.joined_as {
             Some(node) => broker.format_as(node)?,
+            None if builder.data.is_some() => {
+                // A static quorum, because the storage tool would write the controller's port into the data.
+                broker.set("controller.quorum.voters", &format!("1@127.0.0.1:{}", broker.ports.controller))?;
+                if stored_id.is_none() {
+                    broker.format_as(1)?;
+                }
+            }
             None => broker.format()?,
         }
         Ok(broker)

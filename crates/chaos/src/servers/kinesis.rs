@@ -1,6 +1,7 @@
 //! A Kinesis for tests: kinesis-local, which splits shards and numbers records like the real one. It ends with its owner.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use base64::Engine;
@@ -40,6 +41,27 @@ impl KinesisServer {
     ///
     /// [`ErrorKind::Install`] if Node.js or npm is missing. [`ErrorKind::Retry`] if the server is not ready in time.
     pub fn start() -> Result<Self> {
+        KinesisServer::start_with(&[])
+    }
+
+    /// Starts a server with the streams of `kinesis-data.json` in a directory, if that file exists. The server writes
+    /// the file twice a second.
+    ///
+    /// ```no_run
+    /// let server = millpond_chaos::KinesisServer::start_in("streams".as_ref())?;
+    /// # Ok::<(), millpond_chaos::broker::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Like [`start`](Self::start).
+    pub fn start_in(directory: &Path) -> Result<Self> {
+        let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+        let path = format!("PERSIST_PATH={}", directory.display());
+        KinesisServer::start_with(&["SHOULD_PERSIST_DATA=true", "PERSIST_INTERVAL=500ms", &path])
+    }
+
+    fn start_with(environment: &[&str]) -> Result<Self> {
         let (ports, program) = (Ports::free()?, npm_package("kinesis-local", VERSION)?);
         let kinesis = KinesisServer { server: Server::new("Kinesis")?, port: ports.clients };
         let place = kinesis.server.path();
@@ -50,7 +72,7 @@ impl KinesisServer {
         node.arg(format!("--chdir={}", place.display()));
         node.arg(format!("KINESIS_MOCK_PLAIN_PORT={}", ports.clients));
         node.arg(format!("KINESIS_MOCK_TLS_PORT={}", ports.controller));
-        node.args(["LOG_LEVEL=ERROR", "node"]).arg(program.join("main.js"));
+        node.args(environment).args(["LOG_LEVEL=ERROR", "node"]).arg(program.join("main.js"));
         kinesis.server.start(&node, || kinesis.call("ListStreams", &json!({})).is_ok())?;
         Ok(kinesis)
     }
