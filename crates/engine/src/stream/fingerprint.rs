@@ -70,12 +70,36 @@ impl Fingerprint {
         for (name, was) in &earlier.0 {
             match self.0.get(name) {
                 None => lines.push(format!("`{name}` ({was}) was removed")),
-                Some(is) if is != was => lines.push(format!("`{name}` was {was}, is now {is}")),
+                Some(is) if !is_same_part(was, is) => lines.push(format!("`{name}` was {was}, is now {is}")),
                 Some(_) => {}
             }
         }
         let added = self.0.iter().filter(|(name, _)| !earlier.0.contains_key(*name));
         lines.extend(added.map(|(name, is)| format!("`{name}` ({is}) was added")));
         lines
+    }
+}
+
+/// Returns whether two descriptions mean the same part. `was` may be in the words of an earlier release.
+fn is_same_part(was: &str, is: &str) -> bool {
+    // The first release listed the subscription, which may now change because positions name their topics.
+    let had_subscription = ["kafka source topics ", "kafka source partitions "].iter().any(|old| was.starts_with(old));
+    was == is || (had_subscription && is == "kafka source")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kafka_source_of_the_first_release_differs_only_from_other_sources() {
+        let of = |what: &str| Fingerprint([("lines".to_owned(), what.to_owned())].into());
+        for subscription in ["topics a, b", "topics that match a.*", "partitions a/0, a/1"] {
+            let earlier = of(&format!("kafka source {subscription}"));
+            assert_eq!(of("kafka source").difference(&earlier), [""; 0]);
+            assert_eq!(of("channel source").difference(&earlier).len(), 1);
+            assert_eq!(of("kafka source topics c").difference(&earlier).len(), 1);
+        }
+        assert_eq!(of("kafka source").difference(&of("receiver source topics a")).len(), 1);
     }
 }
