@@ -136,6 +136,32 @@ impl<'a> Reader<'a> {
         Error::new(ErrorKind::Restore, format!("{} is damaged at byte {at} of {}: {why}", self.what, self.length))
     }
 
+    /// Creates the error for a version or a kind that this program does not know. They count from 1, so 0 is damage,
+    /// and any other value is a [newer format](Error::newer_format).
+    ///
+    /// ```
+    /// let bytes = millpond_connector::bytes::Reader::new("a position", &[]);
+    /// assert!(bytes.unknown("kind", 7_u8).to_string().contains("newer"));
+    /// ```
+    #[cold]
+    pub fn unknown(&self, field: &str, value: impl Into<u32>) -> Error {
+        match value.into() {
+            0 => self.broken(&format!("it has {field} 0")),
+            value => Error::newer_format(self.what, format_args!("{field} {value}")),
+        }
+    }
+
+    /// Reads a version of one byte, and fails unless it is between 1 and `newest`.
+    ///
+    /// ```
+    /// assert_eq!(millpond_connector::bytes::Reader::new("a position", &[1]).version(2)?, 1);
+    /// # Ok::<(), millpond_connector::Error>(())
+    /// ```
+    pub fn version(&mut self, newest: u8) -> Result<u8> {
+        let version = self.u8()?;
+        if (1..=newest).contains(&version) { Ok(version) } else { Err(self.unknown("version", version)) }
+    }
+
     #[inline]
     fn take(&mut self, count: usize) -> Result<&'a [u8]> {
         if count > self.bytes.len() {

@@ -16,7 +16,8 @@ pub enum ErrorKind {
     /// The same call may succeed later, for example because a broker is unavailable, a disk is full or a limit is
     /// reached.
     Retry,
-    /// A setting, a name or the structure of the pipeline is invalid. The message says which.
+    /// A setting, a name or the structure of the pipeline is invalid, or stored data needs a newer program. The message
+    /// says which.
     Configuration,
     /// The process cannot continue. Restart it; it recovers from its directory.
     Restart,
@@ -53,6 +54,20 @@ impl Error {
     /// Creates an error. The message should say what failed and what to do.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Error { inner: Box::new(Inner { kind, message: message.into(), source: None }) }
+    }
+
+    /// Creates the error for data in a format that this program does not know yet. Its kind is
+    /// [`Configuration`](ErrorKind::Configuration), because the data needs another program and no repair.
+    ///
+    /// ```
+    /// let error = millpond_connector::Error::newer_format("the cursor", "version 7");
+    /// assert!(error.to_string().starts_with("the cursor was written by a newer Millpond"));
+    /// ```
+    #[cold]
+    pub fn newer_format(what: impl fmt::Display, unknown: impl fmt::Display) -> Self {
+        Error::configuration(format!(
+            "{what} was written by a newer Millpond: this program does not know its {unknown}. Use the newer program"
+        ))
     }
 
     /// Adds the underlying cause.

@@ -162,7 +162,7 @@ pub(crate) fn split_stored(stored: &[u8]) -> Result<(u32, &[u8])> {
     if codec != CODEC_BINCODE_2 {
         return Err(Error::new(
             crate::ErrorKind::Mismatch,
-            format!("a stored value was written with codec {codec}, which this version does not know"),
+            format!("a stored value was written with codec {codec}, which this program does not know: use a newer one"),
         ));
     }
     let mut version: u32 = 0;

@@ -140,6 +140,12 @@ impl<V: StateValue> OperatorSpec<V> {
                 stored.kind, self.kind
             ));
         }
+        if stored.schema.tracer > TRACER {
+            return refuse(format!(
+                "the types of operator `{name}` are described in version {}, this program reads versions up to {TRACER}: use a newer one",
+                stored.schema.tracer
+            ));
+        }
         if let (Some(recorded), Some(describe)) = (&stored.key_shape, self.keys)
             && stored.keys > 0
             && *recorded != describe(TRACER)

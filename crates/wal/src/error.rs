@@ -106,9 +106,9 @@ impl From<Error> for millpond_connector::Error {
     fn from(error: Error) -> Self {
         use millpond_connector::ErrorKind as Kind;
         let kind = match error.kind() {
-            ErrorKind::InvalidInput | ErrorKind::InUse => Kind::Configuration,
+            ErrorKind::InvalidInput | ErrorKind::InUse | ErrorKind::NewerFormat => Kind::Configuration,
             ErrorKind::Poisoned => Kind::Restart,
-            ErrorKind::Corrupt | ErrorKind::NewerFormat | ErrorKind::Released => Kind::Restore,
+            ErrorKind::Corrupt | ErrorKind::Released => Kind::Restore,
             ErrorKind::Closed => Kind::Stopped,
             // The log recovers once the cause is gone, for example a full or busy disk.
             _ => Kind::Retry,

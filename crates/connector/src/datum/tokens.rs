@@ -212,10 +212,11 @@ impl<'a> Reader<'a> {
     /// Reads the next token. A collection never has more values than there are bytes left.
     ///
     /// # Errors
-    /// If the bytes are damaged, or have ended.
+    /// If the bytes are damaged, have ended, or are in a newer format.
     #[inline]
     pub fn token(&mut self) -> Result<Token<'a>> {
-        self.try_token().ok_or_else(damaged)
+        let before = self.rest;
+        self.try_token().ok_or_else(|| unreadable(before))
     }
 
     /// Reads the next value with all its parts.
@@ -287,6 +288,11 @@ impl<'a> Reader<'a> {
 }
 
 #[cold]
-fn damaged() -> Error {
-    Error::new(ErrorKind::Program, "the bytes of a datum are damaged, or a newer version has written them")
+fn unreadable(token: &[u8]) -> Error {
+    match token.first() {
+        Some(tag) if TAGS.contains(tag) && *tag > RECORD => {
+            Error::newer_format("a datum", format_args!("tag {tag:#x}"))
+        }
+        _ => Error::new(ErrorKind::Program, "the bytes of a datum are damaged"),
+    }
 }

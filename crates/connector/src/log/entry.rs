@@ -195,7 +195,8 @@ impl LogEntry {
     /// Decodes an entry encoded by [`encode`](LogEntry::encode).
     ///
     /// # Errors
-    /// [`Restore`](crate::ErrorKind::Restore) if the bytes are malformed or in a newer format.
+    /// [`Restore`](crate::ErrorKind::Restore) if the bytes are malformed.
+    /// [`Configuration`](crate::ErrorKind::Configuration) for a newer format.
     pub fn decode(kind: u8, payload: &[u8]) -> Result<LogEntry> {
         let mut bytes = Reader::new("an entry of the log", payload);
         let entry = match kind {
@@ -213,7 +214,7 @@ impl LogEntry {
                 indexes: bytes.list(|bytes| bytes.list(Reader::u32))?,
                 plan: BatchPlan::read(&mut bytes)?,
             }),
-            _ => return Err(bytes.broken(&format!("unknown kind {kind}: written by a newer version?"))),
+            _ => return Err(bytes.unknown("kind", kind)),
         };
         bytes.end()?;
         Ok(entry)

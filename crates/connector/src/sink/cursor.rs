@@ -107,11 +107,17 @@ impl Cursor {
     /// Decodes a cursor encoded by [`encode`](Cursor::encode).
     ///
     /// # Errors
-    /// [`ErrorKind::Restore`] if the bytes are malformed or in a newer format.
+    /// [`ErrorKind::Restore`] if the bytes are malformed. [`ErrorKind::Configuration`] for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Cursor> {
         let broken = |what: String| Error::new(ErrorKind::Restore, format!("not a valid Millpond cursor: {what}"));
         if bytes.len() < 5 || bytes[..4] != MAGIC {
             return Err(broken(format!("{} bytes without the magic bytes", bytes.len())));
+        }
+        // Every version ends with this checksum, so a flipped bit does not pass for a newer format.
+        let (body, checksum) = bytes.split_at(bytes.len() - 4);
+        let is_intact = crc32fast::hash(body).to_le_bytes() == checksum;
+        if is_intact && bytes[4] > VERSION {
+            return Err(Error::newer_format("the cursor", format_args!("version {}", bytes[4])));
         }
         if bytes[4] != VERSION {
             return Err(broken(format!("version {}, this program reads version {VERSION}", bytes[4])));
@@ -119,8 +125,7 @@ impl Cursor {
         if bytes.len() != LENGTH {
             return Err(broken(format!("{} bytes long instead of {LENGTH}", bytes.len())));
         }
-        let (body, checksum) = bytes.split_at(LENGTH - 4);
-        if crc32fast::hash(body).to_le_bytes() != checksum {
+        if !is_intact {
             return Err(broken("wrong checksum".into()));
         }
         let id = |at: usize| <[u8; 16]>::try_from(&body[at..at + 16]).map_err(|_| broken("too short".into()));

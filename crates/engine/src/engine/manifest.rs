@@ -100,9 +100,7 @@ impl Manifest {
         let mut bytes = Reader::new("the engine's section of a manifest", bytes);
         let version = bytes.u32()?;
         if !(1..=VERSION).contains(&version) {
-            return Err(bytes.broken(&format!(
-                "it has format version {version}, this program reads version {VERSION}: was the directory written by a newer Millpond?"
-            )));
+            return Err(bytes.unknown("version", version));
         }
         let manifest = Manifest {
             application: bytes.text()?,
@@ -116,6 +114,9 @@ impl Manifest {
             runs: bytes.list(Reader::fixed)?,
             sinks: bytes.list(|bytes| {
                 let (name, digest, flags) = (bytes.text()?, bytes.u64()?, bytes.u8()?);
+                if flags > 3 {
+                    return Err(bytes.unknown("sink flags", flags));
+                }
                 let remembered = bytes.bytes()?.to_vec();
                 Ok(SinkState { name, digest, introduced: flags & 1 != 0, absent: flags & 2 != 0, remembered })
             })?,

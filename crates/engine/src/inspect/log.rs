@@ -1,15 +1,16 @@
 //! Reads the log of a directory in the same way as recovery.
 
 use std::fs;
+use std::path::Path;
 
 use millpond_wal::fs::DiskFileSystem;
-use millpond_wal::{Frame, scan};
+use millpond_wal::{Position, ScanReport, scan};
 
 use super::place::Place;
 use super::report::{InspectedLog, InspectedSegment};
 use crate::engine::manifest::Manifest;
 use crate::engine::plans::LogState;
-use millpond_connector::error::{Error, Result};
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::LogEntry;
 use millpond_connector::source::BlockId;
 
@@ -29,24 +30,20 @@ pub(super) fn read(place: &Place, newest: &Manifest) -> Result<FoundLog> {
         return Ok(found);
     }
     let FoundLog { report, state, problems } = &mut found;
-    let mut visit = |frame: Frame<'_>| {
-        match LogEntry::decode(frame.kind, frame.payload) {
-            Ok(entry) => {
-                match entry {
-                    LogEntry::Plan(_) | LogEntry::ShortPlan(_) => report.plans += 1,
-                    LogEntry::Block(_) => report.blocks += 1,
-                    LogEntry::Run(_) => report.runs += 1,
-                    LogEntry::SinkIntroduced(_) => {}
-                }
-                if let Err(error) = state.read(BlockId(frame.position.to_bytes()), entry, newest.batch, newest.log) {
-                    problems.push(format!("the log at {}: {error}", frame.position));
-                }
+    let scanned = scan_entries(&path, |position, entry| match entry {
+        Ok(entry) => {
+            match entry {
+                LogEntry::Plan(_) | LogEntry::ShortPlan(_) => report.plans += 1,
+                LogEntry::Block(_) => report.blocks += 1,
+                LogEntry::Run(_) => report.runs += 1,
+                LogEntry::SinkIntroduced(_) => {}
             }
-            Err(error) => problems.push(format!("the log at {}: {error}", frame.position)),
+            if let Err(error) = state.read(BlockId(position.to_bytes()), entry, newest.batch, newest.log) {
+                problems.push(format!("the log at {position}: {error}"));
+            }
         }
-        Ok(())
-    };
-    let scanned = scan(&DiskFileSystem, &path, &mut visit)?;
+        Err(error) => problems.push(format!("the log at {position}: {error}")),
+    })?;
     report.unplanned_blocks = state.unplanned.len() as u64;
     report.entries = scanned.frames;
     report.payload_bytes = scanned.payload_bytes;
@@ -60,6 +57,22 @@ pub(super) fn read(place: &Place, newest: &Manifest) -> Result<FoundLog> {
     report.corruption = scanned.corruption.map(|corruption| corruption.to_string());
     problems.extend(report.corruption.clone());
     Ok(found)
+}
+
+/// Passes each entry of a log to `visit`, or the error of a damaged one. Fails at an entry in a newer format.
+pub(super) fn scan_entries(path: &Path, mut visit: impl FnMut(Position, Result<LogEntry>)) -> Result<ScanReport> {
+    let mut newer = None;
+    let scanned = scan(&DiskFileSystem, path, &mut |frame| match LogEntry::decode(frame.kind, frame.payload) {
+        Err(error) if error.kind() == ErrorKind::Configuration => {
+            newer = Some(error.context(path.display()));
+            Err("the entry was refused".into())
+        }
+        entry => {
+            visit(frame.position, entry);
+            Ok(())
+        }
+    });
+    scanned.map_err(|error| newer.unwrap_or_else(|| error.into()))
 }
 
 /// Returns the size of all files of the log. A running process may delete some of them meanwhile.

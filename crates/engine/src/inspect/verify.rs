@@ -5,13 +5,10 @@ use std::io::Read;
 use std::path::Path;
 
 use millpond_state::{ErrorKind as StateKind, SnapshotFile, SnapshotStore};
-use millpond_wal::Frame;
-use millpond_wal::fs::DiskFileSystem;
 
 use super::place::Place;
 use crate::engine::manifest::Manifest;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::log::LogEntry;
 use millpond_connector::time::BatchTime;
 
 /// The result of [`verify`].
@@ -108,14 +105,10 @@ impl Verification {
         if !path.is_dir() {
             return Ok(());
         }
-        let damage = &mut self.damage;
-        let mut visit = |frame: Frame<'_>| {
-            if let Err(error) = LogEntry::decode(frame.kind, frame.payload) {
-                damage.push(format!("the log in {} at {}: {error}", path.display(), frame.position));
-            }
-            Ok(())
-        };
-        let scanned = millpond_wal::scan(&DiskFileSystem, &path, &mut visit)?;
+        let scanned = super::log::scan_entries(&path, |position, entry| {
+            self.damage
+                .extend(entry.err().map(|error| format!("the log in {} at {position}: {error}", path.display())));
+        })?;
         self.damage.extend(scanned.corruption.map(|corruption| corruption.to_string()));
         self.segments = scanned.segments.len() as u64;
         self.entries = scanned.frames;

@@ -45,20 +45,19 @@ impl Committed {
         if reader.fixed()? != MAGIC {
             return Err(reader.broken("its magic is missing"));
         }
-        let version = reader.u8()?;
-        if !(1..=VERSION).contains(&version) {
-            return Err(reader.broken(&format!("version {version}, this program reads versions up to {VERSION}")));
+        // Every version ends with this checksum, so a flipped bit does not pass for a newer format.
+        let (body, checksum) = bytes.split_at(bytes.len() - 4);
+        if crc32fast::hash(body).to_le_bytes() != checksum {
+            return Err(reader.broken("its checksum does not fit"));
         }
+        let version = reader.version(VERSION)?;
         let cursor = reader.bytes()?;
         let staged = match version {
             1 => from_name(&reader.text()?).ok_or_else(|| reader.broken("its staged directory has a strange name"))?,
             _ => reader.list(|reader| reader.u64().map(BatchTime::from_ms))?,
         };
-        let checksum = reader.u32()?;
+        let _checksum = reader.u32()?;
         reader.end()?;
-        if crc32fast::hash(&bytes[..bytes.len() - 4]) != checksum {
-            return Err(reader.broken("its checksum does not fit"));
-        }
         Ok(Committed { cursor: Cursor::decode(cursor)?, staged })
     }
 }
@@ -76,6 +75,9 @@ pub(super) fn read(directory: &Path) -> Result<Option<Committed>> {
     let path = directory.join(NAME);
     match fs::read(&path) {
         Ok(bytes) => Committed::decode(&bytes).map(Some).map_err(|error| {
+            if error.kind() == ErrorKind::Configuration {
+                return error.context(path.display());
+            }
             Error::new(
                 ErrorKind::Restore,
                 format!("cannot tell what was committed: {} is no cursor of a file sink", path.display()),

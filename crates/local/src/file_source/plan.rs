@@ -72,10 +72,7 @@ pub(crate) fn decode(bytes: &[u8], root: &Path) -> Result<Vec<Vec<Range>>> {
 }
 
 pub(super) fn read_version(bytes: &mut Reader<'_>) -> Result<u8> {
-    match bytes.u8()? {
-        version @ 1..=VERSION => Ok(version),
-        other => Err(bytes.broken(&format!("version {other}, this program reads versions up to {VERSION}"))),
-    }
+    bytes.version(VERSION)
 }
 
 pub(super) fn write_version(out: &mut Writer) {

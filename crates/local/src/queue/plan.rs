@@ -31,10 +31,7 @@ impl Taken {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
         let mut bytes = Reader::new("a plan of a queue", bytes);
-        match bytes.u8()? {
-            VERSION => {}
-            other => return Err(bytes.broken(&format!("version {other}, this program reads version {VERSION}"))),
-        }
+        bytes.version(VERSION)?;
         let (queue, from, to, records) = (bytes.u64()?, bytes.u64()?, bytes.u64()?, bytes.u64()?);
         let taken = Taken { queue, from, to, records, default: bytes.u8()? != 0, partitions: bytes.u32()? };
         bytes.end()?;
@@ -54,10 +51,7 @@ pub(crate) fn position(queue: u64, next: u64) -> PartitionPosition {
 /// Decodes the output of [`position`].
 pub(crate) fn read_position(position: &PartitionPosition) -> Result<(u64, u64)> {
     let mut bytes = Reader::new("a position of a queue", &position.position);
-    match bytes.u8()? {
-        VERSION => {}
-        other => return Err(bytes.broken(&format!("version {other}, this program reads version {VERSION}"))),
-    }
+    bytes.version(VERSION)?;
     let found = (bytes.u64()?, bytes.u64()?);
     bytes.end()?;
     Ok(found)

@@ -90,7 +90,7 @@ impl<T> Decoder<T> {
     pub(crate) fn decode_relayed(&self, records: &[OwnedRecord], out: &mut dyn SourceOutput<T>) -> Result<()> {
         let mut chunks = Chunks::new(out, self.on_malformed);
         for record in records {
-            match Payload::relayed(record) {
+            match Payload::relayed(record)? {
                 Some(payload) => self.decode.block(&payload, &mut chunks)?,
                 None => chunks.reject(|| {
                     let OwnedRecord { key, value, headers, .. } = record.clone();
@@ -138,6 +138,20 @@ mod tests {
         let mut out = Collected::new(false);
         Decoder::new(decoder, on_malformed).decode("s", BlockId([0; 16]), payload, &mut out)?;
         Ok(out)
+    }
+
+    #[test]
+    fn a_relayed_record_of_a_newer_version_is_not_skipped_as_that_of_another_producer() {
+        let skipped = |value: &[u8]| {
+            let (record, mut out) =
+                (OwnedRecord { value: Some(value.into()), ..OwnedRecord::default() }, Collected::new(false));
+            Decoder::<u64>::new(Values, OnMalformed::Skip).decode_relayed(&[record], &mut out).map(|()| out.skipped)
+        };
+        assert_eq!(skipped(&[2, 1, 1, 0, 0, 0, 5]).unwrap(), 0);
+        assert_eq!(skipped(b"a line of text").unwrap(), 1);
+        for newer in [[99, 1, 1, 0, 0, 0, 5], [2, 99, 1, 0, 0, 0, 5]] {
+            assert!(skipped(&newer).unwrap_err().to_string().contains("newer Millpond"));
+        }
     }
 
     #[test]

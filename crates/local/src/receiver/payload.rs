@@ -46,9 +46,7 @@ pub(crate) struct Payload<'a> {
 pub(crate) fn version(source: &str, payload: &[u8]) -> Result<u8> {
     match payload.first() {
         Some(version @ 1..=VERSION) => Ok(*version),
-        Some(version) => {
-            Err(broken(source, &format!("it has version {version}, this program reads versions up to {VERSION}")))
-        }
+        Some(version) => Err(unknown(source, "version", *version)),
         None => Err(broken(source, "it is cut")),
     }
 }
@@ -60,16 +58,20 @@ impl<'a> Payload<'a> {
             Some(1) => Codec::Values,
             Some(2) => Codec::Lines,
             Some(3) => Codec::Records,
-            Some(codec) => return Err(broken(source, &format!("this program does not know its codec {codec}"))),
+            Some(codec) => return Err(unknown(source, "codec", *codec)),
             None => return Err(broken(source, "it is cut")),
         };
         Ok(Payload { source, block, codec, records: &payload[HEADER..], relayed: None })
     }
 
-    /// Opens a record of a relay; `None` if [`split`] has not made it.
-    pub(crate) fn relayed(record: &'a OwnedRecord) -> Option<Self> {
-        let payload = Payload::open(&record.topic, BlockId([0; 16]), record.value.as_deref()?).ok()?;
-        first_record(payload.records)?.1.is_empty().then_some(Payload { relayed: Some(record), ..payload })
+    /// Opens a record of a relay; `None` if [`split`] has not made it. Every version has a header of two bytes and then a
+    /// length, so a record in a newer format is an error, and is never skipped as that of another producer.
+    pub(crate) fn relayed(record: &'a OwnedRecord) -> Result<Option<Self>> {
+        let Some(value @ [1..=u8::MAX, 1..=u8::MAX, records @ ..]) = record.value.as_deref() else { return Ok(None) };
+        let Some((_, [])) = first_record(records) else { return Ok(None) };
+        let payload =
+            Payload::open(&record.topic, BlockId([0; 16]), value).map_err(|error| error.context(origin_of(record)))?;
+        Ok(Some(Payload { relayed: Some(record), ..payload }))
     }
 
     /// Fails if the program reads records of another kind from this source than an earlier program stored.
@@ -186,6 +188,13 @@ pub(crate) fn append(cut: bool, out: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<
             out.truncate(start);
             Err(error)
         }
+    }
+}
+
+fn unknown(source: &str, field: &str, value: u8) -> Error {
+    match value {
+        0 => broken(source, &format!("it has {field} 0")),
+        _ => Error::newer_format(format_args!("a block of source `{source}`"), format_args!("{field} {value}")),
     }
 }
 

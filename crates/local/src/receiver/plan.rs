@@ -21,10 +21,7 @@ pub(crate) fn partitions(plan: &Plan) -> Result<Vec<Vec<(BlockId, u64)>>> {
         return Ok(Vec::new());
     }
     let mut bytes = Reader::new("a plan of a receiver", &plan.read);
-    match bytes.u8()? {
-        VERSION => {}
-        other => return Err(bytes.broken(&format!("version {other}, this program reads version {VERSION}"))),
-    }
+    bytes.version(VERSION)?;
     let counts = bytes.list(|bytes| bytes.list(Reader::u64))?;
     bytes.end()?;
     if counts.iter().map(Vec::len).sum::<usize>() != plan.blocks.len() {

@@ -100,7 +100,7 @@ impl<'a> Stored<'a> {
         let mut bytes = Reader::new("a received record in the log", record);
         let parts = bytes.u8()?;
         if parts & !KNOWN != 0 {
-            return Err(bytes.broken(&format!("it has unknown parts: {parts:#x}")));
+            return Err(bytes.unknown("parts", parts & !KNOWN));
         }
         let mut stored = Stored::default();
         headers.clear();

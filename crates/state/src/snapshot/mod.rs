@@ -185,9 +185,14 @@ impl Snapshot {
     /// # Ok::<(), millpond_state::Error>(())
     /// ```
     pub fn newest_full(store: Arc<dyn SnapshotStore>) -> Result<Option<Snapshot>> {
-        let batches = store.batches()?.into_iter().rev();
-        let mut usable = batches.filter_map(|batch| Snapshot::open(store.clone(), batch).ok());
-        Ok(usable.find(|snapshot| !snapshot.manifest.is_incremental()))
+        for batch in store.batches()?.into_iter().rev() {
+            match Snapshot::open(store.clone(), batch) {
+                Ok(snapshot) if !snapshot.manifest.is_incremental() => return Ok(Some(snapshot)),
+                Err(newer) if newer.kind() == ErrorKind::Mismatch => return Err(newer),
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Opens the snapshot of a batch, with the same checks as [`newest`](Self::newest).

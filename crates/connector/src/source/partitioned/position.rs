@@ -47,15 +47,12 @@ pub fn encode(next: i64, end: End) -> Vec<u8> {
 /// Reverses [`encode`].
 pub fn decode(bytes: &[u8]) -> Result<(i64, End)> {
     let mut reader = Reader::new("a position of a partitioned source", bytes);
-    let version = reader.u8()?;
-    if version != VERSION {
-        return Err(reader.broken(&format!("version {version}, this program reads version {VERSION}")));
-    }
+    reader.version(VERSION)?;
     let end = match reader.u8()? {
         1 => End::NotReached,
         2 => End::Reached,
         3 => End::InDoubt,
-        kind => return Err(reader.broken(&format!("a position of kind {kind}"))),
+        kind => return Err(reader.unknown("kind", kind)),
     };
     let next = i64::try_from(reader.u64()?).map_err(|_| reader.broken("an offset beyond 2^63"))?;
     reader.end()?;

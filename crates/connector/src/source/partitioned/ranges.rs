@@ -40,10 +40,7 @@ pub fn decode_ranges(bytes: &[u8]) -> Result<Vec<PlannedRange>> {
         return Ok(Vec::new());
     }
     let mut reader = Reader::new("the plan of a partitioned source", bytes);
-    let version = reader.u8()?;
-    if version != VERSION {
-        return Err(reader.broken(&format!("version {version}, this program reads version {VERSION}")));
-    }
+    reader.version(VERSION)?;
     let ranges = reader.list(|reader| {
         let index = reader.u32()?;
         let (start, end) = (reader.u64()? as i64, reader.u64()? as i64);

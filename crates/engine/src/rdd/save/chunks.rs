@@ -115,6 +115,9 @@ pub(crate) fn read_header(path: &Path, file: &mut impl Read) -> Result<(u32, u32
     if number(20) != crc32fast::hash(&header[..20]) {
         return Err(damaged(path, "is damaged at its beginning"));
     }
+    if number(8) > VERSION {
+        return Err(Error::newer_format(path.display(), format_args!("version {}", number(8))));
+    }
     if number(8) != VERSION {
         return Err(damaged(path, &format!("has format {}, this version reads {VERSION}", number(8))));
     }
