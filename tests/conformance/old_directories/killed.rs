@@ -1,34 +1,20 @@
 //! Writes fixtures: runs the program in a process of its own, kills it, and packs what it left.
 
+use std::env;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc;
-use std::{env, fs};
 
 use millpond::BatchTime;
 use millpond::listen::{BatchInfo, StreamingListener};
 
 use super::fixture::pack;
-use super::program::{INPUT, LIMIT, OPERATORS, Program};
+use super::program::{INPUT, LIMIT, Program};
 
 /// Variables for the process that is killed.
 const DIRECTORY: &str = "MILLPOND_KILLED_DIRECTORY";
 const OPERATOR: &str = "MILLPOND_KILLED_OPERATOR";
-
-/// The folder that `write_fixtures` writes.
-const FIXTURES: &str = "MILLPOND_FIXTURES";
-
-#[test]
-#[ignore = "a command: see mod.rs"]
-fn write_fixtures() {
-    let folder = env::var_os(FIXTURES).unwrap_or_else(|| panic!("set {FIXTURES} to the folder for the fixtures"));
-    fs::create_dir_all(&folder).expect("the folder");
-    for operator in OPERATORS {
-        let path = Path::new(&folder).join(format!("{operator}.txt"));
-        fs::write(path, left_by_killed_process(operator)).expect("written");
-    }
-}
 
 /// Returns the fixture of an operator of this version.
 pub(crate) fn left_by_killed_process(operator: &str) -> String {

@@ -1,13 +1,7 @@
 //! Directories that an earlier version left after SIGKILL. This version opens them without `accept_changed_program()`,
 //! computes the batches that were not committed, and continues.
 //!
-//! `fixtures` has a folder per version and a file per stateful operator. To add the fixtures of the current version, run
-//! this command before a release or before a stored name or format changes. Then add the version to the tests below.
-//!
-//! ```sh
-//! MILLPOND_FIXTURES=$PWD/tests/conformance/fixtures/0.2 scripts/cargo test -p millpond-conformance -- \
-//!     --ignored --exact old_directories::killed::write_fixtures
-//! ```
+//! `fixtures/0.1` has a file per stateful operator of that version. The fixtures of later ones are in `tests/upgrade`.
 //!
 //! `fixtures/0.1/README.md` describes how the fixtures of 0.1 were made, which had other names for some operators.
 //!
@@ -19,7 +13,6 @@ mod fixture;
 mod killed;
 mod program;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -92,46 +85,4 @@ fn a_killed_process_of_0_1_is_resumed_for_every_stateful_operator() {
 fn a_killed_process_of_this_version_is_resumed() {
     let operator = "map_with_state";
     assert_eq!(check(&killed::left_by_killed_process(operator), operator, operator), Ok(()));
-}
-
-#[test]
-fn every_stateful_operator_is_resumed() {
-    let mut found = BTreeSet::new();
-    let mut folders = vec![folder().join("../../crates/engine/src/stream")];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("the sources of the operators") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                // Version 0.1 had no event time.
-                folders.extend((!path.ends_with("event")).then_some(path));
-            } else {
-                found.append(&mut named_operators(&path));
-            }
-        }
-    }
-    // These change how the state of `map_with_state` is stored.
-    found.extend(["initial_state", "state_snapshots", "timeout"].map(str::to_owned));
-    // It is newer than all fixtures.
-    found.remove("global_state");
-    // They have no state, and do nothing without a cluster.
-    found.remove("shuffle");
-    found.remove("gather");
-    // Version 0.1 did not have them.
-    found.remove("with_table");
-    found.remove("update_active_by_key_in_chunks");
-    let resumed: BTreeSet<String> = OPERATORS.map(str::to_owned).into();
-    assert_eq!(resumed, found, "left: in OPERATORS; right: in the sources");
-}
-
-/// Returns the public methods in a source file that take the name of their state.
-fn named_operators(file: &Path) -> BTreeSet<String> {
-    let text = fs::read_to_string(file).expect("a source file");
-    let signatures = text.split("\n    pub fn ").skip(1).filter_map(|method| method.split(" {\n").next());
-    let named = signatures.filter(|signature| signature.contains("name: &str"));
-    let names = named.filter_map(|signature| signature.split(['(', '<']).next());
-    // Every fixture has a source and a sink, and `named` keeps no state.
-    names
-        .filter(|name| *name != "named" && !name.starts_with("source") && !name.starts_with("sink"))
-        .map(str::to_owned)
-        .collect()
 }

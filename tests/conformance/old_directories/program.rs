@@ -17,7 +17,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 /// The input by batch. The process is killed after `e9` is logged; the next process gets `f1`.
 pub(crate) const INPUT: [&str; 7] = ["a1 b2 a3", "b1 c5", "a2", "c1 d4", "a1", "b7 d1", "e9 f1"];
 
-/// All operators that store something: every method that takes the name of its state, and what changes the stored form.
+/// The operators that continue the state of version 0.1.
 pub(crate) const OPERATORS: [&str; 19] = [
     "accumulator",
     "count_by_value_and_window",

@@ -4,9 +4,11 @@
 //! - `state`: their fixtures, by backend and kind of checkpoint
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `stored`: reads a fixture's output and checkpoint
+//! - `coverage`: finds operators and connectors without a fixture
 //! - `newer`: the other direction, in which this build meets data of a later one
 
 mod connectors;
+mod coverage;
 mod newer;
 mod operators;
 mod state;
