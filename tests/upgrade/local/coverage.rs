@@ -184,3 +184,15 @@ pub fn double(stream: DStream<'g, u8>) {
 }";
     assert_eq!(stateful_operators(&functions("", code)), ["distinct".to_owned()].into());
 }
+
+#[test]
+fn the_last_release_has_a_set_of_fixtures() {
+    let released = fs::read_to_string(root().join("RELEASED")).expect("the commit of the last release")[..7].to_owned();
+    assert!(commits().contains(&released), "the release has no fixtures; run `scripts/fixtures {released}`");
+    for ending in [Ending::Killed, Ending::Stopped] {
+        let names = |commit| covered(commit, ending).into_iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
+        // That commit has the first whole set, and no release removes a feature.
+        let missing = &names("fdf0251") - &names(&released);
+        assert!(missing.is_empty(), "the release lacks the {ending} {missing:?}; run `scripts/fixtures {released}`");
+    }
+}
