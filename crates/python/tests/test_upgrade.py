@@ -1,0 +1,93 @@
+"""Today's package continues the directories that each release has left, after a kill and after a graceful stop."""
+
+import contextlib
+import functools
+import inspect
+import subprocess
+from unittest import mock
+
+import millpond as mp
+import pytest
+from conftest import ROOT
+from millpond import _codec
+from millpond.testing import Pond
+from upgrade.archives import FIXTURES, VARIANTS, build_clock, run
+from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe
+from upgrade.process import LAST_BATCH, time_ms
+from upgrade.values import VALUES, can_be_key, show
+
+ARCHIVES = sorted(FIXTURES.glob("*/*.tar.xz"))
+ADVICE = "Add a pipeline to upgrade/pipelines.py, commit, and run `scripts/fixtures HEAD python`"
+
+
+@pytest.fixture(scope="module")
+def clock(tmp_path_factory):
+    return build_clock(tmp_path_factory.mktemp("clock"))
+
+
+@functools.cache
+def uninterrupted(name):
+    """Returns the lines of each batch of a run that never stops."""
+    inputs = iter(PIPELINES[name][1])
+    with Pond(lambda app: describe(app, name, mp.Channel()), batch_interval=INTERVAL, start_ms=ZERO_MS) as pond:
+        return [sorted(pond.feed("in", next(inputs, [])).tick().new_output("out")) for _ in range(LAST_BATCH)]
+
+
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: str(path.relative_to(FIXTURES)))
+def test_a_directory_of_a_release_continues_as_if_it_had_never_stopped(archive, clock, tmp_path):
+    name, backend, _ = archive.name.split("-")
+    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
+    run(clock, tmp_path, name, backend, "continued")
+    for batch, expected in enumerate(uninterrupted(name), 1):
+        parts = tmp_path.glob(f"out/batch-*{time_ms(batch)}/part-*")
+        assert sorted(line for part in parts for line in part.read_text("utf-8").splitlines()) == expected, f"batch {batch}"
+
+
+def test_the_uninterrupted_run_has_each_value_six_times_as_key_and_as_state():
+    # Both zeros are one key.
+    keys = {f"0 key {show(value)} 6".replace("-0.0", "0.0") for value in VALUES if can_be_key(value)}
+    states = {f"1 state {' '.join([show(value)] * 6)}" for value in VALUES}
+    assert (keys | states) - set(uninterrupted("values")[5]) == set()
+
+
+@pytest.mark.parametrize("name", PIPELINES)
+def test_the_output_of_each_stream_would_show_that_its_state_is_lost(name):
+    with Pond(lambda app: describe(app, name, mp.Channel()), batch_interval=INTERVAL, start_ms=time_ms(5)) as pond:
+        without_state = pond.feed("in", PIPELINES[name][1][5]).tick(LAST_BATCH - 5).output("out")
+    differences = set(without_state) ^ {line for batch in uninterrupted(name)[5:] for line in batch}
+    streams = list(PIPELINES[name][0](mp.StreamingContext(name, directory="unused").source("in", mp.Channel())))
+    assert {int(line.split()[0]) for line in differences} == set(range(len(streams)))
+
+
+def test_every_pipeline_and_the_last_release_have_fixtures():
+    wanted = {f"{name}-{backend}-{ending}.tar.xz" for name in PIPELINES for backend, ending in VARIANTS}
+    assert {archive.name for archive in ARCHIVES} == wanted, "run `scripts/fixtures HEAD python`"
+    release = (ROOT / "RELEASED").read_text()[:7]
+    assert release in {archive.parent.name for archive in ARCHIVES}, f"run `scripts/fixtures {release} python`"
+
+
+def is_stateful(method):
+    """State is stored under a name. Other methods choose the windows or the options of an operator that has one."""
+    signature = inspect.signature(method)
+    return "name" in signature.parameters or "Windowed" in str(signature) or "_option" in method.__code__.co_names
+
+
+def test_every_stateful_operator_is_in_a_pipeline():
+    # All classes, so that a new kind of stream is found too. A method without a result is no operator.
+    methods = {cls: inspect.getmembers(cls, inspect.isfunction) for _, cls in inspect.getmembers(mp, inspect.isclass)}
+    with contextlib.ExitStack() as patches:
+        spies = {
+            f"{cls.__name__}.{name}": patches.enter_context(mock.patch.object(cls, name, autospec=True, side_effect=method))
+            for cls in methods
+            for name, method in methods[cls]
+            if not name.startswith("_") and method.__annotations__.get("return") not in (None, "None") and is_stateful(method)
+        }
+        for name in PIPELINES:
+            describe(mp.StreamingContext(name, directory="unused"), name, mp.Channel())
+    assert {"DStream.window", "DStream.schema", "EventStream.session", "Windowed.count"} < spies.keys()
+    assert [name for name, spy in spies.items() if not spy.called] == [], ADVICE
+
+
+def test_every_type_that_the_codec_lists_is_in_a_pipeline():
+    pushed = {type(record) for _, batches in PIPELINES.values() for record in batches[0]}
+    assert {cls for cls, *_ in _codec._VALUES + _codec._PLAIN} - pushed == set(), ADVICE

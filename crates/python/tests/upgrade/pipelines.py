@@ -1,0 +1,114 @@
+"""The pipelines of the fixtures, with their input. Each yields its results as streams."""
+
+import operator
+
+import millpond as mp
+
+from upgrade.values import VALUES, Account, Color, Point, can_be_key, show
+
+INTERVAL = 3600
+"""Seconds. No batch becomes due while a process runs, however slow the machine is."""
+ZERO_MS = 1_704_067_200_000
+"""The beginning of 2024."""
+WINDOW = (6 * INTERVAL, INTERVAL)
+
+
+def add(values, total):
+    return sum(values) + (total or 0)
+
+
+def book(values: list[int], account: Account | None) -> Account:
+    visits = (account.visits["all"] if account else []) + [Point(value, 0.5) for value in values]
+    return Account(sum(visit.x for visit in visits), Color.RED, {"all": visits})
+
+
+def remember(key, value, state):
+    if value is not None:
+        state.update([*(state.get() or []), value])
+    return key, state.get(), state.is_timing_out, state.timer_ms
+
+
+def remind_after(delay_ms):
+    def remind(key, value, state):
+        if value is not None:
+            state.set_timer(state.time_ms + delay_ms)
+        return remember(key, value, state)
+
+    return remind
+
+
+def batch_time(pairs):
+    words = pairs.map(lambda pair: pair[0])
+    yield pairs.gather("gather").window("window", *WINDOW)
+    yield pairs.count_by_window("count_by_window", *WINDOW)
+    yield words.count_by_value_and_window("count_by_value_and_window", *WINDOW)
+    yield pairs.reduce_by_key_and_window("window_in_rust", mp.max, *WINDOW, key_type=str)
+    yield pairs.reduce_by_key_and_window("window_in_python", operator.add, *WINDOW)
+    yield pairs.reduce_by_key_and_window("window_with_inverse", operator.add, *WINDOW, inverse=operator.sub)
+    yield words.running_count("any_keys")
+    yield words.running_count("str_keys", key_type=str).served()
+    yield words.map(ord).running_count("int_keys", key_type=int).hidden()
+    yield words.map(str.encode).running_count("bytes_keys", key_type=bytes)
+    yield pairs.shuffle("shuffle").reduce_state("sum", mp.sum).initial_state({"a": 1000, "z": 2000})
+    yield pairs.reduce_state("min", mp.min)
+    yield pairs.reduce_state("product", operator.mul)
+    yield pairs.fold_state("fold_state", (), lambda seen, value: (*seen, value))
+    yield pairs.update_active_by_key("annotated", book)
+    yield pairs.update_active_by_key("second_schema", add).schema(2, operator.neg)
+    yield pairs.update_state_by_key("update_state_by_key", add)
+    yield pairs.map_with_state("map_with_state", remember)
+    yield pairs.map_with_state("timeout", remember, timeout=5 * INTERVAL)
+    yield pairs.map_with_state("timers", remind_after(5 * INTERVAL * 1000), timers=True)
+
+
+def event_time(pairs):
+    def events(name):
+        return pairs.event_time(f"time-{name}", lambda pair: pair[1] * 1000, out_of_orderness=10, idle_after=None)
+
+    def odd(name):
+        return events(name).filter(lambda pair: pair[1] % 2)
+
+    counts, late = events(1).shuffle("shuffle").tumbling(5).count("tumbling").split_late()
+    yield late
+    for results in [
+        counts,
+        events(2).sliding(40, 20).reduce("sliding", mp.sum),
+        events(3).session(15).reduce("session", operator.add),
+        events(4).join_between("join_between", odd(5), before=30, after=30),
+        events(6).left_join_between("left_join_between", odd(7), before=30, after=30),
+        events(8).gather("gather").in_time_order("in_time_order"),
+        events(9).drop_duplicates_within("drop_duplicates_within", lambda pair: pair[0], 30),
+        events(10).map_with_state("map_with_state", remind_after(30_000)),
+    ]:
+        yield results.with_time().into_stream()
+
+
+def values(records):
+    keys = records.filter(can_be_key)
+    yield keys.running_count("keys").map(lambda pair: f"key {show(pair[0])} {pair[1]}")
+    states = records.key_by(show).fold_state("states", [], lambda seen, value: [*seen, value])
+    yield states.map(lambda pair: f"state {' '.join(map(show, pair[1]))}")
+    yield records.window("window", 6 * INTERVAL, INTERVAL).transform(lambda seen: [len(seen), sorted(set(map(show, seen)))])
+
+
+# A number is also an event time in seconds. The 2 and the 4 are late, and the 900 closes all windows.
+PAIRS = [
+    [("a", 1), ("b", 8), ("c", 6), ("a", 3)],
+    [("a", 17), ("b", 12), ("d", 20)],
+    [("b", 23), ("a", 2)],
+    [("a", 25), ("e", 24)],
+    [("b", 31), ("e", 29), ("a", 28)],
+    [("d", 4), ("a", 33), ("b", 30), ("d", 27), ("z", 900)],
+]
+PIPELINES = {"batch_time": (batch_time, PAIRS), "event_time": (event_time, PAIRS), "values": (values, [VALUES] * 6)}
+"""Each with the records of six batches."""
+
+
+def describe(app, name, channel, on_batch=lambda time_ms: None):
+    """Writes each result as a line that begins with the number of its stream."""
+    records, lines = app.source("in", channel), None
+    for number, results in enumerate(PIPELINES[name][0](records)):
+        numbered = results.map(f"{number} {{}}".format)
+        lines = numbered if lines is None else lines.union(numbered)
+    lines.repartition(1).sink("out", mp.FileSink("out"))
+    records.for_each_batch(lambda _, time_ms: on_batch(time_ms))
