@@ -1,16 +1,19 @@
-//! A real PostgreSQL server for tests, from the packages of this machine. It can be killed and restarted, and ends with its
-//! owner.
+//! A real PostgreSQL server for tests, from the packages of this machine or from conda-forge. It can be killed and restarted,
+//! and ends with its owner.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use super::{LIMIT, Server, finish};
+use super::{INSTALL_LIMIT, LIMIT, Server, finish};
 use crate::broker::config::Ports;
 use crate::broker::process::wait_until;
 use crate::broker::{Error, ErrorKind, Result, unique_name};
+use crate::install::{cache_directory, finish_within, once};
 
+/// Environment variable with the major version of all servers for which the test names none.
+const VERSION_VARIABLE: &str = "MILLPOND_POSTGRES_VERSION";
 /// Maximum number of attempts with new ports, in case another program takes one.
 const START_TRIES: u32 = 5;
 /// The server refuses to run as root. Debian's package creates this user.
@@ -46,12 +49,34 @@ pub struct PostgresServer {
 impl PostgresServer {
     /// Starts a server with these settings (`name=value`), and blocks until it answers.
     ///
+    /// It is the newest server of this machine. If `MILLPOND_POSTGRES_VERSION` is set, for example to `18`, this is the same as
+    /// [`start_version`](PostgresServer::start_version).
+    ///
     /// # Errors
     ///
     /// [`ErrorKind::Install`] if PostgreSQL is missing. [`ErrorKind::Retry`] if the server is not ready in time.
     /// [`ErrorKind::Failed`] if it exits. The message contains the last lines of its log.
     pub fn start(settings: &[&str]) -> Result<Self> {
-        PostgresServer::start_with(settings, |server| {
+        PostgresServer::start_empty(chosen_version()?, settings)
+    }
+
+    /// Starts a server of this major version. The first call on a machine installs it from conda-forge into the user's cache,
+    /// which for root is `/var/cache/millpond`.
+    ///
+    /// ```no_run
+    /// let server = millpond_chaos::PostgresServer::start_version(18, &["wal_level=logical"])?;
+    /// # Ok::<(), millpond_chaos::broker::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Install`] if `micromamba` is missing. Otherwise like [`start`](PostgresServer::start).
+    pub fn start_version(major: u32, settings: &[&str]) -> Result<Self> {
+        PostgresServer::start_empty(Some(major), settings)
+    }
+
+    fn start_empty(version: Option<u32>, settings: &[&str]) -> Result<Self> {
+        PostgresServer::start_with(version, settings, |server| {
             let mut initdb = server.command("initdb");
             initdb.args([
                 "-U",
@@ -85,7 +110,7 @@ impl PostgresServer {
     ///
     /// Like [`start`](PostgresServer::start).
     pub fn replica_of(port: u16) -> Result<Self> {
-        PostgresServer::start_with(&[], |server| {
+        PostgresServer::start_with(chosen_version()?, &[], |server| {
             let mut copy = server.command("pg_basebackup");
             copy.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-U", USER, "-R", "-c", "fast", "-D"])
                 .arg(server.data());
@@ -94,8 +119,12 @@ impl PostgresServer {
     }
 
     /// Starts a server. `fill` makes its data directory.
-    fn start_with(settings: &[&str], fill: impl Fn(&PostgresServer) -> Result<()>) -> Result<Self> {
-        let programs = programs()?;
+    fn start_with(
+        version: Option<u32>,
+        settings: &[&str],
+        fill: impl Fn(&PostgresServer) -> Result<()>,
+    ) -> Result<Self> {
+        let programs = version.map_or_else(programs, install)?;
         let mut tries = 1;
         loop {
             let server = PostgresServer::prepare(programs.clone(), settings)?;
@@ -217,6 +246,36 @@ impl PostgresServer {
 
 fn is_root() -> bool {
     rustix::process::getuid().is_root()
+}
+
+fn chosen_version() -> Result<Option<u32>> {
+    let Some(text) = std::env::var_os(VERSION_VARIABLE).filter(|text| !text.is_empty()) else { return Ok(None) };
+    let what = format!("{VERSION_VARIABLE} is {text:?}. Set it to a major version, such as 18");
+    text.to_string_lossy().parse().map(Some).map_err(|_| Error::new(ErrorKind::Install, what))
+}
+
+/// Returns the programs of a major version, downloading them if they are missing.
+fn install(major: u32) -> Result<PathBuf> {
+    // The server's user cannot read root's home, and the programs work only at the path that is written into them.
+    let cache = if is_root() { PathBuf::from("/var/cache/millpond") } else { cache_directory() };
+    let home = cache.join("postgresql").join(major.to_string());
+    once(&home, "server", |partial| {
+        let mut micromamba = Command::new("micromamba");
+        micromamba.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
+        micromamba.arg("--relocate-prefix").arg(home.join("server")).arg("--prefix").arg(partial);
+        micromamba.arg(format!("postgresql={major}"));
+        finish_within(INSTALL_LIMIT, "micromamba", micromamba).map(drop).map_err(|error| match error.kind() {
+            ErrorKind::Install => Error::new(
+                ErrorKind::Install,
+                format!(
+                    "micromamba is missing, and a test needs it to install PostgreSQL {major} from conda-forge. Install it as \
+                     the manual of Mamba describes, and add it to PATH"
+                ),
+            ),
+            _ => error,
+        })
+    })?;
+    Ok(home.join("server/bin"))
 }
 
 /// Returns the directory of the newest server. Debian keeps it out of the path.
