@@ -24,14 +24,23 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
     let server = &Server::open(source)?;
     let mut wire = login::replication(&source.options, &server.session)?;
-    let table = &server.table()?;
+    let table = &server.table(handle)?;
     let position = slot::resume(server, table, &mut wire, handle)?;
     let mut group = Group::new(handle, Copy::new(server, table), position);
     if group.position.copied.is_some() {
         group.copy.write_mark()?;
     }
     let transaction = Transaction::default();
-    let mut capture = Capture { server, table, handle, group, transaction, layout: None, is_layout_noted: false };
+    let mut capture = Capture {
+        server,
+        table,
+        handle,
+        group,
+        transaction,
+        layout: None,
+        generated: Vec::new(),
+        is_layout_noted: false,
+    };
     let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
     while !handle.is_stopped() {
         wire.fill()?;
@@ -64,6 +73,15 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
     wire.acknowledge(capture.group.stored.lsn)
 }
 
+/// Removes the items at these ascending indices.
+fn remove_at<T>(items: &mut Vec<T>, indices: &[usize]) {
+    for &at in indices.iter().rev() {
+        if at < items.len() {
+            items.remove(at);
+        }
+    }
+}
+
 /// The transaction that is being received, or the last one.
 #[derive(Default)]
 struct Transaction {
@@ -87,6 +105,9 @@ struct Capture<'a> {
     transaction: Transaction,
     /// The columns of the rows in the log.
     layout: Option<Layout>,
+    /// Ascending indices of the values that a row in the log has besides these. They are published only to keep the table
+    /// writable.
+    generated: Vec<usize>,
     /// Whether they were compared with those of the newest record, and of the current range.
     is_layout_noted: bool,
 }
@@ -113,7 +134,8 @@ impl Capture<'_> {
                 }
             }
             Message::Relation { table, columns } if table == self.table.id => self.describe(columns)?,
-            Message::Row { table, is_update, old, new } if table == self.table.id => {
+            Message::Row { table, is_update, mut old, mut new } if table == self.table.id => {
+                old.iter_mut().chain(&mut new).for_each(|values| remove_at(values, &self.generated));
                 self.change(|capture| capture.row(is_update, old, new))?;
             }
             Message::Truncate(tables) if tables.contains(&self.table.id) => self.change(Self::truncate)?,
@@ -138,7 +160,14 @@ impl Capture<'_> {
         Ok(())
     }
 
-    fn describe(&mut self, columns: Vec<(Column, bool)>) -> Result<()> {
+    fn describe(&mut self, mut columns: Vec<(Column, bool)>) -> Result<()> {
+        let (names, position) = (self.server.generated_columns(self.table)?, &self.group.position);
+        // The catalog is newer than the log, in which a column of that name may still be an ordinary one. During the copy, rows
+        // must have the columns that its queries read.
+        let is_captured = |column: &Column| position.copied.is_none() && position.columns.contains(column);
+        let is_generated = |column: &Column| names.contains(&column.name) && !is_captured(column);
+        self.generated = (0..columns.len()).filter(|at| is_generated(&columns[*at].0)).collect();
+        remove_at(&mut columns, &self.generated);
         let (columns, is_logged): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
         self.layout =
             self.server.layout(self.table, columns).filter(|layout| layout.key.iter().all(|at| is_logged[*at]));
@@ -253,7 +282,7 @@ impl Capture<'_> {
 
     /// Looks for what the log does not show.
     fn check(&self) -> Result<()> {
-        if self.server.table()?.identity != self.table.identity {
+        if self.server.table(self.handle)?.identity != self.table.identity {
             return Err(retry(format!("the definition of table {} has changed", self.server.source.options.table)));
         }
         if self.server.find_slot()?.is_some_and(|slot| slot.status == "unreserved") {

@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
-use millpond_connector::{Error, Result};
+use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio_postgres::{Row, SimpleQueryMessage};
 
 use super::record::{Column, Layout, Value};
-use super::{PostgresSource, login, retry};
+use super::{Handle, PostgresSource, login, retry};
 use crate::session::Session;
 
 /// The rows of one query end at this size, unless there is only one.
@@ -23,12 +23,14 @@ pub(super) struct Server<'a> {
     pub(super) session: Session,
     pub(super) slot: String,
     pub(super) publication: String,
+    /// Whether the server has version 18 or later.
+    pub(super) can_publish_generated: bool,
 }
 
 pub(super) struct Table {
     pub(super) id: u32,
     /// Quoted for SQL.
-    name: String,
+    pub(super) name: String,
     /// The columns of the primary key, each with the SQL that gives a text its type and collation.
     pub(super) key: Vec<(String, String)>,
     /// Changes with the table, its key, its publication and the skipped columns. The log does not show these.
@@ -67,7 +69,8 @@ impl<'a> Server<'a> {
                 format!("the slot name {slot:?} is invalid: use up to 63 lowercase letters, digits and underscores");
             return Err(Error::configuration(what));
         }
-        Ok(Server { source, session, publication: source.publication.clone().unwrap_or_else(|| slot.clone()), slot })
+        let publication = source.publication.clone().unwrap_or_else(|| slot.clone());
+        Ok(Server { source, session, publication, slot, can_publish_generated: row.get::<_, i32>(2) >= 180_000 })
     }
 
     pub(super) fn query(&self, what: &str, sql: &str) -> Result<Vec<Row>> {
@@ -105,12 +108,12 @@ impl<'a> Server<'a> {
         })
     }
 
-    fn refusal(&self, why: &str) -> Error {
+    pub(super) fn refusal(&self, why: &str) -> Error {
         Error::configuration(format!("table {} {why}", self.source.options.table))
     }
 
-    /// Describes the table, and creates its publication if that is missing.
-    pub(super) fn table(&self) -> Result<Table> {
+    /// Describes the table, and creates its publication if that is missing. Reports a publication that blocks writes.
+    pub(super) fn table(&self, handle: &Handle) -> Result<Table> {
         let what = format!("cannot describe table {}", self.source.options.table);
         let sql = format!(
             "SELECT c.oid, c.oid::regclass::text, relkind = 'r' AND relpersistence = 'p', indimmediate, relreplident IN ('d', 'f') OR \
@@ -118,6 +121,18 @@ impl<'a> Server<'a> {
             escape_literal(&self.source.options.table)
         );
         let row = self.query(&what, &sql)?.pop().ok_or_else(|| self.refusal("does not exist"))?;
+        let warning = self.unblock_writes(row.get(0))?;
+        warning.iter().for_each(|warning| handle.report_error(warning));
+        self.usable_table(&what, &row).map_err(|error| match warning {
+            Some(warning) if error.kind() == ErrorKind::Configuration => {
+                Error::configuration(format!("{error}. As it is, {warning}"))
+            }
+            _ => error,
+        })
+    }
+
+    /// Checks and publishes the table that [`table`](Self::table) has found.
+    fn usable_table(&self, what: &str, row: &Row) -> Result<Table> {
         // Before the publication exists: it would make the server refuse updates of a table without a usable key.
         match (row.get(2), row.get(3), row.get(4)) {
             (false, _, _) => Err("is partitioned, unlogged or a view. Capture ordinary tables, such as each partition"),
@@ -134,7 +149,7 @@ impl<'a> Server<'a> {
              ORDINALITY k(number, place), pg_attribute WHERE conrelid = {id} AND contype = 'p' AND attrelid = {id} AND attnum = number \
              ORDER BY place"
         );
-        let key = self.query(&what, &sql)?;
+        let key = self.query(what, &sql)?;
         let identity = key.iter().map(|row| row.get(2)).collect::<Vec<&str>>().join(",");
         let table = Table { id, name, key: key.iter().map(|row| (row.get(0), row.get(1))).collect(), identity };
         self.present_layout(&table)?;
@@ -142,34 +157,14 @@ impl<'a> Server<'a> {
         Ok(Table { identity: format!("{id},{},{},{skipped}", self.publish(&table)?, table.identity), ..table })
     }
 
-    /// Ensures that all changes of the table are published. Returns the version of the catalog entries that publish them.
-    fn publish(&self, Table { id, name, .. }: &Table) -> Result<String> {
-        let publication = &self.publication;
-        // JSON, because version 14 lacks the columns for filters.
-        let sql = format!(
-            "SELECT concat_ws(' ', p.oid, p.xmin, r.oid), \
-             pubinsert AND pubupdate AND pubdelete AND pubtruncate AND to_jsonb(r) ->> 'prqual' IS NULL \
-             AND to_jsonb(r) ->> 'prattrs' IS NULL AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) WHERE relid = {id}) \
-             FROM pg_publication p LEFT JOIN pg_publication_rel r ON prpubid = p.oid AND prrelid = {id} WHERE pubname = {}",
-            escape_literal(publication)
-        );
-        let what = format!("cannot read publication {publication}");
-        let row = match self.query(&what, &sql)?.pop() {
-            Some(row) => row,
-            None => {
-                let create = format!("CREATE PUBLICATION {} FOR TABLE ONLY {name}", escape_identifier(publication));
-                let created =
-                    self.session.execute(&format!("cannot run `{create}`. Ask the table's owner to run it"), &create);
-                // Another source, or the session of a killed process, may have created it meanwhile.
-                self.query_one(&what, &sql).map_err(|error| created.err().unwrap_or(error))?
-            }
-        };
-        match row.get(1) {
-            true => Ok(row.get(0)),
-            false => Err(self.refusal(&format!(
-                "is not in publication {publication} with all its rows, columns and kinds of changes. Correct the publication, or drop it"
-            ))),
+    /// Returns the names of the generated columns that the log can have.
+    pub(super) fn generated_columns(&self, table: &Table) -> Result<Vec<String>> {
+        if !self.can_publish_generated {
+            return Ok(Vec::new());
         }
+        let sql =
+            format!("SELECT attname::text FROM pg_attribute WHERE attrelid = {} AND attgenerated = 's'", table.id);
+        Ok(self.query("cannot read the columns of the table", &sql)?.iter().map(|row| row.get(0)).collect())
     }
 
     /// Returns `None` if a column of the key is missing or skipped.
@@ -180,7 +175,7 @@ impl<'a> Server<'a> {
         Some(Layout { key: key.collect::<Option<_>>()?, kept, columns })
     }
 
-    /// Returns the columns that the log has of a row that is written now.
+    /// Returns the columns that the log has of a row that is written now, except generated ones.
     pub(super) fn present_layout(&self, table: &Table) -> Result<Layout> {
         let sql = format!(
             "SELECT attname::text, atttypid, atttypmod FROM pg_attribute WHERE attrelid = {} AND attnum > 0 AND NOT attisdropped AND \

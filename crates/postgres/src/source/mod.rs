@@ -1,7 +1,7 @@
 //! [`PostgresSource`]: the rows of a table and their changes, from Postgres's log.
 //!
 //! - `wire` is a replication connection, `login` opens it, and `pgoutput` parses its messages
-//! - `catalog` describes and checks the table, and `slot` decides where reading continues
+//! - `catalog` describes and checks the table, `publication` publishes it, and `slot` decides where reading continues
 //! - `capture` turns messages into records, and `group` stores them with their `position`
 //! - `copy` reads the rows that existed before the slot
 //! - `record` is the stored form of a change, `change` the decoded one, and `text` converts its values
@@ -14,6 +14,7 @@ mod group;
 mod login;
 mod pgoutput;
 mod position;
+mod publication;
 mod record;
 mod slot;
 mod text;
@@ -108,6 +109,8 @@ impl PostgresSource {
 
     /// Names the publication. If it is missing, the source creates it, which only the table's owner may do. Default: the name of
     /// the slot.
+    ///
+    /// If a change of the table makes the source's own publication block `UPDATE` and `DELETE`, the source corrects or drops it.
     pub fn publication(mut self, name: impl Into<String>) -> Self {
         self.publication = Some(name.into());
         self

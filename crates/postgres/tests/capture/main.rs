@@ -2,6 +2,7 @@
 //!
 //! - `support` has the database and the pipeline that most tests share
 //! - `changes`, `copy` and `types` check the records, and `gaps` and `access` what can go wrong
+//! - `writable` checks that the application can still write its table
 //! - `tables` checks joins, also in a cluster
 //! - `killed` runs the chaos suite
 
@@ -13,3 +14,4 @@ mod killed;
 mod support;
 mod tables;
 mod types;
+mod writable;

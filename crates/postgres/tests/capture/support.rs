@@ -27,10 +27,11 @@ pub(crate) type Orders = BTreeMap<i64, Order>;
 pub(crate) const CREATE: &str = "CREATE TABLE orders (id bigint PRIMARY KEY, version bigint NOT NULL DEFAULT 0, note text); ALTER \
                                  TABLE orders ALTER note SET STORAGE EXTERNAL";
 
+pub(crate) const SETTINGS: [&str; 5] =
+    ["wal_level=logical", "max_replication_slots=40", "max_wal_senders=40", "max_connections=100", "fsync=off"];
+
 pub(crate) fn own_server() -> Arc<PostgresServer> {
-    let settings =
-        ["wal_level=logical", "max_replication_slots=40", "max_wal_senders=40", "max_connections=100", "fsync=off"];
-    Arc::new(PostgresServer::start(&settings).unwrap())
+    Arc::new(PostgresServer::start(&SETTINGS).unwrap())
 }
 
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
