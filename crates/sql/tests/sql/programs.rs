@@ -43,6 +43,11 @@ fn the_command_joins_directories_and_writes_each_format() {
 }
 
 #[test]
+fn the_arguments_and_flags_of_each_release_still_work() {
+    run("python3", &["../../tests/released/command_line.py", PROGRAM], "").unwrap();
+}
+
+#[test]
 fn the_shell_runs_a_script_up_to_its_first_error() {
     let pond = counted(RocksDb, "apple");
     let script = |input| run(PROGRAM, &[pond.directory().to_str().unwrap()], input);
