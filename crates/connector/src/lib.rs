@@ -14,6 +14,7 @@ pub mod codec;
 #[doc(hidden)]
 pub mod controls;
 pub mod datum;
+mod deprecated;
 pub mod error;
 pub mod failpoints;
 pub mod files;

@@ -6,11 +6,12 @@
 
 mod client;
 mod create;
+mod deprecated;
+mod describe;
 mod error;
 mod failpoint;
 #[cfg(test)]
 mod formats_tests;
-mod inspect;
 mod messages;
 mod native;
 mod position;
@@ -22,7 +23,8 @@ mod sink;
 mod source;
 mod tasks;
 
-pub use inspect::InspectKafka;
+pub use deprecated::*;
+pub use describe::InspectKafka;
 pub use millpond_connector::source::{Decode, DecodeWith, Json, OwnedRecord, Raw, RecordRef, Utf8};
 pub use relay::KafkaTopic;
 pub use sink::{KafkaSink, Partitioner};

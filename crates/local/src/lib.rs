@@ -2,6 +2,7 @@
 //!
 //! Use the `millpond` crate, which re-exports everything a program needs.
 
+mod deprecated;
 mod file_sink;
 mod file_source;
 #[cfg(test)]

@@ -13,7 +13,7 @@
 #![doc = include_str!("../features.md")]
 
 pub use millpond_connector::{
-    BatchTime, BoxError, Datum, Error, ErrorKind, Result, batch, datum, failpoints, gibibytes, mebibytes, milliseconds,
+    BatchTime, BoxError, Datum, Error, ErrorKind, Result, datum, failpoints, gibibytes, mebibytes, milliseconds,
     minutes, seconds,
 };
 pub use millpond_engine::{
@@ -39,12 +39,14 @@ pub use millpond_receivers as receivers;
 
 #[cfg(feature = "kafka")]
 mod cluster;
+mod deprecated;
 mod exit;
 pub mod inspect;
 mod text;
 
 #[cfg(feature = "kafka")]
 pub use cluster::Cluster;
+pub use deprecated::in_root::*;
 pub use exit::exit_code;
 pub use text::TextFile;
 
@@ -54,8 +56,15 @@ pub mod console {
     pub use millpond_engine::console::{Console, Request, Response};
 }
 
+/// Data sets that a connector defines.
+pub mod batch {
+    pub use crate::deprecated::in_batch::*;
+    pub use millpond_connector::batch::*;
+}
+
 /// Sources that need no server, and the traits for writing your own.
 pub mod source {
+    pub use crate::deprecated::in_source::*;
     pub use millpond_connector::source::*;
     pub use millpond_local::{
         ChannelSource, FileSource, Push, PushAll, Pusher, Queue, QueueSource, Receiver, ReceiverHandle, ReceiverSource,
@@ -92,6 +101,7 @@ pub mod files {
 
 /// The items that most programs need.
 pub mod prelude {
+    pub use crate::deprecated::in_prelude::*;
     pub use crate::sink::{FileSink, at_least_once};
     pub use crate::source::{FileSource, MalformedRecord};
     pub use crate::{

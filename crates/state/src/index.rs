@@ -10,10 +10,10 @@ const FREE: u32 = u32::MAX;
 const LEAST_PLACES: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
-struct Link {
+pub(crate) struct Link {
     entry: u32,
     /// The lower half of the key's hash. The top bits are the same in a whole partition.
-    tag: u32,
+    pub(crate) tag: u32,
 }
 
 /// Maps the lower half of key hashes to positions of entries. It does not store keys, so the caller has to compare
@@ -42,7 +42,7 @@ struct Link {
 #[derive(Debug, Default)]
 pub struct KeyIndex {
     /// Empty, or a power of two of places, of which at most three quarters are used.
-    links: Vec<Link>,
+    pub(crate) links: Vec<Link>,
     taken: usize,
 }
 
@@ -62,7 +62,7 @@ impl KeyIndex {
     }
 
     #[inline]
-    fn home(&self, tag: u32) -> usize {
+    pub(crate) fn home(&self, tag: u32) -> usize {
         tag as usize & self.links.len().wrapping_sub(1)
     }
 

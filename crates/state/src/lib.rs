@@ -68,6 +68,7 @@ mod bulk_load;
 mod checkpoint;
 pub mod conformance;
 mod database;
+mod deprecated;
 mod erased;
 mod error;
 mod evict;
@@ -105,6 +106,7 @@ mod view;
 mod visit;
 
 pub use checkpoint::{CHANGES_LIMIT, SnapshotInfo};
+pub use deprecated::*;
 pub use error::{Error, ErrorKind, Result};
 pub use freeze::Frozen;
 pub use index::KeyIndex;

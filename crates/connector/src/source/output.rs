@@ -22,6 +22,18 @@ pub trait SourceOutput<T> {
 
     /// Reports the number of malformed records that the source skipped, and where the first of them was read.
     fn skipped(&mut self, count: u64, first: &str);
+
+    #[deprecated(note = "use `wants_malformed`")]
+    #[doc(hidden)]
+    fn wants_refused(&self) -> bool {
+        self.wants_malformed()
+    }
+
+    #[deprecated(note = "use `malformed`")]
+    #[doc(hidden)]
+    fn refused(&mut self, record: MalformedRecord) -> Result<()> {
+        self.malformed(record)
+    }
 }
 
 /// A record that the decoder rejected.

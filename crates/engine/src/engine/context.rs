@@ -109,7 +109,8 @@ impl Builder {
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
-        let memory = Memory::new(settings.memory, settings.resources.contexts.as_ref());
+        let mut memory = Memory::new(settings.memory, settings.resources.contexts.as_ref());
+        memory.fixed = settings.fixed_parts;
         settings.limits = memory.parts();
         let (directory, manifest) = Directory::open(&settings, &parts, &runtime, zero)?;
         tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");

@@ -19,6 +19,7 @@ mod committer;
 mod console;
 mod context;
 mod cursors;
+mod deprecated;
 pub(crate) mod directory;
 mod driver;
 mod exit;

@@ -6,13 +6,14 @@ use std::time::Duration;
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};
 
-use super::memory::Parts;
+use super::memory::{FixedParts, Parts};
 use super::missed::MissedSlides;
 use super::resources::Resources;
 use crate::exec::Speculation;
 use crate::rate::Backpressure;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::time::BatchTime;
 
 /// Number of state shards, and thereby the maximum number of partitions. Not configurable, because no other value would
 /// be better.
@@ -31,6 +32,8 @@ pub(crate) struct Settings {
     pub(crate) memory: Option<u64>,
     /// What its parts may use when it is opened.
     pub(crate) limits: Parts,
+    pub(crate) fixed_parts: FixedParts,
+    pub(crate) max_missed_batches: Option<u64>,
     pub(crate) task_attempts: u32,
     pub(crate) recovery_attempts: u32,
     pub(crate) retained_checkpoints: usize,
@@ -71,6 +74,8 @@ impl Settings {
             partitions: None,
             memory: None,
             limits: Parts::of(1 << 30),
+            fixed_parts: FixedParts::default(),
+            max_missed_batches: None,
             task_attempts: 4,
             recovery_attempts: 3,
             retained_checkpoints: 10,
@@ -191,7 +196,20 @@ impl Settings {
             format!("log_segment_bytes is {}, it must be 64 KiB to 1 TiB", self.log_segment_bytes),
         )?;
         check(self.retained_checkpoints > 0, "retained_checkpoints is 0, it must be at least 1".into())?;
+        if let Some(bytes) = self.fixed_parts.input {
+            check(bytes >= 1 << 20, format!("waiting_limit_bytes is {bytes}, it must be at least 1 MiB"))?;
+        }
         check(self.memory != Some(0), "memory is 0 bytes".into())
+    }
+
+    /// Refuses a start at `now_ms` if more than `max_missed_batches` were missed since the newest plan.
+    pub(crate) fn check_missed_batches(&self, planned: BatchTime, now_ms: u64) -> Result<()> {
+        let missed = now_ms.saturating_sub(planned.as_ms()) / self.interval_ms();
+        let Some(limit) = self.max_missed_batches.filter(|limit| missed > *limit) else { return Ok(()) };
+        Err(Error::configuration(format!(
+            "{missed} batches were missed since {planned}, more than the limit of {limit}, and the pipeline computes \
+             each of them. Raise or remove max_missed_batches"
+        )))
     }
 }
 

@@ -68,6 +68,10 @@ impl Opened {
         let (mut journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
         let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;
+        if settings.max_missed_batches.is_some() && parts.needs_every_batch {
+            let planned = journal.plans.iter().last().map_or(manifest.batch, |plan| plan.last);
+            settings.check_missed_batches(planned, clock.now_ms())?;
+        }
 
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();

@@ -25,7 +25,7 @@ impl Inspect for InspectKafka {
 }
 
 /// Describes a partition's position, for example `offset 4711`; `None` if the bytes are malformed.
-fn describe_position(bytes: &[u8]) -> Option<String> {
+pub(crate) fn describe_position(bytes: &[u8]) -> Option<String> {
     let position = Position::decode(bytes).ok()?;
     Some(match position.kind {
         Next::Offset | Next::End | Next::UnconfirmedEnd => format!("offset {}", position.next),
@@ -40,7 +40,7 @@ fn describe_position(bytes: &[u8]) -> Option<String> {
 }
 
 /// Describes the cluster and transactional ids that a sink stores; `None` if the bytes are not from a Kafka sink.
-fn describe_sink(remembered: &[u8]) -> Option<String> {
+pub(crate) fn describe_sink(remembered: &[u8]) -> Option<String> {
     if remembered.is_empty() {
         return None;
     }
