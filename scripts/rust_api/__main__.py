@@ -1,5 +1,6 @@
 """Runs rustdoc on a workspace, and records its API or compares it with the recorded one."""
 
+import gc
 import json
 import os
 import subprocess
@@ -85,4 +86,6 @@ def main(arguments: list[str]) -> None:
 
 
 if __name__ == "__main__":
+    # The JSON has millions of objects and no cycles. Collecting would take most of the time.
+    gc.disable()
     main(sys.argv[1:])

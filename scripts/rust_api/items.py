@@ -75,7 +75,8 @@ class Items:
             if use and use["is_glob"]:
                 globbed += self.exports(item)
             elif self.with_internal or not (item.json and is_internal(item.json)):
-                named.append(((use or member)["name"], item))
+                name = (use or member)["name"]
+                named.append((f"_{item.definition[-1]}" if name == "_" else name, item))
         yield from named
         values = ("function", "constant", "static")
         shadowed = {(name, item.kind in values) for name, item in named}

@@ -64,7 +64,7 @@ class Printer:
                 return f"dyn {traits}" + (f" + {self.generic(inner['lifetime'])}" if inner["lifetime"] else "")
             case "trait_bound":
                 scope = self.within({"params": inner["generic_params"]})
-                return "?" * (inner.get("modifier") == "maybe") + scope.path(inner["trait"])
+                return ("?" if inner.get("modifier") == "maybe" else "") + scope.path(inner["trait"])
             case "use":
                 return f"use<{', '.join(map(self.type, inner))}>"
             case "function_pointer":
