@@ -45,14 +45,13 @@ def subpages(chapter):
     return "\n".join(lines)
 
 
-def redirect(link, page, repository):
-    """Returns where a link leads in the built book, which contains only docs/."""
-    files = f"{repository}/blob/main/"
-    if link.startswith(("#", "http")) and not link.startswith(files):
+def redirect(link, page):
+    """Returns where a link leads in the built book, which contains only docs/, or the Path of a file outside of it."""
+    if link.startswith(("#", "http")):
         return link
     # The release notes include CHANGELOG.md, whose links start at the root.
-    base = Path() if link.startswith(files) or page.name == "release-notes.md" else page.parent
-    path, mark, anchor = link.removeprefix(files).partition("#")
+    base = Path() if page.name == "release-notes.md" else page.parent
+    path, mark, anchor = link.partition("#")
     target = Path(os.path.normpath(base / path))
     if not target.exists():
         sys.exit(f"{page}: the target of {link} does not exist")
@@ -60,30 +59,38 @@ def redirect(link, page, repository):
         return os.path.relpath(target, page.parent) + mark + anchor
     if target.suffix in (".png", ".svg"):
         return f"data:{mimetypes.guess_type(target)[0]};base64,{base64.b64encode(target.read_bytes()).decode()}"
-    return f"{files}{target}{mark}{anchor}"
+    return target
 
 
-def process(items, repository):
+def rewrite(text, link, page):
+    """Returns a link for the built book. A file outside of it is named by its path in the repository."""
+    target = redirect(link, page)
+    if not isinstance(target, Path):
+        return f"[{text}]({target})"
+    return f"`{target}`" if str(target).endswith(text.strip("`")) else f"{text} (`{target}`)"
+
+
+def process(items):
     """Changes the chapters in place, and returns their paths."""
     pages = set()
     for chapter in chapters(items):
-        pages |= process(chapter["sub_items"], repository)
+        pages |= process(chapter["sub_items"])
         if chapter["path"]:
             page = DOCS / chapter["path"]
             pages.add(page)
             text = re.sub("<!-- all settings -->", lambda _: all_settings(), chapter["content"])
             text = re.sub("<!-- subpages -->", lambda _: subpages(chapter), text)
             chapter["content"] = re.sub(
-                r"(?ms)^```.*?^```|\]\(([^)\s]+)\)",
-                lambda found: f"]({redirect(found[1], page, repository)})" if found[1] else found[0],
+                r"(?ms)^```.*?^```|\[([^\[\]]*)\]\(([^)\s]+)\)",
+                lambda found: rewrite(found[1], found[2], page) if found[2] else found[0],
                 text,
             )
     return pages
 
 
 def main():
-    context, book = json.load(sys.stdin)
-    pages = process(book["items"], context["config"]["preprocessor"]["millpond"]["repository"])
+    _, book = json.load(sys.stdin)
+    pages = process(book["items"])
     if unlisted := set(DOCS.rglob("*.md")) - pages - {DOCS / "SUMMARY.md"}:
         sys.exit(f"docs/SUMMARY.md does not list {', '.join(sorted(map(str, unlisted)))}")
     json.dump(book, sys.stdout)

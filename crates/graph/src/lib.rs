@@ -1,4 +1,4 @@
-//! Graph algorithms on streams of edges, for [Millpond](https://docs.rs/millpond). Their state is Millpond's state, so each edge
+//! Graph algorithms on streams of edges, for Millpond. Their state is Millpond's state, so each edge
 //! counts exactly once.
 //!
 //! [`EdgeStream`] adds connected components, triangles and PageRank to a stream of [`Edge`]s. [`Pregel`] runs a [`VertexProgram`] of

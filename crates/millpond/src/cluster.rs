@@ -200,7 +200,7 @@ impl Cluster {
 
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.
     ///
-    /// It is a URL that [`ObjectFiles`](https://docs.rs/millpond-objects) accepts, such as `s3://bucket/prefix`,
+    /// It is a URL that `ObjectFiles` accepts, such as `s3://bucket/prefix`,
     /// `gs://bucket/prefix`, `az://container/prefix` or `hdfs://namenode:8020/path`; or the path of a directory that all
     /// machines share, which is created if it is missing.
     pub fn checkpoints(mut self, place: impl Into<String>) -> Self {

@@ -6,7 +6,7 @@
 //!
 //! The input is divided into small batches. Keyed state is kept in RocksDB or in memory. Sinks commit each batch's
 //! output together with its position in one transaction. [`Builder`] has the settings, and [`DStream`] the operators.
-//! [The book](https://github.com/millpond/millpond/blob/main/docs/README.md) has a tutorial and recipes.
+//! The book (`docs/README.md` in the repository) has a tutorial and recipes.
 //!
 //! # Features
 //!

@@ -45,9 +45,6 @@ fn check_cargo(subcommand: &str, words: &[&str]) -> Checked {
     let (own, passed_on) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     check_options(&output(env!("CARGO"), &[subcommand, "--help"])?, own)?;
     let value = |option| own.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1]);
-    if let Some(url) = value("--git") {
-        require(url == env!("CARGO_PKG_REPOSITORY"), url)?;
-    }
     let name = value("-p").or(own.iter().copied().find(|word| word.starts_with("millpond")));
     if name.is_none() && ["add", "install"].contains(&subcommand) {
         // A crate of others: the programs are compiled with those of the workspace.
@@ -56,6 +53,11 @@ fn check_cargo(subcommand: &str, words: &[&str]) -> Checked {
     }
     let packages: Vec<_> = PACKAGES.iter().filter(|package| name.is_none_or(|name| package["name"] == name)).collect();
     require(!packages.is_empty(), name.unwrap_or_default())?;
+    if ["add", "install"].contains(&subcommand) {
+        let path = value("--path").and_then(|path| path.strip_prefix("../millpond/"));
+        let path = path.ok_or("Millpond is in no registry, so it needs `--path ../millpond/...`")?;
+        require(packages[0]["manifest_path"].as_str().unwrap().ends_with(&format!("/{path}/Cargo.toml")), path)?;
+    }
     for feature in value("--features").into_iter().flat_map(|features| features.split(',')) {
         require(packages.iter().any(|package| package["features"].get(feature).is_some()), feature)?;
     }
@@ -126,8 +128,9 @@ fn a_misspelled_word_in_a_command_is_reported() {
         "true && millpond top DIR --once~",
         "cargo build --release~",
         "cargo add serde~",
-        "cargo add millpond~",
-        "cargo add millpond --features s3,tls~",
+        "cargo add millpond~ --path ../millpond/crates/millpond",
+        "cargo add millpond --path ../millpond/crates/millpond~",
+        "cargo add millpond --path ../millpond/crates/millpond --features s3,tls~",
         "cargo test -p millpond-tests --test docs~",
         "cargo run --example nexmark -- --query~ 5",
         "cargo run -p millpond-gallery -- leaderboard~",

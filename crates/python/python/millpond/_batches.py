@@ -15,7 +15,7 @@ def pyarrow() -> Any:
     try:
         import pyarrow
     except ImportError as error:
-        raise ImportError("vectorised functions need pyarrow: pip install 'millpond[arrow]'") from error
+        raise ImportError("vectorised functions need pyarrow: pip install pyarrow") from error
     return pyarrow
 
 
