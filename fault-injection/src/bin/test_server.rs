@@ -36,8 +36,8 @@ fn main() -> ExitCode {
 fn run(server: Server) -> Result<()> {
     match server {
         Server::Kafka => {
-            let broker = KafkaBroker::builder().start()?;
-            serve(&json!({ "brokers": broker.bootstrap_servers() }));
+            let broker = KafkaBroker::shared();
+            serve(&json!({ "brokers": broker.bootstrap_servers(), "data": broker.data_directory() }));
         }
         Server::Postgres => {
             let server = PostgresServer::start(&[])?;

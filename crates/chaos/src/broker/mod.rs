@@ -9,6 +9,7 @@ pub(crate) mod config;
 mod distribution;
 mod error;
 pub(crate) mod process;
+mod shared;
 mod throttle;
 mod tools;
 mod transactions;
@@ -20,7 +21,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::admin::TopicReplication;
@@ -84,7 +85,9 @@ pub struct KafkaBroker {
     process: Arc<Mutex<Option<Watched>>>,
     proxy: Option<Proxy>,
     is_shared: bool,
-    directory: TempDir,
+    directory: PathBuf,
+    /// Deletes the directory, unless the broker belongs to another process.
+    _owned_directory: Option<TempDir>,
     data: PathBuf,
     kafka: Jars,
     cluster_id: String,
@@ -107,36 +110,6 @@ impl KafkaBroker {
             data: None,
             heap_limit_mib: 512,
             ready_limit: Duration::from_secs(60),
-        }
-    }
-
-    /// Returns the broker that all tests of this process share. The first call starts it.
-    ///
-    /// Use it with topic names from [`unique_name`]. It runs until the process ends: a static is never dropped, but a
-    /// watcher kills the broker and deletes its data when the process has ended for any reason. The shared broker
-    /// cannot be killed or paused. Tests that need this start their own.
-    ///
-    /// ```no_run
-    /// # use millpond_chaos::broker::{KafkaBroker, unique_name};
-    /// let (broker, topic) = (KafkaBroker::shared(), unique_name("visits"));
-    /// broker.create_topic(&topic, 2, &[])?;
-    /// let id = broker.topic_id(&topic)?;
-    /// // The program under test must notice that this is another topic.
-    /// broker.delete_topic(&topic)?;
-    /// broker.create_topic(&topic, 2, &[])?;
-    /// assert_ne!(broker.topic_id(&topic)?, id);
-    /// # Ok::<(), millpond_chaos::broker::Error>(())
-    /// ```
-    ///
-    /// # Panics
-    ///
-    /// If the broker cannot be started. Every call then panics with the same error.
-    pub fn shared() -> &'static KafkaBroker {
-        static SHARED: OnceLock<Result<KafkaBroker>> = OnceLock::new();
-        let start = || KafkaBroker::builder().start().map(|broker| KafkaBroker { is_shared: true, ..broker });
-        match SHARED.get_or_init(start) {
-            Ok(broker) => broker,
-            Err(error) => panic!("cannot start the shared Kafka broker: {error}"),
         }
     }
 
@@ -361,7 +334,8 @@ impl KafkaBroker {
             ports,
             heap_limit_mib: builder.heap_limit_mib,
             ready_limit: builder.ready_limit,
-            directory,
+            directory: directory.path().to_owned(),
+            _owned_directory: Some(directory),
         };
         let text = config::server_properties(&broker.ports, &broker.data_directory(), builder.proxy, &builder.settings);
         broker.write(&broker.config_path(), &text)?;
@@ -404,7 +378,7 @@ impl KafkaBroker {
         let log_start = fs::metadata(self.log_path()).map_or(0, |metadata| metadata.len() as usize);
         let mut java = self.java();
         java.arg("kafka.Kafka").arg(self.config_path());
-        let mut process = Watched::start(&java, self.directory.path(), &self.log_path())
+        let mut process = Watched::start(&java, &self.directory, &self.log_path())
             .map_err(|error| Launch::Failed(self.cannot("start", error)))?;
 
         let ready = wait_until(self.ready_limit, || {
@@ -427,27 +401,27 @@ impl KafkaBroker {
             return Err(Launch::Failed(self.timed_out("was not ready")));
         }
         *self.process() = Some(process);
-        classes::archive(&self.kafka, self.directory.path());
+        classes::archive(&self.kafka, &self.directory);
         Ok(())
     }
 
     fn java(&self) -> Command {
-        let mut java = classes::java(&self.kafka, self.heap_limit_mib, self.directory.path());
+        let mut java = classes::java(&self.kafka, self.heap_limit_mib, &self.directory);
         // The JVM reads this argument anywhere before the main class, which the caller adds.
         java.arg(format!("-Dlog4j2.configurationFile={}", self.log_config_path().display()));
         java
     }
 
     fn config_path(&self) -> PathBuf {
-        self.directory.path().join("server.properties")
+        self.directory.join("server.properties")
     }
 
     fn log_config_path(&self) -> PathBuf {
-        self.directory.path().join("log4j2.properties")
+        self.directory.join("log4j2.properties")
     }
 
     fn log_path(&self) -> PathBuf {
-        self.directory.path().join("broker.log")
+        self.directory.join("broker.log")
     }
 
     fn write(&self, path: &Path, text: &str) -> Result<()> {
