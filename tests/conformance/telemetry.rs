@@ -1,7 +1,6 @@
 //! Checks metrics and spans against docs/metrics.md. Uses a separate process, because the subscriber is global.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,8 +16,6 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 
 use crate::support::*;
-
-const CHILD: &str = "MILLPOND_TELEMETRY";
 
 /// The series of a page in the Prometheus text format, as `name{labels}`.
 struct Page(BTreeMap<String, f64>);
@@ -153,17 +150,10 @@ fn described(page: &str) -> BTreeMap<String, (String, String)> {
 
 #[test]
 fn metrics_and_spans_are_those_that_the_manual_names() {
-    if std::env::var_os(CHILD).is_none() {
-        let child = Command::new(std::env::current_exe().expect("this program"))
-            .args(["--exact", "telemetry::metrics_and_spans_are_those_that_the_manual_names", "--nocapture"])
-            .env(CHILD, "1")
-            // Tasks panic on purpose, and resolving the symbols of a backtrace is slow.
-            .env("RUST_BACKTRACE", "0")
-            .output()
-            .expect("a process");
-        assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stderr));
-        return;
-    }
+    millpond_test_support::in_own_process(compare_with_the_manual);
+}
+
+fn compare_with_the_manual() {
     let spans = Spans::default();
     tracing::subscriber::set_global_default(spans.clone()).expect("no subscriber is set");
 

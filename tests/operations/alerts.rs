@@ -177,15 +177,17 @@ impl PartitionedLog for Damaged {
 #[test]
 #[ignore = "takes a minute, for a disk to fill up; docs/how-to/deploy.md says when it was run"]
 fn seven_alerts_fire_for_real_pipelines_in_trouble() {
+    millpond_test_support::on_small_disk("300m", cause_trouble);
+}
+
+fn cause_trouble(disk: &Path) {
     let place = tempfile::tempdir().unwrap();
-    let disk = place.path().join("disk");
-    let _disk = SmallDisk::mount(&disk, "300m").expect("the right to mount a file system");
     let (collection, healthy, stuck, busy) =
         (Collection::new(), Delays::default(), Delays::default(), Delays::default());
     let failing = count_words("failing", place.path(), &healthy, &collection).unwrap();
     let stuck_sink = count_words("stuck", place.path(), &stuck, &Collection::new()).unwrap();
     let no_room = count_words("no-room", place.path(), &busy, &Collection::new()).unwrap();
-    let full = count_words("full", &disk, &healthy, &Collection::new()).unwrap();
+    let full = count_words("full", disk, &healthy, &Collection::new()).unwrap();
     let since = Instant::now();
     let damaged = builder("damaged", place.path()).open(|graph| {
         let orders = PartitionedSource::new("damaged", move || Ok(Damaged(since))).json::<String>();

@@ -88,14 +88,13 @@ fn a_sink_whose_broker_is_away_is_named() {
 
 #[test]
 fn a_full_disk_is_named() {
-    let place = tempfile::tempdir().unwrap();
-    let Some(_disk) = SmallDisk::mount(place.path(), "40m") else {
-        println!("not run: no right to mount a small file system");
-        return;
-    };
+    millpond_test_support::on_small_disk("40m", fill_the_disk);
+}
+
+fn fill_the_disk(place: &std::path::Path) {
     let (pusher, source) = channel::<String>();
     let collection = Collection::new();
-    let context = builder("full-disk", place.path()).log_segment_bytes(1 << 20).open(|graph| {
+    let context = builder("full-disk", place).log_segment_bytes(1 << 20).open(|graph| {
         graph.source("texts", source).map(|text| text.len() as u64).sink("lengths", collection.sink());
         Ok(())
     });
@@ -108,10 +107,10 @@ fn a_full_disk_is_named() {
     });
     is_good(&running);
     // Another program fills the disk.
-    let _ = std::fs::write(place.path().join("others"), vec![1; 64 << 20]);
+    let _ = std::fs::write(place.join("others"), vec![1; 64 << 20]);
     let status = status_when(&running, "full", |status| verdict(status).1.to_lowercase().contains("no space"));
     assert_eq!(status["summary"]["verdict"]["level"], "bad");
-    std::fs::remove_file(place.path().join("others")).unwrap();
+    std::fs::remove_file(place.join("others")).unwrap();
     running.stop().unwrap();
     push.join().unwrap();
 }

@@ -1,19 +1,13 @@
-//! Makes disk calls fail, one per run. This test covers as many as time permits, evenly distributed over failures and
+//! Makes disk calls fail, one per run. This test covers a sample, evenly distributed over failures and
 //! kinds of files. `make disk-sweep` covers all of them.
 
-use std::time::{Duration, Instant};
-
 use millpond_fault_injection::disk_sweep::{Answer, Failure, Kind, Life, Stage, Tally, cases, drawn, inflict};
-
-/// Time for the random cases.
-const TIME: Duration = Duration::from_secs(35);
 
 #[test]
 fn h20_n10_any_call_to_the_disk_that_fails_is_answered_as_was_written_down_and_nothing_is_lost() {
     let seed = crate::seed();
     let cases = cases(seed).unwrap();
-    let began = Instant::now();
-    let some = drawn(&cases, seed).take_while(|_| began.elapsed() < TIME);
+    let some = drawn(&cases, seed).take(crate::repetitions(40) as usize);
     let tally = inflict(some, 2, seed, |_| ()).unwrap();
     println!("{}", tally.markdown());
     let Tally { missed, findings, .. } = &tally;

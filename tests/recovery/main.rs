@@ -22,15 +22,7 @@ mod postgres;
 mod receivers;
 mod simulation;
 
-use millpond_fault_injection::Dice;
-
-/// Returns a random seed and prints it, or returns the one in `MILLPOND_SEED`.
-fn seed() -> u64 {
-    let chosen = std::env::var("MILLPOND_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = chosen.unwrap_or_else(Dice::seed_of_now);
-    println!("MILLPOND_SEED={seed}");
-    seed
-}
+use millpond_test_support::{repetitions, seed};
 
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]

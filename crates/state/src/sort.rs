@@ -62,6 +62,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(millpond_test_support::cases(256))]
+
         /// Few different bytes, so that keys share their beginnings, and zeros look like the end of a key.
         #[test]
         fn keys_come_in_the_order_of_their_bytes(

@@ -21,7 +21,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq>(value: &T) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: (ProptestConfig::default().cases / 64).max(1), ..ProptestConfig::default() })]
+    #![proptest_config(millpond_test_support::cases(4))]
 
     #[test]
     fn long_values_of_small_parts_come_back(kind in 0..7_u8, length in 1..5_000_000_usize) {

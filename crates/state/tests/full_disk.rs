@@ -1,5 +1,4 @@
-//! A disk that is really full (H20): a small file system in memory, which takes the right to mount one.
-//! Without it the test says that it did not run.
+//! A disk that is really full (H20): a small file system in memory.
 
 mod common;
 
@@ -7,25 +6,8 @@ use common::*;
 use millpond_state::{
     ErrorKind, LocalSnapshotStore, Operator, OperatorSpec, Snapshot, StateBackend, StateStore, StoreOptions,
 };
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::Arc;
-
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    fn mount(at: &Path, size: &str) -> Option<Self> {
-        let options = format!("size={size}");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(at).status();
-        mounted.is_ok_and(|status| status.success()).then(|| SmallDisk(at.to_owned()))
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
 
 fn open(directory: &Path) -> (StateStore, Operator<String>, Arc<LocalSnapshotStore>, u64) {
     let snapshots = Arc::new(LocalSnapshotStore::open(&directory.join("snapshots")).unwrap());
@@ -55,16 +37,15 @@ fn fill(store: &StateStore, texts: &Operator<String>, batch: u64) {
 
 #[test]
 fn h20_on_a_full_disk_the_error_is_clear_and_a_restart_with_room_goes_on_from_the_newest_snapshot() {
-    let directory = tempfile::tempdir().unwrap();
-    let Some(_disk) = SmallDisk::mount(directory.path(), "24m") else {
-        println!("not run: no right to mount a small file system");
-        return;
-    };
-    let ballast = directory.path().join("ballast");
+    millpond_test_support::on_small_disk("24m", fill_and_restart);
+}
+
+fn fill_and_restart(directory: &Path) {
+    let ballast = directory.join("ballast");
     // State in memory leaves less on the disk: no overwritten values, no log of the database.
     let ballast_mib = if StateBackend::default() == StateBackend::Memory { 21 } else { 14 };
     std::fs::write(&ballast, vec![1; ballast_mib << 20]).unwrap();
-    let (store, texts, snapshots, _) = open(directory.path());
+    let (store, texts, snapshots, _) = open(directory);
     let mut published = 0;
     let error = loop {
         let batch = published + 1;
@@ -85,10 +66,10 @@ fn h20_on_a_full_disk_the_error_is_clear_and_a_restart_with_room_goes_on_from_th
     assert_eq!(error.kind(), ErrorKind::Io, "{error}");
     let text = error.to_string();
     assert!(text.contains("No space left on device"), "{text}");
-    assert!(text.contains(directory.path().to_str().unwrap()), "{text}");
+    assert!(text.contains(directory.to_str().unwrap()), "{text}");
     drop((store, texts, snapshots));
     std::fs::remove_file(ballast).unwrap();
-    let (store, texts, snapshots, batch) = open(directory.path());
+    let (store, texts, snapshots, batch) = open(directory);
     assert_eq!(batch, published);
     assert_eq!(texts.keys(), 5000);
     assert_eq!(all(&texts).len(), 5000);

@@ -328,7 +328,7 @@ fn walk(limit_bytes: u64, steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 6, ..ProptestConfig::default() })]
+    #![proptest_config(millpond_test_support::cases(42))]
 
     #[test]
     fn state_is_what_the_ended_tasks_made_of_the_newest_snapshot(

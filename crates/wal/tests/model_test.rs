@@ -8,11 +8,10 @@ use proptest::test_runner::FileFailurePersistence;
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases * 6,
         max_shrink_iters: 20_000,
         // The seed of a failure is printed, and kept beside this file.
         failure_persistence: Some(Box::new(FileFailurePersistence::WithSource("regressions"))),
-        ..ProptestConfig::default()
+        ..millpond_test_support::cases(1536)
     })]
 
     #[test]

@@ -34,6 +34,8 @@ fn documents() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
+    #![proptest_config(millpond_test_support::cases(256))]
+
     #[test]
     fn a_text_is_encoded_like_a_string(text in ".{0,300}") {
         prop_assert_eq!(encoded(&Datum::from(text.as_str())), encoded(&text));

@@ -14,7 +14,7 @@ fn read<T: serde::Serialize + serde::de::DeserializeOwned + Send + 'static>(path
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 10))]
+    #![proptest_config(millpond_test_support::cases(25))]
 
     #[test]
     fn objects_come_back_in_their_partitions(records in prop::collection::vec((any::<i32>(), ".{0,40}"), 0..400), partitions in 1_usize..5) {

@@ -39,7 +39,7 @@ fn of_groups<V: Clone>(groups: &BTreeMap<u8, V>) -> Vec<(u8, V)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 5))]
+    #![proptest_config(millpond_test_support::cases(51))]
 
     #[test]
     fn narrow_operators_keep_the_order((records, parts, shuffle, threads) in pairs()) {

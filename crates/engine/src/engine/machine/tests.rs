@@ -428,6 +428,8 @@ impl World {
 }
 
 proptest! {
+    #![proptest_config(millpond_test_support::cases(256))]
+
     #[test]
     fn whatever_fails_and_in_whatever_order_cursors_hold_and_every_batch_is_committed_once(
         steps in proptest::collection::vec((0..20_u8, any::<usize>()), 1..300)

@@ -57,9 +57,7 @@ fn a_file_that_is_moved_in_long_after_its_last_write_is_read_once() {
 fn an_old_file_that_is_copied_in_while_the_service_is_down_is_read() {
     let folder = Folder::new();
     let before = folder.put("before", "before\n", 100_000);
-    if fs::metadata(before).unwrap().created().is_err() {
-        return; // This file system does not record creation times, so an error would name the file.
-    }
+    fs::metadata(before).unwrap().created().expect("set TMPDIR to a file system that records creation times");
     let mut source = started(FileSource::directory(folder.path()), None);
     let last = plan(&mut source, 500_000);
     assert_eq!(last.records, 0, "older than the window at the first start");
@@ -76,9 +74,7 @@ fn the_first_file_of_all_is_read_though_it_is_old_and_came_while_the_service_was
     let last = plan(&mut source, 500_000);
     drop(source);
     let first = folder.put("first", "first\n", 100_000);
-    if fs::metadata(first).unwrap().created().is_err() {
-        return; // See above.
-    }
+    fs::metadata(first).unwrap().created().expect("set TMPDIR to a file system that records creation times");
     let mut next = started(FileSource::directory(folder.path()), Some(last.positions));
     assert_eq!(read_next(&mut next, 501_000).0, ["first"]);
 }
