@@ -23,81 +23,64 @@ help: ## this list
 
 setup: setup-test ## install what building and testing need and this machine lacks
 
-setup-rust:
-	@scripts/setup rust
+# `setup-prebuilt+postgres` installs these two parts.
+setup-%:
+	@scripts/setup $(subst +, ,$*)
 
-setup-build:
-	@scripts/setup build
-
-setup-test:
-	@scripts/setup test
-
-# Without RocksDB and Kafka there is no C code to compile: the first words are counted within two minutes.
-# PROFILE=dev shares the dependencies of `make quick`.
-demo: setup-rust ## count words, killed again and again; ARGS="--kills 3 --input FILE"
-	MILLPOND_NATIVE=none $(CARGO) run --profile $(or $(PROFILE),release) -p millpond-cli --no-default-features -- demo $(ARGS)
+# Without RocksDB and Kafka there is no C code to compile. Optimizing takes longer than it saves, unless the input is large.
+demo: setup-rust ## count words, killed again and again; ARGS="--kills 3 --input FILE", PROFILE=release for a large input
+	MILLPOND_NATIVE=none $(CARGO) run --profile $(or $(PROFILE),dev) -p millpond-cli --no-default-features -- demo $(ARGS)
 
 quick: setup-rust ## format, lints, tests of log, state, engine and operators; needs only Rust
 	scripts/quick
 
-# Random tests try fewer cases than by default, so that all suites together take half an hour.
-CASES := PROPTEST_CASES=$${PROPTEST_CASES:-32}
-
 # One profile (dev) and one set of features (all) for tests, lints and docs, so that dependencies are built once. The tests are
 # compiled by clippy, which saves a second pass for the lints.
-test: test-suites test-docs test-outside ## all tests, those against a real Apache Kafka included
+test: setup-test test-scripts clippy ## all tests: Rust, SQL and Python, against real servers; ONLY="state/ tests/kafka"
+	$(LINT) python3 -B scripts/testing/suites.py $(ONLY)
+	$(if $(ONLY),,python3 scripts/testing/build_cache.py save "$${CARGO_TARGET_DIR:-target}")
 
-test-suites: clippy
-	"$${CARGO_TARGET_DIR:-target}/debug/millpond-kafka" --fetch-only
-	$(THREADS) $(CASES) $(LINT) $(CARGO) test --workspace --all-features --no-fail-fast --tests
+test-long: ## the same tests with more random cases and kills; DEPTH=10 times as many
+	MILLPOND_DEPTH=$(or $(DEPTH),10) $(MAKE) test
 
-# `--doc` ignores `doctest = false`.
-test-docs: clippy
-	$(THREADS) $(LINT) $(CARGO) test --workspace --exclude millpond-decoders-state --all-features --no-fail-fast --doc
+test-scripts: setup-python
+	PYTHONDONTWRITEBYTECODE=1 timeout 900 scripts/python-tool pytest --quiet -p no:cacheprovider scripts/tests
 
-test-outside: clippy
-	$(MAKE) --jobs=3 --output-sync example-service example-operators example-nats example-axum
-
-outside-build: setup-test
-	for package in fault-injection/example-service examples/operators examples/nats examples/axum; do \
-		$(BUILD) $(TEST_OUTSIDE) $$package/Cargo.toml --all-features --no-run || exit; done
-
-example-service: setup-test ## the chaos suite on the service of fault-injection/example-service
+example-service: setup-prebuilt ## the chaos suite on the service of fault-injection/example-service
 	$(TEST_OUTSIDE) fault-injection/example-service/Cargo.toml --all-features
 
-example-postgres-to-delta: setup-test ## joins a stream with a Postgres table, and writes a Delta table
+example-postgres-to-delta: setup-prebuilt+postgres ## joins a stream with a Postgres table, and writes a Delta table
 	$(CARGO) run -p millpond-postgres --example postgres_to_delta
 
-chaos-postgres-changes: setup-test ## kills a pipeline that captures a Postgres table, 300 times
+chaos-postgres-changes: setup-prebuilt+postgres ## kills a pipeline that captures a Postgres table, 300 times
 	MILLPOND_KILLS=300 $(LINT) $(CARGO) test --workspace --all-features --test capture -- --nocapture after_kills
 
-example-operators: setup-test ## the tests of examples/operators, a crate with an operator of its own
-	$(TEST_OUTSIDE) examples/operators/Cargo.toml
+example-operators: setup-rust ## the tests of examples/operators, a crate with an operator of its own
+	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/operators/Cargo.toml
 
-example-nats: setup-test ## the source of examples/nats against a real NATS server: conformance, kills
-	$(TEST_OUTSIDE) examples/nats/Cargo.toml
+example-nats: setup-nats ## the source of examples/nats against a real NATS server: conformance, kills
+	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/nats/Cargo.toml
 
-example-axum: setup-test ## the service of examples/axum, which shows the console on its own server
-	$(TEST_OUTSIDE) examples/axum/Cargo.toml
+example-axum: setup-rust ## the service of examples/axum, which shows the console on its own server
+	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/axum/Cargo.toml
 
 # A workspace and a target directory of its own. Both goals build all members, so that DataFusion is built once.
 SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}/sql"
 
-sql-build: setup-build ## compile crates/sql and its tests, with the lints
+sql-build: setup-prebuilt ## compile crates/sql and its tests, with the lints
 	$(BUILD) $(LINT) $(CARGO) test $(SQL) --no-run
 
-sql: setup-test ## format and tests of crates/sql and of its example for Postgres clients
-	cargo fmt --manifest-path crates/sql/Cargo.toml -p millpond-sql -p state-over-postgres --check
+sql: setup-prebuilt+postgres ## the tests of crates/sql and of its example for Postgres clients
 	$(THREADS) $(LINT) $(CARGO) test $(SQL) --no-fail-fast
 
-sql-bench: setup-build ## the time that SQL adds to a batch; builds DataFusion again, optimized
+sql-bench: setup-prebuilt ## the time that SQL adds to a batch; builds DataFusion again, optimized
 	$(CARGO) bench $(SQL) --bench group_by
 
-wheel: setup-test ## the Python package, into target/wheels
+wheel: setup-prebuilt ## the Python package, into target/wheels
 	scripts/wheel --release
 
 # The programs are there when `make test` has run.
-python: setup-test ## format, lints and tests of the Python package, installed from a wheel; ARGS go to pytest
+python: setup-prebuilt+postgres+objects ## the tests of the Python package, installed from a wheel; ARGS go to pytest
 	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --example word_count
 	$(LINT) scripts/test-python $(ARGS)
 
@@ -106,48 +89,46 @@ bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpa
 	$(CARGO) build --release -p millpond-benches
 	target=$${CARGO_TARGET_DIR:-$(CURDIR)/target} && python3 -m venv "$$target/peers" && \
 		"$$target/peers/bin/pip" install --quiet bytewax==0.21.1 quixstreams==3.28.1 pyspark==4.3.0 numpy && \
+		python3 -m venv "$$target/python" && "$$target/python/bin/pip" install --quiet --requirement crates/python/requirements.txt && \
 		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
 		"$$target/python/bin/python" crates/python/benches/speed.py --peers "$$target/peers/bin/python" $(ARGS)
 
-python-build: setup-test
-	$(BUILD) $(LINT) scripts/test-python --build-only
-
-examples: setup-test ## the example programs, into target/release/examples
+examples: setup-prebuilt ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features
 
-bench-graph: setup-test ## graph algorithms beside networkx
+bench-graph: setup-prebuilt+reference ## graph algorithms beside networkx
 	program=$$($(CARGO) test --release -p millpond-graph --features millpond/rocksdb --test graph --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python crates/graph/reference/speed.py "$$program"
 
 # With the RocksDB that users get.
-bench: setup-test ## a benchmark; ARGS="keyed-count --against previous.json"
+bench: setup-build+kafka ## a benchmark; ARGS="keyed-count --against previous.json"
 	MILLPOND_NATIVE=$${MILLPOND_NATIVE:-source} $(CARGO) run --release -p millpond-benches -- $(ARGS)
 
-bench-ml: setup-test ## machine learning beside River and Spark
+bench-ml: setup-reference+kafka ## machine learning beside River and Spark
 	program=$$(MILLPOND_NATIVE=none $(CARGO) test --release -p millpond-ml --test ml --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && \
 		for script in crates/ml/reference/speed*.py; do scripts/python --spark "$$script" "$$program" || exit; done
 
 # The dev profile and the features of the workspace: it is there when the tests have run.
-chaos: setup-test ## faults at random; KILLS=100, MINUTES=10, SEED=1, FAULT=list, VICTIM=list, ARGS="--soak-minutes 30"
+chaos: setup-prebuilt+postgres+objects+mqtt ## faults at random; KILLS=100, MINUTES=10, SEED=1, FAULT=list, VICTIM=list, ARGS="--soak-minutes 30"
 	$(LINT) $(CARGO) build --workspace --all-features --bin millpond-fault-injection
 	"$${CARGO_TARGET_DIR:-target}/debug/millpond-fault-injection" \
 		$(if $(KILLS),--kills $(KILLS)) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SECONDS),--seconds $(SECONDS)) \
 		$(if $(SEED),--seed $(SEED)) $(if $(FAULT),--fault $(FAULT)) $(if $(VICTIM),--victim $(VICTIM)) $(ARGS)
 
-chaos-cluster: setup-test ## processes that share an application are killed, paused and replaced; ARGS="--events 100 --seed 1"
+chaos-cluster: setup-prebuilt+postgres+objects ## processes that share an application are killed, paused and replaced; ARGS="--events 100 --seed 1"
 	$(LINT) $(CARGO) build --workspace --all-features --bin shared_processes
 	"$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
 
-chaos-tables: setup-test ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
+chaos-tables: setup-prebuilt+objects ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
 	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \
 		$(LINT) $(CARGO) test --workspace --all-features --test tables -- kills:: --include-ignored --nocapture
 
-disk-sweep: setup-test ## every call to the disk of a short life fails once; SEED=1, ARGS="--every 10 --workers 4"
+disk-sweep: setup-prebuilt ## every call to the disk of a short life fails once; SEED=1, ARGS="--every 10 --workers 4"
 	$(LINT) $(CARGO) build --workspace --all-features --bin disk_sweep
 	"$${CARGO_TARGET_DIR:-target}/debug/disk_sweep" $(if $(SEED),--seed $(SEED)) $(ARGS)
 
-simulate: setup-test ## simulated lives with faults from seeds; SECONDS=600, FROM=1 (the first seed), SEED=1 (that one alone)
+simulate: setup-prebuilt ## simulated lives with faults from seeds; SECONDS=600, FROM=1 (the first seed), SEED=1 (that one alone)
 	$(LINT) $(CARGO) build --workspace --all-features --bin simulate
 	"$${CARGO_TARGET_DIR:-target}/debug/simulate" \
 		$(if $(SECONDS),--seconds $(SECONDS)) $(if $(FROM),--from $(FROM)) $(if $(SEED),--seed $(SEED))
@@ -155,28 +136,38 @@ simulate: setup-test ## simulated lives with faults from seeds; SECONDS=600, FRO
 fuzz: setup-build ## coverage-guided fuzzing of a decoder; TARGET=cursors (or all), SECONDS=60
 	scripts/fuzz $(or $(TARGET),all) $(or $(SECONDS),60)
 
-check: fmt clippy doc book deny package ## format, lints, docs, book, dependencies, packages
+check: fmt lint-python clippy doc book deny package ## format, lints, docs, book, dependencies, packages
 
-fmt:
+fmt: setup-rust
 	cargo fmt --all --check
+	cargo fmt --manifest-path crates/sql/Cargo.toml -p millpond-sql -p state-over-postgres --check
+	cargo fmt --manifest-path crates/python/Cargo.toml --check
+
+lint-python: setup-python
+	scripts/lint-python
 
 # Builds the tests, so `make test` need not.
-clippy: setup-test
+clippy: setup-prebuilt
 	$(BUILD) $(LINT) $(CARGO) test --locked --workspace --all-features --no-run
 
-doc: setup-test
+doc: setup-prebuilt
 	$(BUILD) RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --all-features --no-deps
 
-deny: setup-build
-	scripts/deny
+deny: setup-rust
+	scripts/deny licenses bans sources
 
-book: ## the book, into target/book, and its links; ONLINE=1 also checks those to other sites
-	@scripts/setup docs
+advisories: setup-rust ## look for known vulnerabilities of the dependencies; needs the internet
+	scripts/deny advisories
+
+features: setup-prebuilt+jq ## compile each Cargo feature alone, and all crates with the oldest Rust
+	scripts/features
+	scripts/oldest-rust
+
+book: setup-docs ## the book, into target/book, and its links; ONLINE=1 also checks those to other sites
 	ONLINE=$(ONLINE) scripts/book/build
 
-package: setup-build ## release to a local registry, and run the program of the README from it; VERIFY=1 builds each package
-	@scripts/setup docs
+package: setup-docs ## release to a local registry, and run the program of the README from it; VERIFY=1 builds each package
 	VERIFY=$(VERIFY) scripts/package
 
-semver: setup-test ## compare the API with the commit named in RELEASED
+semver: setup-prebuilt ## compare the API with the commit named in RELEASED
 	scripts/semver
