@@ -3,11 +3,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use millpond::inspect::SavedEntry;
+use millpond::sink::FileSink;
 use millpond::state::LiveState;
 use millpond::{DStream, ErrorKind, Running, State, inspect, milliseconds, seconds};
+use millpond_connector::clock::Clock;
+use millpond_testkit::ManualClock;
 
 use crate::support::*;
 
@@ -328,4 +331,45 @@ fn futures_work_without_a_runtime() {
         assert_eq!(ready(state.get_async("a")).unwrap(), Some(1));
         running.stop().unwrap();
     }
+}
+
+/// A clock that holds up its callers, as a busy machine does.
+struct Slow(Arc<ManualClock>);
+
+impl Clock for Slow {
+    fn now_ms(&self) -> u64 {
+        std::thread::sleep(milliseconds(20));
+        self.0.now_ms()
+    }
+
+    fn until(&self, time_ms: u64) -> Option<Duration> {
+        self.0.until(time_ms)
+    }
+
+    fn on_change(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        self.0.on_change(wake);
+    }
+}
+
+#[test]
+fn a_checkpoint_shows_no_batch_to_readers_before_the_progress_calls_it_committed() {
+    millpond_test_support::in_own_process(|| {
+        // The checkpoint then waits for the commit, and is written right after it.
+        fail::cfg("before-commit", "sleep(300)").unwrap();
+        let (bench, queue) = (Bench::new(), queue_of(keyed("a1 | a1 | a1")));
+        let builder = bench.builder().clock(Arc::new(Slow(bench.clock.clone()))).checkpoint_interval(seconds(1));
+        let context = builder.open(|graph| {
+            let out = FileSink::text(bench.directory.path().join("out"));
+            sums(graph.source("in", source(&queue))).served().sink("out", out);
+            Ok(())
+        });
+        let running = context.unwrap().start().unwrap();
+        let state = running.state::<String, i64>("sums").unwrap();
+        for batch_ms in [1000, 2000, 3000] {
+            bench.clock.advance(seconds(1));
+            until("the batch", || state.get_many(["a"]).unwrap().batch().as_ms() == batch_ms);
+            assert_eq!(running.progress().committed.as_ms(), batch_ms);
+        }
+        running.stop().unwrap();
+    });
 }

@@ -25,6 +25,8 @@ impl Driver {
             Command::Commit { batch } => Ok(self.commit(batch).into_iter().collect()),
             Command::Freeze { batch } => self.freeze(batch).map(|()| Vec::new()),
             Command::Write { batch, full } => {
+                // The write shows the batch to readers of served state, so its commit has to be in the progress first.
+                self.show();
                 let (incarnation, now) = (self.mailbox.incarnation, self.clock.now());
                 self.state.write(incarnation, batch, full, now).map(|()| Vec::new())
             }

@@ -284,7 +284,7 @@ impl Driver {
         Event::Failed(Failure { batch, attempts, hopeless })
     }
 
-    fn show(&mut self) {
+    pub(super) fn show(&mut self) {
         let missed = self.missed_batches(self.machine.committed);
         self.reporting.show(&self.machine, self.state.memory_bytes(), missed, self.crash_cost(), self.clock.now_ms());
         self.sample();
