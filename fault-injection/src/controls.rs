@@ -27,6 +27,9 @@ const TRANSACTION_TIMEOUT_MS: u64 = 4000;
 /// The first transactions of a process have no output. They contain cursors and positions, and batches from before the
 /// first fetch response.
 const BUSY_SINCE: u64 = 8;
+/// Input for one transaction of a busy process. If commits are slow, up to 17 batches share one, and each takes a record of
+/// both partitions.
+const TRANSACTION_RECORDS: usize = 2 * 17;
 
 /// A rule, with the scenario that detects a program that breaks it.
 #[derive(Clone, Copy)]
@@ -264,10 +267,10 @@ fn inflict(name: &str, lineage: &mut Lineage, world: &mut dyn World, broker: &Ka
 
 /// Delays a commit request, which the client then repeats. It arrives when a later transaction is open, with its output
 /// at the broker but not its cursor. Then the process is killed.
-fn late_commit(lineage: &mut Lineage, world: &mut dyn World, proxy: &Proxy) -> Result<()> {
+fn late_commit(lineage: &mut Lineage, world: &mut Kafka, proxy: &Proxy) -> Result<()> {
     // These commits contain the initial cursors of a sink.
     proxy.keep_back(Request::EndTransaction);
-    let mut process = busy(lineage, world, &format!("output-written=stop@{BUSY_SINCE}"))?;
+    let mut process = busy(lineage, world, 2 * BUSY_SINCE, &format!("output-written=stop@{BUSY_SINCE}"))?;
     process.wait_frozen(chaos::LIMIT)?;
     proxy.deliver()?;
     process.kill()?;
@@ -275,22 +278,20 @@ fn late_commit(lineage: &mut Lineage, world: &mut dyn World, proxy: &Proxy) -> R
     Ok(())
 }
 
-/// Returns a live process with input for each of its next batches. A duplicate commit of an empty batch would not be
+/// Returns a live process with input for its next `transactions`. A duplicate commit of an empty batch would not be
 /// visible.
-fn busy(lineage: &mut Lineage, world: &mut dyn World, failpoints: &str) -> Result<Process> {
+fn busy(lineage: &mut Lineage, world: &mut Kafka, transactions: u64, failpoints: &str) -> Result<Process> {
     lineage.setup_mut().partition_limit_records = Some(1);
-    world.feed()?;
+    world.feed_records(transactions as usize * TRANSACTION_RECORDS)?;
     let mut process = lineage.start(failpoints)?;
     process.wait_ready(chaos::LIMIT)?;
     Ok(process)
 }
 
 /// The broker commits, but its response is lost, and it is unreachable until the process has given up on the commit.
-fn lost_answer(lineage: &mut Lineage, world: &mut dyn World, proxy: &Proxy) -> Result<()> {
-    let before = proxy.passed(Request::EndTransaction);
-    let mut process = busy(lineage, world, "")?;
-    let commits = || Ok(proxy.passed(Request::EndTransaction) >= before + BUSY_SINCE);
-    process.wait_while_alive(chaos::LIMIT, "commits", commits)?;
+fn lost_answer(lineage: &mut Lineage, world: &mut Kafka, proxy: &Proxy) -> Result<()> {
+    let mut process = busy(lineage, world, 4, "")?;
+    world.await_output()?;
     proxy.lose_answer_and_refuse(Request::EndTransaction);
     process.wait_while_alive(chaos::LIMIT, "a commit", || Ok(proxy.has_caught()))?;
     // The duration is the fault.

@@ -121,6 +121,11 @@ impl<'b> Kafka<'b> {
         Ok(())
     }
 
+    /// Blocks until a reader sees any output.
+    pub(crate) fn await_output(&self) -> Result<()> {
+        Ok(self.live()?.wait_for(millpond_chaos::LIMIT, |seen| !seen.is_empty())?)
+    }
+
     fn live(&self) -> Result<&LiveReader> {
         self.live.as_ref().ok_or_else(|| Finding::new("nobody reads"))
     }

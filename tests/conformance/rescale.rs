@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond::event::Watermarks;
@@ -40,11 +41,22 @@ fn mergeable(clicks: DStream<'_, Click>, out: &Collection) {
 /// Also a window by arrival, whose panes have the records of all keys in a partition.
 fn with_window(clicks: DStream<'_, Click>, out: &Collection) {
     mergeable(clicks.clone(), out);
-    let recent = clicks.shuffle("for-window").group_by_key_and_window("recent", minutes(10), milliseconds(200));
+    let recent = clicks.shuffle("for-window").group_by_key_and_window("recent", minutes(10), seconds(1));
     recent.map_values(|times| times.len() as u64).sink("recent-out", out.sink());
 }
 
+/// Stops what a failed test has left running, which would slow down the others.
+#[derive(Default)]
+struct Started(Mutex<Vec<RunningCluster>>);
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        self.0.get_mut().unwrap().iter().for_each(|running| drop(running.stop()));
+    }
+}
+
 struct Application {
+    started: Started,
     id: String,
     storage: ClusterStorage,
     clicks: Clicks,
@@ -59,7 +71,16 @@ impl Application {
         let storage = ClusterStorage { count, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
         let clicks = Clicks::of((0..PARTITIONS).map(|number| format!("clicks-{number}")));
         let (id, place) = (format!("clicks-in-{count}"), TempDir::new().unwrap());
-        Application { id, storage, clicks, out: Collection::new(), pipeline, before: None, place }
+        Application {
+            started: Started::default(),
+            id,
+            storage,
+            clicks,
+            out: Collection::new(),
+            pipeline,
+            before: None,
+            place,
+        }
     }
 
     fn successor(&self, count: u32) -> Self {
@@ -71,7 +92,8 @@ impl Application {
         let builder = StreamingContext::builder(&self.id).directory(self.place.path().join(machine));
         // Each backend reads the checkpoints of the other.
         let backend = if self.storage.count == 4 { StateBackend::default() } else { StateBackend::Memory };
-        let builder = builder.batch_interval(milliseconds(50)).threads(2).partitions(4).state_backend(backend);
+        // A window needs every batch. With shorter ones, six tasks on a busy core fall behind for good.
+        let builder = builder.batch_interval(milliseconds(200)).threads(2).partitions(4).state_backend(backend);
         let builder = builder.cluster(ClusterStorage { only: Some(tasks), ..self.storage.clone() });
         self.before.iter().fold(builder, |builder, (id, storage)| builder.rescale_from(id, storage.clone()))
     }
@@ -87,6 +109,7 @@ impl Application {
 
     fn start(&self, tasks: Range<u32>, machine: &str) -> RunningCluster {
         let running = self.open(tasks.clone(), machine).unwrap().start().unwrap();
+        self.started.0.lock().unwrap().push(running.clone());
         running.await_tasks(tasks.len(), LIMIT).unwrap();
         running
     }

@@ -76,7 +76,8 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     await_shares(&[&one], &[1]);
     let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, "");
     words.write(100);
-    until("the follower", || calls.load(Ordering::Relaxed) == 100);
+    until("the follower", || calls.load(Ordering::Relaxed) >= 100);
+    assert_eq!(calls.load(Ordering::Relaxed), 100, "the follower has started again");
     await_copied(&out, 100);
     assert!(two.tasks().is_empty());
     one.stop().expect("it stops");

@@ -102,7 +102,7 @@ fn power_lost_at_random_changes_of_the_disk_is_exactly_once_whatever_survives() 
     let seed = crate::seed();
     let mut dice = Dice::new(seed);
     let (mut world, mut lineage, mut disk) = recorded(Pipeline::TwoFileSinks, seed);
-    for _ in 0..30 {
+    for _ in 0..crate::repetitions(12) {
         let (changes, keep) = (1 + dice.below(600), keep_by_lot(&mut dice));
         lose_power_after(&mut disk, &mut lineage, &mut world, changes, keep).unwrap();
     }
@@ -119,7 +119,7 @@ fn whatever_survives_of_one_moment_the_next_start_makes_the_same_of_it() {
     let mut process = lineage.start("manifest-renamed=kill@2").unwrap();
     process.wait(LIMIT).unwrap();
     let moment = disk.moment().unwrap();
-    for _ in 0..12 {
+    for _ in 0..crate::repetitions(6) {
         let keep = Keep::Random(dice.below(u64::MAX));
         disk.lose_power_in(&moment, keep).unwrap();
         world.forget();

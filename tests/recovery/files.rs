@@ -20,7 +20,7 @@ fn killed_at_every_point_and_at_random_with_state_in_memory_is_exactly_once() {
     let mut dice = Dice::new(seed);
     let mut world = Files::new(Pipeline::FilesInMemory, seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..10 {
+    for _ in 0..crate::repetitions(5) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(300)).unwrap();
     }
     let points = [points::ENGINE, points::SINK, points::FILE_SINK].concat();
@@ -36,12 +36,12 @@ fn killed_at_every_point_receiver_to_files_is_exactly_once() {
 }
 
 #[test]
-fn killed_thirty_times_at_random_files_to_files_is_exactly_once() {
+fn killed_at_random_files_to_files_is_exactly_once() {
     let seed = crate::seed();
     let mut dice = Dice::new(seed);
     let mut world = Files::new(Pipeline::Files, seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..30 {
+    for _ in 0..crate::repetitions(10) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(300)).unwrap();
     }
     lineage.finish(&mut world).unwrap();

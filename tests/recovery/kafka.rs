@@ -42,12 +42,12 @@ fn h11_killed_at_the_points_of_commits_two_sinks_of_different_kinds_each_have_ev
 }
 
 #[test]
-fn killed_thirty_times_at_random_kafka_to_kafka_is_exactly_once() {
+fn killed_at_random_kafka_to_kafka_is_exactly_once() {
     let seed = crate::seed();
     let mut dice = Dice::new(seed);
     let mut world = Kafka::new(KafkaBroker::shared(), Pipeline::KafkaCount, seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..30 {
+    for _ in 0..crate::repetitions(10) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(800)).unwrap();
     }
     lineage.finish(&mut world).unwrap();

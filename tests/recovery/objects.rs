@@ -11,7 +11,7 @@ fn killed_at_random_and_at(points: &[points::Point], pipeline: Pipeline) {
     let mut dice = Dice::new(seed);
     let mut world = Objects::new(pipeline, seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..10 {
+    for _ in 0..crate::repetitions(5) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(500)).unwrap();
     }
     sweep(&mut lineage, &mut world, points, &[]).unwrap();

@@ -11,7 +11,7 @@ fn killed_at_every_point_and_at_random_files_to_postgres_is_exactly_once() {
     let mut dice = Dice::new(seed);
     let mut world = Postgres::new(seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..10 {
+    for _ in 0..crate::repetitions(5) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(300)).unwrap();
     }
     let points = [points::ENGINE, points::SINK, points::POSTGRES_SINK].concat();

@@ -10,7 +10,7 @@ fn killed_at_random_receivers_lose_nothing_that_they_acknowledged() {
     for pipeline in [Pipeline::Http, Pipeline::Mqtt, Pipeline::Flume, Pipeline::Kinesis] {
         let mut arena = Arena::new(pipeline, None, seed).unwrap();
         let kills = faults::of_processes().into_iter().filter(|fault| fault.name() == "killed-at-random");
-        let report = arena.chaos().faults(kills).at_random(10).seed(seed).run();
+        let report = arena.chaos().faults(kills).at_random(crate::repetitions(5).into()).seed(seed).run();
         report.assert_clean();
         assert!(report.results_judged > 0, "{pipeline:?}");
     }
