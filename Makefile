@@ -43,6 +43,11 @@ test: setup-test test-scripts clippy ## all tests: Rust, SQL and Python, against
 test-long: ## the same tests with more random cases and kills; DEPTH=10 times as many
 	MILLPOND_DEPTH=$(or $(DEPTH),10) $(MAKE) test
 
+# conda-forge's version 14 lacks the ICU collation that one test needs.
+test-postgres-versions: setup-prebuilt+postgres ## the Postgres suites on the oldest and the newest supported server
+	MILLPOND_POSTGRES_VERSION=14 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres -- --skip in_its_collation
+	MILLPOND_POSTGRES_VERSION=18 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres
+
 test-scripts: setup-python
 	PYTHONDONTWRITEBYTECODE=1 timeout 900 scripts/python-tool pytest --quiet -p no:cacheprovider scripts/tests
 
@@ -81,7 +86,7 @@ wheel: setup-prebuilt ## the Python package, into target/wheels
 
 # The programs are there when `make test` has run.
 python: setup-prebuilt+postgres+objects ## the tests of the Python package, installed from a wheel; ARGS go to pytest
-	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --example word_count
+	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --example word_count
 	$(LINT) scripts/test-python $(ARGS)
 
 bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpark; ARGS="--rounds 1 memory"
@@ -169,5 +174,9 @@ book: setup-docs ## the book, into target/book, and its links; ONLINE=1 also che
 package: setup-docs ## release to a local registry, and run the program of the README from it; VERIFY=1 builds each package
 	VERIFY=$(VERIFY) scripts/package
 
-semver: setup-prebuilt ## compare the API with the commit named in RELEASED
-	scripts/semver
+# It reads the libraries that the tests are built with.
+semver: setup-prebuilt ## compare the Rust API with that of the commit in RELEASED, and deny rustdoc's warnings; ARGS=main
+	printf '%s\n' $(or $(ARGS),main sql) | $(BUILD) $(LINT) xargs --max-args=1 --max-procs=2 scripts/semver
+
+fixtures: setup-test ## write what a release stores, for the tests of upgrades; COMMIT=HEAD (default: the one in RELEASED)
+	scripts/fixtures $(or $(COMMIT),$$(cat RELEASED))

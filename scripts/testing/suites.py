@@ -26,7 +26,17 @@ TEST_SERVER = str(TARGET / "debug/test_server")
 CARGO_TEST = ["scripts/cargo", "test", "--locked", "--workspace", "--all-features"]
 BUILD_ONLY = ["--no-run", "--message-format=json-render-diagnostics"]
 # These programs wait for servers, processes and timeouts most of the time. They start in this order, so long ones come first.
-WAITING = ("tests/recovery", "tests/kafka", "tests/cluster", "chaos/", "postgres/", "tests/", "example-service/", "python/")
+WAITING = (
+    "tests/recovery",
+    "tests/kafka",
+    "tests/cluster",
+    "chaos/",
+    "postgres/",
+    "tests/",
+    "upgrade/upgrade_servers",
+    "example-service/",
+    "python/",
+)
 # These sync many files, and do not test the disk.
 IN_MEMORY = ("conformance/", "ml/", "graph/")
 # Packages outside of the workspace, as a user's are.
