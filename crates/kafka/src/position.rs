@@ -85,10 +85,7 @@ impl Position {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Position> {
         let mut reader = Reader::new("a position of a Kafka source", bytes);
-        let version = reader.u8()?;
-        if !(1..=VERSION).contains(&version) {
-            return Err(reader.broken(&format!("version {version}, this program reads versions up to {VERSION}")));
-        }
+        let version = reader.version(VERSION)?;
         let kind = match reader.u8()? {
             0 => Next::Ahead,
             1 => Next::Offset,
@@ -97,6 +94,8 @@ impl Position {
             4 if version > 1 => Next::UnconfirmedEnd,
             5 if version > 1 => Next::Parked,
             6 if version > 1 => Next::Absent,
+            // Version 2 has gained kinds over time.
+            kind if version > 1 => return Err(reader.unknown("kind", kind)),
             kind => return Err(reader.broken(&format!("a position of kind {kind}"))),
         };
         let cluster = reader.u64()?;
@@ -168,5 +167,13 @@ mod tests {
         assert!(a.is_another(b));
         assert!(!a.is_another(a));
         assert!(!a.is_another(TopicId::default()));
+    }
+
+    #[test]
+    fn a_later_version_or_kind_is_called_newer() {
+        for bytes in [[VERSION + 1, 1], [VERSION, 200]] {
+            let Err(error) = Position::decode(&bytes) else { panic!("it was accepted") };
+            assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
+        }
     }
 }

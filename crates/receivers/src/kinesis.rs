@@ -192,8 +192,20 @@ impl From<Error> for Refusal {
     }
 }
 
+/// Refuses a position that is neither a sequence number nor [`END`].
+fn check_position(position: &[u8]) -> Result<()> {
+    if position == END || position.iter().all(u8::is_ascii_digit) {
+        return Ok(());
+    }
+    Err(Error::newer_format("a position of a Kinesis source", "form"))
+}
+
 impl Reader {
     fn run(&mut self) -> Result<()> {
+        if let Err(error) = self.handle.last_positions()?.values().try_for_each(|position| check_position(position)) {
+            self.handle.fail(error);
+            return Ok(());
+        }
         let mut listed = None;
         while !self.handle.is_stopped() {
             if listed.is_none_or(|listed: Instant| listed.elapsed() > LIST_INTERVAL) {
@@ -361,5 +373,16 @@ impl Reader {
             }
         };
         self.call("GetRecords", &json!({"ShardIterator": iterator}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_form_of_position_is_called_newer() {
+        let Err(error) = check_position(b"4711/2") else { panic!("it was accepted") };
+        assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
 }

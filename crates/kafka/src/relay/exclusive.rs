@@ -41,7 +41,7 @@ impl Cursor {
         let mut bytes = Reader::new("the cursor of a receiver", bytes);
         match bytes.u8()? {
             VERSION => Ok(Cursor { writer: bytes.fixed()?, number: bytes.u64()?, positions: bytes.rest().to_vec() }),
-            other => Err(bytes.broken(&format!("version {other}, this program reads version {VERSION}"))),
+            other => Err(bytes.unknown("version", other)),
         }
     }
 }
@@ -170,5 +170,16 @@ impl RelayWriter for ExclusiveWriter {
                 outcome => return outcome,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_version_is_called_newer() {
+        let Err(error) = Cursor::decode(&[VERSION + 1]) else { panic!("it was accepted") };
+        assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
 }

@@ -30,10 +30,7 @@ impl Remembered {
             return Ok(Remembered::default());
         }
         let mut reader = Reader::new("what a Kafka sink remembers", bytes);
-        let version = reader.u8()?;
-        if version != VERSION {
-            return Err(reader.broken(&format!("version {version}, this program reads version {VERSION}")));
-        }
+        reader.version(VERSION)?;
         let remembered = Remembered { cluster_id: reader.text()?, transactional_ids: reader.list(Reader::text)? };
         reader.end()?;
         Ok(remembered)
@@ -109,5 +106,11 @@ mod tests {
         let error = remembered.check("c", "b:1").expect_err("another cluster");
         assert_eq!(error.kind(), ErrorKind::Restore);
         assert!(error.to_string().contains("cluster a"), "{error}");
+    }
+
+    #[test]
+    fn a_later_version_is_called_newer() {
+        let Err(error) = Remembered::decode(&[VERSION + 1]) else { panic!("it was accepted") };
+        assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
 }

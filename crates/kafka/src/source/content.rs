@@ -60,10 +60,7 @@ pub(crate) fn decode_records<'a>(
     mut each: impl FnMut(&StoredRecord<'a>) -> Result<()>,
 ) -> Result<u64> {
     let mut reader = Reader::new("a block of a Kafka source", payload);
-    let version = reader.u8()?;
-    if version != VERSION {
-        return Err(reader.broken(&format!("version {version}, this program reads version {VERSION}")));
-    }
+    reader.version(VERSION)?;
     let count = reader.u32()?;
     for _ in 0..count {
         let offset = reader.u64()? as i64;
@@ -173,5 +170,11 @@ mod tests {
         for length in 0..bytes.len() {
             assert!(decode_records(&bytes[..length], |_| Ok(())).is_err(), "{length} bytes");
         }
+    }
+
+    #[test]
+    fn a_later_version_is_called_newer() {
+        let Err(error) = decode_records(&[VERSION + 1], |_| Ok(())) else { panic!("it was accepted") };
+        assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
 }

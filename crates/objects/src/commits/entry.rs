@@ -66,15 +66,23 @@ impl Entry {
     /// Returns `None` if the entry does not exist.
     pub(super) fn read(log: &ObjectFiles, number: u64) -> Result<Option<Entry>> {
         let path = Entry::path(number);
-        let Some(bytes) = log.read(&path)? else { return Ok(None) };
-        let invalid = || {
-            let name = log.root().join(&path);
-            let what = format!("{} is damaged, or was written by a newer version of Millpond", name.display());
-            Error::new(ErrorKind::Restore, what)
-        };
-        let entry: Entry = serde_json::from_slice(&bytes).map_err(|error| invalid().with_source(error))?;
+        log.read(&path)?.map(|bytes| Entry::decode(&bytes, number, &log.root().join(&path))).transpose()
+    }
+
+    fn decode(bytes: &[u8], number: u64, name: &Path) -> Result<Entry> {
+        /// The only field that a later version is sure to have.
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
+        }
+        let invalid = || Error::new(ErrorKind::Restore, format!("{} is damaged. Restore it", name.display()));
+        let Versioned { version } = serde_json::from_slice(bytes).map_err(|error| invalid().with_source(error))?;
+        if version > VERSION {
+            return Err(Error::newer_format(name.display(), format_args!("version {version}")));
+        }
+        let entry: Entry = serde_json::from_slice(bytes).map_err(|error| invalid().with_source(error))?;
         let is_valid = entry.version == VERSION && entry.number == number && entry.shipment <= entry.parts.len();
-        if is_valid { Ok(Some(entry)) } else { Err(invalid()) }
+        if is_valid { Ok(entry) } else { Err(invalid()) }
     }
 
     pub(super) fn cursor(&self) -> Result<Option<Cursor>> {
@@ -83,5 +91,19 @@ impl Entry {
 
     pub(super) fn waiting_bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_version_with_other_fields_is_newer_and_a_known_one_is_damaged() {
+        for (version, expected) in [(VERSION + 1, "a was written by a newer Millpond"), (VERSION, "a is damaged")] {
+            let json = format!(r#"{{"version": {version}, "parts": 7}}"#);
+            let error = Entry::decode(json.as_bytes(), 0, Path::new("a")).unwrap_err();
+            assert!(error.to_string().starts_with(expected), "{error}");
+        }
     }
 }

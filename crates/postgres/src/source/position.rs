@@ -61,7 +61,7 @@ impl Position {
         let mut bytes = Reader::new("the position of a Postgres source", bytes);
         match bytes.fixed()? {
             [VERSION, _] => codec::decode(bytes.rest()),
-            [other, _] => Err(bytes.broken(&format!("version {other}, this program reads version {VERSION}"))),
+            [other, _] => Err(bytes.unknown("version", other)),
         }
     }
 
@@ -91,5 +91,11 @@ mod tests {
         assert_eq!(position.encode(true).unwrap(), bytes);
         assert_eq!(Position::decode(bytes).unwrap(), position);
         assert!((0..bytes.len()).all(|length| Position::decode(&bytes[..length]).is_err()));
+    }
+
+    #[test]
+    fn a_later_version_is_called_newer() {
+        let Err(error) = Position::decode(&[VERSION + 1, 0]) else { panic!("it was accepted") };
+        assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
 }

@@ -103,13 +103,10 @@ impl Header {
     pub(super) fn split(value: &[u8]) -> Result<(Header, &[u8])> {
         use Kind::*;
         let mut bytes = Reader::new("a change from Postgres", value);
-        let [version, kind] = bytes.fixed()?;
+        bytes.version(VERSION)?;
+        let kind = bytes.u8()?;
         let kinds = [Copied, Insert, Update, Delete, Truncate, SchemaChanged, CopyStarted, CopyFinished];
-        let (VERSION, Some(&kind)) = (version, kinds.get(usize::from(kind))) else {
-            return Err(
-                bytes.broken(&format!("version {version} and kind {kind}, this program reads version {VERSION}"))
-            );
-        };
+        let kind = *kinds.get(usize::from(kind)).ok_or_else(|| bytes.unknown("kind", kind))?;
         Ok((Header { kind, lsn: Lsn(bytes.u64()?), time_ms: bytes.u64()?, generation: bytes.u64()? }, bytes.rest()))
     }
 }
@@ -159,4 +156,17 @@ pub(super) fn complete(row: &[u8], other: &[u8]) -> Result<Vec<u8>> {
         }
     }
     Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_version_or_kind_is_called_newer() {
+        for bytes in [[VERSION + 1, 1], [VERSION, 200]] {
+            let Err(error) = Header::split(&bytes) else { panic!("it was accepted") };
+            assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
+        }
+    }
 }

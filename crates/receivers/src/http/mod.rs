@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use millpond_connector::bytes::Reader;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{BatchTime, Result};
@@ -102,7 +103,14 @@ impl Receiver for HttpReceiver {
     fn on_start(&mut self, handle: ReceiverHandle<OwnedRecord>) {
         let (options, failures) = (self.options.clone(), Arc::clone(&self.failures));
         handle.spawn("http-stream", move |handle| {
-            let Ended { reason, pause } = receive(&options, &failures, handle);
+            let last = match Position::decode(handle.last_position()) {
+                Ok(last) => last,
+                Err(error) => {
+                    handle.fail(error);
+                    return Ok(());
+                }
+            };
+            let Ended { reason, pause } = receive(&options, last, &failures, handle);
             let failed = failures.fetch_add(1, Ordering::Relaxed);
             let own = FIRST_PAUSE.saturating_mul(1 << failed.min(16)).min(LONGEST_PAUSE);
             let pause = pause.map_or(own, |asked| asked.clamp(FIRST_PAUSE, PAUSE_LIMIT));
@@ -127,7 +135,7 @@ impl Ended {
     }
 }
 
-fn receive(options: &HttpSource, failures: &AtomicU32, handle: &ReceiverHandle<OwnedRecord>) -> Ended {
+fn receive(options: &HttpSource, last: Position, failures: &AtomicU32, handle: &ReceiverHandle<OwnedRecord>) -> Ended {
     // The default roots are not compiled in, and using them panics.
     let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier).build();
     let config = Agent::config_builder()
@@ -140,7 +148,6 @@ fn receive(options: &HttpSource, failures: &AtomicU32, handle: &ReceiverHandle<O
     for (name, value) in &options.headers {
         request = request.header(name, value);
     }
-    let last = Position::decode(handle.last_position());
     if let Position::Id(id) = &last {
         request = request.header("last-event-id", id);
     }
@@ -259,12 +266,14 @@ impl Position {
         }
     }
 
-    fn decode(bytes: Option<Vec<u8>>) -> Self {
-        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-        match (text.strip_prefix('i'), text.strip_prefix('t').and_then(|ms| ms.parse().ok())) {
-            (Some(id), _) => Position::Id(id.to_owned()),
-            (_, Some(ms)) => Position::Time(ms),
-            _ => Position::Nothing,
+    fn decode(bytes: Option<Vec<u8>>) -> millpond_connector::Result<Self> {
+        let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else { return Ok(Position::Nothing) };
+        let mut reader = Reader::new("the position of an HTTP source", &bytes);
+        let (kind, text) = (reader.u8()?, String::from_utf8_lossy(&bytes[1..]));
+        match kind {
+            b'i' => Ok(Position::Id(text.into_owned())),
+            b't' => text.parse().map(Position::Time).map_err(|_| reader.broken("its time is not a number")),
+            _ => Err(reader.unknown("kind", kind)),
         }
     }
 }
@@ -277,8 +286,14 @@ mod tests {
     fn a_position_comes_back_as_stored() {
         for position in [Position::Nothing, Position::Id("7-ü".into()), Position::Id(String::new()), Position::Time(7)]
         {
-            assert_eq!(Position::decode(Some(position.encode())), position);
+            assert_eq!(Position::decode(Some(position.encode())).unwrap(), position);
         }
-        assert_eq!(Position::decode(None), Position::Nothing);
+        assert_eq!(Position::decode(None).unwrap(), Position::Nothing);
+    }
+
+    #[test]
+    fn a_later_kind_of_position_is_called_newer() {
+        let Err(error) = Position::decode(Some(b"x7".to_vec())) else { panic!("it was accepted") };
+        assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
 }

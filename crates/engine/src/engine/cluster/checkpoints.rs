@@ -221,8 +221,7 @@ impl Stored {
         }
         let version = reader.u32()?;
         if version != VERSION {
-            let what = format!("it has format version {version}, this program reads version {VERSION}");
-            return Err(reader.broken(&what).context(name));
+            return Err(reader.unknown("version", version).context(name));
         }
         let manifest = Manifest::decode(reader.bytes()?)?;
         let objects: BTreeMap<String, String> =
@@ -318,6 +317,15 @@ mod tests {
             let error = checkpoints.fetch(&stored, &into, &path("scratch"), need).expect_err("one is missing");
             assert!(error.kind() == ErrorKind::Retry && error.to_string().contains("small is missing"), "{error}");
             assert_eq!(into.size("large").expect("known"), Some(manifest.files[1].bytes));
+        }
+    }
+
+    #[test]
+    fn a_later_version_is_newer_unless_its_checksum_is_wrong() {
+        let body = (VERSION + 1).to_le_bytes();
+        for (checksum, expected) in [(crc32fast::hash(&body), "was written by a newer Millpond"), (0, "is damaged")] {
+            let bytes = [body, checksum.to_le_bytes()].concat();
+            assert!(Stored::decode("a", &bytes).is_err_and(|error| error.to_string().contains(expected)), "{expected}");
         }
     }
 }

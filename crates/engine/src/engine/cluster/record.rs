@@ -11,6 +11,8 @@ use millpond_connector::time::BatchTime;
 /// Version 1 had no epoch, committed batch or digest. Only a record with a successor has version 3, so that older programs can run
 /// beside this one.
 const VERSION: u32 = 3;
+/// The version of a record with a successor. It stays when [`VERSION`] rises.
+const SEAL_VERSION: u32 = 3;
 
 /// What a process tells its successors. Each record contains everything but the plans, so the newest one is enough.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +50,7 @@ impl TaskRecord {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::new();
-        out.u32(if self.successor.is_some() { VERSION } else { 2 });
+        out.u32(if self.successor.is_some() { SEAL_VERSION } else { 2 });
         out.fixed(&self.deployment);
         out.fixed(&self.run);
         out.u64(self.epoch);
@@ -66,15 +68,13 @@ impl TaskRecord {
         let mut bytes = Reader::new("a record of the task log", bytes);
         let version = bytes.u32()?;
         if !(1..=VERSION).contains(&version) {
-            return Err(bytes.broken(&format!(
-                "it has format version {version}, this program reads version {VERSION}: was it written by a newer Millpond?"
-            )));
+            return Err(bytes.unknown("version", version));
         }
         let (deployment, run) = (bytes.fixed()?, bytes.fixed()?);
         let (epoch, committed, digest) =
             if version == 1 { (0, 0, 0) } else { (bytes.u64()?, bytes.u64()?, bytes.u64()?) };
         let checkpoints = bytes.list(Reader::text)?;
-        let successor = (version == VERSION).then(|| bytes.text()).transpose()?;
+        let successor = (version == SEAL_VERSION).then(|| bytes.text()).transpose()?;
         let plan = match bytes.rest() {
             [] => None,
             rest => match LogEntry::decode(PLAN, rest)? {
@@ -201,7 +201,7 @@ mod tests {
             assert!(TaskRecord::decode(&whole[..length]).is_err(), "{length} bytes");
         }
         let newer = [[9, 0, 0, 0].as_slice(), &whole[4..]].concat();
-        assert!(TaskRecord::decode(&newer).is_err_and(|error| error.to_string().contains("newer Millpond")));
+        assert!(TaskRecord::decode(&newer).is_err_and(|error| error.to_string().contains("was written by a newer")));
     }
 
     #[test]
@@ -218,5 +218,12 @@ mod tests {
         assert_eq!(history.newest, Some(record(None)));
         history.add(8, &TaskRecord { deployment: [9; 16], ..record(None) }.encode()).expect("a record");
         assert_eq!((history.runs.len(), history.end()), (1, None));
+    }
+
+    #[test]
+    fn a_seal_of_version_3_has_its_successor() {
+        let texts = [1, 0, 0, 0, 1, 0, 0, 0, b'a', 1, 0, 0, 0, b'b'];
+        let bytes = [[3, 0, 0, 0].as_slice(), &[1; 16], &[2; 16], &[0; 24], &texts].concat();
+        assert_eq!(TaskRecord::decode(&bytes).ok(), Some(TaskRecord { successor: Some("b".into()), ..record(None) }));
     }
 }

@@ -30,6 +30,15 @@ enum Sent<V> {
     Report { writer: u32, report: Report },
 }
 
+/// Explains why a [`Sent`] cannot be decoded. It has no version, but an unknown variant comes from a newer program.
+#[cold]
+fn newer_or(error: Error, mut value: &[u8]) -> Error {
+    match codec::take::<u32>(&mut value) {
+        Some(variant @ 2..) => Error::newer_format("a record of a shuffle", format_args!("kind {variant}")),
+        _ => error,
+    }
+}
+
 /// Reports name their writers, so other tasks have no use for them.
 fn route(record: &Shuffled) -> Route {
     match codec::take(&mut record.value.as_slice()) {
@@ -113,7 +122,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
         let origin = Origin::reported(&graph, name, InputKind::Shuffle { tasks });
         let of_reports = origin.source.clone();
         let decode = move |record: &Shuffled| {
-            Ok(match codec::decode(&record.value)? {
+            Ok(match codec::decode(&record.value).map_err(|error| newer_or(error, &record.value))? {
                 Sent::Record { time_ms, value } => Sent::Record { time_ms, value: decode(record, value)? },
                 Sent::Report { writer, report } => Sent::Report { writer, report },
             })
@@ -260,5 +269,18 @@ impl<T, F: Fn(&Shuffled) -> Result<Sent<T>> + Send + Sync> Compute<(u64, T)> for
 
     fn repeatable(&self) -> bool {
         self.parent.op.repeatable()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_variant_is_called_newer() {
+        for (variant, is_newer) in [(0, false), (1, false), (2, true)] {
+            let error = newer_or(codec::decode::<Sent<u64>>(&[variant]).err().expect("it is cut off"), &[variant]);
+            assert_eq!(error.to_string().contains("was written by a newer Millpond"), is_newer, "{error}");
+        }
     }
 }
