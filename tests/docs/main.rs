@@ -150,25 +150,6 @@ fn the_tests_that_documents_name_exist() {
 }
 
 #[test]
-fn the_tests_that_found_bugs_name_exist() {
-    let sources = sources().concat();
-    let mut named = 0;
-    for Document { path, text } in
-        documents().iter().filter(|document| document.path.to_string_lossy().contains("found-bugs/"))
-    {
-        // From `Test:` or `Tests:` to the end of the paragraph.
-        let lists = text.split("\n\n").filter_map(|paragraph| {
-            paragraph.split_once("Test: ").or_else(|| paragraph.split_once("Tests: ")).map(|(_, names)| names)
-        });
-        for name in lists.flat_map(code) {
-            named += 1;
-            assert!(sources.contains(&format!("fn {name}(")), "{}: there is no test `{name}`", path.display());
-        }
-    }
-    assert!(named > 10, "{named} tests are named");
-}
-
-#[test]
 fn the_messages_that_documents_quote_stand_in_the_sources() {
     // Join string literals that continue on the next line.
     let sources: String = sources().join("\n").split("\\\n").map(|part| part.trim_start()).collect();
