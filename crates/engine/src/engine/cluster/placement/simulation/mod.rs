@@ -1,4 +1,4 @@
-//! Simulates processes that place tasks and read partitions, under a virtual clock (docs/simulation.md, "A cluster").
+//! Simulates processes that place tasks and read partitions, under a virtual clock (docs/testing.md, "A cluster").
 //!
 //! - `broker` is what the processes share, and checks what readers see
 //! - `process` is one of them
