@@ -36,15 +36,6 @@ def all_settings():
     return "\n".join(["| setting | of | what it does | default | unit and limits |", "|---" * 5 + "|", *sorted(rows)])
 
 
-def subpages(chapter):
-    """Returns the groups of pages below a chapter, as SUMMARY.md lists them."""
-    lines = []
-    for group in chapters(chapter["sub_items"]):
-        lines.append(f"\n## {group['name']}\n")
-        lines += [f"- [{page['name']}]({Path(page['path']).name})" for page in chapters(group["sub_items"])]
-    return "\n".join(lines)
-
-
 def redirect(link, page):
     """Returns where a link leads in the built book, which contains only docs/, or the Path of a file outside of it."""
     if link.startswith(("#", "http")):
@@ -79,7 +70,6 @@ def process(items):
             page = DOCS / chapter["path"]
             pages.add(page)
             text = re.sub("<!-- all settings -->", lambda _: all_settings(), chapter["content"])
-            text = re.sub("<!-- subpages -->", lambda _: subpages(chapter), text)
             chapter["content"] = re.sub(
                 r"(?ms)^```.*?^```|\[([^\[\]]*)\]\(([^)\s]+)\)",
                 lambda found: rewrite(found[1], found[2], page) if found[2] else found[0],
