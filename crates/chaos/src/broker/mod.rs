@@ -16,12 +16,13 @@ mod transactions;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::admin::TopicReplication;
@@ -442,9 +443,9 @@ impl KafkaBroker {
 }
 
 /// Returns a name with `prefix` that is unique in this process, for topics, groups and transactional ids on a shared
-/// broker.
+/// broker. Each process counts from a random number, so that several can share that broker.
 pub fn unique_name(prefix: &str) -> String {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
+    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0) >> 32));
     format!("{prefix}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
