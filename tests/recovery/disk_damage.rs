@@ -53,8 +53,9 @@ impl Killed {
             drop(process);
             return self.lineage.finish(&mut self.world).map_err(|found| match found.to_string() {
                 // The first process did not need the damaged part. Its background verification has found the damage,
-                // and the next start refuses the file.
-                said if said.contains("is marked bad") => Stopped::WithError(said),
+                // and the next start refuses the file. If both processes end before that, the judge's verification
+                // marks it.
+                said if said.contains("marked bad") => Stopped::WithError(said),
                 said => Stopped::Otherwise(said),
             });
         }
