@@ -11,7 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,17 +26,7 @@ TEST_SERVER = str(TARGET / "debug/test_server")
 CARGO_TEST = ["scripts/cargo", "test", "--locked", "--workspace", "--all-features"]
 BUILD_ONLY = ["--no-run", "--message-format=json-render-diagnostics"]
 # These programs wait for servers, processes and timeouts most of the time. They start in this order, so long ones come first.
-WAITING = (
-    "tests/recovery",
-    "tests/kafka",
-    "tests/cluster",
-    "chaos/",
-    "postgres/",
-    "tests/",
-    "upgrade/upgrade_servers",
-    "example-service/",
-    "python/",
-)
+WAITING = ("tests/recovery", "tests/cluster", "tests/kafka", "chaos/", "tests/", "example-service/")
 # These sync many files, and do not test the disk.
 IN_MEMORY = ("conformance/", "ml/", "graph/")
 # Packages outside of the workspace, as a user's are.
@@ -71,7 +61,8 @@ class Lanes:
 
     def __init__(self, selected: tuple[str, ...]) -> None:
         self.selected = selected or ("",)
-        self.waiting, self.computing, self.building = ThreadPoolExecutor(2), ThreadPoolExecutor(1), ThreadPoolExecutor(2)
+        # More lanes do not help on two cores: these keep both busy.
+        self.waiting, self.computing, self.building = ThreadPoolExecutor(1), ThreadPoolExecutor(1), ThreadPoolExecutor(2)
         self.cancelled = Event()
         self.futures: list[Future[Outcome]] = []
 
@@ -113,14 +104,15 @@ def queue(lanes: Lanes, built: str, memory: str) -> None:
         docs = [Job(f"{name}/doc", [*cargo, "--doc"], ROOT)] if (ROOT / path / "src/lib.rs").exists() else []
         lanes.build(name, [*cargo, *BUILD_ONLY], lambda output: [*programs(output, memory), *docs])
 
-    # First, because later it would wait for Cargo's lock. `--doc` ignores `doctest = false`.
+    # These two come first, and the builds in the same target directory after them: an idle build would hold Cargo's lock for long.
+    lanes.test(Job("python/pytest", ["scripts/test-python"], ROOT))
+    # `--doc` ignores `doctest = false`.
     docs = [*CARGO_TEST, "--exclude=millpond-decoders-state", "--no-fail-fast", "--doc"]
     lanes.test(Job("workspace/doc", docs, ROOT))
+    lanes.building.submit(wait, list(lanes.futures))
     for job in sorted(programs(built, memory), key=lambda job: (rank(job), job.name)):
         lanes.test(job)
     package("crates/sql", f"--target-dir={TARGET}/sql")
-    python = Job("python/pytest", ["scripts/test-python", "--no-build"], ROOT)
-    lanes.build("python", ["scripts/test-python", "--build-only"], lambda _: [python])
     for path in OUTSIDE:
         package(path)
 
