@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::position::Lsn;
 
+/// Raise the version of receiver blocks with it, or an older program could skip the new changes as malformed.
 pub(super) const VERSION: u8 = 1;
 /// More than the log needs for a record besides its key and value.
 const OVERHEAD_BYTES: usize = 16;
