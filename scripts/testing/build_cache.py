@@ -58,7 +58,7 @@ def copy(source: Path, target: Path, packages: set[str]) -> None:
 
 def main(verb: str, target: Path) -> None:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "millpond/builds"
-    packages = third_parties([ROOT / "Cargo.lock", *ROOT.glob("*/*/Cargo.lock")])
+    packages = third_parties([*ROOT.glob("Cargo.lock"), *ROOT.glob("*/*/Cargo.lock")])
     with locked(cache / "lock"):
         for built, saved in ((target / profile, cache / profile) for profile in PROFILES):
             if verb == "save" and built.is_dir():
