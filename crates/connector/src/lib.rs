@@ -25,6 +25,7 @@ pub mod guard;
 pub mod inspect;
 pub mod log;
 mod plan;
+pub mod rules;
 pub mod sink;
 mod size;
 pub mod source;
