@@ -22,8 +22,8 @@ impl<'s> BulkLoad<'s> {
     }
 
     /// Adds a row. Keys must ascend.
-    pub(crate) fn put(&mut self, key: &[u8], stored: &[u8]) -> Result<()> {
-        self.file.put(key, Some(stored))?;
+    pub(crate) fn put(&mut self, key: &[u8], stored: Option<&[u8]>) -> Result<()> {
+        self.file.put(key, stored)?;
         if self.file.file_bytes() >= FILE_BYTES {
             let next = self.shared.database.table_file(self.shared.spill_file(), Layout::Packed);
             self.finished.extend(std::mem::replace(&mut self.file, next).finish()?);

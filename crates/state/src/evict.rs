@@ -12,7 +12,6 @@ use crate::partition::Partition;
 use crate::rows::Rows;
 use crate::shared::{Eviction, Shared};
 use crate::table::{DIRTY, OCCUPIED, REFERENCED, STORED};
-use crate::unsaved::check_sample;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -84,16 +83,15 @@ impl<V: StateValue> Partition<V> {
         // Slots change their numbers.
         self.encode_frozen()?;
         let mut rows = Rows::with_capacity(self.dirty.len());
-        let (version, mut forgotten) = (self.operator.schema.version, Vec::new());
+        let mut forgotten = Vec::new();
         for slot in self.dirty.drain(..) {
             let entry = &mut self.table.entries[slot as usize];
             if entry.flags & OCCUPIED != 0 && entry.flags & DIRTY != 0 {
-                rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), version)?;
+                rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), &self.form)?;
                 entry.flags &= !OCCUPIED;
                 forgotten.push(key_hash(entry.key.as_bytes()));
             }
         }
-        check_sample::<V>(&rows, &self.operator.name)?;
         tracing::debug!(
             operator = self.operator.name,
             partition = self.index,

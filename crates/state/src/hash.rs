@@ -1,7 +1,7 @@
 //! Maps keys to shards and partitions. A key is identified by its encoded bytes (H15): its hash, its shard and its
 //! place in the database depend on them only, never on the type's own `Eq` or `Hash`.
 
-use millpond_connector::codec;
+use millpond_connector::codec::{self, KeyCodec};
 use serde::Serialize;
 
 use crate::error::Result;
@@ -32,6 +32,15 @@ pub fn hash_of<K: Serialize + ?Sized>(key: &K) -> Result<u64> {
     }
 }
 
+/// Like [`hash_of`], for keys of any type.
+///
+/// # Errors
+/// Like [`KeyCodec::encode`].
+#[inline]
+pub fn hash_with<K: Serialize + ?Sized>(codec: &KeyCodec, key: &K) -> Result<u64> {
+    if codec.is_bincode() { hash_of(key) } else { Ok(key_hash(KeyBytes::encode_with(codec, key)?.as_bytes())) }
+}
+
 /// Hashes many keys, faster than [`hash_of`] does one after the other.
 ///
 /// ```
@@ -59,11 +68,24 @@ impl Hashes {
     /// Like `encode`.
     #[inline]
     pub fn of<'k, K: Serialize + ?Sized + 'k>(&mut self, keys: impl IntoIterator<Item = &'k K>) -> Result<&[u64]> {
+        self.with(&KeyCodec::of::<()>(), keys)
+    }
+
+    /// Like [`of`](Self::of), for keys of any type.
+    ///
+    /// # Errors
+    /// Like [`KeyCodec::encode`].
+    #[inline]
+    pub fn with<'k, K: Serialize + ?Sized + 'k>(
+        &mut self,
+        codec: &KeyCodec,
+        keys: impl IntoIterator<Item = &'k K>,
+    ) -> Result<&[u64]> {
         self.hash_waiting();
         self.hashes.clear();
         for key in keys {
             // A processor stalls if it reads at once, as one word, what it has written in parts.
-            codec::encode(key, &mut self.bytes)?;
+            codec.encode(key, &mut self.bytes)?;
             self.ends.push(self.bytes.len());
             if self.bytes.len() >= Self::WAITING_BYTES {
                 self.hash_waiting();

@@ -47,7 +47,7 @@ impl StateStore {
             let mut load = BulkLoad::new(shared);
             for Range { start, end } in shards {
                 from.database.scan(operator, &start.to_be_bytes(), Some(end.to_be_bytes().into()), |key, stored| {
-                    load.put(key, stored)?;
+                    load.put(key, Some(stored))?;
                     keys += 1;
                     Ok::<_, Error>(true)
                 })?;

@@ -1,9 +1,11 @@
 //! Encoded keys as stored in table entries: inline up to 22 bytes, otherwise on the heap.
 
+use std::cell::Cell;
+
 use serde::Serialize;
 
 use crate::error::Result;
-use millpond_connector::codec;
+use millpond_connector::codec::{self, KeyCodec};
 
 /// Longest key that needs no allocation. This makes [`KeyBytes`] 24 bytes large.
 const INLINE_BYTES: usize = 22;
@@ -91,6 +93,52 @@ impl KeyBytes {
             }
         }
         self.set_long(key)
+    }
+
+    /// Like [`encode`](Self::encode), for keys of any type.
+    ///
+    /// ```
+    /// use millpond_connector::codec::KeyCodec;
+    /// use millpond_state::{KeyBlock, KeyBytes, hash};
+    ///
+    /// let (codec, key) = (KeyCodec::of::<serde_json::Value>(), serde_json::json!({ "shop": 7 }));
+    /// let mut bytes = KeyBytes::encode_with(&codec, &serde_json::Value::Null)?;
+    /// bytes.set_with(&codec, &key)?;
+    /// let hash = hash::hash_with(&codec, &key)?;
+    /// assert_eq!(hash::Hashes::default().with(&codec, [&key])?, [hash::key_hash(bytes.as_bytes())]);
+    /// KeyBlock::default().push_with(&codec, hash, &key)?;
+    /// # Ok::<(), millpond_state::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Like [`KeyCodec::encode`].
+    #[inline]
+    pub fn encode_with<K: Serialize + ?Sized>(codec: &KeyCodec, key: &K) -> Result<Self> {
+        let mut encoded = KeyBytes::default();
+        encoded.set_with(codec, key)?;
+        Ok(encoded)
+    }
+
+    /// Like [`set`](Self::set), for keys of any type.
+    ///
+    /// # Errors
+    /// Like [`KeyCodec::encode`].
+    #[inline]
+    pub fn set_with<K: Serialize + ?Sized>(&mut self, codec: &KeyCodec, key: &K) -> Result<()> {
+        if codec.is_bincode() { self.set(key) } else { self.set_from(&|bytes| codec.encode(key, bytes)) }
+    }
+
+    fn set_from(&mut self, encode: &dyn Fn(&mut Vec<u8>) -> millpond_connector::Result<()>) -> Result<()> {
+        thread_local! {
+            static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+        }
+        let mut bytes = SCRATCH.take();
+        encode(&mut bytes)?;
+        self.set_encoded(&bytes);
+        bytes.clear();
+        bytes.shrink_to(4096);
+        SCRATCH.set(bytes);
+        Ok(())
     }
 
     #[inline(never)]

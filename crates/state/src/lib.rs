@@ -65,6 +65,7 @@
 //! ```
 
 mod bulk_load;
+mod check;
 mod checkpoint;
 pub mod conformance;
 mod database;
@@ -111,19 +112,21 @@ pub use error::{Error, ErrorKind, Result};
 pub use freeze::Frozen;
 pub use index::KeyIndex;
 pub use key::KeyBytes;
+#[doc(inline)]
+pub use millpond_connector::codec::{Body, Fields, Leaf, Structure, Type};
 pub use operator::{Operator, PartitionGuard};
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
 pub use prefetch::prefetch_key;
 pub use reader::StateReader;
-pub use recorded::{Body, Fields, Leaf, Row, StoredValue, Structure, Type};
+pub use recorded::{Row, StoredValue};
 pub use schema::Schema;
 pub use slot::{KeyBlock, Slot};
 pub use snapshot::{
     LocalSnapshotStore, Manifest, MemorySnapshotStore, Newest, OperatorRecord, Rejected, Snapshot, SnapshotFile,
     SnapshotStore, Verified, collect_garbage,
 };
-pub use spec::OperatorSpec;
+pub use spec::{Migrate, OperatorSpec};
 pub use store::{OperatorStatistics, ParallelFor, StateStore, on_this_thread};
 pub use visit::Visit;
 
@@ -136,7 +139,7 @@ use serde::de::DeserializeOwned;
 /// assert_eq!(millpond_state::structure_text::<(String, u64)>(), "(String, u64)");
 /// ```
 pub fn structure_text<T: DeserializeOwned>() -> String {
-    schema::shape_of::<T>().text
+    millpond_connector::codec::Shape::of::<T>().text().to_owned()
 }
 
 /// A type that can be stored as state: any type that serde can serialize and deserialize, and that can be cloned.

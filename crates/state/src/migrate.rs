@@ -2,42 +2,116 @@
 //! sorted table files, and becomes durable with the next checkpoint. After a crash before that, the migration starts
 //! again from the old snapshot.
 
-use crate::StateValue;
-use crate::bulk_load::BulkLoad;
-use crate::error::{Error, Result};
-use crate::rows::{encode_stored, split_stored};
-use crate::shared::Shared;
 use millpond_connector::codec;
 
-pub(crate) fn migrate<V: StateValue>(
-    shared: &Shared,
-    operator: &str,
-    from: u32,
-    to: u32,
-    convert: &dyn Fn(&[u8]) -> Result<V>,
-) -> Result<()> {
-    let mut load = BulkLoad::new(shared);
-    let mut migrated = Vec::new();
-    let mut rows = 0_u64;
-    shared.database.scan(operator, &[], None, |key, stored| -> Result<bool> {
-        let (version, payload) = split_stored(stored)?;
-        if version != from {
-            return Err(Error::corrupt(format!(
-                "operator `{operator}`: a stored value has schema version {version} instead of {from}"
-            )));
+use crate::StateValue;
+use crate::bulk_load::BulkLoad;
+use crate::error::{Error, ErrorKind, Result};
+use crate::rows::{SHARD_BYTES, StoredForm, payload_of};
+use crate::schema::Schema;
+use crate::shared::OperatorShared;
+use crate::spec::{Migrate, Rescue};
+
+/// Number of values that a start decodes if their type can change without a change of its text.
+const CHECKED_AT_START: usize = 1000;
+
+/// What must be done with every stored value.
+pub(crate) struct Rewrite<V> {
+    pub(crate) convert: Migrate<V>,
+    /// The type is the same, so a value that cannot be read may stay until it is needed.
+    pub(crate) is_same_type: bool,
+}
+
+/// Converts all values, and returns the number of keys that `rescue` has removed.
+pub(crate) fn rewrite<V: StateValue>(
+    operator: &OperatorShared,
+    old: &Schema,
+    work: &Rewrite<V>,
+    rescue: Option<&Rescue<V>>,
+) -> Result<u64> {
+    let form = StoredForm::<V>::new(operator.schema.version);
+    rewrite_rows(operator, old, work.is_same_type, &mut |key, payload, out| {
+        let (value, is_rescued) = match ((work.convert)(payload), rescue) {
+            (Ok(value), _) => (Some(value), false),
+            (Err(_), Some(rescue)) => (rescue(key, payload)?, true),
+            (Err(error), None) => return Ok(Read::No(error)),
+        };
+        if let Some(value) = value {
+            form.codec.check(&value)?;
+            form.encode(&value, out)?;
         }
-        let value = convert(payload).map_err(|error| error.context(format_args!("operator `{operator}`")))?;
-        migrated.clear();
-        encode_stored(&value, to, &mut migrated)?;
-        if rows == 0 {
-            codec::check_bytes_round_trip::<V>(split_stored(&migrated)?.1)
-                .map_err(|error| error.context(format_args!("operator `{operator}`")))?;
+        Ok(Read::Yes { is_rescued })
+    })
+}
+
+enum Read {
+    Yes { is_rescued: bool },
+    No(Error),
+}
+
+/// Takes a key and a payload, and appends the new stored value, or nothing to remove the key.
+type RewriteRow<'f> = &'f mut dyn FnMut(&[u8], &[u8], &mut Vec<u8>) -> Result<Read>;
+
+fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, each: RewriteRow<'_>) -> Result<u64> {
+    let (mut load, mut new) = (BulkLoad::new(&operator.shared), Vec::new());
+    let (mut rows, mut rescued, mut removed, mut unreadable) = (0_u64, 0_u64, 0, 0_u64);
+    operator.shared.database.scan(&operator.name, &[], None, |full, stored| -> Result<bool> {
+        let key = full.get(SHARD_BYTES..).unwrap_or_default();
+        new.clear();
+        let read = payload_of(stored, old.version).and_then(|payload| each(key, payload, &mut new));
+        match read.map_err(|error| error.context(operator.name_with(key)))? {
+            Read::No(_) if is_same_type => unreadable += 1,
+            Read::No(error) => {
+                let (was, is, why) = (&old.shape, &operator.schema.shape, operator.unreadable(key, error));
+                let message = format!(
+                    "operator `{}` stores {was} in this checkpoint, the code now wants {is}. For {why}",
+                    operator.name
+                );
+                return Err(Error::new(ErrorKind::Mismatch, message));
+            }
+            Read::Yes { .. } if new == stored => {}
+            Read::Yes { is_rescued } => {
+                load.put(full, Some(&new[..]).filter(|new| !new.is_empty()))?;
+                rows += 1;
+                rescued += u64::from(is_rescued);
+                removed += u64::from(new.is_empty());
+            }
         }
-        load.put(key, &migrated)?;
-        rows += 1;
         Ok(true)
     })?;
-    load.ingest(operator)?;
+    load.ingest(&operator.name)?;
+    let (from, to, operator) = (old.version, operator.schema.version, &operator.name);
     tracing::info!(operator, from, to, rows, "migrated stored values");
-    Ok(())
+    if rescued > 0 {
+        tracing::warn!(operator, rescued, removed, "on_unreadable has replaced or removed stored values");
+    }
+    if unreadable > 0 {
+        tracing::warn!(
+            operator,
+            unreadable,
+            "stored values cannot be read, and their keys will stop the pipeline: replace them with on_unreadable"
+        );
+    }
+    Ok(removed)
+}
+
+/// Decodes the first values, so that most changes inside a tagged enum refuse the start. Each of the others is checked when
+/// it is loaded.
+pub(crate) fn check_some<V: StateValue>(operator: &OperatorShared) -> Result<()> {
+    let form = StoredForm::<V>::new(operator.schema.version);
+    check_rows(operator, &|stored| form.decode(stored).map(drop))
+}
+
+fn check_rows(operator: &OperatorShared, decode: &dyn Fn(&[u8]) -> Result<()>) -> Result<()> {
+    let (mut rows, mut bytes) = (0, 0);
+    operator.shared.database.scan(&operator.name, &[], None, |full, stored| {
+        if stored.first() == Some(&codec::CODEC_CBOR)
+            && let Err(error) = decode(stored)
+        {
+            let why = operator.unreadable(full.get(SHARD_BYTES..).unwrap_or_default(), error);
+            return Err(Error::new(ErrorKind::Mismatch, why.to_string()));
+        }
+        (rows, bytes) = (rows + 1, bytes + stored.len());
+        Ok(rows < CHECKED_AT_START && bytes < 1 << 20)
+    })
 }

@@ -5,14 +5,12 @@ use crate::error::Result;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
-use crate::schema::Schema;
-use crate::shared::{OperatorShared, PoisonOnPanic, Shared};
+use crate::shared::{OperatorShared, PoisonOnPanic};
 use crate::slot::Slot;
-use crate::spec::OperatorSpec;
 use crate::view::View;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
@@ -225,26 +223,15 @@ pub(crate) struct OperatorCore<V> {
 
 impl<V: StateValue> OperatorCore<V> {
     /// Creates the state of an operator that has `keys` keys in the database after `batch`.
-    pub(crate) fn new(
-        shared: &Arc<Shared>,
-        spec: &OperatorSpec<V>,
-        schema: Schema,
-        flat: bool,
-        (batch, keys): (u64, u64),
-    ) -> Self {
-        let operator = Arc::new(OperatorShared {
-            shared: shared.clone(),
-            name: spec.name.clone(),
-            schema,
-            flat,
-            keys: AtomicI64::new(keys as i64),
-        });
+    pub(crate) fn new(operator: OperatorShared, is_served: bool, batch: u64) -> Self {
+        let (shared, keys) = (operator.shared.clone(), operator.keys.load(Ordering::Relaxed));
+        let operator = Arc::new(operator);
         let partitions = (0..shared.options.partitions)
-            .map(|index| Arc::new(Mutex::new(Partition::new(operator.clone(), index, keys == 0, spec.is_served))))
+            .map(|index| Arc::new(Mutex::new(Partition::new(operator.clone(), index, keys == 0, is_served))))
             .collect();
-        if spec.is_served {
+        if is_served {
             shared.served.fetch_add(1, Ordering::Relaxed);
         }
-        OperatorCore { shared: operator, partitions, view: spec.is_served.then(|| View::new(batch)) }
+        OperatorCore { shared: operator, partitions, view: is_served.then(|| View::new(batch)) }
     }
 }

@@ -13,7 +13,7 @@ use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
 use crate::prefetch::AHEAD;
-use crate::rows::{Rows, split_stored};
+use crate::rows::{Rows, StoredForm};
 use crate::shared::OperatorShared;
 use crate::slot::{KeyBlock, Slot};
 use crate::sort::sorted;
@@ -42,6 +42,7 @@ enum Before<V> {
 /// One partition of an operator's keyed state, returned by [`Operator::partition`](crate::Operator::partition).
 pub struct Partition<V> {
     pub(crate) operator: Arc<OperatorShared>,
+    pub(crate) form: StoredForm<V>,
     pub(crate) index: usize,
     pub(crate) table: Table<V>,
     /// The keys of the partition that the table lacks.
@@ -83,6 +84,7 @@ pub struct Partition<V> {
 impl<V: StateValue> Partition<V> {
     pub(crate) fn new(operator: Arc<OperatorShared>, index: usize, is_empty: bool, is_served: bool) -> Self {
         Partition {
+            form: StoredForm::new(operator.schema.version),
             operator,
             index,
             table: Table::new(),
@@ -178,7 +180,7 @@ impl<V: StateValue> Partition<V> {
         let mut wanted = Rows::with_capacity(self.misses.len());
         for &slot in &self.misses {
             let entry = &table.entries[slot as usize];
-            wanted.push(entry.shard, entry.key.as_bytes(), None::<&V>, 0)?;
+            wanted.push(entry.shard, entry.key.as_bytes(), None, &self.form)?;
         }
         self.task_reads += wanted.len();
         let (keys, slots): (Vec<&[u8]>, Vec<u32>) = sorted(wanted.len(), |miss| wanted.key_of(miss))
@@ -190,8 +192,8 @@ impl<V: StateValue> Partition<V> {
             operator.shared.database.get_sorted(&operator.name, operator.layout(), &keys, |position, stored| {
                 let entry = &mut table.entries[slots[position] as usize];
                 if let Some(stored) = stored {
-                    let value: V = decode_stored(stored, operator.schema.version)
-                        .map_err(|error| error.context(format_args!("operator `{}`", operator.name)))?;
+                    let value =
+                        self.form.decode(stored).map_err(|error| operator.unreadable(entry.key.as_bytes(), error))?;
                     if !operator.flat {
                         entry.heap_bytes = heap_estimate(&value);
                         table.value_heap_bytes += entry.heap_bytes as usize;
@@ -296,11 +298,13 @@ impl<V: StateValue> Partition<V> {
     /// this partition's share to a sorted file outside the database.
     ///
     /// # Errors
+    /// [`Codec`](crate::ErrorKind::Codec) if a changed value would not come back as it is; the task is then still open.
     /// A failed write of that file, after which the store is unusable. [`Poisoned`](crate::ErrorKind::Poisoned) if the
     /// store was unusable before.
     pub fn commit_task(&mut self) -> Result<()> {
         self.operator.shared.check_poison()?;
-        let mut keys = -self.task_removed;
+        self.check_changes(self.undo.iter().map(|change| change.slot))?;
+        let (mut keys, mut fits) = (-self.task_removed, Ok(()));
         self.task_changes = self.undo.len();
         let new_keys = self.fresh.len().saturating_sub(self.task_reads);
         self.operator.shared.count_keys(self.task_changes, self.task_reads, new_keys);
@@ -319,6 +323,9 @@ impl<V: StateValue> Partition<V> {
                         self.table.value_heap_bytes += bytes as usize;
                         self.table.value_heap_bytes -= entry.heap_bytes as usize;
                         entry.heap_bytes = bytes;
+                        if bytes as usize > codec::VALUE_LIMIT_BYTES / 8 && fits.is_ok() {
+                            fits = self.form.encode(value, &mut Vec::new());
+                        }
                     }
                 }
                 None => {
@@ -344,6 +351,9 @@ impl<V: StateValue> Partition<V> {
             self.note_spill();
         }
         self.end_task();
+        self.operator
+            .shared
+            .guard(fits.map_err(|error| error.context(format!("operator `{}`", self.operator.name))))?;
         if self.operator.shared.is_over() {
             self.free_memory()?;
         }
@@ -361,8 +371,6 @@ impl<V: StateValue> Partition<V> {
                     match codec::decode(bytes) {
                         Ok(value) => Some(value),
                         Err(error) => {
-                            // The type does not survive a round trip through its encoding, which also fails the freeze
-                            // (H16).
                             self.operator.shared.poison(&error.to_string());
                             None
                         }
@@ -482,15 +490,4 @@ pub(crate) fn full_key(shard: u16, key: &[u8]) -> Vec<u8> {
     full.extend_from_slice(&shard.to_be_bytes());
     full.extend_from_slice(key);
     full
-}
-
-/// Decodes a stored value, which must have the current schema version.
-pub(crate) fn decode_stored<V: StateValue>(stored: &[u8], schema_version: u32) -> Result<V> {
-    let (version, payload) = split_stored(stored)?;
-    if version != schema_version {
-        return Err(Error::corrupt(format!(
-            "a stored value has schema version {version}, all should have {schema_version}"
-        )));
-    }
-    Ok(codec::decode(payload)?)
 }

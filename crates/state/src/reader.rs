@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use crate::StateValue;
 use crate::database::{Database, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
 use crate::hash;
 use crate::options::{StateBackend, StoreOptions};
-use crate::partition::{decode_stored, full_key};
-use crate::recorded::{StoredValue, Structure};
-use crate::rows::{SHARD_BYTES, split_stored};
-use crate::schema::{TRACER, describe, shape_of};
+use crate::partition::full_key;
+use crate::recorded::StoredValue;
+use crate::rows::{SHARD_BYTES, StoredForm, split_stored};
+use crate::schema::describe;
 use crate::snapshot::{OperatorRecord, Snapshot};
+use crate::{StateValue, Structure};
 
 /// The state in a snapshot, open for reading.
 ///
@@ -104,8 +104,9 @@ impl StateReader {
         mut each: impl FnMut(&[u8], V) -> Result<bool, E>,
     ) -> Result<(), E> {
         let record = self.record(operator)?;
-        let wanted = shape_of::<V>().text;
-        if !record.schema.is_of(&wanted, describe::<V>) {
+        let form = StoredForm::<V>::new(record.schema.version);
+        let wanted = form.codec.shape().text();
+        if !record.schema.is_of(wanted, describe::<V>) {
             return Err(Error::new(
                 ErrorKind::Mismatch,
                 format!(
@@ -115,9 +116,7 @@ impl StateReader {
             )
             .into());
         }
-        self.database.scan(operator, &[], None, |key, stored| {
-            each(&key[SHARD_BYTES..], decode_stored(stored, record.schema.version)?)
-        })
+        self.database.scan(operator, &[], None, |key, stored| each(&key[SHARD_BYTES..], form.decode(stored)?))
     }
 
     /// Passes a key of an operator with its value to `found`, if it has one. `key` is encoded. Returns whether it has.
@@ -186,8 +185,7 @@ impl StateReader {
 
 /// Returns the recorded structures of an operator's keys and values, as far as they are known.
 fn structures(record: &OperatorRecord) -> (Option<Structure>, Option<Structure>) {
-    let keys = record.key_shape.as_deref().and_then(Structure::parse);
-    // The first tracer missed parts of many types.
-    let values = (record.schema.tracer == TRACER).then(|| Structure::parse(&record.schema.shape)).flatten();
-    (keys, values)
+    // A key can be in bincode although aliases have shifted the names in its text.
+    let keys = record.key_shape.as_deref().filter(|text| !text.contains("(..)")).and_then(Structure::parse_partly);
+    (keys, record.schema.structure())
 }

@@ -1,11 +1,11 @@
 //! Encoded changes for the database: rows with a full key and a stored value or a removal. Format
 //! (docs/formats-state.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
 
+use crate::StateValue;
 use crate::error::{Error, Result};
 use crate::prefetch::{AHEAD, prefetch};
 use crate::sort::sorted;
-use millpond_connector::codec::{self, CODEC_BINCODE_2};
-use serde::Serialize;
+use millpond_connector::codec::{self, CODEC_BINCODE_2, CODEC_CBOR, Codec};
 
 /// Length of the shard prefix of each key.
 pub(crate) const SHARD_BYTES: usize = 2;
@@ -33,17 +33,17 @@ impl Rows {
     }
 
     /// Adds a row. `None` removes the key.
-    pub(crate) fn push<V: Serialize>(
+    pub(crate) fn push<V: StateValue>(
         &mut self,
         shard: u16,
         key: &[u8],
         value: Option<&V>,
-        schema_version: u32,
+        form: &StoredForm<V>,
     ) -> Result<()> {
         let mut row = self.push_key(shard, key)?;
         if let Some(value) = value {
             let start = self.bytes.len();
-            encode_stored(value, schema_version, &mut self.bytes)?;
+            form.encode(value, &mut self.bytes)?;
             row.value_bytes = (self.bytes.len() - start) as u32;
         }
         self.rows.push(row);
@@ -55,6 +55,7 @@ impl Rows {
         let mut row = self.push_key(shard, key)?;
         let start = self.bytes.len();
         push_header(schema_version, &mut self.bytes);
+        self.bytes[start] = codec_of(payload);
         self.bytes.extend_from_slice(payload);
         row.value_bytes = (self.bytes.len() - start) as u32;
         self.rows.push(row);
@@ -97,11 +98,6 @@ impl Rows {
         self.bytes.capacity() + self.rows.capacity() * size_of::<Row>()
     }
 
-    /// Returns the first stored value, as a sample for the round-trip check.
-    pub(crate) fn first_value(&self) -> Option<&[u8]> {
-        (0..self.rows.len()).find_map(|row| self.value(&self.rows[row]))
-    }
-
     /// Sorts the rows by key. Keys must be unique.
     pub(crate) fn sort(&mut self) {
         let order = sorted(self.rows.len(), |row| self.key_of(row));
@@ -138,10 +134,47 @@ impl Rows {
     }
 }
 
-/// Appends the stored form of a value.
-pub(crate) fn encode_stored<V: Serialize>(value: &V, schema_version: u32, out: &mut Vec<u8>) -> Result<()> {
-    push_header(schema_version, out);
-    Ok(codec::encode(value, out)?)
+/// How the values of an operator are stored.
+pub(crate) struct StoredForm<V> {
+    pub(crate) codec: Codec<V>,
+    schema_version: u32,
+}
+
+impl<V: StateValue> StoredForm<V> {
+    pub(crate) fn new(schema_version: u32) -> Self {
+        StoredForm { codec: Codec::new(), schema_version }
+    }
+
+    /// Appends the stored form of a value.
+    #[inline]
+    pub(crate) fn encode(&self, value: &V, out: &mut Vec<u8>) -> Result<()> {
+        let start = out.len();
+        push_header(self.schema_version, out);
+        let payload = out.len();
+        self.codec.encode(value, out)?;
+        out[start] = codec_of(&out[payload..]);
+        Ok(())
+    }
+
+    /// Decodes a stored value, which must have the current schema version.
+    pub(crate) fn decode(&self, stored: &[u8]) -> Result<V> {
+        Ok(self.codec.decode(payload_of(stored, self.schema_version)?)?)
+    }
+}
+
+#[inline]
+fn codec_of(payload: &[u8]) -> u8 {
+    if codec::is_named(payload) { CODEC_CBOR } else { CODEC_BINCODE_2 }
+}
+
+/// Returns the payload of a stored value, which must have this schema version.
+pub(crate) fn payload_of(stored: &[u8], schema_version: u32) -> Result<&[u8]> {
+    match split_stored(stored)? {
+        (version, payload) if version == schema_version => Ok(payload),
+        (version, _) => Err(Error::corrupt(format!(
+            "a stored value has schema version {version}, all should have {schema_version}"
+        ))),
+    }
 }
 
 #[inline]
@@ -159,7 +192,7 @@ fn push_header(schema_version: u32, out: &mut Vec<u8>) {
 pub(crate) fn split_stored(stored: &[u8]) -> Result<(u32, &[u8])> {
     let cut = || Error::corrupt("a stored value ends inside its header");
     let (&codec, mut rest) = stored.split_first().ok_or_else(cut)?;
-    if codec != CODEC_BINCODE_2 {
+    if ![CODEC_BINCODE_2, CODEC_CBOR].contains(&codec) {
         return Err(Error::new(
             crate::ErrorKind::Mismatch,
             format!("a stored value was written with codec {codec}, which this program does not know: use a newer one"),
@@ -185,12 +218,12 @@ mod tests {
     fn stored_values_come_apart() {
         for version in [0, 1, 127, 128, 300, u32::MAX] {
             let mut stored = Vec::new();
-            encode_stored(&7_u8, version, &mut stored).unwrap();
+            StoredForm::new(version).encode(&7_u8, &mut stored).unwrap();
             assert_eq!(split_stored(&stored).unwrap(), (version, &[7_u8][..]));
         }
         assert!(split_stored(&[]).is_err());
         assert!(split_stored(&[1]).is_err());
-        assert!(split_stored(&[2, 1, 0]).unwrap_err().to_string().contains("codec 2"));
+        assert!(split_stored(&[3, 1, 0]).unwrap_err().to_string().contains("codec 3"));
         assert!(split_stored(&[1, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 1]).is_err());
     }
 
@@ -201,7 +234,7 @@ mod tests {
             [b"b", b"a", b"", b"same-first-sixteen-bytes-2", b"same-first-sixteen-bytes-1", b"same-first-sixt"];
         for shard in [256_u16, 1] {
             for key in keys {
-                rows.push(shard, key, (key != b"a").then_some(&shard), 1).unwrap();
+                rows.push(shard, key, (key != b"a").then_some(&shard), &StoredForm::new(1)).unwrap();
             }
         }
         rows.sort();

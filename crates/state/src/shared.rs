@@ -220,6 +220,9 @@ pub(crate) struct OperatorShared {
     pub(crate) shared: std::sync::Arc<Shared>,
     pub(crate) name: String,
     pub(crate) schema: crate::schema::Schema,
+    pub(crate) key_codec: millpond_connector::codec::KeyCodec,
+    /// Whether messages may show its keys, and know their type.
+    pub(crate) shows_keys: bool,
     /// Whether values own no heap memory.
     pub(crate) flat: bool,
     /// Exact number of keys with a value, after the last finished task.
@@ -227,6 +230,30 @@ pub(crate) struct OperatorShared {
 }
 
 impl OperatorShared {
+    /// Names the operator and a key, for messages.
+    pub(crate) fn name_with(&self, key: &[u8]) -> String {
+        let key = crate::StoredValue::new(Some(self.key_codec.shape().structure()), key);
+        match serde_json::to_string(&key).ok().filter(|_| self.shows_keys) {
+            Some(key) => format!("operator `{}`, key {key:.200}", self.name),
+            None => format!("operator `{}`", self.name),
+        }
+    }
+
+    /// Explains why the stored value of a key was not decoded.
+    #[cold]
+    pub(crate) fn unreadable(&self, key: &[u8], error: Error) -> Error {
+        if error.kind() != crate::ErrorKind::Codec {
+            return error.context(self.name_with(key));
+        }
+        let message = format!(
+            "{}: {error}. If the type has changed, give its new fields a default, or give the operator \
+             `.schema({}, migrate)`. If the value was never readable, replace it with `.on_unreadable(..)`",
+            self.name_with(key),
+            self.schema.version + 1
+        );
+        Error::new(error.kind(), message)
+    }
+
     /// Makes the store unusable because of this operator.
     pub(crate) fn poison(&self, error: &Error) {
         self.shared.poison(&format!("operator `{}`: {error}", self.name));

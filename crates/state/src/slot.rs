@@ -1,5 +1,7 @@
 //! Slots of keys in a partition, and blocks of keys that are looked up together.
 
+use millpond_connector::codec::KeyCodec;
+
 use crate::error::Result;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
@@ -113,6 +115,17 @@ impl KeyBlock {
     pub fn push<K: serde::Serialize + ?Sized>(&mut self, hash: u64, key: &K) -> Result<()> {
         // Encoded in place: copying a key right after writing it byte by byte would stall on those writes.
         self.next(hash).set(key)?;
+        self.len += 1;
+        Ok(())
+    }
+
+    /// Like [`push`](Self::push), for keys of any type.
+    ///
+    /// # Errors
+    /// Like [`KeyCodec::encode`].
+    #[inline]
+    pub fn push_with<K: serde::Serialize + ?Sized>(&mut self, codec: &KeyCodec, hash: u64, key: &K) -> Result<()> {
+        self.next(hash).set_with(codec, key)?;
         self.len += 1;
         Ok(())
     }

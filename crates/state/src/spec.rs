@@ -1,16 +1,25 @@
 //! What a program says about an operator's state, and whether stored state fits it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use millpond_connector::codec::{Codec, Conversion, KeyCodec};
 use serde::de::DeserializeOwned;
 
 use crate::StateValue;
 use crate::error::{Error, ErrorKind, Result};
-use crate::schema::{Describe, Schema, TRACER, describe};
+use crate::migrate::Rewrite;
+use crate::schema::{Describe, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};
 use crate::snapshot::OperatorRecord;
 
 /// Converts the stored bytes of an older version into a value of the current type.
-type Migrate<V> = Box<dyn Fn(&[u8]) -> Result<V> + Send + Sync>;
+pub type Migrate<V> = Box<dyn Fn(&[u8]) -> Result<V> + Send + Sync>;
+
+/// Like [`Migrate`], given how the bytes become the type that it takes.
+type MigrateFrom<V> = Arc<dyn Fn(&Conversion, &[u8]) -> Result<V> + Send + Sync>;
+
+/// Takes an encoded key and its unreadable value.
+pub(crate) type Rescue<V> = Box<dyn Fn(&[u8], &[u8]) -> Result<Option<V>> + Send + Sync>;
 
 /// Describes an operator's state: its name, its kind, the schema version of its values, and migrations from older
 /// versions.
@@ -26,6 +35,12 @@ type Migrate<V> = Box<dyn Fn(&[u8]) -> Result<V> + Send + Sync>;
 ///     .schema(3, |old: u64| old as i64)
 ///     .migrate_from(1, |old: u32| i64::from(old))
 ///     .migrate_from_kind("map_with_state", 1, |old: u32| i64::from(old));
+///
+/// let rescued = OperatorSpec::<u64>::new("counts", "update_state_by_key")
+///     .key_codec(millpond_connector::codec::KeyCodec::of::<String>())
+///     .exact_decimals(false)
+///     .version(2, Some(Box::new(|bytes| Ok(bytes.len() as u64))))
+///     .on_unreadable(|_key, _bytes| Ok(Some(0)));
 /// ```
 pub struct OperatorSpec<V> {
     pub(crate) name: String,
@@ -42,7 +57,12 @@ pub struct OperatorSpec<V> {
     /// By stored kind and version: the type that a migration reads, and its position in `conversions`. A map of the
     /// functions themselves would be compiled for each type of state.
     migrations: BTreeMap<(String, u32), (Describe, usize)>,
-    conversions: Vec<Migrate<V>>,
+    conversions: Vec<MigrateFrom<V>>,
+    /// A migration that the caller has chosen for what is stored.
+    chosen: Option<Migrate<V>>,
+    pub(crate) rescue: Option<Rescue<V>>,
+    pub(crate) key_codec: Option<KeyCodec>,
+    pub(crate) has_exact_decimals: bool,
 }
 
 impl<V: StateValue> OperatorSpec<V> {
@@ -58,6 +78,10 @@ impl<V: StateValue> OperatorSpec<V> {
             declared_type: None,
             migrations: BTreeMap::new(),
             conversions: Vec::new(),
+            chosen: None,
+            rescue: None,
+            key_codec: None,
+            has_exact_decimals: false,
         }
     }
 
@@ -90,6 +114,36 @@ impl<V: StateValue> OperatorSpec<V> {
         self
     }
 
+    /// Names the codec of the keys. New keys are checked with it, and messages show keys.
+    #[must_use]
+    pub fn key_codec(mut self, codec: KeyCodec) -> Self {
+        self.key_codec = Some(codec);
+        self
+    }
+
+    /// Notes in every checkpoint that [decimals in keys keep their trailing zeros](OperatorRecord::has_exact_decimals).
+    #[must_use]
+    pub fn exact_decimals(mut self, are_exact: bool) -> Self {
+        self.has_exact_decimals = are_exact;
+        self
+    }
+
+    /// Sets the schema version, for callers that look at the stored operator themselves. If `migrate` is given, it converts all
+    /// stored values, whatever their type.
+    #[must_use]
+    pub fn version(mut self, version: u32, migrate: Option<Migrate<V>>) -> Self {
+        (self.version, self.chosen) = (version, migrate);
+        self
+    }
+
+    /// Reads all values when the operator is opened. `rescue` gets the encoded key and the bytes of each one that cannot be
+    /// decoded, and returns another value, or `None` to remove the key.
+    #[must_use]
+    pub fn on_unreadable(mut self, rescue: impl Fn(&[u8], &[u8]) -> Result<Option<V>> + Send + Sync + 'static) -> Self {
+        self.rescue = Some(Box::new(rescue));
+        self
+    }
+
     /// Sets the schema version, and how to convert a value of the previous version. All values are migrated once, when
     /// the operator is opened from a snapshot with an older version.
     #[must_use]
@@ -118,15 +172,16 @@ impl<V: StateValue> OperatorSpec<V> {
         version: u32,
         migrate: impl Fn(Old) -> V + Send + Sync + 'static,
     ) -> Self {
-        let migrate: Migrate<V> =
-            Box::new(move |payload| Ok(migrate(millpond_connector::codec::decode::<Old>(payload)?)));
+        let codec = Codec::<Old>::new();
+        let migrate: MigrateFrom<V> =
+            Arc::new(move |conversion, payload| Ok(migrate(conversion.read(&codec, payload)?)));
         self.migrations.insert((kind.into(), version), (describe::<Old>, self.conversions.len()));
         self.conversions.push(migrate);
         self
     }
 
-    /// Checks the spec against the stored state, and returns the migration that is needed, if any.
-    pub(crate) fn check(&self, schema: &Schema, stored: Option<&OperatorRecord>) -> Result<Option<&Migrate<V>>> {
+    /// Checks the spec against the stored state, and returns what must be done with the values, if anything.
+    pub(crate) fn check(&mut self, schema: &Schema, stored: Option<&OperatorRecord>) -> Result<Option<Rewrite<V>>> {
         let refuse = |message: String| Err(Error::new(ErrorKind::Mismatch, message));
         let name = &self.name;
         if name.is_empty() || name.len() > 200 {
@@ -134,7 +189,7 @@ impl<V: StateValue> OperatorSpec<V> {
         }
         let Some(stored) = stored else { return Ok(None) };
         let same_kind = stored.kind == self.kind;
-        if !same_kind && self.migrations.keys().all(|(kind, _)| *kind != stored.kind) {
+        if !same_kind && self.chosen.is_none() && self.migrations.keys().all(|(kind, _)| *kind != stored.kind) {
             return refuse(format!(
                 "operator `{name}` is {} in this checkpoint, in the code it is {}. Give the new operator another name or go back",
                 stored.kind, self.kind
@@ -148,7 +203,7 @@ impl<V: StateValue> OperatorSpec<V> {
         }
         if let (Some(recorded), Some(describe)) = (&stored.key_shape, self.keys)
             && stored.keys > 0
-            && *recorded != describe(TRACER)
+            && !keys_fit(recorded, stored.schema.tracer, describe)
         {
             return refuse(format!(
                 "operator `{name}` has keys of the type {recorded} in this checkpoint, the code now has {}. Keys cannot be migrated: go \
@@ -158,8 +213,20 @@ impl<V: StateValue> OperatorSpec<V> {
             ));
         }
         let old = &stored.schema;
-        if same_kind && old.version == schema.version && old.is_of(&schema.shape, describe::<V>) {
-            return Ok(None);
+        if let Some(convert) = self.chosen.take() {
+            return Ok(Some(Rewrite { convert, is_same_type: false }));
+        }
+        if same_kind
+            && old.version == schema.version
+            && let Some(conversion) = old.conversion(&schema.shape, describe::<V>, Conversion::new)
+        {
+            let (codec, is_same_type) = (Codec::<V>::new(), old.is_of(&schema.shape, describe::<V>));
+            // An older release wrote bincode also where the text does not describe it. A later change could misread that.
+            let is_described = old.tracer == TRACER || !codec.shape().is_open();
+            let convert: Migrate<V> = Box::new(move |payload| Ok(conversion.read(&codec, payload)?));
+            return Ok(
+                (!is_same_type || !is_described || self.rescue.is_some()).then_some(Rewrite { convert, is_same_type })
+            );
         }
         let both = format!(
             "operator `{name}` stores {} in this checkpoint (schema {}), the code now wants {}",
@@ -178,8 +245,12 @@ impl<V: StateValue> OperatorSpec<V> {
             )),
             Some((takes, position)) => {
                 let shape = takes(TRACER);
-                if old.is_name_only() || old.is_of(&shape, *takes) {
-                    return Ok(Some(&self.conversions[*position]));
+                if let Some(conversion) = old.for_migration(*takes) {
+                    let migrate = self.conversions[*position].clone();
+                    return Ok(Some(Rewrite {
+                        convert: Box::new(move |payload| migrate(&conversion, payload)),
+                        is_same_type: false,
+                    }));
                 }
                 refuse(format!(
                     "{both} (schema {}), and its migration takes {shape}. Let it take {}.",
@@ -187,5 +258,28 @@ impl<V: StateValue> OperatorSpec<V> {
                 ))
             }
         }
+    }
+}
+
+/// Whether stored keys have the same bytes in a type of this program, as they do after a new last variant.
+fn keys_fit(recorded: &str, tracer: u32, describe: Describe) -> bool {
+    let recorded = Schema { version: 1, shape: split_declared(recorded).0.to_owned(), tracer: tracer.max(2) };
+    recorded.conversion(&describe(TRACER), describe, Conversion::new).is_some_and(|found| found.keeps_bytes())
+}
+
+impl OperatorRecord {
+    /// Returns whether 10 and 10.0 are two keys here, because a release that kept trailing zeros has created the operator.
+    ///
+    /// ```
+    /// use millpond_connector::codec::KeyCodec;
+    ///
+    /// fn codec_for(stored: &millpond_state::OperatorRecord, codec: KeyCodec) -> KeyCodec {
+    ///     if stored.has_exact_decimals(&codec) { codec.with_exact_decimals() } else { codec }
+    /// }
+    /// ```
+    pub fn has_exact_decimals(&self, keys: &KeyCodec) -> bool {
+        // The tasks of a cluster must agree, also those without keys, unless that release could not store such keys.
+        let is_old = self.schema.tracer < TRACER && (self.keys > 0 || keys.could_be_bincode());
+        is_old || self.key_shape.as_deref().is_some_and(|text| split_declared(text).1 == Some(EXACT_DECIMALS))
     }
 }

@@ -7,13 +7,14 @@ use crate::erased::ErasedOperator;
 use crate::error::{Error, ErrorKind, Result};
 use crate::freeze::{ChangeFile, Frozen, FrozenOperator, FrozenPart};
 use crate::live::LiveDirectory;
-use crate::migrate::migrate;
+use crate::migrate::{check_some, rewrite};
 use crate::operator::{Operator, OperatorCore};
 use crate::options::StoreOptions;
-use crate::schema::{Schema, TRACER, shape_of, with_declared};
-use crate::shared::Shared;
+use crate::schema::{EXACT_DECIMALS, Schema, TRACER, with_declared};
+use crate::shared::{OperatorShared, Shared};
 use crate::snapshot::{OperatorRecord, Snapshot};
 use crate::spec::OperatorSpec;
+use millpond_connector::codec::{KeyCodec, Shape};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -175,17 +176,17 @@ impl StateStore {
 
     /// Opens the state of an operator. Call it before the first freeze.
     ///
-    /// Checks that the value type matches the stored structure. If the spec contains a migration, migrates all values
-    /// once.
+    /// Checks that the value type matches the stored structure. If the type has gained fields or variants, or if the
+    /// spec contains a migration, converts all values once.
     ///
     /// # Errors
     /// [`Mismatch`](ErrorKind::Mismatch), with both structures, if the type has changed without a new version.
     /// [`Misuse`](ErrorKind::Misuse) if the name is already open.
-    pub fn operator<V: StateValue>(&self, spec: OperatorSpec<V>) -> Result<Operator<V>> {
+    pub fn operator<V: StateValue>(&self, mut spec: OperatorSpec<V>) -> Result<Operator<V>> {
         let shared = &self.inner.shared;
         shared.check_poison()?;
-        let shape = shape_of::<V>();
-        let text = with_declared(shape.text, spec.declared_type.as_deref());
+        let shape = Shape::of::<V>();
+        let text = with_declared(shape.text().to_owned(), spec.declared_type.as_deref());
         let schema = Schema { version: spec.version, shape: text, tracer: TRACER };
         // No checkpoint may happen between the creation of the column family and of its record.
         let mut checkpoints = lock(&self.inner.checkpoints);
@@ -194,24 +195,36 @@ impl StateStore {
             return Err(Error::misuse(format!("operator `{}` is open already", spec.name)));
         }
         let stored = operators.stored.get(&spec.name);
-        if let Some(convert) = spec.check(&schema, stored)? {
+        let operator = OperatorShared {
+            shared: shared.clone(),
+            name: spec.name.clone(),
+            schema: schema.clone(),
+            key_codec: spec.key_codec.unwrap_or_else(KeyCodec::of::<()>),
+            shows_keys: spec.key_codec.is_some() && !spec.is_hidden,
+            flat: shape.is_flat(),
+            keys: Default::default(),
+        };
+        let mut keys = stored.map_or(0, |record| record.keys);
+        if let Some((work, stored)) = spec.check(&schema, stored)?.zip(stored) {
             if shared.is_frozen() {
                 return Err(Error::misuse(format!("operator `{}` must be opened before a freeze", spec.name)));
             }
-            let _disk = lock(&self.inner.disk);
-            let stored = stored.expect("only stored values are migrated");
+            let mut disk = lock(&self.inner.disk);
             checkpoints.wants_full();
-            shared.guard(migrate(shared, &spec.name, stored.schema.version, schema.version, convert.as_ref()))?;
+            keys -= shared.guard(rewrite(&operator, &stored.schema, &work, spec.rescue.as_ref()))?;
+            disk.keys.insert(spec.name.clone(), keys);
+        } else if keys > 0 && shape.is_open() {
+            check_some::<V>(&operator)?;
         }
-        let keys = stored.map_or(0, |record| record.keys);
+        operator.keys.store(keys as i64, Ordering::Relaxed);
         if stored.is_none() {
             checkpoints.wants_full();
             shared.guard(shared.database.create_operator(&spec.name))?;
         }
         let batch = operators.frozen_batch.unwrap_or_default();
-        let core = Arc::new(OperatorCore::new(shared, &spec, schema.clone(), shape.flat, (batch, keys)));
+        let core = Arc::new(OperatorCore::new(operator, spec.is_served, batch));
         let key_shape = match spec.keys {
-            Some(describe) => Some(describe(TRACER)),
+            Some(describe) => Some(with_declared(describe(TRACER), spec.has_exact_decimals.then_some(EXACT_DECIMALS))),
             None => stored.and_then(|record| record.key_shape.clone()),
         };
         let is_hidden = spec.is_hidden;
@@ -318,8 +331,8 @@ impl StateStore {
     /// limit. [`Frozen::save`] encodes the changes, while later batches run.
     ///
     /// # Errors
-    /// [`Codec`](ErrorKind::Codec), with the operator's name, if a value does not survive a round trip through its
-    /// encoding (H16). [`Misuse`](ErrorKind::Misuse) if a task is open, or if a later batch was frozen before.
+    /// [`Codec`](ErrorKind::Codec), with the operator's name, if a value cannot be encoded.
+    /// [`Misuse`](ErrorKind::Misuse) if a task is open, or if a later batch was frozen before.
     pub fn freeze(&self, batch: u64, run: ParallelFor<'_>) -> Result<Frozen> {
         let shared = &self.inner.shared;
         shared.check_poison()?;

@@ -7,9 +7,8 @@ use crate::StateValue;
 use crate::error::Result;
 use crate::partition::Partition;
 use crate::prefetch::AHEAD;
-use crate::rows::{Rows, split_stored};
+use crate::rows::{Rows, StoredForm};
 use crate::table::{DIRTY, Entry, OCCUPIED, STORED};
-use millpond_connector::codec;
 
 /// Maximum number of slots to look at, and of bytes to encode, before a waiting task gets the partition. In tests, a few keys
 /// are enough for several portions.
@@ -26,8 +25,6 @@ pub(crate) struct Unsaved {
     /// Number of slots that are done.
     done: usize,
     rows: Rows,
-    /// Whether a row has been decoded as a sample.
-    is_checked: bool,
 }
 
 enum Slots {
@@ -58,8 +55,8 @@ impl Unsaved {
         flags & (OCCUPIED | self.flag) == OCCUPIED | self.flag
     }
 
-    fn encode<V: StateValue>(&mut self, entry: &Entry<V>, schema_version: u32) -> Result<()> {
-        self.rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), schema_version)
+    fn encode<V: StateValue>(&mut self, entry: &Entry<V>, form: &StoredForm<V>) -> Result<()> {
+        self.rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), form)
     }
 
     /// Returns the allocated size in bytes.
@@ -94,7 +91,7 @@ impl<V: StateValue> Partition<V> {
         } else {
             Slots::Listed(std::mem::take(&mut self.dirty))
         };
-        self.unsaved.push(Unsaved { freeze, flag: self.dirty_flag, slots, done: 0, rows, is_checked: false });
+        self.unsaved.push(Unsaved { freeze, flag: self.dirty_flag, slots, done: 0, rows });
         self.dirty_flag ^= DIRTY;
         while !self.encode_portion()?
             && self.unsaved.last().is_some_and(|unsaved| unsaved.rows.len() <= self.task_changes)
@@ -119,17 +116,13 @@ impl<V: StateValue> Partition<V> {
             unsaved.after(AHEAD).into_iter().for_each(|later| self.table.prefetch_key(later as usize));
             let entry = &mut self.table.entries[slot as usize];
             if unsaved.has(entry.flags) {
-                let outcome = unsaved.encode(entry, operator.schema.version);
+                let outcome = unsaved.encode(entry, &self.form);
                 outcome.map_err(|error| error.context(format_args!("operator `{}`", operator.name)))?;
                 encoded(entry, slot, &mut self.removed);
             }
             unsaved.done += 1;
         }
         let is_done = unsaved.next().is_none();
-        if !unsaved.is_checked {
-            unsaved.is_checked = unsaved.rows.first_value().is_some();
-            check_sample::<V>(&unsaved.rows, &operator.name)?;
-        }
         self.report();
         Ok(is_done)
     }
@@ -150,7 +143,7 @@ impl<V: StateValue> Partition<V> {
     pub(crate) fn keep_frozen(&mut self, slot: u32) {
         let Some(unsaved) = self.unsaved.last_mut() else { return };
         let entry = &mut self.table.entries[slot as usize];
-        match unsaved.encode(entry, self.operator.schema.version) {
+        match unsaved.encode(entry, &self.form) {
             Ok(()) => encoded(entry, slot, &mut self.removed),
             // The task cannot be committed any more.
             Err(error) => self.operator.poison(&error),
@@ -168,12 +161,4 @@ impl<V: StateValue> Partition<V> {
             Err(error) => self.operator.poison(&error),
         }
     }
-}
-
-/// Decodes a sample row and encodes it again (H16). A value that does not survive the round trip must not be committed.
-pub(crate) fn check_sample<V: StateValue>(rows: &Rows, operator: &str) -> Result<()> {
-    let Some(stored) = rows.first_value() else { return Ok(()) };
-    let (_, payload) = split_stored(stored)?;
-    Ok(codec::check_bytes_round_trip::<V>(payload)
-        .map_err(|error| error.context(format_args!("operator `{operator}`")))?)
 }

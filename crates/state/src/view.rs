@@ -11,7 +11,8 @@ use crate::error::Result;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
-use crate::partition::{decode_stored, full_key};
+use crate::partition::full_key;
+use crate::rows::StoredForm;
 use crate::shared::OperatorShared;
 use crate::store::lock;
 use crate::table::Table;
@@ -319,7 +320,7 @@ impl<V: StateValue> View<V> {
         let mut values: Vec<Option<V>> = Vec::with_capacity(full.len());
         let full: Vec<&[u8]> = full.iter().map(Vec::as_slice).collect();
         operator.shared.database.get_sorted(&operator.name, operator.layout(), &full, |_, stored| {
-            values.push(stored.map(|stored| decode_stored(stored, operator.schema.version)).transpose()?);
+            values.push(stored.map(|stored| StoredForm::new(operator.schema.version).decode(stored)).transpose()?);
             Ok(())
         })?;
         // If the view was emptied, the database may be older than the batch. Once it shows something again, `stored` is newer.

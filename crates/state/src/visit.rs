@@ -10,11 +10,11 @@ use crate::evicted::Evicted;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
-use crate::partition::{Partition, decode_stored};
-use crate::rows::{SHARD_BYTES, encode_stored, split_stored};
+use crate::partition::Partition;
+use crate::rows::SHARD_BYTES;
 use crate::slot::Slot;
 use crate::table::{CHANGED, REFERENCED, STORED, UNLOADED};
-use millpond_connector::codec;
+use millpond_connector::codec::Codec;
 
 /// Number of keys read between checks of the memory limit.
 const ROOM_EVERY: usize = 64;
@@ -59,6 +59,7 @@ pub struct Visit<'a, V> {
     value: &'a mut Option<V>,
     /// Receives the previous encoding at the first change; `None` if it is not needed.
     before: Option<&'a mut Vec<u8>>,
+    codec: &'a Codec<V>,
     progress: &'a mut Progress,
 }
 
@@ -98,7 +99,7 @@ impl<V: StateValue> Visit<'_, V> {
         if !self.progress.changed {
             self.progress.changed = true;
             if let (Some(before), Some(value)) = (&mut self.before, &*self.value)
-                && let Err(error) = codec::encode(value, before)
+                && let Err(error) = self.codec.encode(value, before)
             {
                 self.progress.error = Some(error.into());
             }
@@ -171,6 +172,7 @@ impl<V: StateValue> Partition<V> {
             key: entry.key.as_bytes(),
             value: &mut entry.value,
             before: (!known).then_some(&mut self.undo_bytes),
+            codec: &self.form.codec,
             progress: &mut self.visiting,
         };
         visit(&mut seen)?;
@@ -191,7 +193,7 @@ impl<V: StateValue> Partition<V> {
         let start = self.visiting.start;
         if let Some(value) = &self.table.entries[slot as usize].value {
             scratch.clear();
-            codec::encode(value, scratch)?;
+            self.form.codec.encode(value, scratch)?;
             if scratch[..] == self.undo_bytes[start..] {
                 self.undo_bytes.truncate(start);
                 return Ok(());
@@ -232,8 +234,7 @@ impl<V: StateValue> Partition<V> {
             if self.table.find(hash, key).is_some() {
                 return Ok(true);
             }
-            let value: V = decode_stored(stored, operator.schema.version)
-                .map_err(|error| error.context(format_args!("operator `{}`", operator.name)))?;
+            let value = self.form.decode(stored).map_err(|error| operator.unreadable(key, error))?;
             since_look += 1;
             if since_look >= ROOM_EVERY {
                 since_look = 0;
@@ -255,7 +256,14 @@ impl<V: StateValue> Partition<V> {
             streamed += 1;
             let mut value = Some(value);
             let mut progress = Progress::default();
-            let mut seen = Visit { slot: None, key, value: &mut value, before: None, progress: &mut progress };
+            let mut seen = Visit {
+                slot: None,
+                key,
+                value: &mut value,
+                before: None,
+                codec: &self.form.codec,
+                progress: &mut progress,
+            };
             visit(&mut seen)?;
             if !progress.changed {
                 return Ok(true);
@@ -267,13 +275,14 @@ impl<V: StateValue> Partition<V> {
                 }
                 Some(value) => {
                     scratch.clear();
-                    encode_stored(value, operator.schema.version, scratch)?;
+                    self.form.encode(value, scratch)?;
                     if scratch[..] == *stored {
                         return Ok(true);
                     }
-                    if file.file_bytes() == 0 {
-                        codec::check_bytes_round_trip::<V>(split_stored(scratch)?.1).map_err(Error::from)?;
-                    }
+                    self.form
+                        .codec
+                        .check(value)
+                        .map_err(|error| Error::from(error.context(operator.name_with(key))))?;
                     file.put(full, Some(scratch))?;
                 }
             }

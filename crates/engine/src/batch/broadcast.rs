@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::BatchContext;
-use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::error::{Error, Result};
 
 /// How often a value is decoded and encoded again to check that its bytes are stable.
 const ROUNDS: usize = 8;
@@ -56,21 +56,10 @@ impl BatchContext {
     pub fn broadcast<T: Serialize + DeserializeOwned>(&self, name: &str, value: T) -> Result<Broadcast<T>> {
         let mut bytes = Vec::new();
         let place = |error: Error| error.context(format!("the broadcast value `{name}`"));
-        codec::encode(&value, &mut bytes).map_err(place)?;
-        let mut again = Vec::with_capacity(bytes.len());
-        for _ in 0..ROUNDS {
-            again.clear();
-            let decoded = codec::decode::<T>(&bytes).and_then(|decoded| codec::encode(&decoded, &mut again));
-            decoded.map_err(place)?;
-            if again != bytes {
-                let text = format!(
-                    "the broadcast value `{name}` of type {} has other bytes each time it is encoded: use a BTreeMap or BTreeSet where it \
-                     holds a HashMap or HashSet, whose order differs from process to process",
-                    std::any::type_name::<T>()
-                );
-                return Err(Error::new(ErrorKind::Program, text));
-            }
-        }
+        // Equal values must have equal bytes in every process, as keys do.
+        let codec = codec::KeyCodec::of::<T>().with_exact_decimals();
+        codec.encode(&value, &mut bytes).map_err(place)?;
+        (0..ROUNDS).try_for_each(|_| codec.check(&value)).map_err(place)?;
         self.note(format!("broadcast {name}"), || {
             Ok(format!("{} bytes, content {:016x}", bytes.len(), xxhash_rust::xxh3::xxh3_64(&bytes)))
         })?;

@@ -164,9 +164,12 @@ impl SavedState {
         let unreadable = |error| Error::new(ErrorKind::Restore, "a stored key cannot be read").with_source(error);
         // Compared as texts, because a JSON value does not hold large numbers exactly.
         let wanted = without_spaces(key);
+        let is_decimal = known.key_type.as_deref() == Some("decimal");
         let mut is_there = false;
         self.scan(operator, |entry| {
-            is_there = serde_json::to_string(&entry.key).map_err(unreadable)? == wanted;
+            let shown = serde_json::to_string(&entry.key).map_err(unreadable)?;
+            // A decimal is shown as a text, and can be asked for without quotes, like one.
+            is_there = shown == wanted || is_decimal && shown.trim_matches('"') == wanted;
             if is_there {
                 found(entry)?;
             }
@@ -280,7 +283,11 @@ fn saved(operator: &OperatorRecord) -> SavedOperator {
     SavedOperator {
         name: operator.name.clone(),
         kind: operator.kind.clone(),
-        key_type: operator.key_shape.clone(),
+        key_type: operator
+            .key_shape
+            .as_deref()
+            .and_then(|text| text.split(codec::Shape::DECLARED).next())
+            .map(Into::into),
         value_type: operator.schema.shape.clone(),
         keys: operator.keys,
         bytes: operator.table_bytes,

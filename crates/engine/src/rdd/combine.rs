@@ -3,6 +3,7 @@
 use millpond_state::hash;
 use millpond_state::{KeyBytes, KeyIndex};
 
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::controls::seeded;
 
 /// Number of records combined together; their data stays in the L1 cache.
@@ -55,12 +56,12 @@ impl<K, C> CombineTable<K, C> {
         add: &impl Fn(C, V) -> C,
     ) -> millpond_state::Result<()>
     where
-        K: serde::Serialize,
+        K: super::Key,
     {
         let tables = std::slice::from_mut(self);
-        let mut block = Block::new();
+        let (mut block, codec) = (Block::new(), super::keyed::key_codec::<K>());
         for record in records {
-            block.add(record, |_| 0)?;
+            block.add(&codec, record, |_| 0)?;
             block.fold_if_full(tables, create, add);
         }
         block.fold(tables, create, add);
@@ -122,12 +123,17 @@ impl<K, V> Block<K, V> {
 
     /// Adds a record to the table that `table_of` selects by the hash of its key.
     #[inline]
-    pub(crate) fn add(&mut self, record: (K, V), table_of: impl FnOnce(u64) -> u16) -> millpond_state::Result<()>
+    pub(crate) fn add(
+        &mut self,
+        codec: &KeyCodec,
+        record: (K, V),
+        table_of: impl FnOnce(u64) -> u16,
+    ) -> millpond_state::Result<()>
     where
         K: serde::Serialize,
     {
         let lookup = self.next();
-        lookup.bytes.set(&record.0)?;
+        lookup.bytes.set_with(codec, &record.0)?;
         lookup.hash = seeded(hash::key_hash(lookup.bytes.as_bytes()));
         lookup.table = table_of(lookup.hash);
         self.records.push(record);
@@ -207,8 +213,8 @@ pub(crate) fn combine<V>(reduce: &impl Fn(V, V) -> V, older: Option<V>, newer: O
 
 /// Returns the hash and the encoding of a key.
 #[inline]
-pub(crate) fn encoded<K: serde::Serialize>(key: &K) -> millpond_state::Result<(u64, KeyBytes)> {
-    let bytes = KeyBytes::encode(key)?;
+pub(crate) fn encoded<K: serde::Serialize>(codec: &KeyCodec, key: &K) -> millpond_state::Result<(u64, KeyBytes)> {
+    let bytes = KeyBytes::encode_with(codec, key)?;
     Ok((seeded(hash::key_hash(bytes.as_bytes())), bytes))
 }
 
@@ -221,7 +227,7 @@ mod tests {
         let mut tables = vec![CombineTable::new(), CombineTable::new()];
         let mut block = Block::new();
         for record in keys {
-            block.add(record, |hash| (hash % 2) as u16).unwrap();
+            block.add(&KeyCodec::of::<()>(), record, |hash| (hash % 2) as u16).unwrap();
             block.fold_if_full(&mut tables, &create, &add);
         }
         block.fold(&mut tables, &create, &add);
@@ -247,7 +253,7 @@ mod tests {
             for (key, n) in records() {
                 let all = values.entry(key).or_default();
                 if all.is_empty() {
-                    order[(encoded(&key).unwrap().0 % 2) as usize].push(key);
+                    order[(encoded(&KeyCodec::of::<()>(), &key).unwrap().0 % 2) as usize].push(key);
                 }
                 all.push(n);
             }
@@ -270,7 +276,7 @@ mod tests {
         let mut table = CombineTable::new();
         let mut block = Block::new();
         for n in 0..1000_u64 {
-            block.add((n % 10, 1_u64), |_| 0).unwrap();
+            block.add(&KeyCodec::of::<()>(), (n % 10, 1_u64), |_| 0).unwrap();
             block.keys[block.records.len() - 1].hash = 7;
             block.fold_if_full(std::slice::from_mut(&mut table), &|one| one, &|a, b| a + b);
         }

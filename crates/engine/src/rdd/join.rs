@@ -62,8 +62,8 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         other: Rdd<'b, (K, W)>,
     ) -> Rdd<'b, (K, (Vec<V>, Vec<W>))> {
         let env = self.env_with(&other);
-        let left = shuffle(self.within(env.clone()), label);
-        let right = shuffle(other.within(env.clone()), label);
+        let left = shuffle(self.within(env.clone()), label, None);
+        let right = shuffle(other.within(env.clone()), label, None);
         Rdd::new(env, CoGroup { left, right, label: label.clone() })
     }
 

@@ -1,6 +1,7 @@
 //! Keyed records. Each key is encoded and hashed once, and its hash determines the partition.
 
-use millpond_connector::codec;
+use millpond_connector::codec::KeyCodec;
+use millpond_connector::rules::Rules;
 use millpond_state::hash;
 use std::sync::Arc;
 
@@ -40,6 +41,7 @@ pub(crate) type KeyedExchange<K, V> = Exchange<Bucket<Keyed<K, V>>>;
 pub(crate) fn shuffle<K: Key, V: Send + 'static>(
     parent: Rdd<'_, (K, V)>,
     label: &Arc<str>,
+    of_state: Option<KeyCodec>,
 ) -> Arc<KeyedExchange<K, V>> {
     let (shards, partitions) = (parent.env.shards, parent.env.partitions);
     let label = label.clone();
@@ -47,10 +49,11 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
     Exchange::new(parent, partitions, move |parent, m, task| {
         let mut buckets: Vec<Bucket<Keyed<K, V>>> = (0..partitions).map(|_| Bucket::new()).collect();
         let (mut hashes, mut checked) = (hash::Hashes::default(), false);
+        let codec = of_state.unwrap_or_else(key_codec::<K>);
         parent.op.compute(m, task, &mut |chunk| {
             task.enter_with(&label, chunk.len());
-            chunk.first().map_or(Ok(()), |(key, _)| check_key(key, &mut checked))?;
-            let hashes = hashes.of(chunk.iter().map(|(key, _)| key)).map_err(bad_key)?;
+            chunk.first().map_or(Ok(()), |(key, _)| check_key(&codec, key, &mut checked))?;
+            let hashes = hashes.with(&codec, chunk.iter().map(|(key, _)| key)).map_err(bad_key)?;
             for ((key, value), hash) in chunk.into_iter().zip(hashes) {
                 let hash = seeded(*hash);
                 let partition = usize::from(partition_of[usize::from(hash::shard_of(hash, shards))]);
@@ -70,12 +73,18 @@ fn partition_of_shards(shards: u16, partitions: usize) -> Vec<u16> {
 
 /// Checks that the first key of a task survives a round trip through the codec (H16).
 #[inline]
-fn check_key<K: Key>(key: &K, checked: &mut bool) -> Result<()> {
+fn check_key<K: Key>(codec: &KeyCodec, key: &K, checked: &mut bool) -> Result<()> {
     if !*checked {
         *checked = true;
-        codec::check_round_trip(key).map_err(bad_key)?;
+        codec.check(key).map_err(bad_key)?;
     }
     Ok(())
+}
+
+/// Returns the codec for keys that no state keeps. Call it in a task, whose batch an older release may have planned.
+pub(super) fn key_codec<K: Key>() -> KeyCodec {
+    let codec = KeyCodec::of::<K>();
+    if Rules::of_batch() < Rules::Second { codec.with_exact_decimals() } else { codec }
 }
 
 #[cold]
@@ -96,6 +105,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
     pub(crate) fn combine<C: Send + 'static>(
         self,
         label: &Arc<str>,
+        of_state: Option<KeyCodec>,
         create: impl Fn(V) -> C + Send + Sync + 'static,
         add: impl Fn(C, V) -> C + Send + Sync + 'static,
         merge: impl Fn(C, C) -> C + Send + Sync + 'static,
@@ -107,12 +117,13 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         let exchange = Exchange::new(self, partitions, move |parent: &Rdd<'static, (K, V)>, m, task| {
             let mut tables: Vec<CombineTable<K, C>> = (0..partitions).map(|_| CombineTable::new()).collect();
             let (mut block, mut checked) = (Block::new(), false);
+            let codec = of_state.unwrap_or_else(key_codec::<K>);
             parent.op.compute(m, task, &mut |chunk| {
                 task.enter_with(&inner, chunk.len());
                 for record in chunk {
-                    check_key(&record.0, &mut checked)?;
+                    check_key(&codec, &record.0, &mut checked)?;
                     let partition = |hash| partition_of[usize::from(hash::shard_of(hash, shards))];
-                    block.add(record, partition).map_err(bad_key)?;
+                    block.add(&codec, record, partition).map_err(bad_key)?;
                     block.fold_if_full(&mut tables, &create, &add);
                 }
                 Ok(())
@@ -130,12 +141,13 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
     ) -> Self {
         let f = Arc::new(f);
         let g = f.clone();
-        self.combine(label, |value| value, move |a, b| f(a, b), move |a, b| g(a, b))
+        self.combine(label, None, |value| value, move |a, b| f(a, b), move |a, b| g(a, b))
     }
 
-    pub(crate) fn group_by_key_labelled(self, label: &Arc<str>) -> Rdd<'b, (K, Vec<V>)> {
+    pub(crate) fn group_by_key_labelled(self, label: &Arc<str>, of_state: Option<KeyCodec>) -> Rdd<'b, (K, Vec<V>)> {
         self.combine(
             label,
+            of_state,
             |value| vec![value],
             |mut values, value| {
                 values.push(value);
@@ -172,7 +184,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
     /// ```
     pub fn group_by_key(self) -> Rdd<'b, (K, Vec<V>)> {
         let label = self.label("group_by_key");
-        self.group_by_key_labelled(&label)
+        self.group_by_key_labelled(&label, None)
     }
 }
 

@@ -128,7 +128,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         merge: impl Fn(C, C) -> C + Send + Sync + 'static,
     ) -> Rdd<'b, (K, C)> {
         let label = self.label("combine_by_key");
-        self.combine(&label, create, add, merge)
+        self.combine(&label, None, create, add, merge)
     }
 
     /// Like [`combine_by_key`](Rdd::combine_by_key), but starts with `zero` for each key in each partition. `zero` must
@@ -151,7 +151,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         let first = add.clone();
         let create = move |value| first(zero.clone(), value);
         let label = self.label("aggregate_by_key");
-        self.combine(&label, create, move |folded, value| add(folded, value), merge)
+        self.combine(&label, None, create, move |folded, value| add(folded, value), merge)
     }
 
     /// Like [`aggregate_by_key`](Rdd::aggregate_by_key), with one function for adding and merging.

@@ -98,8 +98,9 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         let partitions = partitions.max(1);
         let label = self.label("partition_by");
         self.redistribute(&label, partitions, move |_| {
+            let codec = super::keyed::key_codec::<K>();
             move |(key, _): &(K, V)| {
-                let hash = hash::hash_of(key).map_err(|error| Error::from(error).context("a key"))?;
+                let hash = hash::hash_with(&codec, key).map_err(|error| Error::from(error).context("a key"))?;
                 // Scale the high half of the hash, so that patterns in the low bits do not matter.
                 Ok((((hash >> 32) * partitions as u64) >> 32) as usize)
             }

@@ -133,7 +133,7 @@ impl<T: Serialize + DeserializeOwned> Spill<T> for Coded {
         for chunk in chunks {
             if let Some(first) = chunk.first() {
                 encoded.clear();
-                millpond_connector::codec::encode(first, &mut encoded)?;
+                millpond_connector::codec::Codec::new().encode(first, &mut encoded)?;
                 bytes += (encoded.len().max(size_of::<T>()) * chunk.len()) as u64;
             }
         }

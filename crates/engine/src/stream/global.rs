@@ -10,7 +10,6 @@ use super::scope::Scope;
 use super::state::{KeyedState, Readable};
 use super::{BatchOutputs, BatchRun, DStream, Output};
 use crate::rdd::{Rdd, RddEnv, Value};
-use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -62,7 +61,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         graph.check_description(name, description);
         let name = graph.name(name, KIND, description, &input.upstream);
         graph.set_slide_ms(&name, ANY_SLIDE);
-        let keyed = KeyedState::<(), S>::new(name.clone(), KIND, false);
+        let keyed = KeyedState::<(), S>::new(name.clone(), KIND, graph.key_type::<()>(&name), false);
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<(), S>(&name, keyed.clone(), &keyed.access));
 
@@ -73,7 +72,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 let (partition, slot) = lock(&state, &label, &run.env)?;
                 match partition.get(slot) {
                     Some(value) => Ok(Arc::new(value.clone())),
-                    None => store((partition, slot), &label, initial.clone()),
+                    None => store((partition, slot), initial.clone()),
                 }
             })
         });
@@ -90,7 +89,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 let new = update(&old, &mut records, run.env.batch)?;
                 // Keyed state upstream must advance even if the function has not read the records.
                 records.keep()?;
-                new.map(|new| store(lock(&state, &label, &run.env)?, &label, new)).transpose()
+                new.map(|new| store(lock(&state, &label, &run.env)?, new)).transpose()
             })
         });
         graph.add_output(Box::new(Update { name: name.clone(), changed: changed.clone() }));
@@ -211,8 +210,7 @@ fn lock<S: Value>(state: &KeyedState<(), S>, name: &str, env: &RddEnv) -> Result
 }
 
 /// Stores a value. This is no task, so nothing undoes it: a batch that fails later recovers from the checkpoint.
-fn store<S: Value>((mut partition, slot): (PartitionGuard<S>, Slot), name: &str, value: S) -> Result<Arc<S>> {
-    codec::check_round_trip(&value).map_err(|error| error.context(format!("the state of `{name}`")))?;
+fn store<S: Value>((mut partition, slot): (PartitionGuard<S>, Slot), value: S) -> Result<Arc<S>> {
     partition.put(slot, Some(value.clone()));
     partition.commit_task()?;
     Ok(Arc::new(value))

@@ -87,6 +87,7 @@ pub(crate) struct GraphParts {
     pub(crate) operators: Vec<Arc<dyn AnyOperator>>,
     /// The operators whose state can be read from outside.
     pub(crate) readable: Vec<Readable>,
+    pub(crate) key_types: Vec<Arc<super::state::KeyType>>,
     pub(crate) sinks: Vec<SinkEntry>,
     /// The reading ends of the shuffles.
     pub(crate) inboxes: Vec<Arc<super::Inbox>>,
@@ -144,11 +145,12 @@ impl Graph<'_> {
 
     /// Finishes the description: returns the parts, or one error with everything that is wrong.
     pub(crate) fn finish(self) -> Result<GraphParts> {
-        let errors = self.described.errors.take();
+        let (mut parts, mut errors) = (self.described.parts.take(), self.described.errors.take());
+        errors.extend(parts.operators.iter().filter_map(|operator| operator.stored_types()?.problem(operator.name())));
+        errors.dedup();
         if !errors.is_empty() {
             return Err(Error::configuration(errors.join("; ")));
         }
-        let mut parts = self.described.parts.take();
         for (name, content) in self.described.data_sets.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             parts.fingerprint.0.insert(name, content);
         }

@@ -1,7 +1,6 @@
 //! The reading end of a shuffle. If the application continues one with other tasks, it first yields the records that were on their
 //! way there. They are part of the task's first checkpoint, so every replay yields them in the same batch.
 
-use std::any::Any;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use millpond_connector::cluster::Shuffled;
@@ -117,10 +116,6 @@ impl AnyOperator for Inbox {
 
     fn close(&self) {
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
-    fn set_schema(&self, _: Box<dyn Any>) -> bool {
-        false
     }
 }
 

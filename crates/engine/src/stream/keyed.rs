@@ -72,7 +72,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// ```
     pub fn group_by_key(self) -> DStream<'g, (K, Vec<V>)> {
         let scope = self.scope_of_combined("group_by_key");
-        self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label))).in_scope(scope)
+        self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label, None))).in_scope(scope)
     }
 
     /// Applies a function to each value and keeps the keys. The function must be deterministic.
@@ -155,7 +155,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let scope = self.scope_of_combined("combine_by_key");
         let combined = self.apply("combine_by_key", move |rdd, label, _| {
             let (create, add, merge) = (create.clone(), add.clone(), merge.clone());
-            Ok(rdd.combine(label, move |v| create(v), move |c, v| add(c, v), move |a, b| merge(a, b)))
+            Ok(rdd.combine(label, None, move |v| create(v), move |c, v| add(c, v), move |a, b| merge(a, b)))
         });
         combined.in_scope(scope)
     }

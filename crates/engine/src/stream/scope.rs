@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use millpond_connector::cluster::{SHARDS, task_of_shard};
+use millpond_connector::codec::KeyCodec;
 use millpond_state::hash;
 use serde::Serialize;
 
@@ -228,8 +229,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 }
 
 /// Returns the task that has a key after a shuffle. A key that cannot be encoded is reported elsewhere.
-pub(super) fn task_of_key<K: Serialize>(key: &K, tasks: u32) -> Option<u32> {
-    hash::hash_of(key).ok().map(|hash| task_of_shard(hash::shard_of(hash, SHARDS) as u8, tasks))
+pub(super) fn task_of_key<K: Serialize>(codec: &KeyCodec, key: &K, tasks: u32) -> Option<u32> {
+    hash::hash_with(codec, key).ok().map(|hash| task_of_shard(hash::shard_of(hash, SHARDS) as u8, tasks))
 }
 
 impl Graph<'_> {
@@ -246,14 +247,6 @@ impl Graph<'_> {
     /// Returns whether another task computes all of a stream.
     pub(super) fn is_elsewhere(&self, scope: &Scope) -> bool {
         *scope == Scope::Gathered && self.task_number() != 0
-    }
-
-    /// Returns whether a key of a stream belongs to this task.
-    pub(super) fn has_key<K: Serialize>(&self, scope: &Scope, key: &K) -> bool {
-        match self.tasks() {
-            Some(tasks) if *scope != Scope::Gathered => task_of_key(key, tasks) == Some(self.task_number()),
-            _ => !self.is_elsewhere(scope),
-        }
     }
 
     /// Returns the number of the task that this graph is for, from 0. It is 0 without a cluster.

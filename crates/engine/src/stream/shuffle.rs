@@ -10,9 +10,10 @@ use super::output::sink_output;
 use super::scope::Scope;
 use super::{BatchOutputs, BatchRun, DStream, Node, Output, Route};
 use crate::rdd::Key;
-use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled};
-use millpond_connector::codec;
+use millpond_connector::cluster::{SHARDS, Shuffle};
+use millpond_connector::codec::{self, Codec, KeyCodec, Shaped};
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::rules::Rules;
 use millpond_connector::sink::{IntoSink, Records, Sink};
 use millpond_connector::time::BatchTime;
 use millpond_state::hash;
@@ -57,13 +58,18 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let Some(storage) = graph.cluster() else { return self.in_scope(Scope::WholeKeys) };
         let Shuffle { sink, source } = storage.log.shuffle(name);
         let (scope, upstream) = (self.scope_of_shuffled(), self.in_scope(Scope::Own));
+        let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
+        let of_reader = keys.codec();
         upstream.sink_encoded(
             &format!("{name}.out"),
             Boxed(sink),
             |pair| serde_json::to_value(pair),
-            |(key, value), _, out| encode_by_key(key, value, out),
+            move |(key, value), _, out| wire.by_key(&keys.codec(), key, &(), value, out),
         );
-        graph.add_shuffle(name, source, |_| Route::ByShard).try_map(|record| decode::<K, V>(&record)).in_scope(scope)
+        graph
+            .add_shuffle(name, source, |_| Route::ByShard)
+            .try_map(move |record| wire.pair(&of_reader, &record.key, &record.value))
+            .in_scope(scope)
     }
 }
 
@@ -84,15 +90,16 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self };
         let Shuffle { sink, source } = storage.log.shuffle(name);
+        let wire = Wire::new();
         self.sink_encoded(
             &format!("{name}.out"),
             Boxed(sink),
             |record| serde_json::to_value(record),
-            |record, _, out| encode_to_shard(0, record, out),
+            move |record, _, out| wire.to_shard(0, &(), record, out),
         );
         graph
             .add_shuffle(name, source, |_| Route::ByShard)
-            .try_map(|record| codec::decode::<T>(&record.value))
+            .try_map(move |record| wire.value(&record.value))
             .in_scope(Scope::Gathered)
     }
 
@@ -129,41 +136,96 @@ impl Output for WithTrailer {
 }
 
 thread_local! {
-    /// Buffers for a key and a value.
-    static SCRATCH: RefCell<(Vec<u8>, Vec<u8>)> = const { RefCell::new((Vec::new(), Vec::new())) };
+    /// Buffers for a key, an encoded value, and that value with its shape.
+    static SCRATCH: RefCell<[Vec<u8>; 3]> = const { RefCell::new([const { Vec::new() }; 3]) };
 }
 
-/// Appends a pair. The first byte of its key is the shard.
-pub(super) fn encode_by_key(key: &impl Serialize, value: &impl Serialize, out: &mut Records) -> Result<()> {
-    SCRATCH.with_borrow_mut(|(key_bytes, value_bytes)| {
-        key_bytes.clear();
-        value_bytes.clear();
-        key_bytes.push(0);
-        codec::encode(key, key_bytes)?;
-        codec::encode(value, value_bytes)?;
-        key_bytes[0] = hash::shard_of(hash::key_hash(&key_bytes[1..]), SHARDS) as u8;
-        out.push(Some(key_bytes), Some(value_bytes));
-        Ok(())
-    })
+/// Writes and reads the records of a shuffle. The first byte of a key is its shard. A value has a head of the engine's own, and
+/// then the program's value with its shape.
+pub(super) struct Wire<V>(Codec<V>);
+
+impl<V> Clone for Wire<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
 }
 
-/// Appends a value for the task that has a shard.
-pub(super) fn encode_to_shard(shard: u8, value: &impl Serialize, out: &mut Records) -> Result<()> {
-    SCRATCH.with_borrow_mut(|(_, bytes)| {
-        bytes.clear();
-        codec::encode(value, bytes)?;
-        out.push(Some(&[shard]), Some(bytes));
-        Ok(())
-    })
+impl<V> Copy for Wire<V> {}
+
+impl<V: Serialize + DeserializeOwned> Wire<V> {
+    pub(super) fn new() -> Self {
+        Wire(Codec::new())
+    }
+
+    /// Writes a record for the task that has its key.
+    pub(super) fn by_key(
+        self,
+        keys: &KeyCodec,
+        key: &impl Serialize,
+        head: &impl Serialize,
+        value: &V,
+        out: &mut Records,
+    ) -> Result<()> {
+        self.write(Some(keys), head, value, out, |bytes| {
+            keys.encode(key, bytes)?;
+            keys.check_encoded(&bytes[1..])?;
+            Ok(hash::shard_of(hash::key_hash(&bytes[1..]), SHARDS) as u8)
+        })
+    }
+
+    /// Writes a record without a key.
+    pub(super) fn to_shard(self, shard: u8, head: &impl Serialize, value: &V, out: &mut Records) -> Result<()> {
+        self.write(None, head, value, out, |_| Ok(shard))
+    }
+
+    fn write(
+        self,
+        keys: Option<&KeyCodec>,
+        head: &impl Serialize,
+        value: &V,
+        out: &mut Records,
+        append_key: impl FnOnce(&mut Vec<u8>) -> Result<u8>,
+    ) -> Result<()> {
+        SCRATCH.with_borrow_mut(|buffers| {
+            buffers.iter_mut().for_each(Vec::clear);
+            let [key, encoded, whole] = buffers;
+            key.push(0);
+            key[0] = append_key(key)?;
+            codec::encode(head, whole)?;
+            self.0.encode_stable(value, encoded)?;
+            if Rules::of_batch() >= Rules::Second {
+                Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), encoded, whole)?;
+            } else {
+                if codec::is_named(encoded) {
+                    Rules::First.cannot_keep("shuffled values that bincode can change are now written with names");
+                }
+                whole.extend_from_slice(encoded);
+            }
+            out.push(Some(key), Some(whole));
+            Ok(())
+        })
+    }
+
+    /// Reads what follows the head of a record without a key.
+    pub(super) fn value(self, value: &[u8]) -> Result<V> {
+        Shaped::open(value)?.read(&self.0).map_err(with_way_out)
+    }
+
+    /// Like `value`, for a record with a key.
+    pub(super) fn pair<K: DeserializeOwned>(self, keys: &KeyCodec, key: &[u8], value: &[u8]) -> Result<(K, V)> {
+        let key = key.get(1..).ok_or_else(|| Error::new(ErrorKind::Program, "a record without a key"))?;
+        let shaped = Shaped::open(value)?;
+        shaped.check_key(keys.shape()).map_err(with_way_out)?;
+        Ok((codec::decode(key)?, shaped.read(&self.0).map_err(with_way_out)?))
+    }
 }
 
-fn decode<K: DeserializeOwned, V: DeserializeOwned>(record: &Shuffled) -> Result<(K, V)> {
-    Ok((decode_key(record)?, codec::decode(&record.value)?))
-}
-
-pub(super) fn decode_key<K: DeserializeOwned>(record: &Shuffled) -> Result<K> {
-    let key = record.key.get(1..).ok_or_else(|| Error::new(ErrorKind::Program, "a record without a key"))?;
-    codec::decode(key)
+#[cold]
+fn with_way_out(error: Error) -> Error {
+    let message = format!(
+        "{error:#}. Go back to the former type for the shuffle, and convert the records with `map` before and after it"
+    );
+    Error::new(error.kind(), message)
 }
 
 #[cfg(test)]
@@ -172,17 +234,30 @@ mod tests {
 
     #[test]
     fn a_pair_comes_back_as_it_was_and_its_shard_is_that_of_its_state() {
-        let mut records = Records::new();
+        let (wire, keys, mut records) = (Wire::new(), KeyCodec::of::<String>(), Records::new());
         for number in 0..100_u64 {
-            encode_by_key(&format!("key {number}"), &number, &mut records).expect("encoded");
+            wire.by_key(&keys, &format!("key {number}"), &(), &number, &mut records).expect("encoded");
         }
         for (number, record) in (0..).zip(records.iter()) {
-            let bytes = |bytes: Option<&[u8]>| bytes.expect("there").to_vec();
-            let record = Shuffled { key: bytes(record.key()), value: bytes(record.value()) };
-            let pair: (String, u64) = decode(&record).expect("decoded");
+            let (key, value) = record.key().zip(record.value()).expect("there");
+            let pair: (String, u64) = wire.pair(&keys, key, value).expect("decoded");
             assert_eq!(pair, (format!("key {number}"), number));
             let hash = hash::hash_of(&pair.0).expect("encoded");
-            assert_eq!(u16::from(record.key[0]), hash::shard_of(hash, SHARDS));
+            assert_eq!(u16::from(key[0]), hash::shard_of(hash, SHARDS));
         }
+    }
+
+    #[test]
+    fn a_record_has_its_shape_and_another_type_is_refused() {
+        let (keys, mut records) = (KeyCodec::of::<u32>(), Records::new());
+        Wire::new().by_key(&keys, &4_u32, &(), &10_u64, &mut records).expect("encoded");
+        let record = records.iter().next().expect("there");
+        let (key, value) = record.key().zip(record.value()).expect("there");
+        assert_eq!(value, b"\xFF\xC1mshap\x01\x03u32\x03u64\x0A");
+        let error = Wire::<i64>::new().pair::<u32>(&keys, key, value).expect_err("it would be 5").to_string();
+        assert!(error.contains("a record was written as u64, the code now wants i64"), "{error}");
+        let error = Wire::<u64>::new().pair::<i32>(&KeyCodec::of::<i32>(), key, value).expect_err("it would be 2");
+        assert!(error.to_string().contains("a key was written as u32"), "{error}");
+        assert_eq!(Wire::<u64>::new().pair(&keys, key, &[10]).ok(), Some((4_u32, 10)), "a record without a shape");
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use millpond_state::{KeyBlock, Operator, PartitionGuard, Slot, hash};
 
 use super::DStream;
-use super::state::{ComputeOnce, Stateful, WindowValues};
+use super::state::{ComputeOnce, Part, Stateful, Types, WindowValues};
 use crate::exec::{Effect, Stage, Task};
 use crate::rdd::{Compute, Key, Out, Rdd, Value, in_chunks};
 use millpond_connector::error::Result;
@@ -53,7 +53,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         // Records the placement, which a later start must not change.
         all.needs_whole_keys(name);
         let name = all.graph.name(name, KIND, "", &all.upstream);
-        let state = Stateful::<S>::new::<K>(name.clone(), KIND);
+        let types = Types::new(all.graph.key_type::<K>(&name), Part::at::<S>(&[]));
+        let state = Stateful::<S>::with_types::<K>(name.clone(), KIND, Some(types));
         all.graph.add_operator(state.clone());
         all.graph.add_readable(WindowValues::readable(&state, |_: &K, value: &S| Some(value.clone())));
         let (node, upstream, operator) = (all.node(), all.as_upstream().operator(name.clone()), state.clone());
@@ -100,13 +101,13 @@ impl<'t, K: Key, S: Value> Table<'t, K, S> {
     /// If a key cannot be encoded, or a read fails.
     pub fn load<'k>(&mut self, keys: impl IntoIterator<Item = &'k K>) -> Result<Vec<TableRow<'t>>> {
         let mut found: Vec<(KeyBlock, Vec<Slot>)> = self.partitions.iter().map(|_| Default::default()).collect();
-        let mut order = Vec::new();
+        let (mut order, codec) = (Vec::new(), *self.partitions[0].key_codec());
         for key in keys {
-            let hash = hash::hash_of(key)?;
+            let hash = hash::hash_with(&codec, key)?;
             let partition = hash::partition_of(hash, self.shards, self.partitions.len());
             let (block, slots) = &mut found[partition];
             order.push((partition, slots.len() + block.len()));
-            block.push(hash, key)?;
+            block.push_with(&codec, hash, key)?;
             if block.len() == KeyBlock::KEYS {
                 self.partitions[partition].slots(block, slots);
             }

@@ -3,6 +3,7 @@
 use millpond_connector::codec;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use millpond_state::KeyBytes;
 use millpond_state::{KeyBlock, PartitionGuard, Slot, prefetch_key};
 
 use super::DStream;
@@ -308,7 +309,7 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
         state.load_misses()?;
 
         let room = chunk_len::<(K, S)>();
-        let (mut keys, mut is_checked) = (keys.into_iter(), false);
+        let mut keys = keys.into_iter();
         // When every key is visited, collect them during the visit: changed states may not be readable afterwards.
         let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some())
             .then(|| Gathered::new(&self.batch.label, self.batch.env.partitions));
@@ -323,11 +324,12 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
                 next: &groups.next,
                 state: &mut state,
                 label: &self.batch.label,
-                is_checked: &mut is_checked,
             };
             let Updated(made) = (self.f.active)(task.batch, updates)?;
             if let Some(gathered) = &mut gathered {
-                made.iter().try_for_each(|(key, updated)| gathered.add(&encoded(key)?, updated.clone()))?;
+                made.iter().try_for_each(|(key, updated)| {
+                    gathered.add(KeyBytes::encode_with(state.key_codec(), key)?.as_bytes(), updated.clone())
+                })?;
             }
             if !made.is_empty() {
                 out(made)?;
@@ -369,11 +371,4 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
         }
         Ok((state, times))
     }
-}
-
-/// Encodes a key, because `Key` does not imply `Clone`.
-fn encoded<K: Key>(key: &K) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    codec::encode(key, &mut bytes)?;
-    Ok(bytes)
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use millpond_state::{Partition, Slot};
 
-use super::state::check_first;
 use crate::rdd::Value;
 use millpond_connector::error::Result;
 
@@ -88,10 +87,8 @@ pub struct Updates<'a, K, V, S: Value> {
     pub(super) keys: &'a mut std::vec::IntoIter<K>,
     pub(super) values: &'a mut [Option<V>],
     pub(super) next: &'a [u32],
-    pub(super) state: &'a mut Partition<S>,
     pub(super) label: &'a Arc<str>,
-    /// Whether a state has been decoded as a sample.
-    pub(super) is_checked: &'a mut bool,
+    pub(super) state: &'a mut Partition<S>,
 }
 
 /// The result of [`Updates::apply`].
@@ -118,7 +115,6 @@ impl<K, V, S: Value> Updates<'_, K, V, S> {
             let stored = self.state.get_mut(self.slots[position]);
             let updated = f(&key, new, stored.take())?;
             if let Some(updated) = &updated {
-                check_first(self.is_checked, updated, self.label)?;
                 made.push((key, updated.clone()));
             }
             *stored = updated;

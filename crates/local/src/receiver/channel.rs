@@ -13,17 +13,18 @@ use serde::de::DeserializeOwned;
 
 use super::block::Run;
 use super::claims::Claim;
-use super::decode::{Decoder, Values};
+use super::decode::Decoder;
 use super::encode::Encoder;
 use super::intake::Intake;
 use super::limits::Limits;
 use super::positions::Producers;
 use super::push_all::PushAll;
 use super::ticket::Ticket;
+use super::values::Values;
 use super::{logger, partition};
 use millpond_connector::error::Result;
 use millpond_connector::source::{
-    FedRecord, OnMalformed, Plan, PlanRequest, Replay, Source, SourcePartition, SourceStart,
+    FedRecord, OnMalformed, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart,
 };
 use millpond_connector::time::BatchTime;
 
@@ -33,8 +34,8 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(60);
 /// Creates a channel: a [`Pusher`], and the source of the records it pushes.
 pub fn channel<T: Serialize + DeserializeOwned + Send + 'static>() -> (Pusher<T>, ChannelSource<T>) {
     let encoder = Encoder::values();
-    let intake = Intake::new(Limits::default(), encoder.codec(), Producers::Many);
-    let decoder = Decoder::new(Values, OnMalformed::Stop);
+    let intake = Intake::new(Limits::default(), encoder.layout(), Producers::Many);
+    let decoder = Decoder::new(Values::new(), OnMalformed::Stop);
     (Pusher { intake: Arc::clone(&intake), encoder }, ChannelSource { intake, decoder })
 }
 
@@ -282,7 +283,12 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
         Replay::FromLog
     }
 
+    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        self.decoder.prefetch(prefetch);
+    }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
+        self.decoder.check_start(&start)?;
         logger::start(&self.intake, &start)
     }
 

@@ -2,25 +2,29 @@
 
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
-
 use super::payload::{Codec, Payload, origin_of};
-use millpond_connector::codec;
-use millpond_connector::error::{BoxError, Result};
+use super::values::Former;
+use millpond_connector::error::Result;
 use millpond_connector::source::{
-    BlockId, Chunks, Decode, DecodeWith, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, RecordRef, SourceOutput,
+    BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, Prefetch, RecordRef, SourceOutput,
+    SourceStart,
 };
 
 /// Decodes the records of a source, with one dynamic call per block instead of per record.
 pub(crate) trait DecodeBlocks<T>: Send + Sync {
-    fn block(&self, payload: &Payload<'_>, out: &mut Chunks<'_, T>) -> Result<()>;
+    fn block(&self, payload: &Payload<'_>, former: &[Former<T>], out: &mut Chunks<'_, T>) -> Result<()>;
+
+    /// Fails if logged blocks have values of a type that the program cannot read.
+    fn check(&self, _start: &SourceStart, _blocks: &[BlockId], _former: &[Former<T>]) -> Result<()> {
+        Ok(())
+    }
 
     fn fed(&self, records: &[FedRecord], out: &mut Chunks<'_, T>) -> Result<()>;
 }
 
 /// Raw records, which any decoder accepts.
 impl<D: Decode> DecodeBlocks<D::Item> for D {
-    fn block(&self, payload: &Payload<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
+    fn block(&self, payload: &Payload<'_>, _: &[Former<D::Item>], out: &mut Chunks<'_, D::Item>) -> Result<()> {
         payload.expect(&[Codec::Records, Codec::Lines])?;
         payload.decode(self, out)
     }
@@ -33,44 +37,34 @@ impl<D: Decode> DecodeBlocks<D::Item> for D {
     }
 }
 
-/// Values of a serde type.
-pub(crate) struct Values;
-
-impl<T: DeserializeOwned + Send + 'static> DecodeBlocks<T> for Values {
-    fn block(&self, payload: &Payload<'_>, out: &mut Chunks<'_, T>) -> Result<()> {
-        payload.expect(&[Codec::Values])?;
-        payload.decode(&DecodeWith::new(|record| codec::decode(record.value().unwrap_or_default())), out)
-    }
-
-    fn fed(&self, records: &[FedRecord], out: &mut Chunks<'_, T>) -> Result<()> {
-        DecodeWith::new(json_or_text::<T>).fed(records, out)
-    }
-}
-
-/// Decodes JSON. Text is accepted without quotes if the type allows it, for example `a b` for `String`.
-fn json_or_text<T: DeserializeOwned>(record: &RecordRef<'_>) -> Result<T, BoxError> {
-    let value = record.value().unwrap_or_default();
-    serde_json::from_slice(value).or_else(|error| {
-        let text = serde_json::Value::String(String::from_utf8_lossy(value).into_owned());
-        serde_json::from_value(text).map_err(|_| error.into())
-    })
-}
-
 /// The decoder of a source, and its policy for malformed records.
 pub(crate) struct Decoder<T> {
     decode: Arc<dyn DecodeBlocks<T>>,
     pub(crate) on_malformed: OnMalformed,
+    pub(crate) former: Vec<Former<T>>,
+    /// The first block that a start reads again.
+    replayed: Option<BlockId>,
 }
 
 impl<T> Clone for Decoder<T> {
     fn clone(&self) -> Self {
-        Decoder { decode: Arc::clone(&self.decode), on_malformed: self.on_malformed }
+        Decoder { decode: Arc::clone(&self.decode), former: self.former.clone(), ..*self }
     }
 }
 
 impl<T> Decoder<T> {
     pub(crate) fn new(decode: impl DecodeBlocks<T> + 'static, on_malformed: OnMalformed) -> Self {
-        Decoder { decode: Arc::new(decode), on_malformed }
+        Decoder { decode: Arc::new(decode), on_malformed, former: Vec::new(), replayed: None }
+    }
+
+    pub(crate) fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        self.replayed = prefetch.plan.and_then(|plan| plan.blocks.first().copied());
+    }
+
+    /// Refuses a start whose oldest or newest records cannot become the program's type. Each other block is checked in its batch.
+    pub(crate) fn check_start(&self, start: &SourceStart) -> Result<()> {
+        let blocks = [self.replayed.as_ref(), start.unplanned.first(), start.unplanned.last()];
+        self.decode.check(start, &blocks.into_iter().flatten().copied().collect::<Vec<_>>(), &self.former)
     }
 
     /// Decodes a block into `out`. Returns the number of its records.
@@ -82,7 +76,7 @@ impl<T> Decoder<T> {
         out: &mut dyn SourceOutput<T>,
     ) -> Result<u64> {
         let mut chunks = Chunks::new(out, self.on_malformed);
-        self.decode.block(&Payload::open(source, block, payload)?, &mut chunks)?;
+        self.decode.block(&Payload::open(source, block, payload)?, &self.former, &mut chunks)?;
         chunks.finish()
     }
 
@@ -91,7 +85,7 @@ impl<T> Decoder<T> {
         let mut chunks = Chunks::new(out, self.on_malformed);
         for record in records {
             match Payload::relayed(record)? {
-                Some(payload) => self.decode.block(&payload, &mut chunks)?,
+                Some(payload) => self.decode.block(&payload, &self.former, &mut chunks)?,
                 None => chunks.reject(|| {
                     let OwnedRecord { key, value, headers, .. } = record.clone();
                     let reason = "another producer has written it to the topic of .through(..)".into();
@@ -113,13 +107,14 @@ impl<T> Decoder<T> {
 #[cfg(test)]
 mod tests {
     use super::super::encode::{Content, Encoder, RawValues};
+    use super::super::values::Values;
     use super::*;
     use crate::testing::Collected;
     use millpond_connector::error::ErrorKind;
     use millpond_connector::source::{OwnedRecord, Raw, Utf8};
 
     fn payload<T>(encoder: Encoder<T>, records: &[T]) -> Vec<u8> {
-        let mut payload = encoder.codec().header().to_vec();
+        let mut payload = encoder.layout().header();
         let copy = |content: &dyn Content| {
             let before = payload.len();
             content.copy_to(&mut payload);
@@ -145,7 +140,9 @@ mod tests {
         let skipped = |value: &[u8]| {
             let (record, mut out) =
                 (OwnedRecord { value: Some(value.into()), ..OwnedRecord::default() }, Collected::new(false));
-            Decoder::<u64>::new(Values, OnMalformed::Skip).decode_relayed(&[record], &mut out).map(|()| out.skipped)
+            Decoder::<u64>::new(Values::new(), OnMalformed::Skip)
+                .decode_relayed(&[record], &mut out)
+                .map(|()| out.skipped)
         };
         assert_eq!(skipped(&[2, 1, 1, 0, 0, 0, 5]).unwrap(), 0);
         assert_eq!(skipped(b"a line of text").unwrap(), 1);
@@ -156,16 +153,30 @@ mod tests {
 
     #[test]
     fn blocks_of_version_1_can_still_be_read() {
-        assert_eq!(decode::<u64>(Values, &[1, 1, 1, 0, 0, 0, 5], OnMalformed::Stop).unwrap().records, [5]);
+        assert_eq!(decode::<u64>(Values::new(), &[1, 1, 1, 0, 0, 0, 5], OnMalformed::Stop).unwrap().records, [5]);
         let lines = [1, 2, 2, 0, 0, 0, b'a', b'b', 1, 0, 0, 0x80, b'a'];
         let lines = decode(Utf8, &lines, OnMalformed::Skip).unwrap();
         assert_eq!((lines.records, lines.skipped), (vec!["ab".to_owned()], 1));
     }
 
     #[test]
+    fn values_have_their_shape_in_the_log_and_in_a_topic_and_another_type_is_never_skipped() {
+        let block = payload(Encoder::values(), &[10_u64]);
+        assert_eq!(block, b"\x02\x04\x03\0\0\0u64\x01\0\0\0\x0A");
+        let relayed = Encoder::<u64>::values().layout().split(&block).unwrap();
+        assert_eq!(relayed, [b"\x02\x05\x0E\0\0\0\xFF\xC1mshap\x01\0\x03u64\x0A"]);
+        for bytes in [&block, &relayed[0]] {
+            assert_eq!(decode::<u64>(Values::new(), bytes, OnMalformed::Stop).unwrap().records, [10]);
+            let error = decode::<i64>(Values::new(), bytes, OnMalformed::Skip).unwrap_err().to_string();
+            assert!(error.contains("written as u64, the code now wants i64"), "{error}");
+        }
+    }
+
+    #[test]
     fn records_come_back_as_stored() {
         let values = vec![(1_u64, "a".to_owned()), (2, String::new())];
-        let decoded = decode::<(u64, String)>(Values, &payload(Encoder::values(), &values), OnMalformed::Stop).unwrap();
+        let decoded =
+            decode::<(u64, String)>(Values::new(), &payload(Encoder::values(), &values), OnMalformed::Stop).unwrap();
         assert_eq!(decoded.records, values);
         let whole = OwnedRecord {
             topic: "t".into(),
@@ -183,8 +194,8 @@ mod tests {
     #[test]
     fn cut_blocks_and_those_of_another_codec_are_errors() {
         let whole = payload(Encoder::values(), &[1_u64, 2]);
-        for length in (0..whole.len()).filter(|length| ![2, 7].contains(length)) {
-            assert!(decode::<u64>(Values, &whole[..length], OnMalformed::Stop).is_err(), "cut to {length}");
+        for length in (0..whole.len()).filter(|length| ![9, 14].contains(length)) {
+            assert!(decode::<u64>(Values::new(), &whole[..length], OnMalformed::Stop).is_err(), "cut to {length}");
         }
         let error = decode(Utf8, &whole, OnMalformed::Skip).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Restore);
@@ -198,8 +209,8 @@ mod tests {
 
     #[test]
     fn a_malformed_record_is_named_or_counted() {
-        let strings = payload(Encoder::values(), &["ab".to_owned()]);
-        let error = decode::<u8>(Values, &strings, OnMalformed::Stop).unwrap_err();
+        let strings = [2, 1, 3, 0, 0, 0, 2, b'a', b'b'];
+        let error = decode::<u8>(Values::new(), &strings, OnMalformed::Stop).unwrap_err();
         assert!(error.to_string().contains("source `s`, block 0, record 0"), "{error}");
 
         let bad = OwnedRecord { value: Some(b"b\xFFd".to_vec()), ..OwnedRecord::default() };

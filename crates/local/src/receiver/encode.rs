@@ -3,10 +3,11 @@
 use std::cell::Cell;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::payload::{Codec, append};
+use super::payload::{Layout, append};
 use super::records;
-use millpond_connector::codec;
+use millpond_connector::codec::{Codec, Shape};
 use millpond_connector::error::Result;
 use millpond_connector::source::OwnedRecord;
 
@@ -80,7 +81,7 @@ pub(crate) struct Encoder<T>(Encode<T>);
 
 enum Encode<T> {
     /// Runs code of the program.
-    Value(fn(&T, &mut Vec<u8>) -> Result<()>),
+    Value(Codec<T>, fn(&Codec<T>, &T, &mut Vec<u8>) -> Result<()>, &'static Shape),
     Record(fn(&T) -> &OwnedRecord),
 }
 
@@ -100,10 +101,10 @@ impl<T> Clone for Encode<T> {
 
 impl<T> Copy for Encode<T> {}
 
-impl<T: Serialize> Encoder<T> {
-    /// Values of any serde type, encoded like keyed state.
+impl<T: Serialize + DeserializeOwned> Encoder<T> {
+    /// Values of any serde type, encoded like keyed state. Each is decoded before it is acknowledged.
     pub(crate) fn values() -> Self {
-        Encoder(Encode::Value(|value, out| codec::encode(value, out)))
+        Encoder(Encode::Value(Codec::new(), Codec::encode_checked, Shape::of::<T>()))
     }
 }
 
@@ -115,17 +116,17 @@ impl Encoder<OwnedRecord> {
 }
 
 impl<T> Encoder<T> {
-    pub(crate) fn codec(&self) -> Codec {
+    pub(crate) fn layout(&self) -> Layout {
         match self.0 {
-            Encode::Value(_) => Codec::Values,
-            Encode::Record(_) => Codec::Records,
+            Encode::Value(.., shape) => Layout::Values(shape),
+            Encode::Record(_) => Layout::Records,
         }
     }
 
     /// Appends one encoded record.
     pub(crate) fn append(&self, record: &T, out: &mut Vec<u8>) -> Result<()> {
         match self.0 {
-            Encode::Value(encode) => append(false, out, |out| encode(record, out)),
+            Encode::Value(codec, encode, _) => append(false, out, |out| encode(&codec, record, out)),
             Encode::Record(as_record) => append(false, out, |out| {
                 records::append(as_record(record), out);
                 Ok(())
@@ -136,7 +137,7 @@ impl<T> Encoder<T> {
     /// Calls `store` with the records. Values are encoded into a buffer first, raw records are copied only once.
     pub(crate) fn with_content<R>(&self, records: &[T], store: impl FnOnce(&dyn Content) -> Result<R>) -> Result<R> {
         match self.0 {
-            Encode::Value(_) => with_scratch(|bytes| {
+            Encode::Value(..) => with_scratch(|bytes| {
                 records.iter().try_for_each(|record| self.append(record, bytes))?;
                 store(bytes)
             }),

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::block::{Added, Block, IntakeContext, Next, Run};
 use super::limits::Limits;
-use super::payload::{self, Codec};
+use super::payload::{self, Layout};
 use super::positions::{self, Producers};
 use super::state::State;
 use super::ticket::{SharedResult, Ticket};
@@ -41,9 +41,9 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    pub(crate) fn new(limits: Limits, codec: Codec, producers: Producers) -> Arc<Self> {
+    pub(crate) fn new(limits: Limits, layout: Layout, producers: Producers) -> Arc<Self> {
         let changed = Arc::<Condvar>::default();
-        let state = Mutex::new(State::new(limits, codec, producers, Arc::clone(&changed)));
+        let state = Mutex::new(State::new(limits, layout, producers, Arc::clone(&changed)));
         Arc::new(Intake { producers, patient: AtomicBool::new(true), state, changed, process: Process::this() })
     }
 

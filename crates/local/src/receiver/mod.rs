@@ -39,6 +39,7 @@ mod tests;
 mod through;
 mod ticket;
 mod tracker;
+mod values;
 
 pub use channel::{ChannelSource, Push, Pusher, channel};
 pub use handle::ReceiverHandle;
@@ -54,16 +55,17 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::decode::{Decoder, Values};
+use self::decode::Decoder;
 use self::encode::Encoder;
 use self::intake::Intake;
 use self::lifecycle::Lifecycle;
 use self::limits::Limits;
 use self::positions::Producers;
+use self::values::Values;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::source::{
-    Decode, DecodeWith, FedRecord, Json, OnMalformed, OwnedRecord, Plan, PlanRequest, Raw, RecordRef, Replay, Source,
-    SourcePartition, SourceStart, SourceStatus, Utf8,
+    Decode, DecodeWith, FedRecord, Json, OnMalformed, OwnedRecord, Plan, PlanRequest, Prefetch, Raw, RecordRef, Replay,
+    Source, SourcePartition, SourceStart, SourceStatus, Utf8,
 };
 use millpond_connector::time::BatchTime;
 
@@ -158,7 +160,7 @@ where
 {
     /// Creates a source of the records of `receiver`. The record type must survive a round trip through serde.
     pub fn new(receiver: R) -> Self {
-        let decoder = Decoder::new(Values, OnMalformed::Stop);
+        let decoder = Decoder::new(Values::new(), OnMalformed::Stop);
         ReceiverSource::with_codec(receiver, Encoder::values(), decoder)
     }
 }
@@ -232,7 +234,7 @@ impl<R: Receiver<Item = OwnedRecord>, T> ReceiverSource<R, T> {
             decoder: Decoder::new(decoder, self.decoder.on_malformed),
             kind: self.kind,
             identity: std::mem::take(&mut self.identity),
-            intake: Intake::new(self.limits.clone(), encoder.codec(), Producers::One),
+            intake: Intake::new(self.limits.clone(), encoder.layout(), Producers::One),
             limits: self.limits.clone(),
             stop_limit: self.stop_limit,
             gave_up: false,
@@ -252,7 +254,7 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
             decoder,
             kind: "receiver",
             identity: String::new(),
-            intake: Intake::new(limits.clone(), encoder.codec(), Producers::One),
+            intake: Intake::new(limits.clone(), encoder.layout(), Producers::One),
             limits,
             stop_limit: None,
             gave_up: false,
@@ -391,7 +393,7 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
     /// Changes a limit. The source has not started, so its intake can be recreated.
     fn limit(mut self, change: impl FnOnce(&mut Limits)) -> Self {
         change(&mut self.limits);
-        self.intake = Intake::new(self.limits.clone(), self.encoder.codec(), Producers::One);
+        self.intake = Intake::new(self.limits.clone(), self.encoder.layout(), Producers::One);
         self
     }
 }
@@ -417,7 +419,12 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
         Replay::FromLog
     }
 
+    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        self.decoder.prefetch(prefetch);
+    }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
+        self.decoder.check_start(&start)?;
         logger::start(&self.intake, &start)?;
         self.receive()
     }

@@ -1,10 +1,11 @@
 //! Binary format of a block's records. They are decoded when the batch is computed, so a replay uses the same path as
 //! the first run.
 //!
-//! Layout (docs/formats.md, "Plans and positions of sources"): version, codec, then for each record its length and its
+//! Layout (docs/formats.md, "Plans and positions of sources"): version, codec, the shape of values, then for each record its length and its
 //! bytes. The length takes four bytes; its highest bit marks a record that was truncated because it was too long.
 
 use super::records::{Details, Stored};
+use millpond_connector::codec::{Shape, Shaped};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, Chunks, Decode, MalformedRecord, OwnedRecord, RecordRef};
 
@@ -17,18 +18,47 @@ const CUT: u32 = 1 << 31;
 /// How the records of a block are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Codec {
-    /// Values of a serde type, encoded like keyed state.
+    /// Values of a serde type without their shape. No longer written.
     Values = 1,
     /// Lines of text. No longer written.
     Lines = 2,
     /// Records as received, with key, headers, timestamp and topic.
     Records = 3,
+    /// The text of a shape in the place of the first record, and then values of that shape.
+    ShapeAndValues = 4,
+    /// One value with its shape, in the topic of a relay.
+    ShapedValue = 5,
 }
 
-impl Codec {
+/// What a source writes into its blocks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Layout {
+    Values(&'static Shape),
+    Records,
+}
+
+impl Layout {
     /// Returns the first bytes of a block.
-    pub(crate) fn header(self) -> [u8; HEADER] {
-        [VERSION, self as u8]
+    pub(crate) fn header(self) -> Vec<u8> {
+        let Layout::Values(shape) = self else { return vec![VERSION, Codec::Records as u8] };
+        let text = shape.text().as_bytes();
+        [&[VERSION, Codec::ShapeAndValues as u8][..], &(text.len() as u32).to_le_bytes(), text].concat()
+    }
+
+    /// Returns the size of the shape in a block. It does not count against the limit of a block.
+    pub(crate) fn shape_bytes(self) -> usize {
+        let Layout::Values(shape) = self else { return 0 };
+        4 + shape.text().len()
+    }
+
+    /// Divides a block that this process has built into blocks of one record each.
+    pub(crate) fn split(self, payload: &[u8]) -> Result<Vec<Vec<u8>>> {
+        let block = |record: &[u8]| {
+            let Layout::Values(shape) = self else { return Ok([&payload[..HEADER], record].concat()) };
+            let mut block = vec![VERSION, Codec::ShapedValue as u8];
+            append(false, &mut block, |out| Shaped::write(None, shape, &record[4..], out)).map(|()| block)
+        };
+        each_record(&payload[HEADER + self.shape_bytes()..]).map(block).collect()
     }
 }
 
@@ -37,6 +67,8 @@ pub(crate) struct Payload<'a> {
     source: &'a str,
     block: BlockId,
     codec: Codec,
+    /// The text of the shape of its values; empty if none is recorded.
+    pub(crate) shape: &'a str,
     records: &'a [u8],
     /// The record of a relay whose value it is.
     relayed: Option<&'a OwnedRecord>,
@@ -58,13 +90,37 @@ impl<'a> Payload<'a> {
             Some(1) => Codec::Values,
             Some(2) => Codec::Lines,
             Some(3) => Codec::Records,
+            Some(4) => Codec::ShapeAndValues,
+            Some(5) => Codec::ShapedValue,
             Some(codec) => return Err(unknown(source, "codec", *codec)),
             None => return Err(broken(source, "it is cut")),
         };
-        Ok(Payload { source, block, codec, records: &payload[HEADER..], relayed: None })
+        let records = &payload[HEADER..];
+        let first = || {
+            first_record(records).map(|(first, rest)| (&first[4..], rest)).ok_or_else(|| broken(source, "it is cut"))
+        };
+        let (shape, records) = match codec {
+            Codec::ShapeAndValues => {
+                (str::from_utf8(first()?.0).map_err(|_| broken(source, "its shape is no text"))?, first()?.1)
+            }
+            Codec::ShapedValue => (Shaped::open(first()?.0)?.shape, records),
+            _ => ("", records),
+        };
+        Ok(Payload { source, block, codec, shape, records, relayed: None })
     }
 
-    /// Opens a record of a relay; `None` if [`split`] has not made it. Every version has a header of two bytes and then a
+    /// Calls `read` with each value, and says where the first one is that fails.
+    pub(crate) fn try_values(&self, read: &dyn Fn(&[u8]) -> Result<()>) -> Result<()> {
+        each_record(self.records).zip(0..).try_for_each(|(record, index)| {
+            read(self.value(&record[4..])?).map_err(|error| error.context(self.origin(&Stored::default(), index)))
+        })
+    }
+
+    fn value(&self, record: &'a [u8]) -> Result<&'a [u8]> {
+        Ok(if self.codec == Codec::ShapedValue { Shaped::open(record)?.value } else { record })
+    }
+
+    /// Opens a record of a relay; `None` if [`Layout::split`] has not made it. Every version has a header of two bytes and then a
     /// length, so a record in a newer format is an error, and is never skipped as that of another producer.
     pub(crate) fn relayed(record: &'a OwnedRecord) -> Result<Option<Self>> {
         let Some(value @ [1..=u8::MAX, 1..=u8::MAX, records @ ..]) = record.value.as_deref() else { return Ok(None) };
@@ -80,7 +136,7 @@ impl<'a> Payload<'a> {
             return Ok(());
         }
         let (stored, read) = match self.codec {
-            Codec::Values => ("values of a type", "raw records"),
+            Codec::Values | Codec::ShapeAndValues | Codec::ShapedValue => ("values of a type", "raw records"),
             Codec::Lines | Codec::Records => ("raw records", "values of a type"),
         };
         Err(broken(
@@ -109,7 +165,7 @@ impl<'a> Payload<'a> {
             let stored = match self.codec {
                 Codec::Records => Stored::decode(bytes, &mut headers)
                     .map_err(|error| error.context(format!("source `{}`, record {index} of a block", self.source)))?,
-                Codec::Values | Codec::Lines => Stored { value: Some(bytes), ..Stored::default() },
+                _ => Stored { value: Some(self.value(bytes)?), ..Stored::default() },
             };
             if length & CUT == 0 {
                 let details = Details { timestamp_ms: stored.timestamp_ms, headers: &headers };
@@ -157,14 +213,9 @@ fn first_record(records: &[u8]) -> Option<(&[u8], &[u8])> {
     records.split_at_checked(4 + (u32::from_le_bytes(*records.first_chunk()?) & !CUT) as usize)
 }
 
-/// Divides a block that this process has built into blocks of one record each.
-pub(crate) fn split(payload: &[u8]) -> Vec<Vec<u8>> {
-    let ((header, mut rest), mut blocks) = (payload.split_at(HEADER), Vec::new());
-    while let Some((record, others)) = first_record(rest) {
-        blocks.push([header, record].concat());
-        rest = others;
-    }
-    blocks
+/// Returns each whole record, with its length.
+fn each_record(records: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::successors(first_record(records), |(_, rest)| first_record(rest)).map(|(record, _)| record)
 }
 
 /// Appends a record that `encode` writes. Leaves `out` as it was after an error.

@@ -11,7 +11,7 @@ use std::task::Waker;
 use super::block::{Added, Block, IntakeContext, Next, Run};
 use super::claims::Claim;
 use super::limits::Limits;
-use super::payload::Codec;
+use super::payload::Layout;
 use super::positions::{Positions, Producers, Sizes};
 use super::rate::RateLimiter;
 use super::sequences::{self, Push, Sequences};
@@ -37,7 +37,7 @@ enum Phase {
 
 pub(super) struct State {
     limits: Limits,
-    codec: Codec,
+    pub(super) layout: Layout,
     producers: Producers,
     phase: Phase,
     building: Option<Block>,
@@ -61,10 +61,10 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(limits: Limits, codec: Codec, producers: Producers, changed: Arc<Condvar>) -> Self {
+    pub(super) fn new(limits: Limits, layout: Layout, producers: Producers, changed: Arc<Condvar>) -> Self {
         State {
             limits,
-            codec,
+            layout,
             producers,
             phase: Phase::Created,
             building: None,
@@ -160,7 +160,8 @@ impl State {
             self.sizes.set(partition, position)?;
         }
         let fits = |block: &Block| {
-            block.ticket.is_some() == reliable && block.payload.len() + bytes <= self.limits.block_bytes
+            block.ticket.is_some() == reliable
+                && block.payload.len() - self.layout.shape_bytes() + bytes <= self.limits.block_bytes
         };
         if self.building.as_ref().is_some_and(|block| !fits(block)) && !self.cut() {
             return Ok(Added::Wait(None));
@@ -188,7 +189,7 @@ impl State {
             block.numbers.insert(producer.to_owned(), number);
             self.sequences.add(producer, number, ticket);
         }
-        if bytes >= self.limits.block_bytes {
+        if bytes - self.layout.shape_bytes() >= self.limits.block_bytes {
             self.cut();
         }
         Ok(Added::Yes(ticket))
@@ -204,7 +205,7 @@ impl State {
             self.changed.notify_all();
             Block {
                 number,
-                payload: self.codec.header().to_vec(),
+                payload: self.layout.header(),
                 records: 0,
                 positions: BTreeMap::new(),
                 numbers: BTreeMap::new(),

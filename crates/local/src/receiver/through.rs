@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::decode::Decoder;
 use super::intake::Intake;
 use super::positions::{self, Positions};
-use super::{ChannelSource, Receiver, ReceiverSource, partition, payload};
+use super::{ChannelSource, Receiver, ReceiverSource, partition};
 use millpond_connector::clock::SystemClock;
 use millpond_connector::cluster::Task;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -118,12 +118,12 @@ fn forward(
     mut stored: Option<Positions>,
 ) -> Result<()> {
     intake.open(start)?;
-    let intake = Arc::clone(intake);
+    let (intake, layout) = (Arc::clone(intake), intake.lock().layout);
     let run = move || {
         while let Some((block, outside)) = intake.next_block() {
             let passed = stored.iter_mut().try_for_each(|stored| stored.pass(&block.position()));
             let all = positions::encode(&stored.iter().flat_map(Positions::iter).collect::<Vec<_>>());
-            let write = || writer.write(&payload::split(&block.payload), &all);
+            let write = || writer.write(&layout.split(&block.payload)?, &all);
             let panicked = |text| Error::new(ErrorKind::Restart, format!("the writer of the topic panicked: {text}"));
             match passed.and_then(|()| guard::caught(write).map_err(panicked)?) {
                 Ok(()) => intake.block_relayed(&block, stored.clone().unwrap_or_default()),

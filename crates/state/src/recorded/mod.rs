@@ -1,22 +1,22 @@
 //! Decodes stored keys and values by their recorded structure, without their Rust type.
 
 mod row;
-mod structure;
 
+use std::borrow::Cow;
 use std::cell::Cell;
 
 use millpond_connector::Datum;
+use millpond_connector::codec::{self, Body, Document, Fields, Leaf, Special, Structure, Type};
 use serde::ser::{Error as _, SerializeMap, SerializeSeq, SerializeTuple};
 use serde::{Serialize, Serializer};
 
 use crate::memory::heap_estimate;
 pub use row::Row;
-pub use structure::{Body, Fields, Leaf, Structure, Type};
 
 /// A stored key or value. Serializes as the original, for example to JSON.
 ///
 /// Some things differ, so that every value has a JSON form. Bytes are text in hexadecimal. A map whose keys are neither
-/// text nor numbers is a list of pairs. If a part of the type is unknown, the whole value is its encoding in
+/// text nor numbers is a list of pairs. A value in bincode whose structure is unknown is its encoding in
 /// hexadecimal.
 #[derive(Clone, Copy)]
 pub struct StoredValue<'a> {
@@ -25,11 +25,22 @@ pub struct StoredValue<'a> {
     bytes: &'a [u8],
     /// Whether the bytes end with the value.
     is_whole: bool,
+    /// Whether the bytes are in the second codec. Those of a field lack its mark.
+    is_named: bool,
 }
 
 impl<'a> StoredValue<'a> {
     pub(crate) fn new(structure: Option<&'a Structure>, bytes: &'a [u8]) -> Self {
-        StoredValue { structure: structure.map(|structure| (structure, &structure.root)), bytes, is_whole: true }
+        let is_named = codec::is_named(bytes);
+        let is_open = |structure: &Structure| structure.has(Special::Any) || structure.has(Special::Unknown);
+        let structure =
+            structure.filter(|structure| is_named || !is_open(structure) || Document::read(bytes, structure).is_ok());
+        StoredValue {
+            structure: structure.map(|structure| (structure, structure.root())),
+            bytes,
+            is_whole: true,
+            is_named,
+        }
     }
 
     /// Returns a field of a struct; `None` if this is no struct with named fields, or if it has no such field.
@@ -43,19 +54,32 @@ impl<'a> StoredValue<'a> {
     /// ```
     pub fn field(self, name: &str) -> Option<Self> {
         let (structure, Type::Named(number)) = self.structure? else { return None };
-        let Body::Struct(Fields::Named(fields)) = &structure.definitions[*number] else { return None };
+        let Body::Struct(Fields::Named(fields)) = structure.definition(*number) else { return None };
         let position = fields.iter().position(|(field, _)| field == name)?;
-        let begin = self.bytes.len() - length_after(structure, &fields[..position], self.bytes);
-        Some(StoredValue {
-            structure: Some((structure, &fields[position].1)),
-            bytes: &self.bytes[begin..],
-            is_whole: false,
-        })
+        let bytes = match self.is_named {
+            true => codec::named_field(self.bytes, name)?,
+            false => &self.bytes[self.bytes.len() - length_after(structure, &fields[..position], self.bytes)..],
+        };
+        Some(StoredValue { structure: Some((structure, &fields[position].1)), bytes, is_whole: false, ..self })
     }
 
-    /// Returns the value as [`codec`](millpond_connector::codec) has encoded it.
+    /// Returns bytes that [`codec::decode`] can read, in either codec.
+    ///
+    /// ```
+    /// fn count(stored: millpond_state::StoredValue<'_>) -> Option<u64> {
+    ///     millpond_connector::codec::decode(&stored.field("count")?.to_encoded()).ok()
+    /// }
+    /// ```
+    pub fn to_encoded(self) -> Cow<'a, [u8]> {
+        if self.is_named && !self.is_whole { [codec::MARK, self.bytes].concat().into() } else { self.encoded().into() }
+    }
+
+    /// Returns the value as [`codec`] has encoded it. Use [`to_encoded`](Self::to_encoded) for a field of a value that can be
+    /// in the second codec.
     pub fn encoded(self) -> &'a [u8] {
-        let Some((structure, of)) = self.structure.filter(|_| !self.is_whole) else { return self.bytes };
+        let Some((structure, of)) = self.structure.filter(|_| !self.is_whole && !self.is_named) else {
+            return self.bytes;
+        };
         let rest = Cell::new(self.bytes);
         heap_estimate(&Part { structure, of, rest: &rest, form: Form::Text });
         &self.bytes[..self.bytes.len() - rest.get().len()]
@@ -73,6 +97,11 @@ fn length_after(structure: &Structure, fields: &[(String, Type)], bytes: &[u8]) 
 
 impl Serialize for StoredValue<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.is_named {
+            let structure =
+                self.structure.map_or_else(|| Cow::Owned(Structure::unknown()), |(known, _)| Cow::Borrowed(known));
+            return Document::read(&self.to_encoded(), &structure).map_err(S::Error::custom)?.serialize(serializer);
+        }
         let Some((structure, of)) = self.structure else { return serializer.collect_str(&Hexadecimal(self.bytes)) };
         let rest = Cell::new(self.bytes);
         let done = Part { structure, of, rest: &rest, form: Form::Text }.serialize(serializer)?;
@@ -222,10 +251,10 @@ impl Serialize for Part<'_> {
             }
             Type::Map(of) => self.map(&of.0, &of.1, to),
             Type::Tuple(types) => self.tuple(types, to),
-            Type::Named(number) if self.structure.datum == Some(*number) => {
+            _ if self.structure.special(self.of) == Some(Special::Datum) => {
                 Datum::from_bytes(self.take(self.length()?)?).serialize(to)
             }
-            Type::Named(number) => match &self.structure.definitions[*number] {
+            Type::Named(number) => match self.structure.definition(*number) {
                 Body::Struct(fields) => Content { part: self, fields }.serialize(to),
                 Body::Enum(variants) => {
                     let variant = self.length()?;
@@ -276,19 +305,18 @@ impl Serialize for Content<'_, '_> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use millpond_connector::codec;
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::schema::shape_of;
+    use crate::structure_text;
 
     /// Encodes a value, and returns it as JSON without using its type.
     fn shown<T: Serialize + DeserializeOwned>(value: &T) -> Value {
         let mut bytes = Vec::new();
         codec::encode(value, &mut bytes).unwrap();
-        let text = shape_of::<T>().text;
+        let text = structure_text::<T>();
         let structure = Structure::parse(&text);
         assert!(structure.is_some(), "{text}");
         serde_json::to_value(StoredValue::new(structure.as_ref(), &bytes))
@@ -373,7 +401,7 @@ mod tests {
         }
         let mut bytes = Vec::new();
         codec::encode(&Held { notes: vec!["a".into(), "bc".into()], panes: 300 }, &mut bytes).unwrap();
-        let structure = Structure::parse(&shape_of::<Held>().text);
+        let structure = Structure::parse(&structure_text::<Held>());
         let field = |bytes, name| StoredValue::new(structure.as_ref(), bytes).field(name);
         let json = |bytes, name| serde_json::to_string(&field(bytes, name).unwrap()).ok();
         assert_eq!(json(&bytes, "notes").as_deref(), Some(r#"["a","bc"]"#));

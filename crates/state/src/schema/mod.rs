@@ -1,33 +1,16 @@
 //! Records the structure of types, so that a changed type causes an error that shows both structures. The structure is
 //! traced through serde, written as text into the manifest, and compared at the next start.
-//!
-//! - `tracer`: deserializes a type from generated values until it has seen all parts
-//! - `reader`: the deserializer that provides these values
-//! - `search`: finds values that a type accepts
-//! - `shape`: the traced structure and its text
-//! - `version_1`: the texts in older checkpoints
 
-mod reader;
-mod search;
-mod shape;
-mod tracer;
 mod version_1;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
+use millpond_connector::codec::{Conversion, Shape, Structure};
 use serde::de::DeserializeOwned;
 
 /// Version of the tracer that writes the texts.
-pub(crate) const TRACER: u32 = 2;
+pub(crate) const TRACER: u32 = Shape::TRACER;
 
-/// Suffix after the type's name if nothing of it could be traced.
-pub(crate) const NAME_ONLY: &str = " (not traced)";
-
-/// Precedes the type that a program declares for values whose structure does not show it.
-const DECLARED: &str = " declared as ";
-
-/// Maximum length of a structure's text in bytes. Longer texts are truncated and end with a checksum.
-const TEXT_LIMIT_BYTES: usize = 16 << 10;
+/// What is declared about keys whose decimals keep their trailing zeros.
+pub(crate) const EXACT_DECIMALS: &str = "exact";
 
 /// The schema of a type: a version set by the user, and the traced structure.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,22 +32,56 @@ impl Schema {
         has_structure && was.zip(is).is_none_or(|(was, is)| was == is)
     }
 
-    /// Whether only the type's name is recorded. A migration cannot refer to that type, because the current type has
-    /// its name.
-    pub(crate) fn is_name_only(&self) -> bool {
-        self.shape.ends_with(NAME_ONLY)
+    /// Returns the recorded structure, unless its text cannot be relied on.
+    ///
+    /// ```
+    /// let schema = millpond_state::Schema { version: 1, shape: "Option<u64>".into(), tracer: 2 };
+    /// assert!(schema.structure().is_some());
+    /// assert!(schema.conversion_to::<Option<u64>>().is_some() && schema.conversion_to::<Option<i64>>().is_none());
+    /// ```
+    pub fn structure(&self) -> Option<Structure> {
+        // Aliases leave variants untraced, and shift the names of the others.
+        let is_reliable = self.tracer == TRACER || self.tracer == 2 && !self.shape.contains("(..)");
+        Structure::parse_partly(&self.shape).filter(|_| is_reliable)
+    }
+
+    /// Returns how a migration that takes `T` reads the values. The names of types do not matter.
+    pub fn conversion_to<T: DeserializeOwned>(&self) -> Option<Conversion> {
+        self.for_migration(describe::<T>)
+    }
+
+    pub(crate) fn for_migration(&self, takes: Describe) -> Option<Conversion> {
+        // A migration cannot refer to a type of which only the name is recorded, because the current type has that name.
+        let is_name_only = self.shape.ends_with(Shape::NAME_ONLY);
+        self.conversion(&takes(TRACER), takes, Conversion::under_any_name).or(is_name_only.then(Conversion::default))
+    }
+
+    /// Returns how the values become those of a type of this program, whose text is `wanted`.
+    pub(crate) fn conversion(
+        &self,
+        wanted: &str,
+        describe: Describe,
+        find: fn(&Structure, &Structure) -> Option<Conversion>,
+    ) -> Option<Conversion> {
+        if self.is_of(wanted, describe) {
+            return Some(Conversion::default());
+        }
+        let is_declared_alike =
+            split_declared(&self.shape).1.zip(split_declared(wanted).1).is_none_or(|(was, is)| was == is);
+        let found = find(&Structure::parse_partly(&self.shape)?, &Structure::parse_partly(wanted)?)?;
+        (is_declared_alike && self.tracer > 1 && (found.keeps_bytes() || self.structure().is_some())).then_some(found)
     }
 }
 
 /// Returns the traced structure in a text, and the declared type if it has one.
 pub(crate) fn split_declared(text: &str) -> (&str, Option<&str>) {
-    text.split_once(DECLARED).map_or((text, None), |(traced, declared)| (traced, Some(declared)))
+    text.split_once(Shape::DECLARED).map_or((text, None), |(traced, declared)| (traced, Some(declared)))
 }
 
 /// Appends a declared type to the text of a structure.
 pub(crate) fn with_declared(traced: String, declared: Option<&str>) -> String {
     match declared {
-        Some(declared) => shortened(format!("{traced}{DECLARED}{declared}")),
+        Some(declared) => Shape::shortened([&traced, Shape::DECLARED, declared].concat()),
         None => traced,
     }
 }
@@ -76,41 +93,48 @@ pub(crate) type Describe = fn(u32) -> String;
 pub(crate) fn describe<T: DeserializeOwned>(tracer: u32) -> String {
     match tracer {
         1 => version_1::describe::<T>(),
-        _ => shape_of::<T>().text,
+        2 => Shape::of::<T>().text_of_tracer_2(),
+        _ => Shape::of::<T>().text().to_owned(),
     }
-}
-
-/// The structure of a type.
-pub(crate) struct Shape {
-    pub(crate) text: String,
-    /// Whether values own no heap memory, as far as the tracer can see.
-    pub(crate) flat: bool,
-}
-
-/// Traces the structure of `T`. If nothing can be traced, the text is the type's name.
-pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
-    let traced = tracer::trace::<T>();
-    match traced.text() {
-        Some(text) => Shape { text: shortened(text), flat: traced.is_flat() },
-        None => Shape { text: format!("{}{NAME_ONLY}", std::any::type_name::<T>()), flat: false },
-    }
-}
-
-/// Calls `read`, which deserializes a type from generated values. A panic counts as a rejected value.
-fn attempt<R>(read: impl FnOnce() -> R) -> Option<R> {
-    catch_unwind(AssertUnwindSafe(read)).ok()
-}
-
-/// Truncates a long text and appends the checksum of the whole text.
-fn shortened(mut text: String) -> String {
-    if text.len() > TEXT_LIMIT_BYTES {
-        let checksum = crc32fast::hash(text.as_bytes());
-        let end = (0..=TEXT_LIMIT_BYTES).rev().find(|end| text.is_char_boundary(*end));
-        text.truncate(end.unwrap_or(0));
-        text.push_str(&format!(".. (checksum {checksum:08x})"));
-    }
-    text
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[test]
+    #[expect(dead_code, reason = "the types are only described")]
+    fn types_that_the_first_tracer_saw_whole_have_the_same_text() {
+        #[derive(Deserialize)]
+        struct Tree {
+            left: Option<Box<Tree>>,
+            n: u8,
+        }
+        #[derive(Deserialize)]
+        enum Size {
+            Small,
+            Large(f32, f64),
+            Other(Box<Size>),
+            Split { parts: Vec<u32> },
+        }
+        #[derive(Deserialize)]
+        struct Order {
+            card: String,
+            size: Size,
+        }
+        #[derive(Deserialize)]
+        struct Nothing;
+        #[derive(Deserialize)]
+        struct Pair(Option<[Nothing; 2]>, BTreeMap<char, (i8, String)>);
+
+        for describe in
+            [describe::<(u64, u64)>, describe::<Tree>, describe::<Size>, describe::<Order>, describe::<Pair>]
+        {
+            assert_eq!([describe(1), describe(2)], [describe(TRACER), describe(TRACER)]);
+        }
+    }
+}

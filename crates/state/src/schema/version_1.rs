@@ -2,6 +2,7 @@
 //! an option. It showed nothing of types with two enums, or with values that require a specific format. To open older
 //! checkpoints, their texts are compared with those of this tracer.
 
+use millpond_connector::codec::Shape;
 use serde::de::DeserializeOwned;
 use serde_reflection::{ContainerFormat, Error, Format, Registry, Samples, Tracer, TracerConfig, VariantFormat};
 use std::collections::BTreeSet;
@@ -11,9 +12,9 @@ const TRACE_LIMIT: usize = 4096;
 
 /// Returns the text of `T`: its name if it cannot be traced.
 pub(super) fn describe<T: DeserializeOwned>() -> String {
-    match super::attempt(|| trace(|tracer, samples| Some(tracer.trace_type::<T>(samples).ok()?.0))) {
-        Some(Some((root, registry))) => super::shortened(describe_format(&root, &registry)),
-        _ => format!("{}{}", std::any::type_name::<T>(), super::NAME_ONLY),
+    match std::panic::catch_unwind(|| trace(|tracer, samples| Some(tracer.trace_type::<T>(samples).ok()?.0))) {
+        Ok(Some((root, registry))) => Shape::shortened(describe_format(&root, &registry)),
+        _ => format!("{}{}", std::any::type_name::<T>(), Shape::NAME_ONLY),
     }
 }
 

@@ -22,6 +22,7 @@ pub struct ClusterState<K, V> {
     running: RunningCluster,
     operator: String,
     home: Home,
+    keys: codec::KeyCodec,
     types: PhantomData<fn() -> (K, V)>,
 }
 
@@ -40,14 +41,14 @@ impl RunningCluster {
     /// `per_task`. Ask each of the [`tasks`](Self::tasks) in the last case.
     pub fn state<K: Key, V: Value>(&self, name: &str) -> Result<ClusterState<K, V>> {
         let tasks = &self.0.tasks;
-        find_operator::<K, V>(name, &tasks.readable)?;
+        let keys = find_operator::<K, V>(name, &tasks.readable)?.1.key_codec();
         let home = if tasks.storage.count == 1 { Some(Home::FirstTask) } else { tasks.homes.get(name).copied() };
         let home = home.ok_or_else(|| {
             Error::configuration(format!(
                 "each task has its own state of `{name}`, so a key does not say which one to ask. Ask each of running.tasks()"
             ))
         })?;
-        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), home, types: PhantomData })
+        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), home, keys, types: PhantomData })
     }
 }
 
@@ -111,8 +112,20 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         })
     }
 
+    fn encode<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<KeyBytes> {
+        // Only the state of a task knows whether its decimals keep their trailing zeros.
+        if self.keys.with_exact_decimals().has_exact_decimals() {
+            let own =
+                self.running.0.lock().slots.values().find_map(|slot| slot.owned()?.state::<K, V>(&self.operator).ok());
+            if let Some(state) = own {
+                return Ok(state.encode(key)?);
+            }
+        }
+        Ok(KeyBytes::encode_with(&self.keys, key)?)
+    }
+
     fn task_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<u32> {
-        let (key, tasks) = (KeyBytes::encode(key)?, self.running.0.tasks.storage.count);
+        let (key, tasks) = (self.encode(key)?, self.running.0.tasks.storage.count);
         Ok(match self.home {
             Home::ByShard => task_of_shard(hash::shard_of(hash::key_hash(key.as_bytes()), SHARDS) as u8, tasks),
             Home::ByRecordKey => task_of_record_key(codec::decode::<String>(key.as_bytes())?.as_bytes(), tasks),

@@ -185,6 +185,10 @@ pub(crate) fn find_operator<'r, K: Key, V: Value>(
 }
 
 impl<K: Key, V: Value> LiveState<K, V> {
+    pub(crate) fn encode<Q: Serialize + ?Sized>(&self, key: &Q) -> millpond_state::Result<KeyBytes> {
+        KeyBytes::encode_with(&self.reads.key_codec(), key)
+    }
+
     pub(crate) fn find(name: &str, links: Links) -> Result<Self> {
         let (known, reads) = find_operator::<K, V>(name, &links.readable)?;
         Ok(LiveState {
@@ -235,7 +239,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
         K: Borrow<Q>,
     {
         self.check_caller()?;
-        let key = [KeyBytes::encode(key)?];
+        let key = [self.encode(key)?];
         let mut value = None;
         if self.read_served(&key, &mut |_, found| value = found)?.is_some() {
             return Ok(value);
@@ -264,7 +268,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
     where
         K: Borrow<Q>,
     {
-        let keys = keys.into_iter().map(KeyBytes::encode).collect::<millpond_state::Result<Vec<_>>>()?;
+        let keys = keys.into_iter().map(|key| self.encode(key)).collect::<millpond_state::Result<Vec<_>>>()?;
         match self.get_served(&keys)? {
             Some(found) => Ok(found),
             None => self.ask(keys),
@@ -306,7 +310,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
     where
         K: Borrow<Q>,
     {
-        let keys = keys.into_iter().map(KeyBytes::encode).collect::<millpond_state::Result<Vec<_>>>();
+        let keys = keys.into_iter().map(|key| self.encode(key)).collect::<millpond_state::Result<Vec<_>>>();
         let asked = keys.map_err(Error::from).and_then(|keys| match self.get_served(&keys)? {
             Some(found) => Ok(Step::Done(Some(Ok(found)))),
             None => self.send(keys).map(Step::Waiting),

@@ -49,14 +49,11 @@ impl<'a, W: Put> ObjectWriter<'a, W> {
     }
 
     pub(crate) fn write<T: Serialize + DeserializeOwned>(&mut self, values: &[T]) -> Result<()> {
+        let codec = codec::Codec::new();
         for value in values {
-            if self.records == 0 {
-                // Reject types that do not survive a round trip here, not when the file is read (H16).
-                codec::check_round_trip(value)?;
-            }
             let at = self.chunk.len();
             self.chunk.extend_from_slice(&[0; 4]);
-            codec::encode(value, &mut self.chunk)?;
+            codec.encode_stable(value, &mut self.chunk)?;
             let length = (self.chunk.len() - at - 4) as u32;
             self.chunk[at..at + 4].copy_from_slice(&length.to_le_bytes());
             self.in_chunk += 1;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exec::{Stage, Task, run_stages};
 use crate::rdd::{Bucket, Key, Keyed, KeyedExchange, Value, shuffle};
-use crate::stream::state::{ComputeOnce, StagedState, Stateful, check_first, look_up_encoded};
+use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
 use crate::stream::{BatchOutputs, BatchRun, Node, Output};
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::source::{RowEdit, TableEdit};
@@ -54,7 +54,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
             });
             Ok(Arc::new(TableBatch {
                 name: self.name.clone(),
-                exchange: shuffle(rows, &self.name),
+                exchange: shuffle(rows, &self.name, Some(self.state.key_codec())),
                 patch: self.patch,
                 state: self.state.operator()?,
                 oldest,
@@ -162,9 +162,11 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
         *edited = Edited::new();
         let records = buckets.iter().flat_map(Bucket::pieces).flatten();
         let patches = records.filter(|record| matches!(record.value.1, RowEdit::Patch(_)));
-        let patched = patches.map(|record| KeyBytes::encode(&record.key)).collect::<Result<Vec<_>, _>>()?;
+        let patched = patches
+            .map(|record| KeyBytes::encode_with(state.key_codec(), &record.key))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut slots = look_up_encoded(&mut state, patched.iter().map(KeyBytes::as_bytes))?.into_iter();
-        let (oldest, mut checked) = (self.oldest(), false);
+        let oldest = self.oldest();
         for Keyed { key, value: (generation, edit), .. } in buckets.into_iter().flatten() {
             let row = match edit {
                 RowEdit::Put(row) => Some(row),
@@ -176,8 +178,7 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
                     })?
                 }
             };
-            row.iter().try_for_each(|row| check_first(&mut checked, row, &self.name))?;
-            edited.set(KeyBytes::encode(&key)?, row.map(|row| Stored { row, generation }));
+            edited.set(KeyBytes::encode_with(state.key_codec(), &key)?, row.map(|row| Stored { row, generation }));
         }
         for (_, row) in &mut edited.rows {
             row.take_if(|row| row.generation < oldest);

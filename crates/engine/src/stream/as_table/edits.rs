@@ -4,10 +4,10 @@ use millpond_state::{KeyBytes, hash};
 
 use crate::rdd::{Key, Value};
 use crate::stream::scope::Scope;
-use crate::stream::shuffle::{Boxed, encode_to_shard};
+use crate::stream::shuffle::{Boxed, Wire};
 use crate::stream::{DStream, Route};
 use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, task_of_shard};
-use millpond_connector::codec;
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::source::{RowEdit, TableChange, TableEdit};
 
@@ -19,7 +19,7 @@ pub(super) fn of_changes<C: TableChange<Row: Value>, K: Key>(
     changes: DStream<'_, C>,
     key_of: impl Fn(&C::Row) -> K + Send + Sync + 'static,
 ) -> DStream<'_, TableEdit<K, C::Row>> {
-    let key_of = std::sync::Arc::new(key_of);
+    let (key_of, codec) = (std::sync::Arc::new(key_of), KeyCodec::of::<K>());
     changes.apply("as_table", move |changes, label, _| {
         let key_of = key_of.clone();
         Ok(changes.narrow(label, move |chunk, out| {
@@ -28,7 +28,7 @@ pub(super) fn of_changes<C: TableChange<Row: Value>, K: Key>(
             for change in chunk {
                 let edit = change.into_edit::<K>().map_err(|error| wrong_key().with_source(error))?;
                 if let Some(TableEdit::Row { key, edit: RowEdit::Put(row), .. }) = &edit
-                    && KeyBytes::encode(key)?.as_bytes() != KeyBytes::encode(&key_of(row))?.as_bytes()
+                    && KeyBytes::encode_with(&codec, key)? != KeyBytes::encode_with(&codec, &key_of(row))?
                 {
                     return Err(wrong_key());
                 }
@@ -49,18 +49,23 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     let Shuffle { sink, source } = storage.log.shuffle(name);
     let mut first_shards: Vec<u8> = (0..=u8::MAX).collect();
     first_shards.dedup_by_key(|shard| task_of_shard(*shard, storage.task.count));
+    let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
     edits.sink_encoded(
         &format!("{name}.out"),
         Boxed(sink),
         |edit| serde_json::to_value(edit),
         move |edit, _, out| match edit {
-            TableEdit::Row { key, .. } => encode_to_shard(hash::shard_of(hash::hash_of(key)?, SHARDS) as u8, edit, out),
-            TableEdit::RemoveOlder(_) => first_shards.iter().try_for_each(|shard| encode_to_shard(*shard, edit, out)),
+            TableEdit::Row { key, .. } => {
+                wire.to_shard(hash::shard_of(hash::hash_with(&keys.codec(), key)?, SHARDS) as u8, &(), edit, out)
+            }
+            TableEdit::RemoveOlder(_) => {
+                first_shards.iter().try_for_each(|shard| wire.to_shard(*shard, &(), edit, out))
+            }
         },
     );
-    let route = |record: &Shuffled| match codec::decode(&record.value) {
+    let route = |record: &Shuffled| match Wire::new().value(&record.value) {
         Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
         _ => Route::ByShard,
     };
-    graph.add_shuffle(name, source, route).try_map(|record| codec::decode(&record.value)).in_scope(Scope::WholeKeys)
+    graph.add_shuffle(name, source, route).try_map(move |record| wire.value(&record.value)).in_scope(Scope::WholeKeys)
 }

@@ -16,7 +16,7 @@ use self::batch::{Stored, TableOperator};
 use self::readers::{Differences, Joined};
 use super::DStream;
 use super::scope::Scope;
-use super::state::{Stateful, WindowValues};
+use super::state::{Part, Stateful, Types, WindowValues};
 use crate::rdd::{Key, Rdd, Value, shuffle};
 use millpond_connector::source::TableChange;
 
@@ -69,7 +69,8 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
         let edits = edits::to_tasks(edits::of_changes(self, key), &format!("{name}.edits"));
         edits.needs_whole_keys(&name);
         let name = graph.name(&name, TABLE, "", &edits.upstream);
-        let state = Stateful::<Stored<C::Row>>::new::<K>(name.clone(), TABLE);
+        let types = Types::new(graph.key_type::<K>(&name), Part::at::<Stored<C::Row>>(&[]));
+        let state = Stateful::<Stored<C::Row>>::with_types::<K>(name.clone(), TABLE, Some(types));
         graph.add_operator(state.clone());
         graph.add_readable(WindowValues::readable(&state, |_: &K, stored| Some(stored.row.clone())));
         let operator = Arc::new(TableOperator {
@@ -118,6 +119,31 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     pub fn schema<Old: Value>(self, version: u32, migrate: impl Fn(Old) -> R + Send + Sync + Clone + 'static) -> Self {
         let migrate = move |old: Stored<Old>| Stored { row: migrate(old.row), generation: old.generation };
         MaterializedTable { place: self.place.schema(version, migrate), ..self }
+    }
+
+    /// Converts the rows of an older schema version, like [`DStream::migrate_from`].
+    ///
+    /// ```
+    /// # fn f(prices: millpond::MaterializedTable<'_, u64, (u64, i64)>) {
+    /// let prices = prices.migrate_from(1, |(id, cents): (u64, u32)| (id, cents.into()));
+    /// # }
+    /// ```
+    pub fn migrate_from<Old: Value>(self, version: u32, migrate: impl Fn(Old) -> R + Send + Sync + 'static) -> Self {
+        let migrate = move |old: Stored<Old>| Stored { row: migrate(old.row), generation: old.generation };
+        MaterializedTable { place: self.place.migrate_from(version, migrate), ..self }
+    }
+
+    /// Replaces or removes the rows that cannot be decoded, like [`DStream::on_unreadable`].
+    ///
+    /// ```
+    /// # fn f(prices: millpond::MaterializedTable<'_, u64, (u64, i64)>) {
+    /// let prices = prices.on_unreadable(|id, _bytes| Some((*id, 0)));
+    /// # }
+    /// ```
+    pub fn on_unreadable(self, rescue: impl Fn(&K, &[u8]) -> Option<R> + Send + Sync + 'static) -> Self {
+        // The next copy of the table replaces or removes a row of the oldest generation.
+        let rescue = move |key: &K, bytes: &[u8]| rescue(key, bytes).map(|row| Stored { row, generation: 0 });
+        MaterializedTable { place: self.place.on_unreadable(rescue), ..self }
     }
 
     /// Lets your service read rows without waiting for a batch, like [`DStream::served`].
@@ -185,7 +211,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         }
         let (node, operator) = (self.node(), table.operator.clone());
         let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
-            let records = shuffle(node.rdd(run)?, &label);
+            let records = shuffle(node.rdd(run)?, &label, Some(operator.state.key_codec()));
             Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label: label.clone() }))
         });
         stream.in_scope(Scope::WholeKeys)

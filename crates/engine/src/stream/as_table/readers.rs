@@ -34,14 +34,14 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
             }
             Ok(())
         };
-        let mut bytes = Vec::new();
+        let (rows, mut bytes) = (codec::Codec::new(), Vec::new());
         for (slot, (key, after)) in edited.look_up(&mut state)?.into_iter().zip(&edited.rows) {
             let [before, after] = [state.get(slot), after.as_ref()].map(|stored| stored.map(|stored| &stored.row));
             bytes.clear();
-            codec::encode(&before, &mut bytes)?;
+            before.iter().try_for_each(|row| rows.encode_stable(*row, &mut bytes))?;
             let middle = bytes.len();
-            codec::encode(&after, &mut bytes)?;
-            if bytes[..middle] != bytes[middle..] {
+            after.iter().try_for_each(|row| rows.encode_stable(*row, &mut bytes))?;
+            if before.is_some() != after.is_some() || bytes[..middle] != bytes[middle..] {
                 emit(key.as_bytes(), before, after)?;
             }
         }

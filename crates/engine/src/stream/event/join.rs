@@ -9,6 +9,7 @@ use super::EventStream;
 use super::keyed::{Made, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
+use crate::stream::state::Part;
 
 /// A record of one of the two streams of a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +112,10 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
     const KIND: &'static str = "event_time_join";
     type State = Waiting<V, W>;
     type Output = (V, Option<W>);
+
+    fn parts() -> Vec<Part> {
+        vec![Part::at::<V>(&["state", "left", "*", "1"]), Part::at::<W>(&["state", "right", "*", "1"])]
+    }
 
     fn settings(&self) -> String {
         let Join { before_ms, after_ms, is_left } = self;

@@ -19,6 +19,7 @@ use super::watermarks::{Mark, Reading};
 use super::{EventStream, Origin};
 use crate::exec::{Effect, EventTime, Stage, Task};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
+use crate::stream::state::Part;
 use crate::stream::state::{
     ComputeOnce, Entered, Entries, Held, KeyedBatch, PartitionKeys, Row, RowKey, Salts, Stateful, Times,
     for_each_looked_up, keys, look_up_encoded,
@@ -33,6 +34,9 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
     const KIND: &'static str;
     type State: Value + Default;
     type Output: Send + 'static;
+
+    /// Returns where an [`OfKey`] has values of the program.
+    fn parts() -> Vec<Part>;
 
     /// Describes the settings that a stored state depends on. A start with others is refused.
     fn settings(&self) -> String;
@@ -123,6 +127,11 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 rules: rules.clone(),
             })
         });
+        results
+            .operator
+            .iter()
+            .filter_map(|operator| operator.stored_types())
+            .for_each(|types| types.set_parts(R::parts()));
         graph.add_parameter(&results.label, R::KIND, &settings);
         let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
         EventStream { records: results.in_scope(scope), origins, lates: Some(lates) }

@@ -18,6 +18,7 @@ mod late;
 mod order;
 mod panes;
 mod progress;
+mod schema;
 mod session;
 mod shuffle;
 mod watermarks;

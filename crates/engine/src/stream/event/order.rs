@@ -8,6 +8,7 @@ use super::EventStream;
 use super::keyed::{Made, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
+use crate::stream::state::Part;
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// Returns the records of each key in the order of their times. Each waits until the watermark has passed its time, so the result
@@ -63,6 +64,10 @@ impl<V: Value> Rules<V> for InOrder {
     type State = Vec<(u64, V)>;
     type Output = V;
 
+    fn parts() -> Vec<Part> {
+        vec![Part::at::<V>(&["state", "*", "1"])]
+    }
+
     fn settings(&self) -> String {
         "records in time order".to_owned()
     }
@@ -93,6 +98,10 @@ impl<V: Send + 'static> Rules<V> for Once {
     /// The times of the records that were kept, ascending.
     type State = Vec<u64>;
     type Output = V;
+
+    fn parts() -> Vec<Part> {
+        Vec::new()
+    }
 
     fn settings(&self) -> String {
         format!("duplicates within {} ms", self.length_ms)

@@ -108,7 +108,7 @@ impl Progress {
         let state = Stateful::new::<(u8, u32)>(format!("{name}/progress").into(), "watermark");
         // Other tasks have other partitions and writers. The watermark stays until all of them have reported.
         state.divide.get_or_init(|| {
-            |progress: &mut Progress, _| {
+            |progress: &mut Progress, _, _| {
                 let combined = Combined { watermark_ms: progress.combined.watermark_ms, ..Combined::default() };
                 *progress = Progress { inputs: BTreeMap::new(), combined };
             }

@@ -7,6 +7,7 @@ use millpond_connector::error::Result;
 use super::keyed::{Made, Rules};
 use super::window::Window;
 use crate::rdd::Value;
+use crate::stream::state::Part;
 
 /// The open sessions of a key, ascending: the times of their first and last records, and their values.
 type Open<A> = Vec<(u64, u64, A)>;
@@ -35,6 +36,10 @@ where
     const KIND: &'static str = "event_time_session";
     type State = Open<A>;
     type Output = (Window, A);
+
+    fn parts() -> Vec<Part> {
+        vec![Part::at::<A>(&["state", "*", "2"])]
+    }
 
     fn settings(&self) -> String {
         format!("sessions that end after {} ms", self.gap_ms)

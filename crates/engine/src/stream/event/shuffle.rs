@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled};
 use millpond_connector::codec;
-use millpond_connector::error::{Error, Result};
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::sink::Records;
 use millpond_state::Operator;
 use serde::de::DeserializeOwned;
@@ -19,7 +19,7 @@ use super::{EventStream, Origin, Reading};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Key, Out, Rdd, RddEnv};
 use crate::stream::scope::{Scope, task_of_key};
-use crate::stream::shuffle::{Boxed, decode_key, encode_by_key, encode_to_shard};
+use crate::stream::shuffle::{Boxed, Wire};
 use crate::stream::state::Salts;
 use crate::stream::{BatchRun, DStream, Route};
 
@@ -59,11 +59,13 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> EventStream<'
     /// # }
     /// ```
     pub fn shuffle(self, name: &str) -> EventStream<'g, (K, V)> {
+        let (wire, keys) = (Wire::new(), self.records.graph.key_type::<K>(name));
+        let of_reader = keys.codec();
         self.send(
             name,
             Scope::WholeKeys,
-            |time_ms, (key, value), out| encode_by_key(key, &Sent::Record { time_ms, value }, out),
-            |record, value: V| Ok((decode_key(record)?, value)),
+            move |head, (key, value), out| wire.by_key(&keys.codec(), key, head, value, out),
+            move |key, value| wire.pair(&of_reader, key, value),
         )
     }
 }
@@ -78,20 +80,21 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
     /// # }
     /// ```
     pub fn gather(self, name: &str) -> EventStream<'g, T> {
+        let wire = Wire::new();
         self.send(
             name,
             Scope::Gathered,
-            |time_ms, value, out| encode_to_shard(0, &Sent::Record { time_ms, value }, out),
-            |_, value: T| Ok(value),
+            move |head, value, out| wire.to_shard(0, head, value, out),
+            move |_, value| wire.value(value),
         )
     }
 
-    fn send<V: DeserializeOwned>(
+    fn send(
         self,
         name: &str,
         scope: Scope,
-        encode: impl Fn(u64, &T, &mut Records) -> Result<()> + Send + Sync + 'static,
-        decode: impl Fn(&Shuffled, V) -> Result<T> + Copy + Send + Sync + 'static,
+        encode: impl Fn(&Sent<()>, &T, &mut Records) -> Result<()> + Send + Sync + 'static,
+        decode: impl Fn(&[u8], &[u8]) -> Result<T> + Copy + Send + Sync + 'static,
     ) -> EventStream<'g, T> {
         let graph = self.records.graph.clone();
         let Some(storage) = graph.cluster() else { return self.apply(|records| records) };
@@ -110,20 +113,25 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
         self.records.sink_with_trailer(
             &format!("{name}.out"),
             Boxed(sink),
-            move |(time_ms, record), _, out| encode(*time_ms, record, out),
+            move |(time_ms, record), _, out| encode(&Sent::Record { time_ms: *time_ms, value: () }, record, out),
             Arc::new(report),
             move |report: &Report, _, out| {
-                let sent = Sent::<()>::Report { writer, report: *report };
+                let mut sent = Vec::new();
+                codec::encode(&Sent::<()>::Report { writer, report: *report }, &mut sent)?;
                 let first_shard = |reader: u32| (reader * u32::from(SHARDS)).div_ceil(tasks) as u8;
-                (0..readers).try_for_each(|reader| encode_to_shard(first_shard(reader), &sent, out))
+                (0..readers).for_each(|reader| out.push(Some(&[first_shard(reader)]), Some(&sent)));
+                Ok(())
             },
         );
 
         let origin = Origin::reported(&graph, name, InputKind::Shuffle { tasks });
         let of_reports = origin.source.clone();
         let decode = move |record: &Shuffled| {
-            Ok(match codec::decode(&record.value).map_err(|error| newer_or(error, &record.value))? {
-                Sent::Record { time_ms, value } => Sent::Record { time_ms, value: decode(record, value)? },
+            let mut rest = record.value.as_slice();
+            let damaged =
+                || newer_or(Error::new(ErrorKind::Program, "a record of a shuffle is damaged"), &record.value);
+            Ok(match codec::take(&mut rest).ok_or_else(damaged)? {
+                Sent::Record { time_ms, value: () } => Sent::Record { time_ms, value: decode(&record.key, rest)? },
                 Sent::Report { writer, report } => Sent::Report { writer, report },
             })
         };
@@ -169,10 +177,10 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         let Some(tasks) = graph.tasks().filter(|_| self.records.scope == Scope::WholeKeys) else {
             return self.key_by(key);
         };
-        let (own, operator) = (graph.task_number(), operator.to_owned());
+        let (own, keys, operator) = (graph.task_number(), graph.key_type::<K>(operator), operator.to_owned());
         let checked = move |(time_ms, record): (u64, T)| {
             let key = key(&record);
-            if task_of_key(&key, tasks).is_some_and(|task| task != own) {
+            if task_of_key(&keys.codec(), &key, tasks).is_some_and(|task| task != own) {
                 return Err(Error::configuration(format!(
                     "`{operator}` needs all records with the same id in one task, but they were shuffled by another key. Make the id \
                      the key of the shuffle before it"

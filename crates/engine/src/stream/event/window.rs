@@ -14,6 +14,7 @@ use super::panes::{Panes, Shape};
 use super::session::Sessions;
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
+use crate::stream::state::Part;
 
 /// A stretch of event time, in ms since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -179,6 +180,10 @@ where
     const KIND: &'static str = "event_time_window";
     type State = Panes<A>;
     type Output = (Window, A);
+
+    fn parts() -> Vec<Part> {
+        vec![Part::at::<A>(&["state", "panes", "*", "1"])]
+    }
 
     fn settings(&self) -> String {
         format!("windows every {} ms, {} ms long", self.shape.slide_ms, self.shape.size_ms)

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond_connector::codec;
 use millpond_connector::error::Result;
@@ -14,7 +13,7 @@ use super::keyed::{Made, Rules};
 use super::watermarks::END_MS;
 use crate::rdd::{Key, Value};
 use crate::stream::map_with_state::{Change, State, TimerChange, check_timers};
-use crate::stream::state::check_first;
+use crate::stream::state::Part;
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// Calls `f(time, key, Some(record), state)` for the records of each key, in the order of their times. Each record waits until the
@@ -53,7 +52,7 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         f: impl Fn(u64, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> EventStream<'g, U> {
         let types = PhantomData::<fn(K) -> (S, U)>;
-        let rules = WithState { f, name: name.into(), is_checked: AtomicBool::new(false), types };
+        let rules = WithState { f, name: name.into(), types };
         self.keyed(name, rules, 0).convert(|results| results.map(|(_, result)| result))
     }
 }
@@ -61,8 +60,6 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
 struct WithState<K, S, U, F> {
     f: F,
     name: Arc<str>,
-    /// The first changed state was checked.
-    is_checked: AtomicBool,
     types: PhantomData<fn(K) -> (S, U)>,
 }
 
@@ -130,6 +127,10 @@ where
     type State = Pending<S, V>;
     type Output = U;
 
+    fn parts() -> Vec<Part> {
+        vec![Part::at::<S>(&["state", "state", "?"]), Part::waiting_at::<V>(&["state", "records", "*", "1"])]
+    }
+
     fn settings(&self) -> String {
         "state by key".to_owned()
     }
@@ -163,13 +164,7 @@ where
             let State { change, timer_changes, .. } = state;
             match change {
                 Change::None | Change::Refused(_) => {}
-                Change::Updated(state) => {
-                    if !self.is_checked.load(Ordering::Relaxed) {
-                        check_first(&mut false, &state, &self.name)?;
-                        self.is_checked.store(true, Ordering::Relaxed);
-                    }
-                    of_key.state = Some(state);
-                }
+                Change::Updated(state) => of_key.state = Some(state),
                 Change::Removed => of_key.state = None,
             }
             // A timer that sets itself again would otherwise run for ever.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use millpond_state::{PartitionGuard, Slot};
 
 use super::DStream;
-use super::state::{Held, KeyedBatch, StagedState, check_first};
+use super::state::{Held, KeyedBatch, StagedState};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Key, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -452,18 +452,11 @@ pub(super) fn check_timers(changes: &[TimerChange], label: &str) -> Result<()> {
     Ok(())
 }
 
-/// Stores what a call has changed. The first new state is checked.
-fn store<S: Value>(
-    state: &mut PartitionGuard<S>,
-    slot: Slot,
-    change: Change<S>,
-    checked: &mut bool,
-    label: &str,
-) -> Result<()> {
+/// Stores what a call has changed.
+fn store<S: Value>(state: &mut PartitionGuard<S>, slot: Slot, change: Change<S>) -> Result<()> {
     match change {
         Change::None => {}
         Change::Updated(updated) => {
-            check_first(checked, &updated, label)?;
             state.put(slot, Some(updated));
         }
         Change::Removed => {

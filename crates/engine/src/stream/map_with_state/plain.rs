@@ -25,7 +25,6 @@ where
     ) -> Result<(PartitionGuard<S>, Option<Times>)> {
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
         let slots = look_up(&mut state, &buckets)?;
-        let mut checked = false;
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
             let mut of_key = State::of(state.get(slot));
             let made = (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key);
@@ -33,7 +32,7 @@ where
             if !timer_changes.is_empty() {
                 return Err(without_timers(&self.batch.label));
             }
-            store(&mut state, slot, change, &mut checked, &self.batch.label)?;
+            store(&mut state, slot, change)?;
             output.add(made)?;
         }
         if let Some(snapshots) = &self.batch.snapshots {

@@ -7,9 +7,7 @@ use millpond_state::{PartitionGuard, Slot};
 
 use super::{Change, MapWithStateRdd, Output, State, refused, without_timers};
 use crate::rdd::{Bucket, Key, Keyed, Value};
-use crate::stream::state::{
-    Entries, Gathered, Resumed, RunHeader, Timed, Times, check_first, keys, look_up, look_up_encoded,
-};
+use crate::stream::state::{Entries, Gathered, Resumed, RunHeader, Timed, Times, keys, look_up, look_up_encoded};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -113,7 +111,7 @@ where
         let slots = look_up(state, &buckets)?;
         let now_ms = clock.now_ms;
         let bucket_now = clock.bucket(now_ms);
-        let (mut checked, mut removed) = (false, false);
+        let mut removed = false;
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
             let stored = state.get(slot);
             let entered = stored.map(|timed| (timed.updated_ms, timed.bucket));
@@ -130,7 +128,6 @@ where
                 }
                 (Change::None | Change::Removed, None) | (Change::None, _) => {}
                 (Change::Updated(updated), entered) => {
-                    check_first(&mut checked, &updated, &self.batch.label)?;
                     if entered.is_none() {
                         new.push(slot);
                     }

@@ -26,8 +26,6 @@ struct Timers {
     is_new: bool,
     now_ms: u64,
     bucket_ms: u64,
-    /// The first changed state was checked.
-    checked: bool,
 }
 
 impl Timers {
@@ -142,7 +140,7 @@ where
         }
         let bucket_ms = begun.bucket_ms;
         let (due, touched) = (BTreeSet::new(), BTreeSet::new());
-        let mut timers = Timers { rows, due, touched, is_new, now_ms, bucket_ms, checked: false };
+        let mut timers = Timers { rows, due, touched, is_new, now_ms, bucket_ms };
         if is_new {
             times.forget_others(begun.generation)?;
             timers.take_all()?;
@@ -181,7 +179,7 @@ where
             let mut of_key = State { timer_ms: Some(at_ms), ..State::of(state.get(slot)) };
             let made = (self.f)(self.batch.env.batch, &key, None, &mut of_key);
             let State { change, timer_changes, .. } = of_key;
-            let is_removed = self.change(state, slot, change, &timer_changes, &mut timers.checked)?;
+            let is_removed = self.change(state, slot, change, &timer_changes)?;
             timers.apply(row, &timer_changes, Some(at_ms), is_removed);
             output.add(made)?;
         }
@@ -204,7 +202,7 @@ where
             let mut of_key = State::of(state.get(slot));
             let made = (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key);
             let State { change, timer_changes, .. } = of_key;
-            let is_removed = self.change(state, slot, change, &timer_changes, &mut timers.checked)?;
+            let is_removed = self.change(state, slot, change, &timer_changes)?;
             if !timer_changes.is_empty() || (is_removed && had_state) {
                 changed.push((state.key(slot).to_vec(), timer_changes, is_removed));
             }
@@ -226,9 +224,8 @@ where
         slot: Slot,
         change: Change<S>,
         timers: &[TimerChange],
-        checked: &mut bool,
     ) -> Result<bool> {
-        store(state, slot, change, checked, &self.batch.label)?;
+        store(state, slot, change)?;
         let is_removed = state.get(slot).is_none();
         if is_removed {
             check_timers(timers, &self.batch.label)?;

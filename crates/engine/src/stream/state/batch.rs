@@ -50,7 +50,8 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
         self.exchange.peek(|bucket| records += bucket.len());
         if records <= READ_AHEAD_RECORDS {
             // A key that cannot be encoded fails in its own task.
-            let encoded = |record: &Keyed<K, V>| KeyBytes::encode(&record.key).ok();
+            let encoded =
+                |record: &Keyed<K, V>| KeyBytes::encode_with(&self.keyed.types.keys.codec(), &record.key).ok();
             self.exchange.peek(|bucket| keys.extend(bucket.pieces().flatten().filter_map(encoded)));
         }
         keys
@@ -68,7 +69,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, U> {
         self.combines_whole_keys(name);
         let name = self.graph.name(name, kind, "", &self.upstream);
-        let keyed = KeyedState::<K, S>::new(name.clone(), kind, has_timeouts);
+        let keyed = KeyedState::<K, S>::new(name.clone(), kind, self.graph.key_type::<K>(&name), has_timeouts);
         self.graph.add_operator(keyed.clone());
         self.graph.add_readable(Readable::new::<K, S>(&name, keyed.clone(), &keyed.access));
         let (node, graph) = (self.node(), self.graph.clone());
@@ -78,7 +79,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             keyed.rdd(run, |snapshots| {
                 let env = run.env.clone();
                 let batch = KeyedBatch {
-                    exchange: shuffle(node.rdd(run)?, &name),
+                    exchange: shuffle(node.rdd(run)?, &name, Some(keyed.types.keys.codec())),
                     opened: keyed.opened()?,
                     keyed: keyed.clone(),
                     snapshots,

@@ -1,10 +1,10 @@
 //! `initial_state`: states that an operator has before its first batch.
 
-use millpond_connector::codec;
+use millpond_connector::codec::{Codec, KeyCodec};
+use millpond_state::KeyBytes;
 use millpond_state::hash;
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use millpond_state::{PartitionGuard, Slot};
@@ -15,19 +15,12 @@ use super::keyed::KeyedState;
 use crate::rdd::{Key, RddEnv, Value};
 use crate::stream::DStream;
 use crate::stream::fingerprint::CO_PARTITIONED;
-use crate::stream::scope::Scope;
+use crate::stream::scope::{Scope, task_of_key};
 use millpond_connector::error::{Error, Result};
 
-/// The initial states, if any: each with the hash and the encoding of its key, ordered by encoding.
+/// The initial states, if any.
 pub(crate) struct Initial<K, S> {
-    given: OnceLock<Mutex<Vec<Given<S>>>>,
-    key: PhantomData<fn() -> K>,
-}
-
-struct Given<S> {
-    hash: u64,
-    key: Vec<u8>,
-    state: S,
+    given: OnceLock<Mutex<Vec<(K, S)>>>,
 }
 
 /// States of any type, with a conversion to other types of the same serde form.
@@ -35,14 +28,20 @@ pub(crate) struct GivenStates {
     typed: Box<dyn Any>,
     types: &'static str,
     as_json: fn(&dyn Any) -> serde_json::Result<Pairs>,
+    /// This task and the number of tasks, if each has the states of its own keys.
+    share: Option<(u32, u32)>,
 }
 
 /// Keys and states as JSON.
 type Pairs = Vec<(Json, Json)>;
 
 impl GivenStates {
-    fn new<K: Serialize + 'static, S: Serialize + 'static>(states: impl IntoIterator<Item = (K, S)>) -> Self {
+    fn new<K: Serialize + 'static, S: Serialize + 'static>(
+        states: impl IntoIterator<Item = (K, S)>,
+        share: Option<(u32, u32)>,
+    ) -> Self {
         GivenStates {
+            share,
             typed: Box::new(states.into_iter().collect::<Vec<(K, S)>>()),
             types: std::any::type_name::<(K, S)>(),
             as_json: |typed| {
@@ -58,7 +57,7 @@ impl GivenStates {
 
 impl<K, S> Default for Initial<K, S> {
     fn default() -> Self {
-        Initial { given: OnceLock::new(), key: PhantomData }
+        Initial { given: OnceLock::new() }
     }
 }
 
@@ -69,7 +68,8 @@ impl<K: Key, S: Value> Initial<K, S> {
 
     /// Sets the states. Can only be called once. The last state of each key wins.
     pub(super) fn give(&self, states: GivenStates) -> Result<()> {
-        let states = match states.typed.downcast::<Vec<(K, S)>>() {
+        let share = states.share;
+        let mut states = match states.typed.downcast::<Vec<(K, S)>>() {
             Ok(states) => *states,
             Err(others) => {
                 let converted = (states.as_json)(&*others).and_then(|pairs| {
@@ -86,18 +86,10 @@ impl<K: Key, S: Value> Initial<K, S> {
                 })?
             }
         };
-        let mut by_key = BTreeMap::new();
-        for (key, state) in states {
-            if by_key.is_empty() {
-                codec::check_round_trip(&key)?;
-                codec::check_round_trip(&state)?;
-            }
-            let mut encoded = Vec::new();
-            codec::encode(&key, &mut encoded)?;
-            by_key.insert(encoded, state);
-        }
-        let given = by_key.into_iter().map(|(key, state)| Given { hash: hash::key_hash(&key), key, state });
-        let outcome = self.given.set(Mutex::new(given.collect()));
+        let (keys, values) = (KeyCodec::of::<K>(), Codec::<S>::new());
+        states.iter().try_for_each(|(key, state)| keys.check(key).and_then(|()| values.check(state)))?;
+        states.retain(|(key, _)| share.is_none_or(|(own, tasks)| task_of_key(&keys, key, tasks) == Some(own)));
+        let outcome = self.given.set(Mutex::new(states));
         outcome.map_err(|_| Error::configuration("there is an initial state already"))
     }
 
@@ -111,12 +103,16 @@ impl<K: Key, S: Value> Initial<K, S> {
     ) -> Result<Vec<Slot>> {
         let Some(given) = self.given.get() else { return Ok(Vec::new()) };
         let given = given.lock().unwrap_or_else(PoisonError::into_inner);
-        let here = |one: &&Given<S>| hash::partition_of(one.hash, env.shards, env.partitions) == partition;
-        let mine: Vec<&Given<S>> = given.iter().filter(here).collect();
-        let slots: Vec<Slot> = mine.iter().map(|one| state.slot(one.hash, &one.key)).collect();
-        state.load_misses()?;
-        for (one, slot) in mine.iter().zip(&slots) {
-            state.put(*slot, Some(make(one.state.clone())));
+        let mut mine = BTreeMap::new();
+        for (key, value) in &*given {
+            let key = KeyBytes::encode_with(state.key_codec(), key)?;
+            if hash::partition_of(hash::key_hash(key.as_bytes()), env.shards, env.partitions) == partition {
+                mine.insert(key.as_bytes().to_vec(), value);
+            }
+        }
+        let slots = super::look_up_encoded(state, mine.keys().map(Vec::as_slice))?;
+        for (value, slot) in mine.into_values().zip(&slots) {
+            state.put(*slot, Some(make(value.clone())));
         }
         Ok(slots)
     }
@@ -152,10 +148,11 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         {
             self.graph.fail(format!("initial_state(..) of `{}` does not work after co_partitioned(). Add .shuffle(\"by-key\") before the operator", self.label));
         }
-        // In a cluster, each task has the states of its own keys.
-        let states = states.into_iter().filter(|(key, _)| self.graph.has_key(&self.scope, key));
+        let share =
+            self.graph.tasks().filter(|_| self.scope != Scope::Gathered).map(|tasks| (self.graph.task_number(), tasks));
+        let states = states.into_iter().filter(|_| !self.graph.is_elsewhere(&self.scope));
         let outcome = match &self.operator {
-            Some(operator) => operator.give_initial(GivenStates::new(states)),
+            Some(operator) => operator.give_initial(GivenStates::new(states, share)),
             None => Err(not_directly()),
         };
         if let Err(error) = outcome {

@@ -3,7 +3,7 @@
 //! the timeout.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use millpond_state::{Operator, OperatorSpec, PartitionGuard, StateStore};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::initial::{GivenStates, Initial};
 use super::salts::Salts;
 use super::times::{Row, RowKey, RunHeader, TimerRow, Times};
-use super::{Access, AnyOperator, Stateful, Step};
+use super::{Access, AnyOperator, KeyType, Part, Stateful, Types};
 use crate::rdd::{Key, RddEnv, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -119,46 +119,12 @@ impl<S: Value> Opened<S> {
     }
 }
 
-/// A schema version of a state's type, for states stored with and without times. Each function receives the spec and
-/// the kind of the other form, from which it also migrates.
-pub(crate) struct SchemaStep<S> {
-    version: u32,
-    plain: TypedStep<S>,
-    timed: TypedStep<Timed<S>>,
-}
-
-type TypedStep<V> = Box<dyn Fn(OperatorSpec<V>, &str) -> OperatorSpec<V> + Send + Sync>;
-
-impl<New: Value> SchemaStep<New> {
-    pub(super) fn new<Old: Value>(version: u32, migrate: impl Fn(Old) -> New + Send + Sync + Clone + 'static) -> Self {
-        let (before, plain, timed) = (version.saturating_sub(1), migrate.clone(), migrate);
-        SchemaStep {
-            version,
-            plain: Box::new(move |spec, timed_kind| {
-                let without_times = plain.clone();
-                spec.schema(version, plain.clone())
-                    .migrate_from_kind(timed_kind, before, move |old: Timed<Old>| without_times(old.state))
-            }),
-            timed: Box::new(move |spec, plain_kind| {
-                let (same, with_times) = (timed.clone(), timed.clone());
-                spec.schema(version, move |old: Timed<Old>| Timed {
-                    state: same(old.state),
-                    updated_ms: old.updated_ms,
-                    bucket: old.bucket,
-                })
-                .migrate_from_kind(plain_kind, before, move |old: Old| Timed::unscheduled(with_times(old)))
-            }),
-        }
-    }
-
-    /// Returns the step for an operator without timeouts.
-    pub(super) fn plain(self) -> Step<New> {
-        Box::new(move |spec| (self.plain)(spec, ""))
-    }
-}
-
 impl<S> Timed<S> {
-    fn unscheduled(state: S) -> Self {
+    pub(super) fn map<N>(self, change: impl FnOnce(S) -> N) -> Timed<N> {
+        Timed { state: change(self.state), updated_ms: self.updated_ms, bucket: self.bucket }
+    }
+
+    pub(super) fn unscheduled(state: S) -> Self {
         Timed { state, updated_ms: 0, bucket: 0 }
     }
 }
@@ -172,7 +138,7 @@ pub(crate) struct KeyedState<K, S> {
     timers: Arc<Stateful<TimerRow>>,
     has_timers: OnceLock<()>,
     salts: Arc<Salts>,
-    schema: Mutex<Option<SchemaStep<S>>>,
+    pub(super) types: Types,
     pub(super) timeout_ms: OnceLock<u64>,
     pub(crate) initial: Initial<K, S>,
     /// Memos of the batch's output and of its snapshots, if snapshots are used.
@@ -182,7 +148,7 @@ pub(crate) struct KeyedState<K, S> {
 }
 
 impl<K: Key, S: Value> KeyedState<K, S> {
-    pub(crate) fn new(name: Arc<str>, kind: &'static str, has_timeouts: bool) -> Arc<Self> {
+    pub(crate) fn new(name: Arc<str>, kind: &'static str, keys: Arc<KeyType>, has_timeouts: bool) -> Arc<Self> {
         let times = Stateful::new::<(RowKey, u32)>(format!("{name}{TIMES}").into(), "times");
         let timers = Stateful::new::<K>(format!("{name}{TIMERS}").into(), "timers");
         Arc::new(KeyedState {
@@ -193,7 +159,7 @@ impl<K: Key, S: Value> KeyedState<K, S> {
             timers,
             has_timers: OnceLock::new(),
             salts: Arc::default(),
-            schema: Mutex::default(),
+            types: Types::new(keys, Part::at::<S>(&[])),
             timeout_ms: OnceLock::new(),
             initial: Initial::default(),
             snapshots: OnceLock::new(),
@@ -235,17 +201,19 @@ impl<K: Key, S: Value> KeyedState<K, S> {
     }
 
     fn open_held(&self, store: &StateStore, timed_kind: &str) -> Result<(Held<S>, u64)> {
-        let schema = self.schema.lock().unwrap_or_else(PoisonError::into_inner);
-        let version = schema.as_ref().map_or(1, |step| step.version);
+        let stored = store.unopened_operators();
+        let (version, keys) = (self.types.version(), self.types.keys.settle(&stored));
+        let stored =
+            stored.iter().find(|record| *record.name == *self.name && [self.kind, timed_kind].contains(&&*record.kind));
         if let Some(timeout_ms) = self.timeout_ms.get() {
             let spec = self.access.apply(OperatorSpec::new(&*self.name, timed_kind).keys::<K>());
-            let spec = schema.iter().fold(spec, |spec, step| (step.timed)(spec, self.kind));
+            let spec = self.types.apply(spec.key_codec(keys), stored, |timed| timed)?;
             let operator = store.operator(spec.migrate_from_kind(self.kind, version, Timed::unscheduled))?;
             let keys = operator.keys();
             Ok((Held::Timed(operator, *timeout_ms), keys))
         } else {
             let spec = self.access.apply(OperatorSpec::new(&*self.name, self.kind).keys::<K>());
-            let spec = schema.iter().fold(spec, |spec, step| (step.plain)(spec, timed_kind));
+            let spec = self.types.apply(spec.key_codec(keys), stored, |timed| timed.state)?;
             let operator =
                 store.operator(spec.migrate_from_kind(timed_kind, version, |timed: Timed<S>| timed.state))?;
             let keys = operator.keys();
@@ -266,8 +234,10 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         let stored = store.unopened_operators();
         let found = |name: &str| stored.iter().find(|record| record.name == name);
         let kind = if self.timeout_ms.get().is_some() { &*timed_kind } else { self.kind };
-        // Migrated states have no entries. Without this, the first batch would assume that they do.
-        let migrates = found(&self.name).is_some_and(|record| record.kind != kind && record.keys > 0);
+        // Migrated and rescued states have no entries. Without this, the first batch would assume that they do.
+        let migrates = found(&self.name).is_some_and(|record| {
+            record.keys > 0 && (record.kind != kind || self.timeout_ms.get().is_some() && self.types.has_rescue())
+        });
         if found(self.times.name()).is_some() && (migrates || !wants_times) {
             store.remove_operator(self.times.name())?;
         }
@@ -298,9 +268,8 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         self.timers.close();
     }
 
-    fn set_schema(&self, step: Box<dyn Any>) -> bool {
-        let step = step.downcast::<SchemaStep<S>>().ok();
-        step.map(|step| *self.schema.lock().unwrap_or_else(PoisonError::into_inner) = Some(*step)).is_some()
+    fn stored_types(&self) -> Option<&Types> {
+        Some(&self.types)
     }
 
     fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {

@@ -52,9 +52,10 @@ pub(crate) fn find<K: Key, V, S: Value>(
     block: &mut KeyBlock,
     slots: &mut Vec<Slot>,
 ) -> Result<()> {
+    let codec = *state.key_codec();
     for together in records.chunks(KeyBlock::KEYS) {
         together.iter().for_each(|record| prefetch_key(&record.key));
-        together.iter().try_for_each(|record| block.push(record.hash, &record.key))?;
+        together.iter().try_for_each(|record| block.push_with(&codec, record.hash, &record.key))?;
         state.slots(block, slots);
     }
     Ok(())

@@ -2,31 +2,36 @@
 
 mod batch;
 mod initial;
+mod key_types;
 mod keyed;
 mod look_up;
+mod migrations;
 mod reads;
 mod salts;
+mod schema;
 mod snapshots;
 mod time_rows;
 mod times;
 
-use millpond_connector::codec;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use millpond_state::{Operator, OperatorSpec, PartitionGuard, StateStore};
 
 use crate::exec::Effect;
 use crate::rdd::{Key, Value};
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 use super::DStream;
 
 pub(crate) use batch::KeyedBatch;
 pub(crate) use initial::GivenStates;
-pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, SchemaStep, TIMED, Timed};
+pub(crate) use key_types::KeyType;
+pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed};
 pub(crate) use look_up::{find, for_each_looked_up, look_up, look_up_encoded};
+pub(crate) use migrations::{Part, Step, Types};
 pub(crate) use reads::{Access, ReadState, Readable, ScanStored, WindowValues};
 pub(crate) use salts::{PartitionKeys, Salts};
 pub(crate) use snapshots::{Gathered, Snapshots};
@@ -37,8 +42,10 @@ pub(crate) trait AnyOperator: Send + Sync {
     fn name(&self) -> &str;
     fn open(&self, store: &StateStore) -> Result<()>;
     fn close(&self);
-    /// Sets the schema version of the state's type (a boxed [`SchemaStep`]). Returns false if the type does not match.
-    fn set_schema(&self, step: Box<dyn Any>) -> bool;
+    /// Returns what it knows about the program's types, if it stores values of them.
+    fn stored_types(&self) -> Option<&Types> {
+        None
+    }
     /// Adapts the rows that are stored by partition to a task that has inherited them. `is_own` accepts the hashes of its keys.
     fn divide(&self, _store: &StateStore, _is_own: IsOwn<'_>) -> Result<()> {
         Ok(())
@@ -73,18 +80,16 @@ pub(crate) fn is_by_partition(stored: &str) -> bool {
     stored.contains('/') && !stored.ends_with(keyed::TIMERS)
 }
 
-/// Adds a version and a migration to an operator's spec.
-pub(crate) type Step<V> = Box<dyn Fn(OperatorSpec<V>) -> OperatorSpec<V> + Send + Sync>;
-
 /// A stateful operator's handle to its state, set when the store is opened.
 pub(crate) struct Stateful<V> {
     name: Arc<str>,
     kind: &'static str,
     /// Adds the type of its keys to a spec.
     keys: fn(OperatorSpec<V>) -> OperatorSpec<V>,
-    schema: Mutex<Option<Step<V>>>,
+    /// Set if the rows have values of the program.
+    types: Option<Types>,
     /// Adapts a row in [`AnyOperator::divide`].
-    pub(crate) divide: OnceLock<fn(&mut V, IsOwn<'_>)>,
+    pub(crate) divide: OnceLock<fn(&mut V, &KeyCodec, IsOwn<'_>)>,
     access: Arc<Access>,
     open: RwLock<Option<Operator<V>>>,
 }
@@ -92,16 +97,26 @@ pub(crate) struct Stateful<V> {
 impl<V: Value> Stateful<V> {
     /// Creates an operator with keys of type `K`.
     pub(crate) fn new<K: Key>(name: Arc<str>, kind: &'static str) -> Arc<Self> {
+        Stateful::with_types::<K>(name, kind, None)
+    }
+
+    /// Like `new`, for rows that can have values of the program.
+    pub(crate) fn with_types<K: Key>(name: Arc<str>, kind: &'static str, types: Option<Types>) -> Arc<Self> {
         let keys = OperatorSpec::keys::<K>;
         Arc::new(Stateful {
             name,
             kind,
             keys,
-            schema: Mutex::default(),
+            types,
             divide: OnceLock::new(),
             access: Arc::default(),
             open: RwLock::default(),
         })
+    }
+
+    /// Returns the codec of the program's keys.
+    pub(crate) fn key_codec(&self) -> KeyCodec {
+        self.types.as_ref().map_or_else(KeyCodec::of::<()>, |types| types.keys.codec())
     }
 
     /// Returns the operator's state for one batch.
@@ -118,8 +133,14 @@ impl<V: Value> AnyOperator for Stateful<V> {
 
     fn open(&self, store: &StateStore) -> Result<()> {
         let mut spec = self.access.apply((self.keys)(OperatorSpec::new(&*self.name, self.kind)));
-        if let Some(step) = &*self.schema.lock().unwrap_or_else(PoisonError::into_inner) {
-            spec = step(spec);
+        if let Some(types) = &self.types {
+            let stored = store.unopened_operators();
+            let keys = types.keys.settle(&stored);
+            let stored = stored.iter().find(|record| *record.name == *self.name && record.kind == self.kind);
+            spec =
+                types.apply(if is_by_partition(&self.name) { spec } else { spec.key_codec(keys) }, stored, |row| {
+                    row.state
+                })?;
         }
         let operator = store.operator(spec)?;
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some(operator);
@@ -138,50 +159,15 @@ impl<V: Value> AnyOperator for Stateful<V> {
         (0..store.options().partitions).try_for_each(|partition| {
             let mut rows = operator.partition(partition);
             rows.visit_all(|row| {
-                row.get_mut().iter_mut().for_each(|row| divide(row, is_own));
+                row.get_mut().iter_mut().for_each(|row| divide(row, &self.key_codec(), is_own));
                 Ok::<_, Error>(())
             })?;
             Ok(rows.commit_task()?)
         })
     }
 
-    fn set_schema(&self, step: Box<dyn Any>) -> bool {
-        let step = step.downcast::<SchemaStep<V>>().ok();
-        step.map(|step| *self.schema.lock().unwrap_or_else(PoisonError::into_inner) = Some(step.plain())).is_some()
-    }
-}
-
-impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// Sets the schema version of the preceding operator's state type. `migrate` converts a state of the previous
-    /// version. All stored states are migrated once, at the next start.
-    ///
-    /// Must be called directly on the operator's result; otherwise opening the context fails.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, (String, u64)>) {
-    /// words
-    ///     .update_active_by_key("counts", |ones, total: Option<i64>| Some(total.unwrap_or(0) + ones.sum() as i64))
-    ///     .schema(2, |stored: u64| stored as i64)
-    ///     .sink("out", FileSink::text("out"));
-    /// # }
-    /// ```
-    pub fn schema<Old: Value, New: Value>(
-        self,
-        version: u32,
-        migrate: impl Fn(Old) -> New + Send + Sync + Clone + 'static,
-    ) -> DStream<'g, T> {
-        let step = SchemaStep::new(version, migrate);
-        match &self.operator {
-            Some(operator) if operator.set_schema(Box::new(step)) => {}
-            Some(operator) => self.graph.fail(format!(
-                "schema({version}, ..) of `{}`: its state is not a {}",
-                operator.name(),
-                std::any::type_name::<New>()
-            )),
-            None => self.graph.fail(format!("schema({version}, ..) on `{}`, which keeps no state", self.label)),
-        }
-        self
+    fn stored_types(&self) -> Option<&Types> {
+        self.types.as_ref()
     }
 }
 
@@ -242,13 +228,4 @@ impl Drop for ComputeOnce {
             self.computed.store(false, Ordering::Relaxed);
         }
     }
-}
-
-/// Checks that the first state of a task survives a round trip through the codec, before anything is committed (H16).
-pub(crate) fn check_first<V: Value>(checked: &mut bool, value: &V, name: &str) -> Result<()> {
-    if !*checked {
-        *checked = true;
-        codec::check_round_trip(value).map_err(|error| error.context(format!("the state of `{name}`")))?;
-    }
-    Ok(())
 }

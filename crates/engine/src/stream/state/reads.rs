@@ -4,7 +4,7 @@ use std::any::{Any, TypeId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use millpond_connector::codec;
+use millpond_connector::codec::{self, KeyCodec};
 use millpond_state::{KeyBytes, Operator, OperatorSpec};
 
 use super::keyed::{Held, KeyedState};
@@ -18,6 +18,8 @@ pub(crate) type Found<'a, V> = &'a mut dyn FnMut(usize, Option<V>);
 
 /// Reads the values of an operator's keys.
 pub(crate) trait ReadState<V>: Send + Sync {
+    fn key_codec(&self) -> KeyCodec;
+
     /// Reads the state after the last computed batch. Called on the compute thread, between two batches. Returns false if
     /// some keys cannot be read before the next write to the database.
     fn read(&self, keys: &[KeyBytes], found: Found<'_, V>) -> Result<bool>;
@@ -207,6 +209,10 @@ fn scan<T: Value, V>(
 }
 
 impl<K: Key, S: Value> ReadState<S> for KeyedState<K, S> {
+    fn key_codec(&self) -> KeyCodec {
+        self.types.keys.codec()
+    }
+
     fn read(&self, keys: &[KeyBytes], found: Found<'_, S>) -> Result<bool> {
         match self.opened()?.held {
             Held::Plain(operator) => read(&operator, keys, |_, state| Ok(Some(state.clone())), found),
@@ -258,6 +264,10 @@ impl<T: Value, K: Key, V: Value> WindowValues<T, K, V> {
 }
 
 impl<T: Value, K: Key, V: Value> ReadState<V> for WindowValues<T, K, V> {
+    fn key_codec(&self) -> KeyCodec {
+        self.keys.key_codec()
+    }
+
     fn read(&self, keys: &[KeyBytes], found: Found<'_, V>) -> Result<bool> {
         read(&self.keys.operator()?, keys, |key, stored| self.show(key, stored), found)
     }

@@ -35,6 +35,7 @@ pub(crate) struct Gathered<K, S> {
     chunks: Chunks<K, S>,
     bytes: u64,
     limit_bytes: u64,
+    codec: codec::Codec<S>,
     encoded: Vec<u8>,
     label: Arc<str>,
 }
@@ -43,13 +44,20 @@ impl<K: Key, S: Value> Gathered<K, S> {
     /// Creates the collection for one of `partitions` partitions of the operator `label`.
     pub(crate) fn new(label: &Arc<str>, partitions: usize) -> Self {
         let limit_bytes = LIMIT_BYTES / partitions.max(1) as u64;
-        Gathered { chunks: Vec::new(), bytes: 0, limit_bytes, encoded: Vec::new(), label: label.clone() }
+        Gathered {
+            chunks: Vec::new(),
+            bytes: 0,
+            limit_bytes,
+            codec: codec::Codec::new(),
+            encoded: Vec::new(),
+            label: label.clone(),
+        }
     }
 
     /// Adds an encoded key and a copy of its state.
     pub(crate) fn add(&mut self, key: &[u8], state: S) -> Result<()> {
         self.encoded.clear();
-        codec::encode(&state, &mut self.encoded)?;
+        self.codec.encode(&state, &mut self.encoded)?;
         self.bytes += (key.len() + self.encoded.len().max(size_of::<S>())) as u64;
         if self.bytes > self.limit_bytes {
             return Err(Error::configuration(format!(

@@ -11,6 +11,7 @@ use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{Key, Out, Value};
 use crate::stream::state::Stateful;
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
 /// The state of a key, with the number of panes that contain it. A key with 0 panes that the filter rejects is dropped.
@@ -40,8 +41,8 @@ where
 {
     type Output = (K, V);
 
-    fn hash_of((key, _): &(K, V)) -> Option<u64> {
-        millpond_state::hash::hash_of(key).ok()
+    fn hash_of(codec: &KeyCodec, (key, _): &(K, V)) -> Option<u64> {
+        millpond_state::hash::hash_with(codec, key).ok()
     }
 
     fn slide(

@@ -18,11 +18,11 @@ pub(super) fn look_up<R, K: Key, S: Value>(
     key: impl Fn(&R) -> &K,
     slots: &mut Vec<Slot>,
 ) -> Result<()> {
-    let mut block = KeyBlock::default();
+    let (mut block, codec) = (KeyBlock::default(), *state.key_codec());
     slots.reserve(records.len());
     for together in records.chunks(KeyBlock::KEYS) {
         together.iter().map(&key).for_each(prefetch_key);
-        together.iter().map(&key).try_for_each(|key| block.push(hash::hash_of(key)?, key))?;
+        together.iter().map(&key).try_for_each(|key| block.push_with(&codec, hash::hash_with(&codec, key)?, key))?;
         state.slots(&mut block, slots);
     }
     Ok(())
@@ -46,12 +46,12 @@ pub(super) fn fold_panes<T: Value, K: Key + Clone, C>(
         })?;
         return Ok(folded);
     }
-    let mut table = CombineTable::new();
+    let (mut table, codec) = (CombineTable::new(), panes.key_codec);
     for pane in of {
         panes.read(pane, |records| {
             for record in records {
                 let (key, value) = split(record);
-                let (hash, bytes) = encoded(key)?;
+                let (hash, bytes) = encoded(&codec, key)?;
                 table.fold(
                     hash,
                     bytes,

@@ -25,7 +25,7 @@ use run::Place;
 
 use super::DStream;
 use super::scope::Scope;
-use super::state::{Stateful, WindowValues};
+use super::state::{Part, Stateful, Types, WindowValues};
 use crate::rdd::{Key, Value};
 
 /// Kind of a keyed window with an inverse function. Checkpoints contain it, so it keeps the name that the method had in
@@ -34,7 +34,7 @@ pub(crate) const WINDOW: &str = "reduce_by_key_and_window";
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Registers a window of this stream, and checks its durations.
-    fn place(&self, name: &str, kind: &'static str, window: Duration, slide: Duration) -> Place {
+    fn place<K: Key>(&self, name: &str, kind: &'static str, values: Part, window: Duration, slide: Duration) -> Place {
         let name = self.graph.name(name, kind, &format!("of {window:?} every {slide:?}"), &self.upstream);
         let parent = self.slide();
         for (what, duration) in [("length", window), ("slide", slide)] {
@@ -48,7 +48,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         }
         let as_ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
         self.graph.set_slide_ms(&name, as_ms(slide));
-        Place { name, kind, window_ms: as_ms(window) }
+        Place { types: Types::new(self.graph.key_type::<K>(&name), values), name, kind, window_ms: as_ms(window) }
     }
 
     /// The records of the last batches together: at every `slide` those of the batches that lie within `length` before it, the oldest
@@ -70,7 +70,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     where
         T: Value,
     {
-        let place = self.place(name, "window", length, slide);
+        let place = self.place::<()>(name, "window", Part::at::<T>(&["Chunk", "*"]), length, slide);
         if self.scope == Scope::Gathered {
             self.graph.set_home(name, super::Home::FirstTask);
         }
@@ -81,6 +81,15 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 }
 
 impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
+    /// Like `reduce_by_key`, with the keys of a window.
+    fn reduce_for(self, place: &Place, f: Arc<impl Fn(V, V) -> V + Send + Sync + 'static>) -> Self {
+        let keys = place.types.keys.clone();
+        self.apply("reduce_by_key", move |rdd, label, _| {
+            let (add, merge) = (f.clone(), f.clone());
+            Ok(rdd.combine(label, Some(keys.codec()), |value| value, move |a, b| add(a, b), move |a, b| merge(a, b)))
+        })
+    }
+
     /// The values of each key over a window, folded into one: at every `slide` for the batches that lie within `length` before it.
     /// For durations and the name see [`window`](DStream::window).
     ///
@@ -132,8 +141,10 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         slide: Duration,
     ) -> DStream<'g, (K, V)> {
         self.combines_whole_keys(name);
-        let (place, scope) = (self.place(name, WINDOW, length, slide), self.scope.clone());
-        let keys = Stateful::new::<K>(place.name.clone(), place.kind);
+        let scope = self.scope.clone();
+        let place = self.place::<K>(name, WINDOW, Part::at::<V>(&["Chunk", "*", "1"]), length, slide);
+        let types = place.types.also_at(vec![Part::at::<V>(&["value"])]);
+        let keys = Stateful::with_types::<K>(place.name.clone(), place.kind, Some(types));
         self.graph.add_operator(keys.clone());
         let keep = Arc::new(keep);
         let is_put_out = keep.clone();
@@ -145,7 +156,7 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         let each = reduce.clone();
         let work =
             inverse::WithInverse { name: place.name.clone(), keys, reduce: move |a, b| reduce(a, b), inverse, keep };
-        run::stream(self.reduce_by_key(move |a, b| each(a, b)), place, work).in_scope(scope)
+        run::stream(self.reduce_for(&place, each), place, work).in_scope(scope)
     }
 
     /// As [`reduce_by_key_and_window_incremental`](DStream::reduce_by_key_and_window_incremental) for a function that has no inverse, like the maximum. A key is
@@ -168,8 +179,10 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, V)> {
         self.combines_whole_keys(name);
         let scope = self.scope.clone();
-        let place = self.place(name, "reduce_by_key_and_window_without_inverse", length, slide);
-        let keys = Stateful::new::<K>(place.name.clone(), place.kind);
+        let values = Part::at::<V>(&["Chunk", "*", "1", "?"]);
+        let place = self.place::<K>(name, "reduce_by_key_and_window_without_inverse", values, length, slide);
+        let types = place.types.also_at(vec![Part::at::<V>(&["front", "?"]), Part::at::<V>(&["back", "?"])]);
+        let keys = Stateful::with_types::<K>(place.name.clone(), place.kind, Some(types));
         self.graph.add_operator(keys.clone());
         let reduce = Arc::new(f);
         let (each, whole) = (reduce.clone(), reduce.clone());
@@ -177,7 +190,7 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
             stacks.value(&*whole)
         }));
         let work = stacks::WithoutInverse { name: place.name.clone(), keys, reduce: move |a, b| reduce(a, b) };
-        let reduced = self.reduce_by_key(move |a, b| each(a, b)).map(|(key, value)| (key, Some(value)));
+        let reduced = self.reduce_for(&place, each).map(|(key, value)| (key, Some(value)));
         run::stream(reduced, place, work).in_scope(scope)
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! A window can divide its records into groups. Each group has panes and a list of its own.
 
-use millpond_connector::codec;
+use millpond_connector::codec::{Codec, KeyCodec};
 use std::sync::Arc;
 
 use millpond_state::{Partition, PartitionGuard, Slot};
@@ -15,7 +15,7 @@ use millpond_state::{Partition, PartitionGuard, Slot};
 use super::rows::List;
 pub(super) use super::rows::Row;
 use crate::rdd::Value;
-use crate::stream::state::{PartitionKeys, check_first};
+use crate::stream::state::PartitionKeys;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Approximate size of an encoded chunk, far below the limit for a state value.
@@ -36,6 +36,9 @@ pub(super) struct Panes<T: Value> {
     rows: PartitionGuard<Row<T>>,
     partition: usize,
     keys: PartitionKeys,
+    /// The codecs of the records, and of their keys.
+    codec: Codec<T>,
+    pub(super) key_codec: KeyCodec,
     /// The group that all functions are about.
     group: u32,
     /// By group: the list now, and before.
@@ -54,10 +57,20 @@ impl<T: Value> Panes<T> {
         rows: PartitionGuard<Row<T>>,
         partition: usize,
         keys: PartitionKeys,
+        key_codec: KeyCodec,
         groups: u32,
         label: &Arc<str>,
     ) -> Result<Panes<T>> {
-        let mut panes = Panes { rows, partition, keys, group: UNGROUPED, lists: Vec::new(), label: label.clone() };
+        let mut panes = Panes {
+            rows,
+            partition,
+            keys,
+            codec: Codec::new(),
+            key_codec,
+            group: UNGROUPED,
+            lists: Vec::new(),
+            label: label.clone(),
+        };
         let mut slots = Vec::new();
         for group in 0..=groups {
             panes.select(group);
@@ -257,17 +270,17 @@ pub(super) struct Chunks<T> {
     waiting: Vec<T>,
     /// The encoded bytes of the waiting records.
     bytes: Vec<u8>,
-    checked: bool,
 }
 
 impl<T: Value> Chunks<T> {
     pub(super) fn new(time: u64) -> Self {
-        Chunks { time, written: 0, waiting: Vec::new(), bytes: Vec::new(), checked: false }
+        Chunks { time, written: 0, waiting: Vec::new(), bytes: Vec::new() }
     }
 
     pub(super) fn push(&mut self, panes: &mut Panes<T>, record: T) -> Result<()> {
-        check_first(&mut self.checked, &record, &panes.label)?;
-        codec::encode(&record, &mut self.bytes)
+        panes
+            .codec
+            .encode(&record, &mut self.bytes)
             .map_err(|error| error.context(format!("a record of window `{}`", panes.label)))?;
         self.waiting.push(record);
         let is_full = self.waiting.len() >= CHUNK_RECORDS || self.bytes.len() >= CHUNK_BYTES;

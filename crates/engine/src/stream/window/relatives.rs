@@ -7,6 +7,8 @@ use super::run::{self, Slide, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{CombineTable, Key, Out, Value, encoded, in_chunks};
 use crate::stream::DStream;
+use crate::stream::state::Part;
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
@@ -44,7 +46,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     where
         T: Value,
     {
-        self.keyless().reduce_by_key_and_window_incremental(name, f, inverse, length, slide).map(|(_, value)| value)
+        without_key(self.keyless().reduce_by_key_and_window_incremental(name, f, inverse, length, slide))
     }
 
     /// Like [`reduce_by_window_incremental`](DStream::reduce_by_window_incremental), for functions without an inverse.
@@ -66,7 +68,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     where
         T: Value,
     {
-        self.keyless().reduce_by_key_and_window(name, f, length, slide).map(|(_, value)| value)
+        without_key(self.keyless().reduce_by_key_and_window(name, f, length, slide))
     }
 
     /// Assigns the same key to all records.
@@ -120,8 +122,12 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, Vec<V>)> {
         self.combines_whole_keys(name);
         let scope = self.scope.clone();
-        let place = self.place(name, "group_by_key_and_window", length, slide);
-        run::stream(self.group_by_key(), place, Groups).in_scope(scope)
+        let place =
+            self.place::<K>(name, "group_by_key_and_window", Part::at::<V>(&["Chunk", "*", "1", "*"]), length, slide);
+        let keys = place.types.keys.clone();
+        let groups =
+            self.apply("group_by_key", move |rdd, label, _| Ok(rdd.group_by_key_labelled(label, Some(keys.codec()))));
+        run::stream(groups, place, Groups).in_scope(scope)
     }
 }
 
@@ -131,8 +137,8 @@ struct Groups;
 impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
     type Output = (K, Vec<V>);
 
-    fn hash_of((key, _): &(K, Vec<V>)) -> Option<u64> {
-        millpond_state::hash::hash_of(key).ok()
+    fn hash_of(codec: &KeyCodec, (key, _): &(K, Vec<V>)) -> Option<u64> {
+        millpond_state::hash::hash_with(codec, key).ok()
     }
 
     fn slide(
@@ -144,11 +150,11 @@ impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
     ) -> Result<Option<Box<dyn Effect>>> {
         let leaving = panes.until(times.start_ms)?;
         panes.delete(&leaving)?;
-        let mut table = CombineTable::new();
+        let (mut table, codec) = (CombineTable::new(), panes.key_codec);
         for pane in panes.until(times.end_ms)? {
             panes.read(&pane, |groups| {
                 for (key, values) in groups {
-                    let (hash, bytes) = encoded(key)?;
+                    let (hash, bytes) = encoded(&codec, key)?;
                     table.fold(
                         hash,
                         bytes,
@@ -166,4 +172,12 @@ impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
         in_chunks(table.into_records(), out)?;
         Ok(None)
     }
+}
+
+/// Returns the values of a window without keys. Migrations still apply to the window.
+fn without_key<T: Value>(window: DStream<'_, ((), T)>) -> DStream<'_, T> {
+    let operator = window.operator.clone();
+    let mut values = window.map(|(_, value)| value);
+    values.operator = operator;
+    values
 }

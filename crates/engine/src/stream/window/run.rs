@@ -11,8 +11,9 @@ use millpond_state::{Operator, PartitionGuard};
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Stage, Task};
 use crate::rdd::{Compute, Out, Rdd, Value};
-use crate::stream::state::{ComputeOnce, PartitionKeys, Salts, Stateful};
+use crate::stream::state::{ComputeOnce, PartitionKeys, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
 /// Computes the output of a kind of window from its panes.
@@ -23,12 +24,12 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     const GROUPS: u32 = 0;
 
     /// Returns the group of a record, beginning with 1.
-    fn group_of(_: &T) -> Result<u32> {
+    fn group_of(_: &KeyCodec, _: &T) -> Result<u32> {
         Ok(UNGROUPED)
     }
 
     /// Returns the hash of a record's key, if it has one.
-    fn hash_of(_: &T) -> Option<u64> {
+    fn hash_of(_: &KeyCodec, _: &T) -> Option<u64> {
         None
     }
 
@@ -57,6 +58,8 @@ pub(super) struct Place {
     pub(super) name: Arc<str>,
     pub(super) kind: &'static str,
     pub(super) window_ms: u64,
+    /// The types in the panes.
+    pub(super) types: Types,
 }
 
 /// Creates the stream of a window. `parent` must have as many partitions as the state.
@@ -65,12 +68,12 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
     place: Place,
     work: W,
 ) -> DStream<'g, W::Output> {
-    let Place { name, kind, window_ms } = place;
-    let panes = Stateful::<Row<T>>::new::<(u64, u32, u32)>(format!("{name}/panes").into(), kind);
+    let Place { name, kind, window_ms, types } = place;
+    let panes = Stateful::<Row<T>>::with_types::<(u64, u32, u32)>(format!("{name}/panes").into(), kind, Some(types));
     panes.divide.get_or_init(|| {
-        |row, is_own| {
+        |row, codec, is_own| {
             if let Row::Chunk(records) = row {
-                records.retain(|record| W::hash_of(record).is_none_or(is_own));
+                records.retain(|record| W::hash_of(codec, record).is_none_or(is_own));
             }
         }
     });
@@ -80,7 +83,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
     let window = Arc::new(Window {
         name: name.clone(),
         parent: parent.node(),
-        panes,
+        panes: panes.clone(),
         salts: Arc::default(),
         window_ms,
         work: Arc::new(work),
@@ -88,10 +91,12 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
     let upkeep = Upkeep { window: window.clone(), asked, parent_slide_ms };
     parent.graph.add_window(&name, Box::new(upkeep));
     let upstream = parent.as_upstream().operator(name.clone()).window(window_ms);
-    DStream::new(parent.graph, name, upstream, move |run| {
+    let mut stream = DStream::new(parent.graph, name, upstream, move |run| {
         run.once(asked, || Ok(()))?;
         window.rdd(run, true)
-    })
+    });
+    stream.operator = Some(panes);
+    stream
 }
 
 struct Window<T: Value, W> {
@@ -110,6 +115,7 @@ impl<T: Value, W: Slide<T>> Window<T, W> {
             label: self.name.clone(),
             parent: self.parent.rdd(run)?,
             panes: self.panes.operator()?,
+            key_codec: self.panes.key_codec(),
             salts: self.salts.clone(),
             window_ms: self.window_ms,
             work: slides.then(|| self.work.clone()),
@@ -145,6 +151,7 @@ struct WindowRdd<T: Value, W> {
     label: Arc<str>,
     parent: Rdd<'static, T>,
     panes: Operator<Row<T>>,
+    key_codec: KeyCodec,
     salts: Arc<Salts>,
     window_ms: u64,
     /// Computes the output at a slide; `None` between slides.
@@ -165,15 +172,16 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
         let end_ms = task.batch.as_ms();
         let keys = PartitionKeys::new(&self.salts, partition, &self.parent.env);
-        let mut panes = Panes::open(self.panes.partition(partition), partition, keys, W::GROUPS, &self.label)?;
+        let mut panes =
+            Panes::open(self.panes.partition(partition), partition, keys, self.key_codec, W::GROUPS, &self.label)?;
         if W::GROUPS > 0 && panes.list().oldest.is_some() {
-            panes.divide(W::group_of)?;
+            panes.divide(|record| W::group_of(&self.key_codec, record))?;
         }
         let mut entering: Vec<Chunks<T>> = (0..=W::GROUPS).map(|_| Chunks::new(end_ms)).collect();
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
             for record in chunk {
-                let group = W::group_of(&record)?;
+                let group = W::group_of(&self.key_codec, &record)?;
                 panes.select(group);
                 entering[group as usize].push(&mut panes, record)?;
             }

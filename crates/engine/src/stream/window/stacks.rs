@@ -18,6 +18,7 @@ use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{CombineTable, Key, Out, Value, combine, encoded};
 use crate::stream::state::Stateful;
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
 /// The state of a key.
@@ -54,13 +55,13 @@ where
     type Output = (K, V);
     const GROUPS: u32 = GROUPS;
 
-    fn group_of((key, _): &(K, Option<V>)) -> Result<u32> {
+    fn group_of(codec: &KeyCodec, (key, _): &(K, Option<V>)) -> Result<u32> {
         // The lowest bits may say in which partition the key is.
-        Ok(1 + (hash::hash_of(key)? >> 40) as u32 % GROUPS)
+        Ok(1 + (hash::hash_with(codec, key)? >> 40) as u32 % GROUPS)
     }
 
-    fn hash_of((key, _): &(K, Option<V>)) -> Option<u64> {
-        hash::hash_of(key).ok()
+    fn hash_of(codec: &KeyCodec, (key, _): &(K, Option<V>)) -> Option<u64> {
+        hash::hash_with(codec, key).ok()
     }
 
     fn slide(
@@ -166,14 +167,14 @@ impl<V: Value, F: Fn(V, V) -> V> WithoutInverse<V, F> {
     /// Turns all panes up to `until`, none of which was turned before. Returns the new fronts.
     fn turn<K: Key + Clone>(&self, panes: &mut Panes<(K, Option<V>)>, until: u64) -> Result<Vec<(K, V)>> {
         panes.take_entering(until)?;
-        let mut table = CombineTable::new();
+        let (mut table, codec) = (CombineTable::new(), panes.key_codec);
         for pane in panes.until(until)?.iter().rev() {
             let mut turned = Vec::new();
             panes.read(pane, |records| {
                 turned.reserve(records.len());
                 for (key, value) in records {
                     let Some(value) = value.clone() else { continue };
-                    let (hash, bytes) = encoded(key)?;
+                    let (hash, bytes) = encoded(&codec, key)?;
                     table.fold(
                         hash,
                         bytes,

@@ -48,7 +48,7 @@ fn the_block_of_raw_records_is_that_of_the_page() {
         value: Some(b"v".to_vec()),
         headers: vec![("a".into(), Some(b"1".to_vec())), ("b".into(), None)],
     };
-    let mut block = Encoder::records().codec().header().to_vec();
+    let mut block = Encoder::records().layout().header();
     Encoder::records().append(&record, &mut block).unwrap();
     RawValues(vec![(b"a", true)]).copy_to(&mut block);
     check("a block of a receiver", &block, BLOCK);

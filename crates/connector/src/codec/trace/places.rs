@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use crate::codec::structure::quoted;
+
 /// A place in a structure. It starts with the root type (0) or a definition (1 plus its number), followed by the number
 /// of each part on the path. The variants of an enum are its parts.
 pub(super) type Place = Vec<u32>;
@@ -20,6 +22,9 @@ pub(super) enum Node {
     /// A struct or an enum, by the number of its definition.
     Named(usize),
 }
+
+/// A value that says itself what it is.
+pub(super) const ANY: Node = Node::Leaf("any");
 
 /// The fields of a struct or a variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +63,9 @@ pub(super) struct Definition {
 pub(super) struct Structure {
     pub(super) nodes: HashMap<Place, Node>,
     pub(super) definitions: Vec<Definition>,
+    /// serde lists the aliases of fields among their names. These are the number of fields of each struct or variant that has
+    /// some, and the real names found so far.
+    pub(super) aliased: HashMap<Place, (usize, Vec<&'static str>)>,
 }
 
 /// The place of the root type.
@@ -79,9 +87,9 @@ pub(super) fn part(place: &[u32], number: usize) -> Place {
 impl Structure {
     /// Returns the structure as text: the root type, then each definition that it mentions. Returns `None` if nothing
     /// was read.
-    pub(super) fn text(&self) -> Option<String> {
+    pub(super) fn text(&self, quotes: bool) -> Option<String> {
         let root = self.nodes.get(&vec![ROOT])?;
-        let mut writer = Writer { structure: self, mentioned: Vec::new() };
+        let mut writer = Writer { structure: self, quotes, mentioned: Vec::new() };
         let mut text = match root {
             // The root type is shown inline.
             Node::Named(definition) => {
@@ -107,7 +115,7 @@ impl Structure {
 
     fn is_flat_at(&self, place: &[u32], inside: &mut Vec<usize>) -> bool {
         match self.nodes.get(place) {
-            None | Some(Node::Leaf("String" | "bytes") | Node::Seq | Node::Map) => false,
+            None | Some(Node::Leaf("String" | "bytes" | "decimal" | "any") | Node::Seq | Node::Map) => false,
             Some(Node::Leaf(_)) => true,
             Some(Node::Option | Node::Array(_)) => self.are_flat(place, 1, inside),
             Some(Node::Tuple(count)) => self.are_flat(place, *count, inside),
@@ -135,11 +143,17 @@ impl Structure {
 
 struct Writer<'a> {
     structure: &'a Structure,
+    /// Whether names with punctuation get quotes.
+    quotes: bool,
     /// Definitions in the order of their first mention, with their displayed names.
     mentioned: Vec<(usize, String)>,
 }
 
 impl Writer<'_> {
+    fn name(&self, name: &str, is_type: bool) -> String {
+        if self.quotes { quoted(name, is_type) } else { name.to_owned() }
+    }
+
     /// Returns the displayed name of a definition. Definitions with the same name are numbered.
     fn mention(&mut self, definition: usize) -> String {
         if let Some((_, shown)) = self.mentioned.iter().find(|(known, _)| *known == definition) {
@@ -148,8 +162,8 @@ impl Writer<'_> {
         let name = |definition: usize| self.structure.definitions[definition].name;
         let same = self.mentioned.iter().filter(|(known, _)| name(*known) == name(definition)).count();
         let shown = match same {
-            0 => name(definition).to_owned(),
-            _ => format!("{}#{}", name(definition), same + 1),
+            0 => self.name(name(definition), true),
+            _ => format!("{}#{}", self.name(name(definition), true), same + 1),
         };
         self.mentioned.push((definition, shown.clone()));
         shown
@@ -162,7 +176,7 @@ impl Writer<'_> {
             Body::Enum(variants) => {
                 for (number, (name, fields)) in variants.iter().enumerate() {
                     text.push_str(if number == 0 { " = " } else { " | " });
-                    text.push_str(name);
+                    text.push_str(&self.name(name, false));
                     text.push_str(&match fields {
                         Some(fields) => self.fields(&part(&place, number), *fields),
                         None => "(..)".to_owned(),
@@ -178,8 +192,11 @@ impl Writer<'_> {
             Fields::Unit => String::new(),
             Fields::Tuple(count) => format!("({})", self.parts(place, count).join(", ")),
             Fields::Named(names) => {
+                let real = self.structure.aliased.get(place).filter(|(count, real)| real.len() == *count);
+                let names = real.map_or(names, |(_, real)| real);
                 let types = self.parts(place, names.len());
-                let fields: Vec<String> = names.iter().zip(types).map(|(name, of)| format!("{name}: {of}")).collect();
+                let fields: Vec<String> =
+                    names.iter().zip(types).map(|(name, of)| format!("{}: {of}", self.name(name, false))).collect();
                 format!(" {{ {} }}", fields.join(", "))
             }
         }

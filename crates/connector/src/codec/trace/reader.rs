@@ -1,8 +1,10 @@
 //! The deserializer of the tracer. Records what a type reads, and provides generated values. Like the codec, it is not
 //! human-readable in serde's sense, and reads structs and enums by position.
 
-use super::shape::{Body, Fields, Node};
+use super::names;
+use super::places::{ANY, Body, Fields, Node};
 use super::tracer::Tracer;
+use crate::codec::read::RAW_JSON;
 use serde::de::value::U32Deserializer;
 use serde::de::{self, DeserializeSeed, IntoDeserializer, Visitor};
 use std::any::type_name;
@@ -47,21 +49,38 @@ const NUMBERS: &[u8] = &[0, 1, 2, 100];
 /// Longer tuples are treated as arrays.
 const LONGEST_TUPLE: usize = 32;
 
-/// A value was rejected by the type or by the tracer.
-#[derive(Debug)]
-pub(super) struct Refused(pub(super) String);
+/// Why a run has ended.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Refused {
+    /// The type or the tracer has rejected a value.
+    Value,
+    /// A part is needed for which there are no values.
+    Blocked,
+    /// The type got the field with this name twice.
+    Twice(&'static str),
+    /// The run has found an alias, and must be repeated.
+    Again,
+}
 
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str("the type does not accept a generated value")
     }
 }
 
 impl std::error::Error for Refused {}
 
 impl de::Error for Refused {
-    fn custom<T: fmt::Display>(message: T) -> Self {
-        Refused(message.to_string())
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Refused::Value
+    }
+
+    fn missing_field(_: &'static str) -> Self {
+        Refused::Blocked
+    }
+
+    fn duplicate_field(name: &'static str) -> Self {
+        Refused::Twice(name)
     }
 }
 
@@ -69,9 +88,20 @@ impl de::Error for Refused {
 pub(super) struct Reader<'a>(pub(super) &'a mut Tracer);
 
 impl Reader<'_> {
-    fn number(&mut self, name: &'static str) -> u8 {
-        self.0.see(Node::Leaf(name));
+    fn see<'de, V: Visitor<'de>>(&mut self, node: Node) {
+        self.0.names.visit(type_name::<V>(), type_name::<V::Value>());
+        self.0.see(node);
+    }
+
+    fn number<'de, V: Visitor<'de>>(&mut self, name: &'static str) -> u8 {
+        self.see::<V>(Node::Leaf(name));
         NUMBERS[self.0.value(NUMBERS.len())]
+    }
+
+    fn text<'de, V: Visitor<'de>>(&mut self) -> &'static str {
+        let is_decimal = !self.0.is_version_2 && names::is_decimal(type_name::<V::Value>());
+        self.see::<V>(Node::Leaf(if is_decimal { "decimal" } else { "String" }));
+        TEXTS[self.0.value(TEXTS.len())]
     }
 
     /// Reads any kind of struct.
@@ -81,14 +111,15 @@ impl Reader<'_> {
         fields: Fields,
         read: impl FnOnce(&mut Tracer) -> Result<V::Value, Refused>,
     ) -> Result<V::Value, Refused> {
-        self.0.definition((type_name::<V::Value>(), name), || Body::Struct(fields), |tracer, _| read(tracer))
+        self.0.names.visit(type_name::<V>(), type_name::<V::Value>());
+        self.0.definition((type_name::<V::Value>(), name), Body::Struct(fields), |tracer, _| read(tracer))
     }
 }
 
 macro_rules! numbers {
     ($($deserialize:ident $visit:ident $number:ident)*) => {
         $(fn $deserialize<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
-            let number = self.number(stringify!($number));
+            let number = self.number::<V>(stringify!($number));
             visitor.$visit($number::from(number))
         })*
     };
@@ -117,61 +148,64 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_i8<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
-        let number = self.number("i8");
+        let number = self.number::<V>("i8");
         visitor.visit_i8(number as i8)
     }
 
     fn deserialize_bool<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
-        let number = self.number("bool");
+        let number = self.number::<V>("bool");
         visitor.visit_bool(number > 0)
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.deserialize_string(visitor)
+    fn deserialize_str<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        if self.0.is_version_2 {
+            self.deserialize_string(visitor)
+        } else {
+            visitor.visit_borrowed_str(self.text::<V>())
+        }
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.0.see(Node::Leaf("String"));
-        visitor.visit_string(TEXTS[self.0.value(TEXTS.len())].to_owned())
+    fn deserialize_string<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        visitor.visit_string(self.text::<V>().to_owned())
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
         self.deserialize_byte_buf(visitor)
     }
 
-    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.0.see(Node::Leaf("bytes"));
+    fn deserialize_byte_buf<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        self.see::<V>(Node::Leaf("bytes"));
         visitor.visit_byte_buf(vec![0; LENGTHS[self.0.value(LENGTHS.len())]])
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.0.see(Node::Leaf("()"));
+    fn deserialize_unit<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        self.see::<V>(Node::Leaf("()"));
         visitor.visit_unit()
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.0.see(Node::Option);
+    fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        self.see::<V>(Node::Option);
         match self.0.elements() {
             0 => visitor.visit_none(),
             _ => self.0.part(0, |tracer| visitor.visit_some(Reader(tracer))),
         }
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.0.see(Node::Seq);
+    fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        self.see::<V>(Node::Seq);
         let count = self.0.elements();
         visitor.visit_seq(Parts::new(self.0, count))
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
-        self.0.see(Node::Map);
+    fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        self.see::<V>(Node::Map);
         let entries = self.0.elements();
         visitor.visit_map(Parts::new(self.0, 2 * entries))
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_tuple<V: Visitor<'de>>(mut self, count: usize, visitor: V) -> Result<V::Value, Refused> {
         let is_array = count > LONGEST_TUPLE;
-        self.0.see(if is_array { Node::Array(count) } else { Node::Tuple(count) });
+        self.see::<V>(if is_array { Node::Array(count) } else { Node::Tuple(count) });
         visitor.visit_seq(Parts { is_array, ..Parts::new(self.0, count) })
     }
 
@@ -180,7 +214,15 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Refused> {
+        if name == RAW_JSON && !self.0.is_version_2 {
+            self.0.see(ANY);
+            return Err(Refused::Blocked);
+        }
         self.structure::<V>(name, Fields::Tuple(1), |tracer| {
+            // An element of a list shows its Rust type.
+            if names::is_derived(type_name::<V>()) || tracer.is_blocked(0) {
+                return visitor.visit_seq(Parts::new(tracer, 1));
+            }
             tracer.part(0, |tracer| visitor.visit_newtype_struct(Reader(tracer)))
         })
     }
@@ -200,7 +242,7 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Refused> {
-        self.structure::<V>(name, Fields::Named(fields), |tracer| visitor.visit_seq(Parts::new(tracer, fields.len())))
+        self.structure::<V>(name, Fields::Named(fields), |tracer| named_fields(tracer, fields.len(), visitor))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -209,14 +251,27 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Refused> {
-        let body = || Body::Enum(variants.iter().map(|name| (*name, None)).collect());
+        self.0.names.visit(type_name::<V>(), type_name::<V::Value>());
+        let body = unread(variants);
         self.0.definition((type_name::<V::Value>(), name), body, |tracer, definition| {
             tracer.variant(definition, |tracer, number| visitor.visit_enum(Variant { tracer, definition, number }))
         })
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
-        Err(Refused("what it reads depends on the data".into()))
+    fn deserialize_any<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        if self.0.is_version_2 {
+            return Err(Refused::Value);
+        }
+        if names::is_decimal(type_name::<V::Value>()) {
+            self.0.names.has_asking_decimals = true;
+            return self.deserialize_str(visitor);
+        }
+        self.see::<V>(ANY);
+        match self.0.value(3) {
+            0 => visitor.visit_unit(),
+            1 => visitor.visit_u64(0),
+            _ => visitor.visit_str("0"),
+        }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
@@ -224,7 +279,73 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+        if !self.0.is_version_2 {
+            self.0.see_name();
+        }
         self.deserialize_any(visitor)
+    }
+}
+
+fn unread(variants: &[&'static str]) -> Body {
+    Body::Enum(variants.iter().map(|name| (*name, None)).collect())
+}
+
+/// Reads the fields of a struct or a variant, for which serde lists `names` names.
+fn named_fields<'de, V: Visitor<'de>>(tracer: &mut Tracer, names: usize, visitor: V) -> Result<V::Value, Refused> {
+    let (outcome, count) = match selected_fields(tracer, names) {
+        Some(numbers) => (visitor.visit_map(Selected { parts: Parts::new(tracer, names), numbers }), names),
+        None => {
+            let mut parts = Parts::new(tracer, names);
+            (visitor.visit_seq(&mut parts), parts.next)
+        }
+    };
+    let refused = outcome.as_ref().err().copied();
+    if finds_alias(tracer, refused, count, names) { Err(Refused::Again) } else { outcome }
+}
+
+/// Returns the fields to read, last first, unless all are read in order.
+fn selected_fields(tracer: &Tracer, names: usize) -> Option<Vec<usize>> {
+    match tracer.structure.aliased.get(&tracer.place) {
+        // The complaint about a field that comes twice has its real name.
+        Some((count, real)) if real.len() < *count && !tracer.is_blocked(real.len()) => Some(vec![real.len(); 2]),
+        _ => Some((0..names).rev().filter(|field| !tracer.is_blocked(*field)).collect())
+            .filter(|open: &Vec<_>| open.len() < names),
+    }
+}
+
+fn finds_alias(tracer: &mut Tracer, refused: Option<Refused>, count: usize, names: usize) -> bool {
+    match (refused, tracer.structure.aliased.get_mut(&tracer.place)) {
+        (None, None) if count < names && !tracer.is_version_2 => {
+            tracer.structure.aliased.insert(tracer.place.clone(), (count, Vec::new()));
+        }
+        (Some(Refused::Twice(name)), Some((count, real))) if real.len() < *count => real.push(name),
+        _ => return false,
+    }
+    true
+}
+
+/// Some fields of the tracer's current place, by their numbers.
+struct Selected<'a> {
+    parts: Parts<'a>,
+    numbers: Vec<usize>,
+}
+
+impl<'de> de::MapAccess<'de> for Selected<'_> {
+    type Error = Refused;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Refused> {
+        let Some(number) = self.numbers.pop() else { return Ok(None) };
+        self.parts.next = number;
+        Ok(Some(seed.deserialize(U32Deserializer::<Refused>::new(number as u32))?))
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
+        // There are more names than fields, so some are aliases. The rest stays unknown.
+        if type_name::<S::Value>() == type_name::<de::IgnoredAny>() {
+            Err(Refused::Blocked)
+        } else {
+            self.parts.read(seed)
+        }
     }
 }
 
@@ -245,6 +366,10 @@ impl<'a> Parts<'a> {
     fn read<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
         let number = if self.is_array { 0 } else { self.next };
         self.next += 1;
+        if self.tracer.is_blocked(number) {
+            return Err(Refused::Blocked);
+        }
+        self.tracer.names.expected = type_name::<S::Value>();
         self.tracer.part(number, |tracer| seed.deserialize(Reader(tracer)))
     }
 }
@@ -320,6 +445,6 @@ impl<'de> de::VariantAccess<'de> for Variant<'_> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Refused> {
-        visitor.visit_seq(self.parts(Fields::Named(fields)))
+        named_fields(self.parts(Fields::Named(fields)).tracer, fields.len(), visitor)
     }
 }

@@ -1,6 +1,6 @@
 //! Searches for generated values that a type accepts. First tries the same value for all parts, then every combination.
 
-use super::shape::Place;
+use super::places::Place;
 use std::collections::HashMap;
 
 /// Maximum number of combinations to try.

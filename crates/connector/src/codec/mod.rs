@@ -1,9 +1,36 @@
-//! Encodes users' values as bytes and decodes them, with bincode 2.0.1 (pinned, because it has no successor),
-//! variable-length integers, and a limit on what a decoder may allocate.
+//! Encodes users' values as bytes and decodes them.
+//!
+//! The first codec is bincode 2.0.1 (pinned, because it has no successor), with variable-length integers and a limit on what a
+//! decoder may allocate. It is small and fast, but stores neither names nor types. The second codec is CBOR, for the values that
+//! need them. [`Codec`] and [`KeyCodec`] choose between the two, [`encode`] always writes bincode, and [`decode`] reads both.
+
+mod choice;
+mod decimals;
+mod document;
+mod evolve;
+mod read;
+#[cfg(test)]
+mod round_trips;
+mod serializer;
+mod shaped;
+mod structure;
+mod tokens;
+mod trace;
+mod typed;
+mod write;
 
 use crate::error::{Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub use document::{Document, named_field};
+pub use evolve::Conversion;
+pub use shaped::Shaped;
+pub use structure::{Body, Fields, Leaf, Special, Structure, Type};
+pub use tokens::{DEPTH_LIMIT, MARK, Scalar};
+use tokens::{Failure, after_mark};
+pub use trace::Shape;
+pub use typed::{Codec, KeyCodec};
 
 /// Maximum length of an encoded value: 64 MiB. Encoding a longer value fails.
 pub const VALUE_LIMIT_BYTES: usize = 64 << 20;
@@ -16,13 +43,16 @@ pub const DECODED_LIMIT_BYTES: usize = 16 * VALUE_LIMIT_BYTES;
 /// Identifies the codec in every stored value: bincode 2, standard configuration.
 pub const CODEC_BINCODE_2: u8 = 1;
 
+/// Identifies the second codec: CBOR, with the names of fields and variants.
+pub const CODEC_CBOR: u8 = 2;
+
 const CONFIG: bincode::config::Configuration<
     bincode::config::LittleEndian,
     bincode::config::Varint,
     bincode::config::Limit<DECODED_LIMIT_BYTES>,
 > = bincode::config::standard().with_limit::<DECODED_LIMIT_BYTES>();
 
-/// Appends the encoding of `value` to `out`.
+/// Appends the bincode of `value` to `out`. Use a [`Codec`] for types that you do not know.
 ///
 /// ```
 /// use millpond_connector::codec::{decode, encode};
@@ -76,7 +106,7 @@ pub fn encode_into<T: Serialize + ?Sized, const N: usize>(value: &T, out: &mut [
     }
 }
 
-/// Decodes a value encoded by [`encode`]. The encoding must span all of `bytes`.
+/// Decodes a value of either codec. The encoding must span all of `bytes`.
 ///
 /// ```
 /// assert_eq!(millpond_connector::codec::decode::<u64>(&[7])?, 7);
@@ -88,21 +118,56 @@ pub fn encode_into<T: Serialize + ?Sized, const N: usize>(value: &T, out: &mut [
 /// [`ErrorKind::Program`] if the bytes are not the encoding of a `T`.
 #[inline]
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    match decode_either(bytes) {
+        Ok(value) => Ok(value),
+        Err(failure) => Err(not_decoded(std::any::type_name::<T>(), &failure)),
+    }
+}
+
+/// Returns whether an encoded value is in the second codec.
+#[inline]
+pub fn is_named(bytes: &[u8]) -> bool {
+    after_mark(bytes).is_some()
+}
+
+#[inline]
+fn decode_either<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+    match after_mark(bytes) {
+        // Bytes that `encode` wrote can begin with anything.
+        Some(cbor) => match read::read(cbor) {
+            Err(failure) => decode_bincode(bytes).or(Err(failure)),
+            value => value,
+        },
+        None => match decode_bincode(bytes) {
+            Err(failure) => read::read(&with_decimals(bytes, Shape::of::<T>(), failure)?),
+            value => value,
+        },
+    }
+}
+
+#[inline]
+fn decode_bincode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     match bincode::serde::decode_from_slice::<T, _>(bytes, CONFIG) {
         Ok((value, used)) if used == bytes.len() => Ok(value),
-        Ok((_, used)) => Err(Error::new(
-            ErrorKind::Program,
-            format!(
-                "a value of type {} decoded from {used} bytes, but {} were stored",
-                std::any::type_name::<T>(),
-                bytes.len()
-            ),
-        )),
-        Err(source) => Err(Error::new(
-            ErrorKind::Program,
-            format!("cannot decode a value of type {}: {source}", std::any::type_name::<T>()),
-        )),
+        Ok((_, used)) => Err(Failure::new(format_args!("it ends after {used} bytes, but {} were stored", bytes.len()))),
+        Err(source) => Err(Failure::new(source)),
     }
+}
+
+/// Turns bincode into CBOR if the type has decimals, which bincode writes but cannot read.
+#[cold]
+fn with_decimals(bytes: &[u8], shape: &Shape, failure: Failure) -> Result<Vec<u8>, Failure> {
+    if !shape.has_asking_decimals || shape.structure().has(Special::Unknown) {
+        return Err(failure);
+    }
+    let mut cbor = Vec::new();
+    Document::of(bytes, shape.structure())?.write(&mut cbor);
+    Ok(cbor)
+}
+
+#[cold]
+fn not_decoded(name: &str, failure: &Failure) -> Error {
+    Error::new(ErrorKind::Program, format!("cannot decode a value of type {name}: {failure}"))
 }
 
 /// Decodes the first value of `bytes`, and removes it from them. Returns `None` if they do not begin with a `T`.
@@ -123,8 +188,8 @@ pub fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
     Some(value)
 }
 
-/// Encodes `value`, decodes the result and encodes it again; both encodings must be equal. Without this check, types
-/// that lose information would fail only during recovery (hard case H16).
+/// Encodes `value` in bincode, decodes the result and encodes it again; both encodings must be equal. [`Codec::check`] accepts
+/// more types, and notices more changes.
 ///
 /// ```
 /// use millpond_connector::codec::check_round_trip;

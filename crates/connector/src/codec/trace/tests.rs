@@ -25,7 +25,7 @@ const KIND: &str = "Kind = Plain | Rushed(u8) | Split { parts: Vec<u32> }";
 const SIZE: &str = "Size = Small | Large(f32, f64) | Other(Size)";
 
 fn text_of<T: DeserializeOwned>() -> String {
-    shape_of::<T>().text
+    Shape::of::<T>().text().to_owned()
 }
 
 #[test]
@@ -220,8 +220,9 @@ fn what_no_value_leads_to_is_left_out_and_all_else_is_seen() {
         enum Contact { Phone(u8, Refuses, u64), Letter { to: String } }
         struct Person { kind: Kind, contact: Contact, again: Contact, name: Refuses, size: Size }
     }
+    assert!(text_of::<Person>().contains("name: String, size: Size }") && text_of::<Person>().ends_with(SIZE));
     assert_eq!(
-        text_of::<Person>(),
+        Shape::of::<Person>().text_of_tracer_2(),
         format!(
             "Person {{ kind: Kind, contact: Contact, again: Contact, name: String, size: .. }}; {KIND}; \
              Contact = Phone(u8, String, ..) | Letter {{ to: String }}"
@@ -240,16 +241,17 @@ fn a_type_of_which_nothing_is_seen_is_known_by_its_name() {
         }
     }
 
-    let text = text_of::<Anything>();
+    assert_eq!(text_of::<Anything>(), "any");
+    let text = Shape::of::<Anything>().text_of_tracer_2();
     assert!(text.contains("Anything") && text.ends_with("(not traced)"), "{text}");
-    assert!(!shape_of::<Anything>().flat);
+    assert!(!Shape::of::<Anything>().is_flat());
 }
 
 #[test]
 fn a_long_text_is_cut_and_still_differs_after_a_change_behind_the_cut() {
     type Long<T> = (Pair<u8, [Named<T>; 2]>, T);
     fn long<T: DeserializeOwned>() -> String {
-        shortened(format!("{}{}", "ä".repeat(TEXT_LIMIT_BYTES), text_of::<Long<T>>()))
+        Shape::shortened(format!("{}{}", "ä".repeat(TEXT_LIMIT_BYTES), text_of::<Long<T>>()))
     }
     assert!(long::<u8>().len() < TEXT_LIMIT_BYTES + 40);
     assert_ne!(long::<u8>(), long::<i8>());
@@ -257,21 +259,51 @@ fn a_long_text_is_cut_and_still_differs_after_a_change_behind_the_cut() {
 
 #[test]
 fn flat_types_keep_nothing_on_the_heap() {
-    assert!(shape_of::<(u64, Option<f32>, NonZeroU64, [Pair<u8, Nothing>; 20])>().flat);
-    for flat in [shape_of::<String>().flat, shape_of::<Order>().flat, shape_of::<Tree>().flat, shape_of::<Size>().flat]
-    {
+    assert!(Shape::of::<(u64, Option<f32>, NonZeroU64, [Pair<u8, Nothing>; 20])>().is_flat());
+    for flat in [
+        Shape::of::<String>().is_flat(),
+        Shape::of::<Order>().is_flat(),
+        Shape::of::<Tree>().is_flat(),
+        Shape::of::<Size>().is_flat(),
+    ] {
         assert!(!flat);
     }
 }
 
 #[test]
-fn types_that_the_first_tracer_saw_whole_have_the_same_text() {
-    fn same<T: DeserializeOwned>() {
-        assert_eq!(text_of::<T>(), version_1::describe::<T>());
+fn the_neighbours_of_parts_that_describe_themselves_are_seen() {
+    types! {
+        #[serde(tag = "type")] enum Tagged { Card { cents: u64 } }
+        struct Flat { #[serde(flatten)] order: Order }
+        struct Event { how: Tagged, flat: Option<Flat>, price: rust_decimal::Decimal, kind: Kind }
+        enum Row { Events(Vec<Event>, u8), Size(Size) }
     }
-    same::<(u64, u64)>();
-    same::<Order>();
-    same::<Tree>();
-    same::<Size>();
-    same::<Pair<Option<[Nothing; 2]>, BTreeMap<char, (i8, String)>>>();
+    let event = "Event { how: any, flat: Option<any>, price: decimal, kind: Kind }";
+    assert_eq!(text_of::<Event>(), format!("{event}; {KIND}"));
+    assert_eq!(text_of::<Row>(), format!("Row = Events(Vec<Event>, u8) | Size(Size); {event}; {SIZE}; {KIND}"));
+}
+
+#[test]
+fn fields_have_their_real_names() {
+    types! {
+        struct Aliased { #[serde(alias = "a", alias = "z")] cents: u64, #[serde(rename = "x.y")] kind: Kind }
+    }
+    assert_eq!(text_of::<Aliased>(), format!("Aliased {{ cents: u64, \"x.y\": Kind }}; {KIND}"));
+    assert!(Structure::of::<Aliased>().unwrap().field("x.y").is_some());
+}
+
+#[test]
+fn only_types_without_code_of_their_own_are_trusted() {
+    types! {
+        #[serde(from = "u8")] struct Converted;
+        struct Wrapped(Option<Box<Converted>>);
+    }
+    impl From<u8> for Converted {
+        fn from(_: u8) -> Self {
+            Converted
+        }
+    }
+    assert!(Shape::of::<(String, Vec<usize>, Option<crate::Datum>)>().is_simple);
+    assert!(Shape::of::<(Order, Tree, rust_decimal::Decimal, uuid::Uuid, chrono::DateTime<chrono::Utc>)>().is_plain);
+    assert!(!Shape::of::<Wrapped>().is_plain);
 }

@@ -3,28 +3,37 @@
 //!
 //! - Each run reads a type in full only once. Further occurrences, including recursive ones, are read with the minimum:
 //!   no elements, no options, and the variants used least on the current path.
-//! - After a failed run, the rejected values are replaced (`search`). If no combination works, the innermost variant
-//!   that failed is given up. Anything that no run has reached stays unknown.
+//! - After a failed run, the rejected values are replaced (`search`). If no combination works, the place is blocked, and later
+//!   runs go around it. Version 2 gives up the innermost variant instead. Anything that no run has reached stays unknown.
 
+use super::names::Names;
+use super::places::{ANY, Body, Definition, Fields, Node, Place, ROOT, Structure, part, place_of};
 use super::reader::{Reader, Refused};
 use super::search::{ELEMENTS, Search};
-use super::shape::{Body, Definition, Fields, Node, Place, ROOT, Structure, part, place_of};
-use serde::de::DeserializeOwned;
 use std::collections::{HashMap, HashSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Maximum nesting depth of definitions. An enum whose variants are all recursive has no finite values.
 const DEPTH: usize = 100;
 
-/// Traces `T` as far as generated values allow.
-pub(super) fn trace<T: DeserializeOwned>() -> Structure {
-    let mut tracer = Tracer::default();
+/// Deserializes a type.
+pub(super) type Read = fn(Reader<'_>) -> Result<(), Refused>;
+
+/// Traces a type as far as generated values allow. A panic counts as a rejected value.
+pub(super) fn trace(name: &'static str, read: Read, version: u32) -> Tracer {
+    let mut tracer = Tracer { is_version_2: version == 2, ..Tracer::default() };
     loop {
         let seen = tracer.seen();
         tracer.begin();
-        let outcome = super::attempt(|| T::deserialize(Reader(&mut tracer)));
-        let retries = !matches!(outcome, Some(Ok(_))) && tracer.retry();
+        tracer.names.expected = name;
+        let outcome = catch_unwind(AssertUnwindSafe(|| read(Reader(&mut tracer))));
+        let retries = match outcome.unwrap_or(Err(Refused::Value)) {
+            Ok(()) => false,
+            Err(Refused::Again) => true,
+            Err(refused) => tracer.retry(refused, tracer.seen() != seen),
+        };
         if !retries && (tracer.seen() == seen || tracer.is_done()) {
-            return tracer.structure;
+            return tracer;
         }
     }
 }
@@ -37,7 +46,11 @@ type Variant = (usize, usize);
 
 #[derive(Default)]
 pub(super) struct Tracer {
-    structure: Structure,
+    pub(super) is_version_2: bool,
+    pub(super) structure: Structure,
+    pub(super) names: Names,
+    /// Places for which no values were found.
+    blocked: HashSet<Place>,
     /// Variants that need not be read again.
     done: HashSet<Variant>,
     /// Variants in `done` for which no values were found.
@@ -49,7 +62,7 @@ pub(super) struct Tracer {
     searched: Option<Place>,
 
     // The state of the current run.
-    place: Place,
+    pub(super) place: Place,
     /// Definitions and variants being read, outermost first.
     open: Vec<usize>,
     open_variants: Vec<Variant>,
@@ -91,9 +104,8 @@ impl Tracer {
         })
     }
 
-    /// After a failed run, selects other values for the place that failed. If there are none left, gives up the failed
-    /// variant and returns false.
-    fn retry(&mut self) -> bool {
+    /// After a failed run, selects other values for the place that failed. Returns whether another run can get further.
+    fn retry(&mut self, refused: Refused, has_advanced: bool) -> bool {
         let (failed, begin) = self.failed.take().unwrap_or_else(|| (vec![ROOT], 0));
         let failed = if self.endless { self.searched.take().unwrap_or(failed) } else { failed };
         let search = self.searches.entry(failed.clone()).or_default();
@@ -101,28 +113,54 @@ impl Tracer {
             // Values found by another search stay.
             search.add(self.given.drain(begin..).filter(|(place, _)| !self.values.contains_key(place)));
         }
-        if search.next(&mut self.values) {
+        if (self.is_version_2 || refused != Refused::Blocked) && search.next(&mut self.values) {
             self.searched = Some(failed);
             return true;
         }
-        if let Some(variant) = self.failed_variant {
+        if !self.is_version_2 && has_advanced {
+            // The parts before the failure may have more to show.
+            return true;
+        }
+        let is_own = |(definition, number): &Variant| failed == part(&place_of(*definition), *number);
+        let is_known = self.is_version_2 || self.blocked.contains(&failed);
+        if let Some(variant) = self.failed_variant.filter(|variant| is_known || is_own(variant)) {
             self.done.insert(variant);
             self.given_up.insert(variant);
         }
-        false
+        self.names.has_own_code = true;
+        !is_known && self.blocked.insert(failed)
+    }
+
+    /// Whether no values were found for a part of the current place.
+    pub(super) fn is_blocked(&self, number: usize) -> bool {
+        !self.blocked.is_empty() && self.blocked.contains(&part(&self.place, number))
     }
 
     /// Records what is read at the current place.
     pub(super) fn see(&mut self, node: Node) {
-        if !self.structure.nodes.contains_key(&self.place) {
-            self.structure.nodes.insert(self.place.clone(), node);
+        match self.structure.nodes.get_mut(&self.place) {
+            // What is read here depends on an earlier value, such as a tag.
+            Some(known) if *known != node && !self.is_version_2 => *known = ANY,
+            Some(_) => {}
+            None => drop(self.structure.nodes.insert(self.place.clone(), node)),
+        }
+    }
+
+    /// Notes that the current place is a name. A map around it is a struct with a flattened field, and a struct around it is
+    /// an enum with a tag and a content.
+    pub(super) fn see_name(&mut self) {
+        let around = &self.place[..self.place.len() - 1];
+        for (place, node) in &mut self.structure.nodes {
+            if *node == Node::Map && place == around || matches!(node, Node::Named(of) if place_of(*of) == around) {
+                *node = ANY;
+            }
         }
     }
 
     /// Selects one of `count` generated values for the current place.
     pub(super) fn value(&mut self, count: usize) -> usize {
         self.given.push((self.place.clone(), count));
-        self.values.get(&self.place).copied().unwrap_or(0)
+        self.values.get(&self.place).map_or(0, |value| if self.is_version_2 { *value } else { value % count })
     }
 
     fn is_sparing(&self) -> bool {
@@ -131,7 +169,7 @@ impl Tracer {
 
     /// Returns the number of elements of the list, map or option at the current place: 0 or 1.
     pub(super) fn elements(&mut self) -> usize {
-        if self.place.len() > LONGEST_PLACE {
+        if self.place.len() > LONGEST_PLACE || self.is_blocked(0) || self.is_blocked(1) {
             0
         } else if self.is_sparing() {
             // Some types reject empty collections.
@@ -147,46 +185,63 @@ impl Tracer {
         number: usize,
         read: impl FnOnce(&mut Tracer) -> Result<R, Refused>,
     ) -> Result<R, Refused> {
-        let (length, begin) = (self.place.len(), self.given.len());
+        let before = (self.place.len(), self.given.len());
         self.place.push(number as u32);
         let outcome = read(self);
-        if outcome.is_err() && self.failed.is_none() {
+        self.end_part(before, outcome.is_err());
+        outcome
+    }
+
+    fn end_part(&mut self, (length, begin): (usize, usize), has_failed: bool) {
+        if has_failed && self.failed.is_none() {
             self.failed = Some((self.place.clone(), begin));
         }
         self.place.truncate(length);
-        outcome
     }
 
     /// Reads a struct or an enum. Creates its definition if the combination of `rust_name` and `name` is new.
     pub(super) fn definition<R>(
         &mut self,
-        (rust_name, name): (&'static str, &'static str),
-        body: impl FnOnce() -> Body,
+        names: (&'static str, &'static str),
+        body: Body,
         read: impl FnOnce(&mut Tracer, usize) -> Result<R, Refused>,
     ) -> Result<R, Refused> {
+        let (definition, outside, is_sparing) = self.begin_definition(names, body)?;
+        let outcome = read(self, definition);
+        self.end_definition(definition, outside, is_sparing);
+        outcome
+    }
+
+    fn begin_definition(
+        &mut self,
+        (rust_name, name): (&'static str, &'static str),
+        body: Body,
+    ) -> Result<(usize, Place, bool), Refused> {
         let definitions = &mut self.structure.definitions;
         let known = definitions.iter().position(|known| (known.rust_name, known.name) == (rust_name, name));
         let definition = known.unwrap_or_else(|| {
-            definitions.push(Definition { rust_name, name, body: body() });
+            definitions.push(Definition { rust_name, name, body });
             definitions.len() - 1
         });
         self.see(Node::Named(definition));
         if self.open.len() >= DEPTH {
             self.endless = true;
-            return Err(Refused("it has no end".into()));
+            return Err(Refused::Value);
         }
         let is_sparing = self.open.contains(&definition) || self.read.contains(&definition);
         let outside = std::mem::replace(&mut self.place, place_of(definition));
         self.open.push(definition);
         self.sparing += usize::from(is_sparing);
-        let outcome = read(self, definition);
+        Ok((definition, outside, is_sparing))
+    }
+
+    fn end_definition(&mut self, definition: usize, outside: Place, is_sparing: bool) {
         self.sparing -= usize::from(is_sparing);
         self.open.pop();
         self.place = outside;
         if self.sparing == 0 {
             self.read.insert(definition);
         }
-        outcome
     }
 
     /// Reads a variant of the enum at the current place.
@@ -248,7 +303,7 @@ impl Tracer {
     }
 
     fn is_left(&self, place: &[u32], passed: &mut Vec<usize>) -> bool {
-        match self.structure.nodes.get(place) {
+        match self.structure.nodes.get(place).filter(|_| !self.blocked.contains(place)) {
             None | Some(Node::Leaf(_)) => false,
             Some(Node::Option | Node::Seq | Node::Array(_)) => self.any_is_left(place, 1, passed),
             Some(Node::Map) => self.any_is_left(place, 2, passed),

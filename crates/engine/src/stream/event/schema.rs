@@ -1,0 +1,49 @@
+//! What a program calls to change the type of values that an operator over event time stores.
+
+use super::EventStream;
+use crate::rdd::Value;
+use crate::stream::state::Step;
+
+impl<'g, T: Send + 'static> EventStream<'g, T> {
+    /// Like [`DStream::schema`](crate::DStream::schema), for the values of windows, for states, and for the records that wait in
+    /// the preceding operator. If it stores two types, as a join does, the types of `migrate` say which one is meant.
+    ///
+    /// ```
+    /// # use millpond::{event::EventStream, prelude::*};
+    /// # fn f(amounts: EventStream<'_, (String, i64)>) {
+    /// let sums = amounts.tumbling(minutes(60)).reduce("sums", |a, b| a + b).schema(2, |old: u32| i64::from(old));
+    /// # }
+    /// ```
+    pub fn schema<Old: Value, New: Value>(
+        self,
+        version: u32,
+        migrate: impl Fn(Old) -> New + Send + Sync + 'static,
+    ) -> EventStream<'g, T> {
+        self.with_step(Step::new(version.saturating_sub(1), false, migrate))
+    }
+
+    /// Like [`DStream::migrate_from`](crate::DStream::migrate_from).
+    ///
+    /// ```
+    /// # use millpond::{event::EventStream, prelude::*};
+    /// # fn f(amounts: EventStream<'_, (String, i64)>) {
+    /// let ordered = amounts.in_time_order("ordered").schema(3, |old: u32| i64::from(old));
+    /// let ordered = ordered.migrate_from(1, |old: u16| i64::from(old));
+    /// # }
+    /// ```
+    pub fn migrate_from<Old: Value, New: Value>(
+        self,
+        version: u32,
+        migrate: impl Fn(Old) -> New + Send + Sync + 'static,
+    ) -> EventStream<'g, T> {
+        self.with_step(Step::new(version, true, migrate))
+    }
+
+    fn with_step(self, step: Step) -> Self {
+        let (graph, name) = (&self.records.graph, self.lates.as_ref().map(|lates| &*lates.operator));
+        let operator =
+            graph.with_parts(|parts| parts.operators.iter().find(|known| Some(known.name()) == name).cloned());
+        graph.add_step(operator.as_ref(), &self.records.label, step);
+        self
+    }
+}
