@@ -10,6 +10,7 @@ use millpond_state::OperatorSpec;
 use crate::disk::{Discard, filler, read_back};
 use crate::generated::{Generated, batches, uniform_key};
 use crate::report::Report;
+use crate::ten_fields::LastField;
 use crate::usage::Meter;
 use crate::{Failure, bare};
 
@@ -33,6 +34,9 @@ pub(crate) struct Options {
     /// Use text keys with 11 letters instead of integers.
     #[arg(long)]
     text_keys: bool,
+    /// Keep each count in a struct of ten fields, whose last one has this type.
+    #[arg(long, conflicts_with = "text_keys")]
+    ten_fields: Option<LastField>,
 }
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
@@ -49,7 +53,9 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
             let sizes = batches(options.records, options.batch);
             let records = Generated::new(sizes, options.input_partitions, move |n| uniform_key(n, keys));
             let records = graph.source("records", records.tell(planned_up_to));
-            if options.text_keys {
+            if let Some(last) = options.ten_fields {
+                last.count(records);
+            } else if options.text_keys {
                 let counts = records
                     .map(|key| (filler(key, 11), 1_u64))
                     .update_active_by_key("counts", |ones, count| Some(count.unwrap_or(0) + ones.sum()));
@@ -68,7 +74,10 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     let used = meter.used()?;
 
     let (batches_us, checkpoints_us) = running.durations_us();
-    let kept = read_back(&place, OperatorSpec::<u64>::new("counts", "update_touched_by_key"), |count| *count)?;
+    let kept = match options.ten_fields {
+        Some(last) => last.read_back(&place)?,
+        None => read_back(&place, OperatorSpec::<u64>::new("counts", "update_touched_by_key"), |count| *count)?,
+    };
     if kept.sum != options.records {
         return Err(format!("the last checkpoint holds a count of {}, not {}", kept.sum, options.records).into());
     }

@@ -26,6 +26,7 @@ mod recover;
 mod report;
 mod resident;
 mod tasks;
+mod ten_fields;
 mod timeouts;
 mod usage;
 mod wal;
