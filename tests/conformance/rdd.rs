@@ -133,8 +133,15 @@ fn h17_a_broadcast_value_that_has_changed_while_batches_are_to_be_replayed_is_na
 fn h13_a_broadcast_value_whose_bytes_are_in_no_order_is_refused() {
     let batch = millpond::BatchContext::new();
     let map: std::collections::HashMap<u64, u64> = (0..20).map(|n| (n, n)).collect();
-    let error = batch.broadcast("rates", map.clone()).expect_err("a hash map").to_string();
+    /// Hides that its order means nothing.
+    #[derive(Debug, serde::Serialize, serde::Deserialize)]
+    struct Rates(#[serde(serialize_with = "entries")] std::collections::HashMap<u64, u64>);
+    fn entries<S: serde::Serializer>(map: &std::collections::HashMap<u64, u64>, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_map(map.iter())
+    }
+    let error = batch.broadcast("rates", Rates(map.clone())).expect_err("no order").to_string();
     assert!(error.contains("`rates`") && error.contains("BTreeMap"), "{error}");
+    assert_eq!(*batch.broadcast("rates", map.clone()).expect("a plain hash map is sorted"), map);
     let sorted: std::collections::BTreeMap<u64, u64> = map.into_iter().collect();
     assert_eq!(batch.broadcast("rates", sorted).expect("its bytes are always the same").len(), 20);
 }

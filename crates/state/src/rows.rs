@@ -1,11 +1,12 @@
 //! Encoded changes for the database: rows with a full key and a stored value or a removal. Format
 //! (docs/formats-state.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
 
-use crate::StateValue;
 use crate::error::{Error, Result};
 use crate::prefetch::{AHEAD, prefetch};
 use crate::sort::sorted;
 use millpond_connector::codec::{self, CODEC_BINCODE_2, CODEC_CBOR, Codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Length of the shard prefix of each key.
 pub(crate) const SHARD_BYTES: usize = 2;
@@ -33,7 +34,7 @@ impl Rows {
     }
 
     /// Adds a row. `None` removes the key.
-    pub(crate) fn push<V: StateValue>(
+    pub(crate) fn push<V: Serialize + DeserializeOwned>(
         &mut self,
         shard: u16,
         key: &[u8],
@@ -140,7 +141,7 @@ pub(crate) struct StoredForm<V> {
     schema_version: u32,
 }
 
-impl<V: StateValue> StoredForm<V> {
+impl<V: Serialize + DeserializeOwned> StoredForm<V> {
     pub(crate) fn new(schema_version: u32) -> Self {
         StoredForm { codec: Codec::new(), schema_version }
     }

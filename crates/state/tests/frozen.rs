@@ -103,6 +103,11 @@ fn changes_that_are_saved_in_several_files_are_all_in_the_next_snapshot() {
     assert!(all(&pond.open_with::<u64>("counts").1) == state);
 }
 
+thread_local! {
+    /// Lets a faulty value pass the check at the end of its task.
+    static BEHAVES: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// Cannot be encoded if it is 1, and panics if it is 2.
 #[derive(Clone, Debug, Deserialize)]
 struct Faulty(u64);
@@ -110,9 +115,9 @@ struct Faulty(u64);
 impl Serialize for Faulty {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
-            1 => Err(S::Error::custom("one is refused")),
-            2 => panic!("two is unexpected"),
-            value => value.serialize(serializer),
+            1 if !BEHAVES.get() => Err(S::Error::custom("one is refused")),
+            2 if !BEHAVES.get() => panic!("two is unexpected"),
+            value => serializer.serialize_newtype_struct("Faulty", &value),
         }
     }
 }
@@ -123,7 +128,9 @@ fn faulty(pond: &Pond, value: u64) -> (StateStore, Operator<Faulty>) {
     let keys: Vec<String> = (0..MANY).map(|n| n.to_string()).collect();
     let changes: Vec<_> = keys.iter().map(|key| (key.as_str(), Some(Faulty(9)))).collect();
     put(&store, &values, &changes);
+    BEHAVES.set(true);
     put(&store, &values, &[("last", Some(Faulty(value)))]);
+    BEHAVES.set(false);
     (store, values)
 }
 

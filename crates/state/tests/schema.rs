@@ -187,36 +187,36 @@ fn a_type_that_cannot_be_traced_is_kept_by_its_name() {
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 struct Sparse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    note: Option<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    note: String,
     n: u64,
 }
 
 #[test]
-fn h16_a_value_that_does_not_come_back_stops_the_freeze_and_names_operator_and_cause() {
+fn h16_a_value_that_does_not_come_back_fails_its_task_and_names_operator_and_cause() {
     let pond = Pond::small();
     let (store, sparse) = pond.open_with::<Sparse>("sparse");
-    put(&store, &sparse, &[("a", Some(Sparse { note: None, n: 1 }))]);
-    let error = store.freeze(1, &millpond_state::on_this_thread).err().unwrap();
+    let keys: Vec<String> = (0..200).map(|n| n.to_string()).collect();
+    let value = |key: &str| Sparse { note: if key == "150" { String::new() } else { "x".into() }, n: 1 };
+    let changes: Vec<_> = keys.iter().map(|key| (key.as_str(), Some(value(key)))).collect();
+    let error = try_put(&store, &sparse, &changes).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Codec);
     assert!(error.to_string().contains("operator `sparse`"), "{error}");
     assert!(error.to_string().contains("skip_serializing_if"), "{error}");
-    assert_eq!(store.freeze(1, &millpond_state::on_this_thread).err().unwrap().kind(), ErrorKind::Poisoned);
+    assert_eq!(get(&store, &sparse, "150"), None);
 }
 
 #[test]
 fn h16_a_visit_cannot_store_what_does_not_come_back_either() -> Result<()> {
     let pond = Pond::new(millpond_state::StoreOptions { shards: 1, partitions: 1, ..Default::default() });
     let (store, sparse) = pond.open_with::<Sparse>("sparse");
-    put(&store, &sparse, &[("a", Some(Sparse { note: Some("x".into()), n: 1 }))]);
+    put(&store, &sparse, &[("a", Some(Sparse { note: "x".into(), n: 1 }))]);
     pond.checkpoint(&store, 1);
     let mut partition = sparse.partition(0);
     partition.visit_all(|visit| -> Result<()> {
-        visit.put(Some(Sparse { note: None, n: 2 }));
+        visit.put(Some(Sparse { note: String::new(), n: 2 }));
         Result::Ok(())
     })?;
-    partition.commit_task()?;
-    drop(partition);
-    assert_eq!(store.freeze(2, &millpond_state::on_this_thread).err().unwrap().kind(), ErrorKind::Codec);
+    assert_eq!(partition.commit_task().unwrap_err().kind(), ErrorKind::Codec);
     Ok(())
 }

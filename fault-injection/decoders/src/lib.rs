@@ -83,6 +83,7 @@ mod receiver {
     mod records;
     pub(crate) mod sequences;
     mod ticket;
+    pub(crate) mod values;
 }
 
 // Those of `millpond-kafka`.

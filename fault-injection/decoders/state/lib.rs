@@ -69,7 +69,10 @@ pub fn split_stored(stored: &[u8]) -> Result<(u32, &[u8])> {
 ///
 /// # Errors
 /// serde cannot encode the value.
-pub fn encode_stored<V: serde::Serialize>(value: &V, schema_version: u32) -> Result<Vec<u8>> {
+pub fn encode_stored<V: serde::Serialize + serde::de::DeserializeOwned>(
+    value: &V,
+    schema_version: u32,
+) -> Result<Vec<u8>> {
     let mut out = Vec::new();
-    rows::encode_stored(value, schema_version, &mut out).map(|()| out)
+    rows::StoredForm::new(schema_version).encode(value, &mut out).map(|()| out)
 }

@@ -131,7 +131,11 @@ impl<'a> Document<'a> {
         if self.encode() == other.encode() {
             return Ok(());
         }
-        let changed = || Failure::new("it comes back as another value, or in another order");
+        let changed = || {
+            Failure::new(
+                "it comes back as another value, or in another order, which a BTreeMap or a BTreeSet would keep",
+            )
+        };
         match (self.bare(), other.bare()) {
             (Document::List(these), Document::List(those)) => {
                 these.iter().zip(those).try_for_each(|(a, b)| a.compare(b))?

@@ -55,7 +55,7 @@ impl<'a> Shaped<'a> {
             && (shape.is_plain || super::is_named(value))
             && let Ok(document) = Document::read(value, shape.structure())
         {
-            super::encode(&hash_of(shape), out)?;
+            super::encode(&shape.hash, out)?;
             out.extend_from_slice(&document.encode());
         } else {
             super::encode(shape.text(), out)?;
@@ -98,7 +98,7 @@ impl<'a> Shaped<'a> {
     pub fn is_of(&self, shape: &Shape) -> bool {
         let fits = |old: &Structure, new: &Structure| Conversion::under_any_name(old, new).is_some();
         let is_alike = |recorded| fits(&recorded, shape.structure()) && fits(shape.structure(), &recorded);
-        self.shape == hash_of(shape) || Structure::parse_partly(self.shape).is_some_and(is_alike)
+        self.shape == shape.hash || Structure::parse_partly(self.shape).is_some_and(is_alike)
     }
 
     /// Returns how the record becomes a value of another shape, or `None` if it needs no conversion. The record can also be the
@@ -113,7 +113,7 @@ impl<'a> Shaped<'a> {
 
     fn other_conversion(&self, wanted: &Shape) -> Result<Option<Conversion>> {
         if self.shape.starts_with('#') {
-            return Ok((self.shape != hash_of(wanted)).then(Conversion::default));
+            return Ok((self.shape != wanted.hash).then(Conversion::default));
         }
         let conversion = Structure::parse_partly(self.shape).and_then(|recorded| {
             let from_newer = || {
@@ -136,10 +136,6 @@ impl<'a> Shaped<'a> {
             .read(codec, self.value)
             .map_err(|error| changed("record", self.shape, codec.shape()).with_source(error))
     }
-}
-
-fn hash_of(shape: &Shape) -> String {
-    format!("#{:016x}", xxhash_rust::xxh3::xxh3_64(shape.text().as_bytes()))
 }
 
 #[cold]

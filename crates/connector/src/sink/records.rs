@@ -155,6 +155,15 @@ impl Records {
         self.stamp_ms = time_ms;
     }
 
+    /// Appends a record whose digest covers `content` instead of its value, which also describes that content.
+    #[doc(hidden)]
+    pub fn push_described(&mut self, key: &[u8], content: &[u8], value: &[u8]) {
+        self.push(Some(key), Some(content));
+        self.arena.truncate(self.arena.len() - content.len());
+        self.arena.extend_from_slice(value);
+        self.entries.last_mut().expect("it was just pushed").value.len = value.len() as u32;
+    }
+
     /// Starts a record. [`RecordWriter::end`] appends it.
     pub fn record(&mut self) -> RecordWriter<'_> {
         // Of a record that was begun and not appended.

@@ -19,6 +19,7 @@ use millpond_connector::error::{Error, Result};
 ///
 /// A key is identified by its encoded bytes: two keys are equal if and only if their bytes are, in memory and on disk,
 /// regardless of `Eq` (H15). Normalise keys first: `-0.0` and `0.0`, or names that differ in case, are different keys.
+/// The order of a hash map and the trailing zeros of a decimal do not count.
 pub trait Key: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<K: Serialize + DeserializeOwned + Send + 'static> Key for K {}

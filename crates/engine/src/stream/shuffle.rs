@@ -192,16 +192,15 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
             key.push(0);
             key[0] = append_key(key)?;
             codec::encode(head, whole)?;
+            encoded.extend_from_slice(whole);
             self.0.encode_stable(value, encoded)?;
-            if Rules::of_batch() >= Rules::Second {
-                Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), encoded, whole)?;
-            } else {
-                if codec::is_named(encoded) {
-                    Rules::First.cannot_keep("shuffled values that bincode can change are now written with names");
-                }
-                whole.extend_from_slice(encoded);
+            let value = &encoded[whole.len()..];
+            if codec::is_named(value) {
+                Rules::First.cannot_keep("shuffled values that bincode can change are now written with names");
             }
-            out.push(Some(key), Some(whole));
+            Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), value, whole)?;
+            // A replay by a program with one more variant must have the same digest.
+            out.push_described(key, encoded, whole);
             Ok(())
         })
     }

@@ -20,6 +20,7 @@ mod channel;
 mod claims;
 mod decode;
 mod encode;
+mod former_types;
 mod handle;
 mod intake;
 mod lifecycle;

@@ -40,7 +40,17 @@ pub(super) fn run(input: &[u8]) {
         2 => value::<String>(bytes),
         3 => value::<(String, Option<i64>, Vec<u8>)>(bytes),
         4 => value::<BTreeMap<String, Vec<u32>>>(bytes),
-        5 => value::<Everything>(bytes),
+        5 => {
+            let named = [codec::MARK, bytes].concat();
+            value::<Everything>(bytes);
+            value::<Everything>(&named);
+            let structure = codec::Shape::of::<Everything>().structure();
+            for bytes in [bytes, &named] {
+                within(ROOM_BYTES, bytes, |bytes| {
+                    Ok::<_, millpond_connector::Error>(codec::Document::read(bytes, structure)?.encode())
+                });
+            }
+        }
         6 => value::<time_rows::Row>(bytes),
         7 => value::<(time_rows::RowKey, u32)>(bytes),
         8 => value::<rows::Row<(String, u64)>>(bytes),

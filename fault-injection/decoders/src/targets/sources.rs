@@ -9,9 +9,10 @@ use crate::file_source::plan::{self, Range};
 use crate::file_source::progress::{Progress, describe};
 use crate::queue::plan::{self as queue_plan, Taken};
 use crate::receiver;
-use crate::receiver::decode::{DecodeBlocks, Decoder, Values};
+use crate::receiver::decode::{DecodeBlocks, Decoder};
 use crate::receiver::encode::{Content, Encoder, RawValues};
 use crate::receiver::positions::{Positions, Producers};
+use crate::receiver::values::Values;
 use millpond_connector::Result;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::log::{read_position, write_position};
@@ -90,7 +91,7 @@ pub(super) fn receivers(input: &[u8]) {
     let Some((&which, bytes)) = input.split_first() else { return };
     match which % 8 {
         0 => block(|| Raw, Encoder::records(), bytes),
-        1 => block(|| Values, Encoder::<(u64, String)>::values(), bytes),
+        1 => block(Values::new, Encoder::<(u64, String)>::values(), bytes),
         2 => {
             let decode = |bytes: &[u8]| {
                 let mut positions = Positions::default();
@@ -133,7 +134,7 @@ pub(super) fn receivers(input: &[u8]) {
             let stored: Vec<_> = stored.iter().map(|(partition, position)| (&**partition, &**position)).collect();
             let positions = receiver::positions::encode(&stored);
             assert_eq!(receiver::positions::decode(&positions).expect("just encoded"), stored);
-            written(Values, Encoder::values(), &fields.list(|fields| (fields.u64(), fields.text())));
+            written(Values::new(), Encoder::values(), &fields.list(|fields| (fields.u64(), fields.text())));
             written(Raw, Encoder::records(), &fields.list(record));
         }
     }
@@ -157,7 +158,7 @@ fn written<T: PartialEq + std::fmt::Debug>(
     encoder: Encoder<T>,
     records: &[T],
 ) {
-    let mut payload = encoder.codec().header().to_vec();
+    let mut payload = encoder.layout().header();
     records.iter().for_each(|record| encoder.append(record, &mut payload).expect("far below the limit"));
     RawValues(vec![(b"the beginning", true)]).copy_to(&mut payload);
     let mut out = Collected::default();
@@ -214,7 +215,7 @@ where
     // `codec`.
     let limit = millpond_connector::codec::DECODED_LIMIT_BYTES + (1 << 20) + 4 * check::FACTOR * bytes.len();
     let Some(records) = within(limit, bytes, decode) else { return };
-    let mut again = encoder.codec().header().to_vec();
+    let mut again = encoder.layout().header();
     records.iter().for_each(|record| encoder.append(record, &mut again).expect("it was decoded"));
     assert_eq!(decode(&again).expect("just encoded"), records);
 }

@@ -17,7 +17,7 @@ use std::sync::{PoisonError, RwLock};
 
 use serde::de::DeserializeOwned;
 
-use super::structure::{Leaf, Special, Structure, Type};
+use super::structure::{Leaf, Special, Structure, Type, quoted};
 use tracer::{Read, Tracer};
 
 /// Maximum length of a structure's text in bytes. Longer texts are truncated and end with a checksum.
@@ -40,6 +40,8 @@ pub struct Shape {
     pub(super) name: &'static str,
     read: Read,
     text: String,
+    /// A `#` and the hash of the text without the names of types.
+    pub(super) hash: String,
     structure: Structure,
     is_flat: bool,
     is_open: bool,
@@ -79,12 +81,15 @@ impl Shape {
 
     fn trace(name: &'static str, read: Read) -> Shape {
         let Tracer { structure: traced, names, .. } = tracer::trace(name, read, Shape::TRACER);
-        let text = traced.text(true).unwrap_or_else(|| format!("{name}{}", Shape::NAME_ONLY));
+        let text = traced.text(quoted).unwrap_or_else(|| format!("{name}{}", Shape::NAME_ONLY));
         let structure = Structure::parse_partly(&text).unwrap_or_else(Structure::unknown);
         let is_open = structure.has(Special::Any) || structure.has(Special::Unknown);
         let is_plain = !names.has_own_code && !is_open;
         let is_standard = structure.specials.iter().all(|special| *special == Some(Special::Datum));
+        let unnamed =
+            traced.text(|name, is_type| if is_type { "_".into() } else { quoted(name, false) }).unwrap_or_default();
         Shape {
+            hash: format!("#{:016x}", xxhash_rust::xxh3::xxh3_64(unnamed.as_bytes())),
             name,
             read,
             text: Shape::shortened(text),
@@ -105,7 +110,7 @@ impl Shape {
 
     /// Returns the text that version 2 of the tracer wrote. It ended at the first part that bincode cannot read.
     pub fn text_of_tracer_2(&self) -> String {
-        let text = tracer::trace(self.name, self.read, 2).structure.text(false);
+        let text = tracer::trace(self.name, self.read, 2).structure.text(|name, _| name.to_owned());
         text.map_or_else(|| format!("{}{}", self.name, Shape::NAME_ONLY), Shape::shortened)
     }
 

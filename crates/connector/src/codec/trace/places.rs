@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::codec::structure::quoted;
+/// Returns how a text shows a name, given whether it is that of a type.
+type ShowName = fn(&str, bool) -> String;
 
 /// A place in a structure. It starts with the root type (0) or a definition (1 plus its number), followed by the number
 /// of each part on the path. The variants of an enum are its parts.
@@ -87,9 +88,9 @@ pub(super) fn part(place: &[u32], number: usize) -> Place {
 impl Structure {
     /// Returns the structure as text: the root type, then each definition that it mentions. Returns `None` if nothing
     /// was read.
-    pub(super) fn text(&self, quotes: bool) -> Option<String> {
+    pub(super) fn text(&self, show: ShowName) -> Option<String> {
         let root = self.nodes.get(&vec![ROOT])?;
-        let mut writer = Writer { structure: self, quotes, mentioned: Vec::new() };
+        let mut writer = Writer { structure: self, show, mentioned: Vec::new() };
         let mut text = match root {
             // The root type is shown inline.
             Node::Named(definition) => {
@@ -143,27 +144,22 @@ impl Structure {
 
 struct Writer<'a> {
     structure: &'a Structure,
-    /// Whether names with punctuation get quotes.
-    quotes: bool,
+    show: ShowName,
     /// Definitions in the order of their first mention, with their displayed names.
     mentioned: Vec<(usize, String)>,
 }
 
 impl Writer<'_> {
-    fn name(&self, name: &str, is_type: bool) -> String {
-        if self.quotes { quoted(name, is_type) } else { name.to_owned() }
-    }
-
     /// Returns the displayed name of a definition. Definitions with the same name are numbered.
     fn mention(&mut self, definition: usize) -> String {
         if let Some((_, shown)) = self.mentioned.iter().find(|(known, _)| *known == definition) {
             return shown.clone();
         }
-        let name = |definition: usize| self.structure.definitions[definition].name;
+        let name = |definition: usize| (self.show)(self.structure.definitions[definition].name, true);
         let same = self.mentioned.iter().filter(|(known, _)| name(*known) == name(definition)).count();
         let shown = match same {
-            0 => self.name(name(definition), true),
-            _ => format!("{}#{}", self.name(name(definition), true), same + 1),
+            0 => name(definition),
+            _ => format!("{}#{}", name(definition), same + 1),
         };
         self.mentioned.push((definition, shown.clone()));
         shown
@@ -176,7 +172,7 @@ impl Writer<'_> {
             Body::Enum(variants) => {
                 for (number, (name, fields)) in variants.iter().enumerate() {
                     text.push_str(if number == 0 { " = " } else { " | " });
-                    text.push_str(&self.name(name, false));
+                    text.push_str(&(self.show)(name, false));
                     text.push_str(&match fields {
                         Some(fields) => self.fields(&part(&place, number), *fields),
                         None => "(..)".to_owned(),
@@ -196,7 +192,7 @@ impl Writer<'_> {
                 let names = real.map_or(names, |(_, real)| real);
                 let types = self.parts(place, names.len());
                 let fields: Vec<String> =
-                    names.iter().zip(types).map(|(name, of)| format!("{}: {of}", self.name(name, false))).collect();
+                    names.iter().zip(types).map(|(name, of)| format!("{}: {of}", (self.show)(name, false))).collect();
                 format!(" {{ {} }}", fields.join(", "))
             }
         }
