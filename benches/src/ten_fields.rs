@@ -9,7 +9,7 @@ use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::disk::{Discard, Kept, read_back};
+use crate::disk::{Contents, Discard, read_back};
 
 #[derive(clap::ValueEnum, Clone, Copy)]
 pub(crate) enum LastField {
@@ -54,7 +54,7 @@ impl LastField {
         }
     }
 
-    pub(crate) fn read_back(self, place: &Path) -> Result<Kept, Failure> {
+    pub(crate) fn read_back(self, place: &Path) -> Result<Contents, Failure> {
         match self {
             LastField::Integer => counted::<u64>(place),
             LastField::Decimal => counted::<Decimal>(place),
@@ -73,6 +73,6 @@ fn count<T: StateValue + Default>(keys: DStream<'_, u64>, balance: fn(u64) -> T)
     accounts.sink_records("out", at_least_once(Discard), |_: &_, _, _: &mut _| Ok::<_, Failure>(()));
 }
 
-fn counted<T: StateValue>(place: &Path) -> Result<Kept, Failure> {
+fn counted<T: StateValue>(place: &Path) -> Result<Contents, Failure> {
     read_back(place, OperatorSpec::<Account<T>>::new("counts", "update_touched_by_key"), |account| account.count)
 }

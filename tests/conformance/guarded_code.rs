@@ -29,14 +29,13 @@ fn engine() -> Vec<(String, String)> {
     paths.into_iter().map(source).filter(|(path, _)| !path.contains("tests")).collect()
 }
 
-/// Panics may only be caught by the guard. The one exception is schema tracing, which creates made-up values that a
-/// type may reject with a panic.
+/// Panics may only be caught by the guard.
 #[test]
 fn panics_are_caught_by_the_guard_alone() {
     let catches = engine().into_iter().filter(|(_, code)| code.contains("catch_unwind"));
     let mut paths: Vec<String> = catches.map(|(path, _)| path).collect();
     paths.sort();
-    assert_eq!(paths, ["connector/src/guard.rs", "state/src/schema/mod.rs"]);
+    assert_eq!(paths, ["connector/src/guard.rs"]);
 }
 
 /// User code that the engine stores can only be called through the guard.

@@ -30,8 +30,9 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
         // Bytes without a shape could pass for any type.
         let former = former.iter().filter(|(shape, _)| !payload.shape.is_empty() && recorded.conversion(shape).is_ok());
         let mut former: Vec<Former<T>> = former.cloned().collect();
-        former.sort_by_cached_key(|(shape, _)| !recorded.is_of(shape));
-        let prefers_former = !is_own && former.first().is_some_and(|(shape, _)| recorded.is_of(shape));
+        let exact = former.iter().position(|(shape, _)| recorded.is_of(shape));
+        former.rotate_left(exact.unwrap_or(0));
+        let prefers_former = !is_own && exact.is_some();
         let decoder = OfBlock { codec: self.0, shape: payload.shape.into(), is_own, prefers_former, former };
         if !is_own {
             payload.try_values(&|value| decoder.read(value).map(drop))?;
@@ -46,8 +47,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> DecodeBlocks<T> for Value
     }
 
     fn check(&self, start: &SourceStart, blocks: &[BlockId], former: &[Former<T>]) -> Result<()> {
-        blocks.iter().try_for_each(|id| {
-            self.of_block(&Payload::open(&start.name, *id, &start.blocks.read(*id)?.payload)?, former).map(drop)
+        // A block that cannot be read at all is left to its batch.
+        let mut blocks = blocks.iter().filter_map(|id| Some((*id, start.blocks.read(*id).ok()?)));
+        blocks.try_for_each(|(id, block)| {
+            self.of_block(&Payload::open(&start.name, id, &block.payload)?, former).map(drop)
         })
     }
 

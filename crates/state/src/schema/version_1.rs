@@ -12,7 +12,7 @@ const TRACE_LIMIT: usize = 4096;
 
 /// Returns the text of `T`: its name if it cannot be traced.
 pub(super) fn describe<T: DeserializeOwned>() -> String {
-    match std::panic::catch_unwind(|| trace(|tracer, samples| Some(tracer.trace_type::<T>(samples).ok()?.0))) {
+    match millpond_connector::guard::caught(|| trace(|tracer, samples| Some(tracer.trace_type::<T>(samples).ok()?.0))) {
         Ok(Some((root, registry))) => Shape::shortened(describe_format(&root, &registry)),
         _ => format!("{}{}", std::any::type_name::<T>(), Shape::NAME_ONLY),
     }

@@ -11,7 +11,6 @@ use super::places::{ANY, Body, Definition, Fields, Node, Place, ROOT, Structure,
 use super::reader::{Reader, Refused};
 use super::search::{ELEMENTS, Search};
 use std::collections::{HashMap, HashSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Maximum nesting depth of definitions. An enum whose variants are all recursive has no finite values.
 const DEPTH: usize = 100;
@@ -26,7 +25,7 @@ pub(super) fn trace(name: &'static str, read: Read, version: u32) -> Tracer {
         let seen = tracer.seen();
         tracer.begin();
         tracer.names.expected = name;
-        let outcome = catch_unwind(AssertUnwindSafe(|| read(Reader(&mut tracer))));
+        let outcome = crate::guard::caught(|| read(Reader(&mut tracer)));
         let retries = match outcome.unwrap_or(Err(Refused::Value)) {
             Ok(()) => false,
             Err(Refused::Again) => true,
