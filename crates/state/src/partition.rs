@@ -16,7 +16,6 @@ use crate::prefetch::AHEAD;
 use crate::rows::{Rows, StoredForm};
 use crate::shared::OperatorShared;
 use crate::slot::{KeyBlock, Slot};
-use crate::sort::sorted;
 use crate::table::{CHANGED, DIRTY, DIRTY_FIRST, OCCUPIED, REFERENCED, STORED, Table, UNLOADED};
 use crate::unsaved::Unsaved;
 use crate::view::Collected;
@@ -183,9 +182,8 @@ impl<V: StateValue> Partition<V> {
             wanted.push(entry.shard, entry.key.as_bytes(), None, &self.form)?;
         }
         self.task_reads += wanted.len();
-        let (keys, slots): (Vec<&[u8]>, Vec<u32>) = sorted(wanted.len(), |miss| wanted.key_of(miss))
-            .map(|miss| (wanted.key_of(miss), self.misses[miss]))
-            .unzip();
+        let (keys, slots): (Vec<&[u8]>, Vec<u32>) =
+            wanted.order().map(|miss| (wanted.key_of(miss), self.misses[miss])).unzip();
         let operator = &*self.operator;
         let mut found = 0;
         let outcome =

@@ -101,8 +101,12 @@ impl Rows {
 
     /// Sorts the rows by key. Keys must be unique.
     pub(crate) fn sort(&mut self) {
-        let order = sorted(self.rows.len(), |row| self.key_of(row));
-        self.rows = order.map(|row| self.rows[row]).collect();
+        self.rows = self.order().map(|row| self.rows[row]).collect();
+    }
+
+    /// Returns the numbers of the rows in the order of their keys.
+    pub(crate) fn order(&self) -> impl ExactSizeIterator<Item = usize> {
+        sorted(self.rows.len(), |row| self.key_of(row))
     }
 
     /// Returns the full key of the row with this number.

@@ -137,6 +137,10 @@ impl<V> Table<V> {
                 }
             }
         }
+        self.close_gaps(kept);
+    }
+
+    fn close_gaps(&mut self, kept: usize) {
         // In place, so that an eviction does not need the memory that it is meant to free.
         self.entries.retain(|entry| entry.flags & OCCUPIED != 0);
         self.entries.shrink_to(kept + kept / 16);

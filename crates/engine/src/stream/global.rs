@@ -61,7 +61,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         graph.check_description(name, description);
         let name = graph.name(name, KIND, description, &input.upstream);
         graph.set_slide_ms(&name, ANY_SLIDE);
-        let keyed = KeyedState::<(), S>::new(name.clone(), KIND, graph.key_type::<()>(&name), false);
+        let keyed = KeyedState::<(), S>::new(name.clone(), KIND, graph.key_type::<()>(&name), None);
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<(), S>(&name, keyed.clone(), &keyed.access));
 

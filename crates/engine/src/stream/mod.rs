@@ -173,11 +173,18 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         operator: &str,
         f: impl Fn(Rdd<'static, T>, &Arc<str>, &Arc<BatchRun>) -> Result<Rdd<'static, U>> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
+        self.apply_boxed(operator, Box::new(f))
+    }
+
+    /// Takes a box, so that it is not compiled for each function.
+    fn apply_boxed<U: Send + 'static>(self, operator: &str, f: Box<Apply<T, U>>) -> DStream<'g, U> {
         let label: Arc<str> = format!("{}.{operator}", self.label).into();
         let (node, inner, upstream) = (self.node(), label.clone(), self.as_upstream());
         DStream::new(self.graph, label, upstream, move |run| f(node.rdd(run)?, &inner, run))
     }
 }
+
+type Apply<T, U> = dyn Fn(Rdd<'static, T>, &Arc<str>, &Arc<BatchRun>) -> Result<Rdd<'static, U>> + Send + Sync;
 
 impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
     /// Returns a second handle to the same stream. Each batch is computed once and kept until both handles have read

@@ -163,7 +163,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     fn update<S: Value>(self, name: &str, kind: &'static str, f: Functions<K, V, S>) -> DStream<'g, (K, S)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
         let scope = self.scope.combined();
-        let updated = self.keyed_operator(name, kind, false, move |batch, _| {
+        let updated = self.keyed_operator(name, kind, None, move |batch, _| {
             Ok(UpdateRdd { batch, f: f.clone(), scratch: scratch.clone() })
         });
         updated.in_scope(scope)

@@ -109,7 +109,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             _ => origins,
         };
         let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
-        let results = keyed.keyed_operator(name, R::KIND, false, move |batch, run| {
+        let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
             let in_cluster = match in_cluster.as_ref().filter(|_| !run.is_missed) {
                 Some((progress, own)) => Some((progress.operator()?, (own.source.reading)(run)?)),
                 None => None,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use millpond_state::{PartitionGuard, Slot};
 
 use super::DStream;
-use super::state::{Held, KeyedBatch, StagedState};
+use super::state::{Held, KeyedBatch, KeyedState, StagedState};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Key, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -257,7 +257,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let (f, slide_ms) = (Arc::new(f), self.slide_ms);
-        self.keyed_operator(name, KIND, true, move |batch, _| {
+        self.keyed_operator(name, KIND, Some(KeyedState::with_timeouts), move |batch, _| {
             Ok(MapWithStateRdd { batch, slide_ms, f: f.clone(), output: PhantomData })
         })
     }

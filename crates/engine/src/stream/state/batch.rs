@@ -64,12 +64,12 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         mut self,
         name: &str,
         kind: &'static str,
-        has_timeouts: bool,
+        timeouts: super::keyed::Timeouts<K, S>,
         compute: impl Fn(KeyedBatch<K, V, S>, &Arc<BatchRun>) -> Result<C> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         self.combines_whole_keys(name);
         let name = self.graph.name(name, kind, "", &self.upstream);
-        let keyed = KeyedState::<K, S>::new(name.clone(), kind, self.graph.key_type::<K>(&name), has_timeouts);
+        let keyed = KeyedState::<K, S>::new(name.clone(), kind, self.graph.key_type::<K>(&name), timeouts);
         self.graph.add_operator(keyed.clone());
         self.graph.add_readable(Readable::new::<K, S>(&name, keyed.clone(), &keyed.access));
         let (node, graph) = (self.node(), self.graph.clone());

@@ -104,15 +104,15 @@ impl<K: Key, S: Value> Initial<K, S> {
         let Some(given) = self.given.get() else { return Ok(Vec::new()) };
         let given = given.lock().unwrap_or_else(PoisonError::into_inner);
         let mut mine = BTreeMap::new();
-        for (key, value) in &*given {
+        for (number, (key, _)) in given.iter().enumerate() {
             let key = KeyBytes::encode_with(state.key_codec(), key)?;
             if hash::partition_of(hash::key_hash(key.as_bytes()), env.shards, env.partitions) == partition {
-                mine.insert(key.as_bytes().to_vec(), value);
+                mine.insert(key.as_bytes().to_vec(), number);
             }
         }
         let slots = super::look_up_encoded(state, mine.keys().map(Vec::as_slice))?;
-        for (value, slot) in mine.into_values().zip(&slots) {
-            state.put(*slot, Some(make(value.clone())));
+        for (number, slot) in mine.into_values().zip(&slots) {
+            state.put(*slot, Some(make(given[number].1.clone())));
         }
         Ok(slots)
     }

@@ -133,7 +133,7 @@ impl<S> Timed<S> {
 pub(crate) struct KeyedState<K, S> {
     name: Arc<str>,
     kind: &'static str,
-    has_timeouts: bool,
+    timeouts: Timeouts<K, S>,
     times: Arc<Stateful<Row>>,
     timers: Arc<Stateful<TimerRow>>,
     has_timers: OnceLock<()>,
@@ -148,13 +148,13 @@ pub(crate) struct KeyedState<K, S> {
 }
 
 impl<K: Key, S: Value> KeyedState<K, S> {
-    pub(crate) fn new(name: Arc<str>, kind: &'static str, keys: Arc<KeyType>, has_timeouts: bool) -> Arc<Self> {
+    pub(crate) fn new(name: Arc<str>, kind: &'static str, keys: Arc<KeyType>, timeouts: Timeouts<K, S>) -> Arc<Self> {
         let times = Stateful::new::<(RowKey, u32)>(format!("{name}{TIMES}").into(), "times");
         let timers = Stateful::new::<K>(format!("{name}{TIMERS}").into(), "timers");
         Arc::new(KeyedState {
             name,
             kind,
-            has_timeouts,
+            timeouts,
             times,
             timers,
             has_timers: OnceLock::new(),
@@ -200,27 +200,36 @@ impl<K: Key, S: Value> KeyedState<K, S> {
         Ok(Some(times))
     }
 
-    fn open_held(&self, store: &StateStore, timed_kind: &str) -> Result<(Held<S>, u64)> {
+    /// Returns the spec of the states. `row` makes of each what is stored.
+    fn spec<V: Value>(&self, store: &StateStore, kind: &str, row: fn(Timed<S>) -> V) -> Result<OperatorSpec<V>> {
         let stored = store.unopened_operators();
-        let (version, keys) = (self.types.version(), self.types.keys.settle(&stored));
+        let spec = OperatorSpec::new(&*self.name, kind).keys::<K>().key_codec(self.types.keys.settle(&stored));
         let stored =
-            stored.iter().find(|record| *record.name == *self.name && [self.kind, timed_kind].contains(&&*record.kind));
-        if let Some(timeout_ms) = self.timeout_ms.get() {
-            let spec = self.access.apply(OperatorSpec::new(&*self.name, timed_kind).keys::<K>());
-            let spec = self.types.apply(spec.key_codec(keys), stored, |timed| timed)?;
-            let operator = store.operator(spec.migrate_from_kind(self.kind, version, Timed::unscheduled))?;
-            let keys = operator.keys();
-            Ok((Held::Timed(operator, *timeout_ms), keys))
-        } else {
-            let spec = self.access.apply(OperatorSpec::new(&*self.name, self.kind).keys::<K>());
-            let spec = self.types.apply(spec.key_codec(keys), stored, |timed| timed.state)?;
-            let operator =
-                store.operator(spec.migrate_from_kind(timed_kind, version, |timed: Timed<S>| timed.state))?;
-            let keys = operator.keys();
-            Ok((Held::Plain(operator), keys))
-        }
+            stored.iter().find(|record| *record.name == *self.name && record.kind.trim_end_matches(TIMED) == self.kind);
+        self.types.apply(self.access.apply(spec), stored, row)
+    }
+
+    /// Opens the states of an operator that can have a timeout, now or in an earlier program.
+    pub(crate) fn with_timeouts(&self, store: &StateStore) -> Result<Held<S>> {
+        let (version, timed_kind) = (self.types.version(), format!("{}{TIMED}", self.kind));
+        Ok(match self.timeout_ms.get() {
+            Some(timeout_ms) => {
+                let spec = self.spec(store, &timed_kind, |timed| timed)?;
+                Held::Timed(
+                    store.operator(spec.migrate_from_kind(self.kind, version, Timed::unscheduled))?,
+                    *timeout_ms,
+                )
+            }
+            None => {
+                let spec = self.spec(store, self.kind, |timed| timed.state)?;
+                Held::Plain(store.operator(spec.migrate_from_kind(timed_kind, version, |timed: Timed<S>| timed.state))?)
+            }
+        })
     }
 }
+
+/// [`KeyedState::with_timeouts`], if the operator can have them. For the others, states with times are not compiled.
+pub(crate) type Timeouts<K, S> = Option<fn(&KeyedState<K, S>, &StateStore) -> Result<Held<S>>>;
 
 impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     fn name(&self) -> &str {
@@ -241,7 +250,11 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         if found(self.times.name()).is_some() && (migrates || !wants_times) {
             store.remove_operator(self.times.name())?;
         }
-        let (held, keys) = self.open_held(store, &timed_kind)?;
+        let held = match self.timeouts {
+            Some(open) => open(self, store)?,
+            None => Held::Plain(store.operator(self.spec(store, self.kind, |timed| timed.state)?)?),
+        };
+        let was_empty = found(&self.name).is_none_or(|record| record.keys == 0);
         let times = if wants_times {
             self.times.open(store)?;
             Some(self.times.operator()?)
@@ -257,7 +270,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         } else {
             None
         };
-        let opened = Opened { held, times, timers, salts: self.salts.clone(), was_empty: keys == 0 };
+        let opened = Opened { held, times, timers, salts: self.salts.clone(), was_empty };
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some(opened);
         Ok(())
     }
@@ -273,7 +286,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     }
 
     fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {
-        if !self.has_timeouts {
+        if self.timeouts.is_none() {
             return Err("it has no timeouts: only map_with_state has".into());
         }
         if self.has_timers.get().is_some() {
@@ -283,7 +296,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     }
 
     fn set_timers(&self) -> Result<(), String> {
-        if !self.has_timeouts {
+        if self.timeouts.is_none() {
             return Err("it has no timers: only map_with_state has".into());
         }
         if self.timeout_ms.get().is_some() {
