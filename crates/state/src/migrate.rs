@@ -95,6 +95,26 @@ fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, eac
     Ok(removed)
 }
 
+/// Refuses a change inside a tagged enum or a flattened struct that gives stored keys other bytes. All keys are read, because
+/// later nothing tells such a key from a new one.
+pub(crate) fn check_keys(operator: &OperatorShared) -> Result<()> {
+    if !operator.key_codec.shape().structure().has(codec::Special::Any) {
+        return Ok(());
+    }
+    operator.shared.database.scan(&operator.name, &[], None, |full, _| {
+        let key = full.get(SHARD_BYTES..).unwrap_or_default();
+        if !codec::is_named(key) || operator.key_codec.finds(key) {
+            return Ok(true);
+        }
+        let message = format!(
+            "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
+             or give the operator another name. A new field can be left out of such keys with `skip_serializing_if`",
+            operator.name_with(key)
+        );
+        Err(Error::new(ErrorKind::Mismatch, message))
+    })
+}
+
 /// Decodes the first values, so that most changes inside a tagged enum refuse the start. Each of the others is checked when
 /// it is loaded.
 pub(crate) fn check_some<V: StateValue>(operator: &OperatorShared) -> Result<()> {

@@ -7,7 +7,7 @@ use crate::erased::ErasedOperator;
 use crate::error::{Error, ErrorKind, Result};
 use crate::freeze::{ChangeFile, Frozen, FrozenOperator, FrozenPart};
 use crate::live::LiveDirectory;
-use crate::migrate::{check_some, rewrite};
+use crate::migrate::{check_keys, check_some, rewrite};
 use crate::operator::{Operator, OperatorCore};
 use crate::options::StoreOptions;
 use crate::schema::{EXACT_DECIMALS, Schema, TRACER, with_declared};
@@ -205,7 +205,11 @@ impl StateStore {
             keys: Default::default(),
         };
         let mut keys = stored.map_or(0, |record| record.keys);
-        if let Some((work, stored)) = spec.check(&schema, stored)?.zip(stored) {
+        let work = spec.check(&schema, stored)?;
+        if keys > 0 {
+            check_keys(&operator)?;
+        }
+        if let Some((work, stored)) = work.zip(stored) {
             if shared.is_frozen() {
                 return Err(Error::misuse(format!("operator `{}` must be opened before a freeze", spec.name)));
             }

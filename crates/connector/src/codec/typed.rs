@@ -155,6 +155,7 @@ impl<T> fmt::Debug for Codec<T> {
 /// keys.check("tea")?;
 /// keys.encode("tea", &mut bytes)?;
 /// keys.check_encoded(&bytes)?;
+/// assert!(keys.finds(&bytes));
 /// assert_eq!((keys.shape().text(), &bytes[..]), ("String", &b"\x03tea"[..]));
 /// assert!(keys.is_bincode() && keys.could_be_bincode() && !keys.with_exact_decimals().has_exact_decimals());
 /// # Ok::<(), millpond_connector::Error>(())
@@ -259,6 +260,16 @@ impl KeyCodec {
             Ok(())
         });
         decoded.map_err(|failure| self.of.unfit(self.purpose(), &failure)).and(checked)
+    }
+
+    /// Returns whether a key that an earlier program has stored is the encoding of a key of this type.
+    pub fn finds(&self, stored: &[u8]) -> bool {
+        let mut is_same = false;
+        let decoded = (self.of.decode)(stored, &mut |key| {
+            is_same = with_buffer(|again| self.encode_any(key, again).is_ok() && again == stored);
+            Ok(())
+        });
+        decoded.is_ok() && is_same
     }
 
     fn purpose(&self) -> Purpose {
