@@ -1,13 +1,14 @@
 //! Decodes the values of a serde type, also those that an earlier program has stored with another type.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::decode::DecodeBlocks;
 use super::payload::{self, Payload};
-use millpond_connector::codec::{Codec, Shape, Shaped};
+use millpond_connector::codec::{Codec, Shape, Shaped, is_named};
 use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::source::{BlockId, Chunks, Decode, DecodeWith, FedRecord, RecordRef, SourceStart};
 
@@ -33,7 +34,14 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
         let exact = former.iter().position(|(shape, _)| recorded.is_of(shape));
         former.rotate_left(exact.unwrap_or(0));
         let prefers_former = !is_own && exact.is_some();
-        let decoder = OfBlock { codec: self.0, shape: payload.shape.into(), is_own, prefers_former, former };
+        let decoder = OfBlock {
+            codec: self.0,
+            shape: payload.shape.into(),
+            is_own,
+            prefers_former,
+            former,
+            has_failed: false.into(),
+        };
         if !is_own {
             payload.try_values(&|value| decoder.read(value).map(drop))?;
         }
@@ -43,14 +51,20 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> DecodeBlocks<T> for Values<T> {
     fn block(&self, payload: &Payload<'_>, former: &[Former<T>], out: &mut Chunks<'_, T>) -> Result<()> {
-        payload.decode(&self.of_block(payload, former)?, out)
+        let decoder = self.of_block(payload, former)?;
+        let outcome = payload.decode(&decoder, out);
+        if decoder.has_failed.load(Ordering::Relaxed) {
+            decoder.check_named(payload)?;
+        }
+        outcome
     }
 
     fn check(&self, start: &SourceStart, blocks: &[BlockId], former: &[Former<T>]) -> Result<()> {
         // A block that cannot be read at all is left to its batch.
         let mut blocks = blocks.iter().filter_map(|id| Some((*id, start.blocks.read(*id).ok()?)));
         blocks.try_for_each(|(id, block)| {
-            self.of_block(&Payload::open(&start.name, id, &block.payload)?, former).map(drop)
+            let payload = Payload::open(&start.name, id, &block.payload)?;
+            self.of_block(&payload, former)?.check_named(&payload)
         })
     }
 
@@ -72,9 +86,20 @@ struct OfBlock<T> {
     /// The shape is that of the first former type.
     prefers_former: bool,
     former: Vec<Former<T>>,
+    /// A value was not decoded.
+    has_failed: AtomicBool,
 }
 
 impl<T: Serialize + DeserializeOwned> OfBlock<T> {
+    /// Notices a change that the shape does not show, such as one in a tagged enum. A value with names was readable when it was
+    /// acknowledged, so it must not pass for a malformed record.
+    fn check_named(&self, payload: &Payload<'_>) -> Result<()> {
+        if self.shape.is_empty() {
+            return Ok(());
+        }
+        payload.try_values(&|value| if is_named(value) { self.read(value).map(drop) } else { Ok(()) })
+    }
+
     #[inline]
     fn read(&self, value: &[u8]) -> Result<T> {
         let record = Shaped::new(&self.shape, value);
@@ -104,7 +129,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Decode for OfBlock<T> {
     type Item = T;
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<T, BoxError> {
-        Ok(self.read(record.value().unwrap_or_default())?)
+        let read = self.read(record.value().unwrap_or_default());
+        Ok(read.inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))?)
     }
 }
 
