@@ -87,15 +87,18 @@ pub(crate) struct Part {
     of: TypeId,
     /// Set for records that wait beside a state. They are only migrated if they no longer fit this shape.
     waiting: Option<fn() -> &'static Shape>,
+    /// Says whether a single value needs no migration, where the shape does not show that.
+    is_current: fn(&[u8]) -> bool,
 }
 
 impl Part {
     pub(crate) fn at<T: 'static>(path: &'static [&'static str]) -> Self {
-        Part { path, of: TypeId::of::<T>(), waiting: None }
+        Part { path, of: TypeId::of::<T>(), waiting: None, is_current: |_| false }
     }
 
     pub(crate) fn waiting_at<T: Value>(path: &'static [&'static str]) -> Self {
-        Part { waiting: Some(Shape::of::<T>), ..Part::at::<T>(path) }
+        let is_current = |bytes: &[u8]| Codec::<T>::new().decode(bytes).is_ok();
+        Part { waiting: Some(Shape::of::<T>), is_current, ..Part::at::<T>(path) }
     }
 }
 
@@ -219,7 +222,12 @@ impl Types {
                     let stays = |step: &Step| {
                         part.waiting.is_some_and(|shape| fits(shape())) && leads_to(&steps, step, parts[0].of)
                     };
-                    Some((*part, chain(&steps, steps.iter().filter(begins).find(|step| !stays(step))?, part.of)))
+                    let (part, step) = match steps.iter().filter(begins).find(|step| !stays(step)) {
+                        Some(step) => (Part { is_current: |_| false, ..*part }, step),
+                        None if part.waiting?().is_open() => (*part, steps.iter().find(begins)?),
+                        None => return None,
+                    };
+                    Some((part, chain(&steps, step, part.of)))
                 };
                 let chains: Vec<(Part, Chain)> = parts.iter().filter_map(of_part).collect();
                 chains.iter().any(|(_, chain)| chain[0].from == first.from).then_some(Way::Parts(structure, chains))
@@ -257,6 +265,9 @@ fn run(chain: &Chain, old: Timed<AnyValue>) -> Timed<AnyValue> {
 fn replace(structure: &Structure, parts: &[(Part, Chain)], row: &[u8]) -> Result<Vec<u8>> {
     parts.iter().try_fold(row.to_vec(), |row, (part, chain)| {
         Document::read(&row, structure)?.replace(part.path, &|old| {
+            if (part.is_current)(old) {
+                return Ok(old.to_vec());
+            }
             let new = run(chain, (chain[0].plain.read)(&Conversion::default(), old)?);
             (chain[chain.len() - 1].write)(new.state)
         })
