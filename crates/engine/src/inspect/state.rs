@@ -4,6 +4,7 @@ use std::path::Path;
 
 use millpond_state::{OperatorRecord, StateReader, Structure};
 use serde::Serialize;
+use serde_json::Value;
 
 use super::place::Place;
 use crate::stream::{ReadState, ScanStored, TABLE, TIMED, WINDOW};
@@ -20,6 +21,8 @@ pub struct SavedState {
     reader: StateReader,
     batch: BatchTime,
     operators: Vec<SavedOperator>,
+    /// The operators whose keys are decimals without trailing zeros.
+    merging: Vec<String>,
 }
 
 /// A key in a checkpoint. Serializes as a map with its fields.
@@ -141,7 +144,8 @@ impl SavedState {
     /// Passes a key of an operator with its value to `found`, if it has one. The key is a text as it is, or anything else as
     /// JSON. Returns whether the key has a value.
     ///
-    /// A key that is a text, a number or `true` or `false` is looked up. To find any other key, all keys are read.
+    /// A key that is a text, a number or `true` or `false` is looked up. To find any other key, all keys are read. Write
+    /// the decimals and sets inside a key as [`scan`](SavedState::scan) shows them.
     ///
     /// ```
     /// fn print_apples(state: &millpond::inspect::SavedState) -> millpond::Result<bool> {
@@ -163,13 +167,21 @@ impl SavedState {
         }
         let unreadable = |error| Error::new(ErrorKind::Restore, "a stored key cannot be read").with_source(error);
         // Compared as texts, because a JSON value does not hold large numbers exactly.
-        let wanted = without_spaces(key);
+        let mut wanted = without_spaces(key);
+        if wanted.contains('.') && self.merging.contains(&known.name) {
+            wanted = wanted.trim_matches('"').trim_end_matches('0').trim_end_matches('.').to_owned();
+        }
+        // The fields of a stored key can be in another order than the program writes them.
+        let in_any_order = serde_json::from_str(key).ok().filter(|value| key.contains('{') && is_exact(value));
         let is_decimal = known.key_type.as_deref() == Some("decimal");
         let mut is_there = false;
         self.scan(operator, |entry| {
             let shown = serde_json::to_string(&entry.key).map_err(unreadable)?;
             // A decimal is shown as a text, and can be asked for without quotes, like one.
             is_there = shown == wanted || is_decimal && shown.trim_matches('"') == wanted;
+            is_there |= in_any_order.is_some()
+                && shown.len() == wanted.len()
+                && serde_json::from_str(&shown).ok() == in_any_order;
             if is_there {
                 found(entry)?;
             }
@@ -243,7 +255,18 @@ pub fn read_state(directory: &Path) -> Result<SavedState> {
     let (snapshot, reader) = place
         .read_newest(|snapshot| StateReader::open(snapshot, &scratch.path().join(snapshot.batch().to_string())))?;
     let operators = operators(&snapshot.manifest().operators);
-    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators })
+    let merges = |record: &&OperatorRecord| record.key_shape.as_deref() == Some("decimal");
+    let merging = snapshot.manifest().operators.iter().filter(merges).map(|record| record.name.clone()).collect();
+    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators, merging })
+}
+
+/// Returns whether a value has no number that may be a rounded integer.
+fn is_exact(value: &Value) -> bool {
+    match value {
+        Value::Array(elements) => elements.iter().all(is_exact),
+        Value::Object(fields) => fields.values().all(is_exact),
+        _ => !value.is_f64() || value.as_f64().is_some_and(|number| number.abs() < i64::MAX as f64),
+    }
 }
 
 /// Removes the spaces of a JSON text, except for those in strings.
