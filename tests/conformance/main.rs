@@ -55,5 +55,6 @@ mod time;
 mod timeouts;
 mod timers;
 mod user_code;
+mod values;
 mod window_model;
 mod windows;

@@ -24,7 +24,7 @@ pub(crate) struct Lines(Arc<Mutex<BTreeMap<String, Vec<String>>>>);
 
 impl Lines {
     /// Adds lines to partitions in turn.
-    fn write(&self, lines: impl IntoIterator<Item = String>) {
+    pub(crate) fn write(&self, lines: impl IntoIterator<Item = String>) {
         let mut partitions = self.0.lock().expect("nobody panicked");
         for (number, line) in lines.into_iter().enumerate() {
             partitions.entry(format!("lines-{}", number % 5)).or_default().push(line);

@@ -9,9 +9,9 @@
 //! - `killed`: runs and kills it
 //! - `fixture`: directories as text
 
-mod fixture;
+pub(crate) mod fixture;
 mod killed;
-mod program;
+pub(crate) mod program;
 
 use std::fs;
 use std::path::Path;
