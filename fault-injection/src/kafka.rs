@@ -1,6 +1,5 @@
 //! A world of topics: the input topic contains lines or records, the output topic counts or numbered records.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -32,11 +31,12 @@ pub struct Kafka<'b> {
     producer: Producer,
     /// All input values so far.
     fed: Vec<String>,
+    /// How many of them `is_complete` has counted, and their words. It is called in a loop.
+    tallied: (usize, u64),
     live: Option<LiveReader>,
     second: Option<CountReader>,
     judged: u64,
-    /// Number of records seen, and of records provided, at the last check that found the output incomplete.
-    lacked: Option<(usize, usize)>,
+    counts: Counts,
 }
 
 impl<'b> Kafka<'b> {
@@ -75,10 +75,11 @@ impl<'b> Kafka<'b> {
             dice: Dice::new(seed),
             producer: Producer::new(broker.bootstrap_servers())?,
             fed: Vec::new(),
+            tallied: (0, 0),
             live: Some(LiveReader::start(broker.bootstrap_servers(), &output)?),
             second: (pipeline == Pipeline::KafkaAndFiles).then(|| CountReader::of(&second)),
             judged: 0,
-            lacked: None,
+            counts: Counts::default(),
         })
     }
 
@@ -180,20 +181,14 @@ impl World for Kafka<'_> {
 
     fn is_complete(&mut self) -> Result<bool> {
         self.look()?;
-        let words = self.keys().count() as u64;
+        let (lines, words) = self.tallied;
+        let words = words + self.fed[lines..].iter().flat_map(|line| line.split_whitespace()).count() as u64;
+        self.tallied = (self.fed.len(), words);
         let (records, copy) = (self.fed.len(), self.is_copy());
-        // Counting is slow if there are many records, so do it only after new ones have arrived.
-        let (lacked, seen_before) = (Cell::new(None), self.lacked);
-        let complete = |seen: &[Record]| {
-            let now = Some((seen.len(), records));
-            let complete = now != seen_before && if copy { seen.len() >= records } else { counted(seen) >= words };
-            lacked.set(now.filter(|_| !complete));
-            complete
-        };
+        let complete = |seen: &[Record]| if copy { seen.len() >= records } else { self.counts.words(seen) >= words };
         let files = self.second.as_ref().is_none_or(|second| second.counted() >= words);
-        let found = self.live()?.wait_for(Duration::ZERO, complete);
-        self.lacked = lacked.get();
-        match found {
+        let live = self.live.as_ref().ok_or_else(|| Finding::new("nobody reads"))?;
+        match live.wait_for(Duration::ZERO, complete) {
             Ok(()) => Ok(files),
             Err(error) if error.kind() == ErrorKind::Retry => Ok(false),
             Err(error) => Err(error.into()),
@@ -202,6 +197,7 @@ impl World for Kafka<'_> {
 
     fn judge(&mut self) -> Result<()> {
         let live = self.live.take().ok_or_else(|| Finding::new("nobody reads"))?;
+        self.counts = Counts::default();
         let reading = live.finish()?;
         self.live = Some(LiveReader::start(self.broker.bootstrap_servers(), &self.setup.output)?);
         if !reading.is_consistent() {
@@ -223,13 +219,24 @@ impl World for Kafka<'_> {
     }
 }
 
-/// Returns the number of words according to the counts.
-fn counted(seen: &[Record]) -> u64 {
-    let mut counts: BTreeMap<&[u8], u64> = BTreeMap::new();
-    for record in seen {
-        let count = record.value_text().parse().unwrap_or(0);
-        let newest = counts.entry(record.key.as_deref().unwrap_or_default()).or_default();
-        *newest = count.max(*newest);
+/// The highest count of each word in the first `records` of the live reader.
+#[derive(Default)]
+struct Counts {
+    records: usize,
+    highest: BTreeMap<Vec<u8>, u64>,
+    sum: u64,
+}
+
+impl Counts {
+    /// Returns the number of words according to the counts. Looks only at new records, because the reader waits meanwhile.
+    fn words(&mut self, seen: &[Record]) -> u64 {
+        for record in &seen[self.records..] {
+            let count: u64 = record.value_text().parse().unwrap_or(0);
+            let highest = self.highest.entry(record.key.clone().unwrap_or_default()).or_default();
+            self.sum += count.saturating_sub(*highest);
+            *highest = count.max(*highest);
+        }
+        self.records = seen.len();
+        self.sum
     }
-    counts.values().sum()
 }
