@@ -111,7 +111,11 @@ fn ask(socket: &Path, reader: &Reader<'_>, known: &AtomicU64, answers: &AtomicU6
     // If the test fails, `is_over` is never set.
     while !is_over.load(SeqCst) && began.elapsed() < LIMIT {
         let (known_before, seen_before) = (known.load(SeqCst), reader.end());
-        let Some(answer) = asker.ask(&WORDS).unwrap() else { continue };
+        let Some(answer) = asker.ask(&WORDS).unwrap() else {
+            // Leaves the processor to the process that is starting.
+            thread::sleep(Duration::from_millis(5));
+            continue;
+        };
         known.fetch_max(answer.batch, SeqCst);
         answers.fetch_add(1, SeqCst);
         all.push(Asked { known: known_before, answer, visible: seen_before..reader.end_of_committed() });

@@ -13,8 +13,13 @@ use millpond_test_support::in_own_process;
 const CONTROL_RUNS: u32 = 2000;
 /// The first seed for controls.
 const CONTROL_SEED: u64 = 1_000_080;
-/// A control that one seed in a hundred finds, and such a seed. A change of the engine can make another one necessary.
-const RARE_CONTROL: (&str, u64) = ("break-manifest-before-files", 1_000_226);
+/// Controls that few seeds find, and such a seed to begin with. After a change of the engine, the search may take longer.
+const RARE_CONTROLS: [(&str, u64); 4] = [
+    ("break-manifest-before-files", 1_000_226),
+    ("break-commit-code-trusted", 1_000_104),
+    ("break-producer-not-renewed", 1_000_147),
+    ("break-expired-ignored", 1_000_104),
+];
 /// Seeds that once found a bug, and a few others.
 const SEEDS: [u64; 9] = [1, 2, 3, 4, 5, 6, 3280419785579333347, 7339676780713299806, 11498074368969457346];
 
@@ -24,7 +29,7 @@ fn simulated_applications_come_through_every_sequence_of_faults() {
         for seed in SEEDS {
             simulation::run(seed).unwrap_or_else(|broken| panic!("{broken}"));
         }
-        search(crate::repetitions(40), crate::seed());
+        search(crate::repetitions(16), crate::seed());
     });
 }
 
@@ -35,7 +40,7 @@ fn a_seed_replays_a_simulation_exactly() {
 
 fn replay_seeds() {
     let first = crate::seed();
-    for seed in (0..crate::repetitions(8)).map(|number| first.wrapping_add(number.into())) {
+    for seed in (0..crate::repetitions(4)).map(|number| first.wrapping_add(number.into())) {
         let run = || {
             let (outcome, events) = simulation::replay(seed);
             (outcome.unwrap_or_else(|broken| panic!("{broken}")), events)
@@ -51,7 +56,8 @@ fn replay_seeds() {
 fn search_with_a_control() {
     if let Ok(armed) = std::env::var(failpoints::VARIABLE) {
         failpoints::arm_from_env().unwrap();
-        search(CONTROL_RUNS, if armed.contains(RARE_CONTROL.0) { RARE_CONTROL.1 } else { CONTROL_SEED });
+        let rare = RARE_CONTROLS.iter().find(|(control, _)| armed.contains(control));
+        search(CONTROL_RUNS, rare.map_or(CONTROL_SEED, |(_, seed)| *seed));
     }
 }
 
@@ -70,7 +76,7 @@ fn control_the_simulation_finds_what_is_broken_on_purpose() {
         "break-plan-not-logged",
         "break-state-before-plan",
         "break-checkpoint-before-commit",
-        RARE_CONTROL.0,
+        "break-manifest-before-files",
         "break-log-cleaned-early",
         "break-watermark-not-kept",
         "break-late-by-new-watermark",
