@@ -29,7 +29,7 @@ setup-%:
 
 # Without RocksDB and Kafka there is no C code to compile. Optimizing takes longer than it saves, unless the input is large.
 demo: setup-rust ## count words, killed again and again; ARGS="--kills 3 --input FILE", PROFILE=release for a large input
-	MILLPOND_NATIVE=none $(CARGO) run --profile $(or $(PROFILE),dev) -p millpond-cli --no-default-features -- demo $(ARGS)
+	$(BUILD) MILLPOND_NATIVE=none $(CARGO) run --profile $(or $(PROFILE),dev) -p millpond-cli --no-default-features -- demo $(ARGS)
 
 quick: setup-rust ## format, lints, tests of log, state, engine and operators; needs only Rust
 	scripts/quick
@@ -69,8 +69,8 @@ example-nats: setup-nats ## the source of examples/nats against a real NATS serv
 example-axum: setup-rust ## the service of examples/axum, which shows the console on its own server
 	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/axum/Cargo.toml
 
-# A workspace and a target directory of its own. Both goals build all members, so that DataFusion is built once.
-SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}/sql"
+# A workspace of its own. Both goals build all members, so that DataFusion is built once.
+SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}"
 
 sql-build: setup-prebuilt ## compile crates/sql and its tests, with the lints
 	$(BUILD) $(LINT) $(CARGO) test $(SQL) --no-run
@@ -172,7 +172,7 @@ book: setup-docs ## the book, into target/book, and its links; ONLINE=1 also che
 	ONLINE=$(ONLINE) scripts/book/build
 
 package: setup-docs ## release to a local registry, and run the program of the README from it; VERIFY=1 builds each package
-	VERIFY=$(VERIFY) scripts/package
+	$(BUILD) VERIFY=$(VERIFY) scripts/package
 
 # It reads the libraries that the tests are built with.
 semver: setup-prebuilt ## compare the Rust API with that of the commit in RELEASED, and deny rustdoc's warnings; ARGS=main

@@ -12,8 +12,8 @@ from .facts import Fact, broken
 from .items import Items, Json
 from .listing import Listing, features
 
-# The manifest of each workspace, and its place in the target directory.
-WORKSPACES = {"main": ("Cargo.toml", "."), "sql": ("crates/sql/Cargo.toml", "sql")}
+# The manifest of each workspace.
+WORKSPACES = {"main": "Cargo.toml", "sql": "crates/sql/Cargo.toml"}
 
 
 def run(*command: str, **variables: str) -> str:
@@ -26,7 +26,7 @@ def run(*command: str, **variables: str) -> str:
 class Workspace:
     def __init__(self, name: str, commit: str) -> None:
         self.name, self.commit = name, commit
-        self.manifest, self.target = WORKSPACES[name]
+        self.manifest = WORKSPACES[name]
         self.file = Path(f"tests/released/rust-{name}.txt")
         self.heading = f"# The Rust API of {commit}, written by scripts/semver --record."
         metadata = json.loads(run("cargo", "metadata", "--no-deps", "--format-version=1", "--manifest-path", self.manifest))
@@ -35,7 +35,7 @@ class Workspace:
         self.documented = self.published + [library for library in libraries(metadata["packages"]) if library["doc"]]
 
     def facts(self, released: set[Fact]) -> set[Fact]:
-        target = Path(os.environ.get("CARGO_TARGET_DIR", "target"), self.target).absolute()
+        target = Path(os.environ.get("CARGO_TARGET_DIR", "target")).absolute()
         with tempfile.TemporaryDirectory() as directory:
             run(
                 *("scripts/cargo", "test", "--quiet", "--doc", "--workspace", "--all-features", "--no-fail-fast"),

@@ -16,7 +16,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PROFILES = ("debug", "sql/debug")
 
 
 def third_parties(locks: Iterable[Path]) -> set[str]:
@@ -59,15 +58,15 @@ def copy(source: Path, target: Path, packages: set[str]) -> None:
 def main(verb: str, target: Path) -> None:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "millpond/builds"
     packages = third_parties([*ROOT.glob("Cargo.lock"), *ROOT.glob("*/*/Cargo.lock")])
+    built, saved = target / "debug", cache / "debug"
     with locked(cache / "lock"):
-        for built, saved in ((target / profile, cache / profile) for profile in PROFILES):
-            if verb == "save" and built.is_dir():
-                with locked(built / ".cargo-lock"):
-                    copy(built, saved, packages)
-            elif verb == "restore" and saved.is_dir() and not built.exists():
-                copy(saved, built, packages)
-                # Cargo writes this only into a directory that it creates, and `cargo clean` looks for it.
-                (built.parent / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55\n")
+        if verb == "save" and built.is_dir():
+            with locked(built / ".cargo-lock"):
+                copy(built, saved, packages)
+        elif verb == "restore" and saved.is_dir() and not built.exists():
+            copy(saved, built, packages)
+            # Cargo writes this only into a directory that it creates, and `cargo clean` looks for it.
+            (built.parent / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55\n")
 
 
 if __name__ == "__main__":

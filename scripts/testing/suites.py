@@ -25,12 +25,14 @@ LOGS = TARGET / "test-logs"
 TEST_SERVER = str(TARGET / "debug/test_server")
 CARGO_TEST = ["scripts/cargo", "test", "--locked", "--workspace", "--all-features"]
 BUILD_ONLY = ["--no-run", "--message-format=json-render-diagnostics"]
+# For the compiler, as in the Makefile.
+HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 # These programs wait for servers, processes and timeouts most of the time. They start in this order, so long ones come first.
 WAITING = ("tests/recovery", "tests/cluster", "tests/kafka", "chaos/", "tests/", "example-service/")
 # These sync many files, and do not test the disk.
 IN_MEMORY = ("conformance/", "ml/", "graph/")
-# Packages outside of the workspace, as a user's are.
-OUTSIDE = ("fault-injection/example-service", "examples/operators", "examples/nats", "examples/axum")
+# Packages outside of the workspace, as a user's are. The last ones are built while the tests of SQL run.
+OUTSIDE = ("fault-injection/example-service", "crates/sql", "examples/operators", "examples/nats", "examples/axum")
 
 
 def programs(messages: str, memory: str) -> Iterator[Job]:
@@ -62,7 +64,7 @@ class Lanes:
     def __init__(self, selected: tuple[str, ...]) -> None:
         self.selected = selected or ("",)
         # More lanes do not help on two cores: these keep both busy.
-        self.waiting, self.computing, self.building = ThreadPoolExecutor(1), ThreadPoolExecutor(1), ThreadPoolExecutor(2)
+        self.waiting, self.computing, self.building = ThreadPoolExecutor(1), ThreadPoolExecutor(1), ThreadPoolExecutor(1)
         self.cancelled = Event()
         self.futures: list[Future[Outcome]] = []
 
@@ -74,7 +76,7 @@ class Lanes:
     def build(self, package: str, command: list[str], tests: Callable[[str], list[Job]]) -> None:
         """Builds on idle cores, and then queues the tests that follow from the output."""
         if any(f"{package}/".startswith(prefix) or prefix.startswith(f"{package}/") for prefix in self.selected):
-            job = Job(f"{package}/build", ["chrt", "--idle", "0", *command], ROOT, has_tests=False)
+            job = Job(f"{package}/build", ["chrt", "--idle", "0", *command], ROOT, HUGE_PAGES, has_tests=False)
             self.futures.append(self.building.submit(self.carry_out, job, tests))
 
     def carry_out(self, job: Job, tests: Callable[[str], list[Job]]) -> Outcome:
@@ -99,20 +101,19 @@ class Lanes:
 
 
 def queue(lanes: Lanes, built: str, memory: str) -> None:
-    def package(path: str, *options: str) -> None:
-        name, cargo = Path(path).name, [*CARGO_TEST, f"--manifest-path={path}/Cargo.toml", *options]
+    def package(path: str) -> None:
+        name, cargo = Path(path).name, [*CARGO_TEST, f"--manifest-path={path}/Cargo.toml"]
         docs = [Job(f"{name}/doc", [*cargo, "--doc"], ROOT)] if (ROOT / path / "src/lib.rs").exists() else []
         lanes.build(name, [*cargo, *BUILD_ONLY], lambda output: [*programs(output, memory), *docs])
 
-    # These two come first, and the builds in the same target directory after them: an idle build would hold Cargo's lock for long.
+    # These two come first, and the builds after them: an idle build would hold Cargo's lock for long.
     lanes.test(Job("python/pytest", ["scripts/test-python"], ROOT))
     # `--doc` ignores `doctest = false`.
     docs = [*CARGO_TEST, "--exclude=millpond-decoders-state", "--no-fail-fast", "--doc"]
-    lanes.test(Job("workspace/doc", docs, ROOT))
+    lanes.test(Job("workspace/doc", docs, ROOT, HUGE_PAGES))
     lanes.building.submit(wait, list(lanes.futures))
     for job in sorted(programs(built, memory), key=lambda job: (rank(job), job.name)):
         lanes.test(job)
-    package("crates/sql", f"--target-dir={TARGET}/sql")
     for path in OUTSIDE:
         package(path)
 
