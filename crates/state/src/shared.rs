@@ -247,7 +247,8 @@ impl OperatorShared {
         }
         let message = format!(
             "{}: {error}. If the type has changed, give its new fields a default, or give the operator \
-             `.schema({}, migrate)`. If the value was never readable, replace it with `.on_unreadable(..)`",
+             `.schema({}, migrate)`. If the value was never readable, replace it with `.on_unreadable(..)`; a window or \
+             an operator over event time needs a new name instead",
             self.name_with(key),
             self.schema.version + 1
         );

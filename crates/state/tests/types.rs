@@ -136,6 +136,32 @@ fn a_changed_type_of_keys_is_refused_unless_there_are_no_keys() {
 }
 
 #[test]
+fn a_field_of_a_key_that_is_skipped_from_now_on_is_refused() {
+    use millpond_connector::codec::KeyCodec;
+
+    #[derive(Serialize, Deserialize)]
+    struct Shop {
+        name: String,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename = "Shop")]
+    struct Skipping {
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        name: String,
+    }
+    let (pond, spec) = (Pond::small(), || OperatorSpec::<u64>::new("state", "test"));
+    {
+        let store = pond.open();
+        let operator = store.operator(spec().keys::<Shop>()).unwrap();
+        put(&store, &operator, &[("a", Some(1)), ("", Some(2))]);
+        pond.checkpoint(&store, 1);
+    }
+    pond.open().operator(spec().keys::<Shop>().key_codec(KeyCodec::of::<Shop>())).unwrap();
+    let error = refusal(&pond, spec().keys::<Skipping>().key_codec(KeyCodec::of::<Skipping>()));
+    assert!(error.contains(r#"key {"name":""}: the type of the keys has changed"#), "{error}");
+}
+
+#[test]
 fn the_type_of_keys_stays_recorded_when_a_program_does_not_name_it() {
     let pond = Pond::small();
     for batch in 1..=2 {

@@ -262,14 +262,15 @@ impl KeyCodec {
         decoded.map_err(|failure| self.of.unfit(self.purpose(), &failure)).and(checked)
     }
 
-    /// Returns whether a key that an earlier program has stored is the encoding of a key of this type.
+    /// Returns whether a key that an earlier program has stored is the encoding of a key of this type. One that an older
+    /// release has left unreadable in bincode passes, so that it does not keep the others from being used.
     pub fn finds(&self, stored: &[u8]) -> bool {
         let mut is_same = false;
         let decoded = (self.of.decode)(stored, &mut |key| {
             is_same = with_buffer(|again| self.encode_any(key, again).is_ok() && again == stored);
             Ok(())
         });
-        decoded.is_ok() && is_same
+        if decoded.is_ok() { is_same } else { !is_named(stored) }
     }
 
     fn purpose(&self) -> Purpose {
