@@ -9,6 +9,7 @@ use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart,
 use millpond::source::PartitionedSource;
 use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemberSettings};
+use millpond_connector::rules::Rules;
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 
@@ -43,6 +44,9 @@ fn single(words: &WordCount, member: MemberSettings) -> Builder<InCluster> {
         .cluster(ClusterStorage { member, count: 1, ..words.storage.clone() })
 }
 
+/// The suffix of a release that cannot keep the rules of the batches that it finds.
+const CORRECTED: &str = " corrected";
+
 /// Starts a process that copies the lines with a suffix. Returns how many it has computed.
 fn copying(
     words: &WordCount,
@@ -57,6 +61,9 @@ fn copying(
         let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
         let copy = move |line: String| {
             calls.fetch_add(1, Ordering::Relaxed);
+            if suffix == CORRECTED {
+                Rules::of_batch().cannot_keep("lines now have a suffix");
+            }
             line + suffix
         };
         source.filter(|line| !line.is_empty()).map(copy).sink("out", out.sink());
@@ -85,6 +92,24 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     await_copied(&out, 110);
     assert_eq!(calls.load(Ordering::Relaxed), 110);
     two.stop_gracefully().expect("it stops");
+}
+
+#[test]
+fn a_release_that_cannot_keep_a_rule_does_not_follow_but_continues_the_task_after_each_crash() {
+    let (mut words, out) = (WordCount::new(), Collection::new());
+    words.write(100);
+    let (one, _) = copying(&words, &out, member("one"), "");
+    await_copied(&out, 100);
+    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, CORRECTED);
+    until("a follower that starts again", || calls.load(Ordering::Relaxed) > 100);
+    one.stop().expect("it stops");
+    words.write(10);
+    await_copied(&out, 110);
+    two.stop().expect("it stops");
+    let (three, _) = copying(&words, &out, member("three"), CORRECTED);
+    words.write(10);
+    await_copied(&out, 120);
+    three.stop_gracefully().expect("it stops");
 }
 
 #[test]

@@ -6,9 +6,11 @@ use super::driver::Driver;
 use super::inputs::PlanLimits;
 use super::machine::{Command, Event, Planned};
 use super::pace::Done;
+use super::plan_rules;
 use super::workers::{Compute, Computed, ListenerClock};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
+use millpond_connector::rules::Rules;
 use millpond_connector::sink::{Cursor, Digest, SourcePositions};
 use millpond_connector::time::BatchTime;
 
@@ -77,7 +79,9 @@ impl Driver {
         let no_plan = || Error::new(ErrorKind::Restart, format!("batch {batch} has no plan"));
         let plan = self.journal.plans.get(batch).ok_or_else(no_plan)?;
         let times = BatchTimes { first: plan.first, last: plan.last, interval_ms: self.settings.interval_ms() };
-        let (inputs, empty) = self.inputs.read(plan)?;
+        let rules = plan_rules::of(plan)?;
+        let (read, not_kept) = rules.apply(|| self.inputs.read(plan));
+        let (inputs, empty) = read?;
         let incarnation = self.mailbox.incarnation;
         let targets = self.outputs.targets(incarnation, batch, self.positions_after(batch));
         let is_new = batch > self.machine.committed && self.follower.is_none();
@@ -94,7 +98,7 @@ impl Driver {
         let is_told = self.reporting.observer.started(batch, now_ms);
         let listener_clock = is_told.then_some(ListenerClock { clock_offset_ms: self.clock.offset_ms });
         self.state.compute(
-            Compute::Batch { incarnation, store, times, inputs, empty, targets, listener_clock },
+            Compute::Batch { incarnation, store, times, rules, not_kept, inputs, empty, targets, listener_clock },
             now,
             now_ms,
         );
@@ -118,7 +122,7 @@ impl Driver {
                 if self.ends_replay(batch) {
                     self.replayed();
                 }
-                if let Err(error) = self.check_output(batch, &digests) {
+                if let Err(error) = self.check_output(batch, &digests, reported.not_kept) {
                     return self.failed(None, 0, error);
                 }
                 let added = self.state.totals.computed(batch, &added, self.machine.committed);
@@ -138,10 +142,18 @@ impl Driver {
     }
 
     /// Compares replayed output with what the sinks have committed.
-    fn check_output(&mut self, batch: BatchTime, digests: &[Digest]) -> Result<()> {
-        self.outputs.computed(batch, digests);
+    fn check_output(&mut self, batch: BatchTime, digests: &[Digest], not_kept: Option<&'static str>) -> Result<()> {
+        self.outputs.computed(batch, digests, not_kept);
         self.check_followed(batch)?;
-        self.outputs.check_digests(batch, &self.journal.checkpoint(), self.settings.accept_changed_program)
+        let rules = self.journal.plans.get(batch).map_or(Ok(Rules::NEWEST), plan_rules::of)?;
+        // In a cluster, the last owner may have continued a later checkpoint of the older release than this process has.
+        let may_be_older = rules < Rules::NEWEST || self.member.is_some();
+        self.outputs.check_digests(
+            batch,
+            &self.journal.checkpoint(),
+            self.settings.accept_changed_program,
+            may_be_older,
+        )
     }
 
     fn commit(&mut self, batch: BatchTime) -> Option<Event> {

@@ -4,7 +4,7 @@ use super::directory::Directory;
 use super::journal::Journal;
 use super::manifest::Manifest;
 use super::orders::Order;
-use super::outputs::{Outputs, SinkInfo};
+use super::outputs::{Outputs, SinkInfo, not_kept_before};
 use super::settings::Settings;
 use millpond_connector::error::Result;
 use millpond_connector::sink::{Cursor, SinkStart};
@@ -120,6 +120,7 @@ impl Outputs {
     pub(super) fn recover(&mut self, manifest: &Manifest) {
         for sink in &mut self.sinks {
             sink.chain = manifest.sink(&sink.name).map_or(0, |kept| kept.digest);
+            sink.not_kept = not_kept_before(manifest.sink(&sink.name));
             sink.uncommitted_records = 0;
         }
     }

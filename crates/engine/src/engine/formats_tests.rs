@@ -7,8 +7,11 @@ mod page;
 use self::page::check;
 use super::cluster::TaskRecord;
 use super::manifest::{Manifest, SinkState, SourceState};
+use super::plan_rules;
 use crate::stream::Fingerprint;
 use millpond_connector::BatchTime;
+use millpond_connector::log::{BatchPlan, LogEntry};
+use millpond_connector::rules::Rules;
 use millpond_connector::source::{BlockId, PartitionPosition};
 
 const MANIFEST: &str = "\
@@ -45,7 +48,7 @@ fe ff ff ff ff ff ff ff                          # its value, -2";
 #[test]
 fn the_bytes_are_those_of_the_page() {
     let position = PartitionPosition { partition: "t/0".into(), position: vec![9] };
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         application: "app".into(),
         deployment: [1; 16],
         batch: BatchTime::from_ms(3000),
@@ -60,6 +63,7 @@ fn the_bytes_are_those_of_the_page() {
             digest: 3,
             introduced: true,
             absent: false,
+            may_differ: false,
             remembered: vec![1, 2],
         }],
         sources: vec![
@@ -69,6 +73,24 @@ fn the_bytes_are_those_of_the_page() {
         accumulators: [("blank".into(), -2)].into(),
     };
     check("the engine's section", &manifest.encode(), MANIFEST);
+    let before = manifest.encode();
+    manifest.sinks[0].may_differ = true;
+    assert!(before.into_iter().zip(manifest.encode()).filter(|(was, is)| was != is).eq([(1, 5)]));
+}
+
+const RULES: &str = "\
+06 00 00 00 2f 72 75 6c 65 73                    # the name /rules
+00 00 00 00 00 00 00 00                          # no records
+01 00 00 00 02                                   # the second rules
+00 00 00 00 00 00 00 00 00 00 00 00              # no blocks, positions or watermark";
+
+#[test]
+fn a_new_plan_has_the_newest_rules_as_documented() {
+    let time = BatchTime::from_ms(1000);
+    let plan = BatchPlan { first: time, last: time, sources: vec![plan_rules::newest()], chain: 0 };
+    assert_eq!(plan_rules::of(&plan).ok(), Some(Rules::NEWEST));
+    let bytes = LogEntry::Plan(plan).encode();
+    check("the rules of a plan", &bytes[20..bytes.len() - 8], RULES);
 }
 
 const TASK_RECORD: &str = "\

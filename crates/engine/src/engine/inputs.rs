@@ -9,6 +9,7 @@ use super::manifest::{Manifest, SourceState};
 use super::missed::{Extent, Missed};
 use super::observe::Observer;
 use super::pace::Pace;
+use super::plan_rules;
 use super::plans::Plans;
 use super::settings::Settings;
 use crate::stream::{AnySource, GraphParts, Input};
@@ -246,7 +247,8 @@ impl Inputs {
     }
 
     /// Keeps a plan that the log did not accept.
-    pub(crate) fn keep(&mut self, plan: BatchPlan) {
+    pub(crate) fn keep(&mut self, mut plan: BatchPlan) {
+        plan.sources.pop_if(|last| last.source == plan_rules::NAME);
         // All sources have been queried.
         let extent = Extent { first: plan.first, last: plan.last, too_early: Vec::new() };
         self.begun = Some(UnloggedPlan { extent, sources: plan.sources });
@@ -386,7 +388,8 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
     pub(crate) fn chained(self, chain: u64) -> BatchPlan {
-        let UnloggedPlan { extent, sources } = self;
+        let UnloggedPlan { extent, mut sources } = self;
+        sources.push(plan_rules::newest());
         let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
         plan.chain = plan.chain_from(chain);
         plan

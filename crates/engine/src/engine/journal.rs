@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::actor::Runtime;
 use super::manifest::Manifest;
 use super::names::{Absent, Names};
+use super::plan_rules;
 use super::plans::{LogState, Logged, Plans};
 use super::rules::{self, Stored};
 use super::settings::Settings;
@@ -73,6 +74,7 @@ impl Journal {
         log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
         fail::fail_point!("recovery-log-read");
         rules::check_plans(&directory, &manifest, state.plans.iter())?;
+        state.plans.iter().try_for_each(|plan| plan_rules::of(plan).map(drop))?;
         let sources: Vec<&str> = parts.sources.iter().map(|source| &**source.name()).collect();
         let sinks: Vec<&str> = parts.sinks.iter().map(|sink| &*sink.name).collect();
         let names = Names {

@@ -48,6 +48,8 @@ pub(crate) struct SinkState {
     pub(crate) introduced: bool,
     /// The program currently lacks this sink. If it returns, its cursor may be old.
     pub(crate) absent: bool,
+    /// The digest may differ from the committed one, because a replay could not keep the rules of an older release.
+    pub(crate) may_differ: bool,
     /// Data in the sink's own format.
     pub(crate) remembered: Vec<u8>,
 }
@@ -80,7 +82,7 @@ impl Manifest {
         out.list(&self.sinks, |out, sink| {
             out.text(&sink.name);
             out.u64(sink.digest);
-            out.u8(u8::from(sink.introduced) | u8::from(sink.absent) << 1);
+            out.u8(u8::from(sink.introduced) | u8::from(sink.absent) << 1 | u8::from(sink.may_differ) << 2);
             out.bytes(&sink.remembered);
         });
         out.list(&self.sources, |out, source| {
@@ -114,11 +116,12 @@ impl Manifest {
             runs: bytes.list(Reader::fixed)?,
             sinks: bytes.list(|bytes| {
                 let (name, digest, flags) = (bytes.text()?, bytes.u64()?, bytes.u8()?);
-                if flags > 3 {
+                if flags > 7 {
                     return Err(bytes.unknown("sink flags", flags));
                 }
                 let remembered = bytes.bytes()?.to_vec();
-                Ok(SinkState { name, digest, introduced: flags & 1 != 0, absent: flags & 2 != 0, remembered })
+                let [introduced, absent, may_differ] = [1, 2, 4].map(|flag| flags & flag != 0);
+                Ok(SinkState { name, digest, introduced, absent, may_differ, remembered })
             })?,
             sources: bytes.list(|bytes| {
                 let name = bytes.text()?;
@@ -165,6 +168,7 @@ mod tests {
                 digest: 3,
                 introduced: true,
                 absent: false,
+                may_differ: true,
                 remembered: vec![1, 2],
             }],
             sources: vec![

@@ -41,6 +41,7 @@ mod observe;
 mod orders;
 mod outputs;
 mod pace;
+pub(crate) mod plan_rules;
 pub(crate) mod plans;
 mod program_state;
 mod questions;

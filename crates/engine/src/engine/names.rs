@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::manifest::{Manifest, SinkState, SourceState};
+use super::plan_rules;
 use super::plans::{LogState, Plans};
 use crate::stream::Fingerprint;
 use millpond_connector::error::{Error, Result};
@@ -116,7 +117,7 @@ impl Names<'_> {
             known.entry(source).or_insert_with(|| SourceState { name: source.clone(), positions: None });
         }
         let new: Vec<&str> = self.sources.iter().copied().filter(|name| !known.contains_key(name)).collect();
-        known.retain(|name, _| !self.sources.contains(name) && !self.is_removed(name));
+        known.retain(|name, _| !self.sources.contains(name) && !self.is_removed(name) && *name != plan_rules::NAME);
         for name in known.keys() {
             let blocks = log.unplanned.iter().filter(|(_, source)| source == name).count();
             if blocks > 0 {

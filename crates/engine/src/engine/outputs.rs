@@ -44,10 +44,18 @@ pub(crate) struct SinkInfo {
     pub(crate) has_returned: bool,
     /// Chained digest of the output up to the last computed batch.
     pub(crate) chain: u64,
+    /// Why the chain may differ from the committed one: a batch could not keep the rules of the release that planned it.
+    pub(crate) not_kept: Option<&'static str>,
     /// Another machine may compute other output from the same plans (ML8).
     is_machine_dependent: bool,
     /// Records computed since the last commit command.
     pub(crate) uncommitted_records: u64,
+}
+
+/// Returns [`SinkInfo::not_kept`] as of a checkpoint, which may have been written in the middle of a replay.
+pub(super) fn not_kept_before(kept: Option<&SinkState>) -> Option<&'static str> {
+    kept.filter(|kept| kept.may_differ)
+        .map(|_| "an earlier start has met records that are now read or written differently")
 }
 
 impl SinkInfo {
@@ -76,6 +84,7 @@ impl SinkInfo {
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
             has_returned: kept.is_some_and(|kept| kept.absent),
             chain: kept.map_or(0, |kept| kept.digest),
+            not_kept: not_kept_before(kept),
             is_machine_dependent: machine_dependent.contains(&entry.name),
             uncommitted_records: 0,
         };
@@ -147,16 +156,25 @@ impl Outputs {
     }
 
     /// Adds the output of a computed batch to the sinks' digests. `digests` are in the order of the sinks.
-    pub(crate) fn computed(&mut self, batch: BatchTime, digests: &[Digest]) {
+    pub(crate) fn computed(&mut self, batch: BatchTime, digests: &[Digest], not_kept: Option<&'static str>) {
         for (sink, digest) in self.sinks.iter_mut().zip(digests) {
             sink.chain = digest.chain(sink.chain, batch);
+            // From its first new cursor on, the sink has the chain of this release.
+            sink.not_kept = sink.not_kept.or(not_kept).filter(|_| !sink.is_to_commit(batch));
             sink.uncommitted_records += if sink.is_to_commit(batch) { digest.count } else { 0 };
         }
     }
 
     /// Compares the replayed output with the committed output of each sink whose cursor is at this batch. If the user
-    /// has `accepted` a changed program, the committed digest is continued instead.
-    pub(crate) fn check_digests(&mut self, batch: BatchTime, stored: &Stored<'_>, accepted: bool) -> Result<()> {
+    /// has `accepted` a changed program, the committed digest is continued instead. `may_be_older` says that the
+    /// committed digest can include output that an older release has computed.
+    pub(crate) fn check_digests(
+        &mut self,
+        batch: BatchTime,
+        stored: &Stored<'_>,
+        accepted: bool,
+        may_be_older: bool,
+    ) -> Result<()> {
         for sink in &mut self.sinks {
             let Some(cursor) = sink.cursor.as_ref().filter(|cursor| cursor.batch == batch) else { continue };
             if accepted {
@@ -164,6 +182,9 @@ impl Outputs {
             } else if sink.is_machine_dependent && sink.chain != cursor.digest {
                 tracing::warn!(sink = %sink.name, %batch, "replayed output differs from committed output, which stays as it is: the sink follows a model whose results depend on the CPU");
                 sink.chain = cursor.digest;
+            } else if let Some(change) = sink.not_kept.filter(|_| may_be_older && sink.chain != cursor.digest) {
+                // The replayed chain continues, so that another replay can still check the batches that follow.
+                tracing::warn!(sink = %sink.name, %batch, change, "replayed output differs from what an older release has committed, which stays as it is");
             } else {
                 stored.check_digest(&sink.name, cursor, sink.chain)?;
             }
@@ -247,6 +268,7 @@ impl Outputs {
             digest: sink.chain,
             introduced: sink.introduced,
             absent: false,
+            may_differ: sink.not_kept.is_some(),
             remembered,
         };
         self.sinks.iter().zip(remembered).map(state).collect()

@@ -222,6 +222,7 @@ impl Driver {
             introduced: sink.introduced,
             // Until the sink has a new cursor, the old one must not be mistaken for lost output.
             absent: sink.has_returned && sink.cursor.is_none(),
+            may_differ: sink.not_kept.is_some(),
             remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
         });
         Manifest {

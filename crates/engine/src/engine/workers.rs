@@ -21,6 +21,7 @@ use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, Output, OutputTar
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
+use millpond_connector::rules::Rules;
 use millpond_connector::sink::Digest;
 use millpond_connector::time::BatchTime;
 
@@ -34,6 +35,9 @@ pub(crate) enum Compute {
         incarnation: u64,
         store: StateStore,
         times: BatchTimes,
+        rules: Rules,
+        /// The rule that a source could not keep when it read the plan.
+        not_kept: Option<&'static str>,
         inputs: Vec<Input>,
         /// Inputs for a batch without records.
         empty: Vec<Input>,
@@ -148,7 +152,7 @@ impl BatchRunner {
                 return None;
             }
             Compute::Read(reading) => return Some(Message::Read(reading.run(runtime))),
-            Compute::Batch { incarnation, store, times, inputs, empty, targets, listener_clock } => {
+            Compute::Batch { incarnation, store, times, rules, not_kept, inputs, empty, targets, listener_clock } => {
                 let span = tracing::info_span!("batch", time = %times.last);
                 let _entered = span.enter();
                 let outputs = BatchOutputs { targets };
@@ -156,8 +160,11 @@ impl BatchRunner {
                 // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
                 // planned because they fitted, but the memory limit may have been lowered since.
                 store.hold_changes(self.is_several(times));
+                self.executor.reports.begin(rules);
                 // Dropping the batch's data can run user code too, so it happens inside.
-                let outcome = caught(|| self.compute(times, inputs, empty, &outputs, listener_clock));
+                let (outcome, outside_tasks) =
+                    rules.apply(|| caught(|| self.compute(times, inputs, empty, &outputs, listener_clock)));
+                self.executor.reports.not_kept(not_kept.or(outside_tasks));
                 store.computed(times.last.as_ms());
                 let reported = self.executor.reports.take();
                 self.metrics.tasks(reported.retries, reported.second_attempts);

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::waits::Waits;
+use millpond_connector::rules::Rules;
 
 /// The reports of all tasks since the last call of [`TaskReports::take`].
 #[derive(Debug, Default)]
@@ -23,6 +24,10 @@ pub(crate) struct Reported {
     pub(crate) second_attempts: u64,
     /// Zero unless the tasks of a cluster share the threads.
     pub(crate) waits: Waits,
+    /// The rules of the batch. `None` for data sets, which have no plan.
+    rules: Option<Rules>,
+    /// The first change that was passed to [`Rules::cannot_keep`].
+    pub(crate) not_kept: Option<&'static str>,
 }
 
 /// How far event time is in an operator.
@@ -50,6 +55,21 @@ pub(crate) struct Malformed {
 pub(crate) struct TaskReports(Mutex<Reported>);
 
 impl TaskReports {
+    /// Sets the rules of all tasks until the next call of [`take`](Self::take).
+    pub(crate) fn begin(&self, rules: Rules) {
+        self.lock().rules = Some(rules);
+    }
+
+    pub(super) fn rules(&self) -> Rules {
+        self.lock().rules.unwrap_or(Rules::NEWEST)
+    }
+
+    pub(crate) fn not_kept(&self, change: Option<&'static str>) {
+        if let Some(change) = change {
+            self.lock().not_kept.get_or_insert(change);
+        }
+    }
+
     pub(crate) fn take(&self) -> Reported {
         std::mem::take(&mut self.lock())
     }

@@ -63,8 +63,12 @@ pub(super) fn try_task(
             return Outcome::Lost;
         }
         let task = Task::new(batch, partition).with_claim(claim.cloned()).with_reports(reports);
-        let Failed { error, has_left_half } = match task.attempt(|task| stage.run(task)) {
-            Ok(true) => return Outcome::Won,
+        let (outcome, not_kept) = reports.rules().apply(|| task.attempt(|task| stage.run(task)));
+        let Failed { error, has_left_half } = match outcome {
+            Ok(true) => {
+                reports.not_kept(not_kept);
+                return Outcome::Won;
+            }
             Ok(false) => return Outcome::Lost,
             Err(failed) => failed,
         };

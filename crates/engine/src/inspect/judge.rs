@@ -10,6 +10,7 @@ use super::log::FoundLog;
 use super::positions::{self, hex};
 use super::report::{Committed, CommittedFrom, InspectedOperator, InspectedSink, InspectedSource, Inspection, Process};
 use crate::engine::manifest::{Manifest, SinkState};
+use crate::engine::plan_rules;
 use crate::engine::rules::Stored;
 use crate::engine::status_file::Noted;
 use millpond_connector::error::Result;
@@ -166,6 +167,7 @@ fn sources(connectors: &[&dyn Inspect], manifest: &Manifest, plans: &[BatchPlan]
             names.push(&source.source);
         }
     }
+    names.retain(|name| *name != plan_rules::NAME);
     let source = |name: &str| {
         let description = manifest.fingerprint.0.get(name).cloned().unwrap_or_default();
         let at_snapshot: &[PartitionPosition] = manifest.positions_of(name).map_or(&[], Vec::as_slice);

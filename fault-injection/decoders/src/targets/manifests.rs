@@ -99,6 +99,7 @@ pub(super) fn engine(input: &[u8]) {
             digest: fields.u64(),
             introduced: fields.u8() & 1 == 1,
             absent: fields.u8() & 1 == 1,
+            may_differ: fields.u8() & 1 == 1,
             remembered: fields.bytes(),
         }),
         sources: fields.list(|fields| SourceState {

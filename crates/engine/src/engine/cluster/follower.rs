@@ -115,6 +115,11 @@ impl Driver {
     /// Compares the output of a computed batch with that of the owner.
     pub(crate) fn check_followed(&mut self, batch: BatchTime) -> Result<()> {
         let (Some(follower), Some(member)) = (&mut self.follower, &self.member) else { return Ok(()) };
+        // Its state could differ from the owner's without showing in the output yet.
+        if let Some(change) = self.outputs.sinks.iter().find_map(|sink| sink.not_kept) {
+            let what = format!("it can follow only from a checkpoint after the batches of an older release: {change}");
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
         if follower.digests.remove(&batch).is_none_or(|digest| digest == member.digest(self.outputs.digest())) {
             return Ok(());
         }
@@ -187,7 +192,7 @@ impl Driver {
                 format!("the last owner has never committed to sink `{}`", new.name),
             ));
         }
-        self.outputs.check_digests(self.machine.computed, &self.journal.checkpoint(), false)?;
+        self.outputs.check_digests(self.machine.computed, &self.journal.checkpoint(), false, true)?;
         let snapshot = self.journal.manifest.batch;
         self.continue_records(snapshot);
         self.introduce_sinks(snapshot)?;
