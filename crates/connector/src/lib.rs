@@ -23,6 +23,7 @@ mod formats_tests;
 #[doc(hidden)]
 pub mod guard;
 pub mod inspect;
+pub mod json;
 pub mod log;
 mod plan;
 pub mod rules;

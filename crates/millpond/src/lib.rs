@@ -13,7 +13,7 @@
 #![doc = include_str!("../features.md")]
 
 pub use millpond_connector::{
-    BatchTime, BoxError, Datum, Error, ErrorKind, Result, datum, failpoints, gibibytes, mebibytes, milliseconds,
+    BatchTime, BoxError, Datum, Error, ErrorKind, Result, datum, failpoints, gibibytes, json, mebibytes, milliseconds,
     minutes, seconds,
 };
 pub use millpond_engine::{

@@ -198,12 +198,20 @@ fn output(directory: &Path) -> io::Result<Contents> {
         for (batch, path) in entries(&path)?.into_iter().filter(|(name, _)| name.starts_with("batch-")) {
             let text: String = entries(&path)?.values().map(fs::read_to_string).collect::<io::Result<_>>()?;
             // The order within a batch has no meaning.
-            let mut lines: Vec<&str> = text.lines().collect();
+            let mut lines: Vec<String> = text.lines().map(with_sorted_objects).collect();
             lines.sort_unstable();
             contents.insert((sink.clone(), batch), lines.join("\n"));
         }
     }
     Ok(contents)
+}
+
+/// Sorts the objects in a line's value, if that is JSON. A flattened hash map has another order in each process.
+fn with_sorted_objects(line: &str) -> String {
+    let (key, value) = line.split_at(line.rfind('\t').map_or(0, |tab| tab + 1));
+    let Ok(mut value) = millpond::json::from_slice::<serde_json::Value>(value.as_bytes()) else { return line.into() };
+    value.sort_all_objects();
+    format!("{key}{value}")
 }
 
 /// Returns the state as JSON, in which different finite numbers have different texts.

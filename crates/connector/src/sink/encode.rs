@@ -5,7 +5,8 @@ use std::fmt::Display;
 use serde::Serialize;
 
 use super::{AtLeastOnce, IntoSink, Records, Sink};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
+use crate::json::Written;
 
 /// Encodes records of type `T` as keys and values. The compiler infers `M`, which distinguishes pairs from other
 /// records.
@@ -41,7 +42,7 @@ pub trait Encode<T, M>: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Text;
 
-/// Encodes each record as JSON, without a key.
+/// Encodes each record as JSON, without a key. The order of a hash map or hash set does not affect a replay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Json;
 
@@ -73,21 +74,16 @@ impl<K: Display, V: Display> Encode<(K, V), KeyValue> for Text {
 
 impl<T: Serialize> Encode<T, ValueOnly> for Json {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
-        out.push(None, Some(&json(record)?));
+        out.push_json(None, &Written::of(record)?);
         Ok(())
     }
 }
 
 impl<K: Display, V: Serialize> Encode<(K, V), KeyValue> for KeyedJson {
     fn encode(&self, (key, value): &(K, V), out: &mut Records) -> Result<()> {
-        out.push(Some(key.to_string().as_bytes()), Some(&json(value)?));
+        out.push_json(Some(key.to_string().as_bytes()), &Written::of(value)?);
         Ok(())
     }
-}
-
-fn json(value: &impl Serialize) -> Result<Vec<u8>> {
-    let failed = |error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error);
-    serde_json::to_vec(value).map_err(failed)
 }
 
 /// A sink combined with an encoder for its records: the argument of `DStream::sink`.

@@ -3,6 +3,7 @@
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Digest;
+use crate::json::Written;
 
 const ABSENT: u32 = u32::MAX;
 /// Instead of a timestamp, for records without one.
@@ -147,6 +148,15 @@ impl Records {
             writer = writer.value(value);
         }
         writer.end();
+    }
+
+    /// Appends JSON text. The digest covers its sorted form, which has the same length.
+    pub(super) fn push_json(&mut self, key: Option<&[u8]>, Written { text, sorted }: &Written) {
+        self.push(key, Some(sorted.as_ref().unwrap_or(text)));
+        if sorted.is_some() {
+            let start = self.arena.len() - text.len();
+            self.arena[start..].copy_from_slice(text);
+        }
     }
 
     /// Sets the timestamp of the next records that set none.

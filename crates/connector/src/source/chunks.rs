@@ -5,6 +5,7 @@ use std::fmt;
 use super::{Decode, MalformedRecord, RecordRef, SourceOutput};
 use crate::chunk::{chunk, chunk_len};
 use crate::error::{Error, ErrorKind, Result};
+use crate::rules::Rules;
 
 /// Stands before the reason why a record is malformed, which may quote the record.
 const MALFORMED: &str = "the record is malformed: ";
@@ -50,6 +51,7 @@ pub struct Chunks<'a, T> {
     /// Where the first skipped record was read.
     first_skipped: String,
     total: u64,
+    rules: Rules,
 }
 
 impl<'a, T> Chunks<'a, T> {
@@ -64,6 +66,7 @@ impl<'a, T> Chunks<'a, T> {
             skipped: 0,
             first_skipped: String::new(),
             total: 0,
+            rules: Rules::of_batch(),
         }
     }
 
@@ -94,6 +97,9 @@ impl<'a, T> Chunks<'a, T> {
         record: &RecordRef<'_>,
         origin: impl FnOnce() -> String,
     ) -> Result<()> {
+        if self.rules < Rules::Second {
+            report_doubles(record);
+        }
         match decoder.decode(record) {
             Ok(item) => self.push(item),
             Err(reason) => self.reject(|| record.malformed(origin(), reason.to_string())),
@@ -183,6 +189,12 @@ impl<'a, T> Chunks<'a, T> {
         self.total += self.chunk.len() as u64;
         self.out.records(std::mem::replace(&mut self.chunk, chunk()))
     }
+}
+
+#[cold]
+fn report_doubles(record: &RecordRef<'_>) {
+    let headers = record.headers().map(|(_, value)| value);
+    headers.chain([record.key(), record.value()]).flatten().for_each(crate::json::report_doubles);
 }
 
 impl<T> fmt::Debug for Chunks<'_, T> {

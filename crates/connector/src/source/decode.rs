@@ -67,7 +67,7 @@ impl Decode for Utf8 {
     }
 }
 
-/// Deserializes the value from JSON.
+/// Deserializes the value from JSON, [with all digits](crate::json::from_slice) of its numbers.
 pub struct Json<T>(PhantomData<fn() -> T>);
 
 impl<T> Default for Json<T> {
@@ -80,7 +80,7 @@ impl<T: DeserializeOwned + Send + 'static> Decode for Json<T> {
     type Item = T;
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<T, BoxError> {
-        Ok(serde_json::from_slice(record.value().ok_or("it has no value")?)?)
+        crate::json::from_slice(record.value().ok_or("it has no value")?)
     }
 }
 

@@ -1,0 +1,14 @@
+//! JSON as sources read it and sinks write it. Unlike plain `serde_json`, it drops no digits in silence, and does not
+//! depend on the order of a hash map. Use it in your own decoders and encoders.
+
+mod numbers;
+mod read;
+#[cfg(test)]
+mod tests;
+mod watch;
+mod write;
+
+pub(crate) use numbers::report_doubles;
+pub use read::from_slice;
+pub(crate) use write::Written;
+pub use write::to_vec;
