@@ -91,12 +91,12 @@ impl PartitionedLog for Rounds {
 }
 
 /// A receiver through whose handle the test stores records.
-struct Handover(mpsc::Sender<ReceiverHandle<String>>);
+pub(crate) struct Handover<T>(pub(crate) mpsc::Sender<ReceiverHandle<T>>);
 
-impl Receiver for Handover {
-    type Item = String;
+impl<T: Send + 'static> Receiver for Handover<T> {
+    type Item = T;
 
-    fn on_start(&mut self, handle: ReceiverHandle<String>) {
+    fn on_start(&mut self, handle: ReceiverHandle<T>) {
         // The test no longer waits if the start was refused.
         let _ = self.0.send(handle);
     }
@@ -138,7 +138,7 @@ impl Program {
                 graph.source("glob", files(FileSource::glob("glob/*.txt"))),
                 graph.source("log", PartitionedSource::new("rounds", move || Ok(log.clone())).utf8()),
                 graph.source("queue", QueueSource::all_waiting(&queue).replayable()),
-                graph.source("receiver", ReceiverSource::new(Handover(handover))),
+                graph.source("receiver", ReceiverSource::new(Handover::<String>(handover))),
                 graph.source("socket", socket.identity("any port").block_limit_bytes(1)),
                 graph.source("store", files(FileSource::store(LocalFiles::directory("store")))),
             ]);

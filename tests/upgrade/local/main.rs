@@ -3,6 +3,7 @@
 //! - `operators`: a use of each stateful operator
 //! - `state`: their fixtures, by backend and kind of checkpoint
 //! - `connectors`: the fixtures of local sources and sinks
+//! - `rules`: replays of batches that were computed by older rules
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
 //! - `newer`: the other direction, in which this build meets data of a later one
@@ -11,5 +12,6 @@ mod connectors;
 mod coverage;
 mod newer;
 mod operators;
+mod rules;
 mod state;
 mod stored;

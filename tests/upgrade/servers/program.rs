@@ -87,7 +87,6 @@ impl Program {
     }
 
     pub(crate) fn of(child: &Child) -> Program {
-        tracing_subscriber::fmt().with_env_filter("warn").with_writer(std::io::stderr).init();
         Program { is_killed: child.ending == Ending::Killed, ..serde_json::from_str(&child.arguments[0]).unwrap() }
     }
 

@@ -38,19 +38,21 @@ impl Child {
     }
 }
 
-pub(crate) fn run(directory: &Path, ending: Ending, arguments: &[&str]) {
+pub(crate) fn run(directory: &Path, ending: Ending, arguments: &[&str]) -> String {
     let output = Command::new(env::current_exe().expect("this program"))
         .args(["--exact", thread::current().name().expect("the thread of a test"), "--nocapture"])
         .env(CHILD, [&[ending.to_string().as_str()], arguments].concat().join("\n"))
         .current_dir(directory)
         .output()
         .expect("the child starts");
-    print!("{}", String::from_utf8_lossy(&output.stderr));
+    let log = String::from_utf8_lossy(&output.stderr).into_owned();
+    print!("{log}");
     let as_ordered = match ending {
         Ending::Killed => output.status.signal() == Some(Signal::KILL.as_raw()),
         Ending::Stopped => output.status.code() == Some(STOPPED),
     };
     assert!(as_ordered, "the program was to be {ending}, but ended with {}", output.status);
+    log
 }
 
 pub(crate) fn exit_stopped() -> ! {

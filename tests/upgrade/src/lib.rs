@@ -5,9 +5,11 @@
 //!
 //! - `archive`: where fixtures are, and how they are packed
 //! - `child`: the process that is killed or stopped
+//! - `warnings`: notices replays with another digest
 
 mod archive;
 mod child;
+mod warnings;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,6 +17,7 @@ use std::{env, fmt, fs};
 
 pub use archive::{commits, fixtures, pack, unpack};
 pub use child::{Child, block_at, kill_self};
+pub use warnings::DIFFERS;
 
 /// Time limit of every wait.
 pub const LIMIT: Duration = Duration::from_secs(120);
@@ -62,6 +65,7 @@ impl Scenario<'_> {
     /// # Panics
     /// If no commit has the fixture.
     pub fn test(&self, ending: Ending) {
+        warnings::watch();
         if let Some(child) = Child::of_this_process() {
             (self.program)(&child);
             child::exit_stopped();
@@ -78,6 +82,7 @@ impl Scenario<'_> {
             let fixture = Fixture::empty(&commit, ending);
             archive::unpack(&archive::path(&fixtures().join(commit), &name), fixture.directory());
             (self.resume)(&fixture);
+            assert!(!warnings::has_differed(), "a replay in this process has other output");
         }
     }
 
@@ -94,7 +99,7 @@ impl Scenario<'_> {
         archive::pack(written.directory(), packed.path());
         drop(written);
 
-        let copy = Fixture::empty(&commit, ending);
+        let copy = Fixture { is_new: true, ..Fixture::empty(&commit, ending) };
         archive::unpack(packed.path(), copy.directory());
         (self.resume)(&copy);
 
@@ -110,12 +115,19 @@ pub struct Fixture {
     pub commit: String,
     /// How its writer ends or ended.
     pub ending: Ending,
+    /// Whether the build that continues it has just written it.
+    pub is_new: bool,
     directory: tempfile::TempDir,
 }
 
 impl Fixture {
     fn empty(commit: &str, ending: Ending) -> Fixture {
-        Fixture { commit: commit.to_owned(), ending, directory: tempfile::tempdir().expect("a temporary directory") }
+        Fixture {
+            commit: commit.to_owned(),
+            ending,
+            is_new: false,
+            directory: tempfile::tempdir().expect("a temporary directory"),
+        }
     }
 
     /// Returns the directory.
@@ -132,8 +144,14 @@ impl Fixture {
     /// Call it on the thread of the test.
     ///
     /// # Panics
-    /// If the process does not end as `ending` says: by [`kill_self`], or by returning.
+    /// If the process does not end as `ending` says: by [`kill_self`], or by returning. Also if a replay had
+    /// another digest than the fixture.
     pub fn run(&self, ending: Ending, arguments: &[&str]) {
-        child::run(self.directory(), ending, arguments);
+        assert!(!self.run_with_log(ending, arguments).contains(DIFFERS), "the replay has other output");
+    }
+
+    /// Like [`run`](Fixture::run), but allows another digest. Returns the warnings and errors of the process.
+    pub fn run_with_log(&self, ending: Ending, arguments: &[&str]) -> String {
+        child::run(self.directory(), ending, arguments)
     }
 }
