@@ -8,6 +8,7 @@ use crate::echoed::Echoed;
 use crate::events::Events;
 use crate::files::Files;
 use crate::kafka::Kafka;
+use crate::ledger::Ledger;
 use crate::objects::Objects;
 use crate::points::{self, Point};
 use crate::postgres::Postgres;
@@ -30,6 +31,7 @@ pub const VICTIMS: &[(&str, Pipeline)] = &[
     ("kafka-by-content", Pipeline::KafkaContent),
     ("kafka-cluster", Pipeline::KafkaCluster),
     ("receivers-to-files", Pipeline::Receivers),
+    ("ledger", Pipeline::Ledger),
     ("spool-to-files", Pipeline::Spool),
     ("files-to-files", Pipeline::Files),
     ("files-to-files-in-memory", Pipeline::FilesInMemory),
@@ -56,6 +58,8 @@ impl Feeds for Files {}
 impl Feeds for Echoed {}
 
 impl Feeds for Events {}
+
+impl Feeds for Ledger {}
 
 impl Feeds for Postgres {}
 
@@ -87,6 +91,10 @@ impl<'b> Arena<'b> {
             }
             Pipeline::KafkaEvents => {
                 let world = Events::new(broker.ok_or_else(missing)?, seed)?;
+                (world.setup(), Box::new(world))
+            }
+            Pipeline::Ledger => {
+                let world = Ledger::new(seed)?;
                 (world.setup(), Box::new(world))
             }
             Pipeline::Postgres => {
@@ -168,6 +176,7 @@ pub fn needs_broker(pipeline: Pipeline) -> bool {
         | Pipeline::Mqtt
         | Pipeline::Flume
         | Pipeline::Kinesis
+        | Pipeline::Ledger
         | Pipeline::Receivers => false,
         Pipeline::KafkaCount
         | Pipeline::KafkaCopy
@@ -199,7 +208,9 @@ pub fn is_possible(fault: &Fault, pipeline: Pipeline) -> bool {
         // lasts.
         ("out-of-memory", _) => !matches!(pipeline, Pipeline::Http | Pipeline::Mqtt | Pipeline::Kinesis),
         // Input files have times of the real clock, and brokers reject records from the future.
-        ("clock-jumps" | "long-downtime", _) => matches!(pipeline, Pipeline::Spool | Pipeline::Receivers),
+        ("clock-jumps" | "long-downtime", _) => {
+            matches!(pipeline, Pipeline::Spool | Pipeline::Receivers | Pipeline::Ledger)
+        }
         // The other pipelines have different names.
         ("program-changed", _) => {
             !matches!(
@@ -208,6 +219,7 @@ pub fn is_possible(fault: &Fault, pipeline: Pipeline) -> bool {
                     | Pipeline::KafkaWindow
                     | Pipeline::KafkaRandom
                     | Pipeline::KafkaEvents
+                    | Pipeline::Ledger
                     | Pipeline::Postgres
                     | Pipeline::Mqtt
                     | Pipeline::Flume
@@ -244,7 +256,13 @@ pub fn points_of(setup: &Setup) -> Vec<Point> {
     }
     if matches!(
         pipeline,
-        Pipeline::Spool | Pipeline::Receivers | Pipeline::Http | Pipeline::Mqtt | Pipeline::Flume | Pipeline::Kinesis
+        Pipeline::Spool
+            | Pipeline::Receivers
+            | Pipeline::Ledger
+            | Pipeline::Http
+            | Pipeline::Mqtt
+            | Pipeline::Flume
+            | Pipeline::Kinesis
     ) {
         points.extend(points::RECEIVER);
     }

@@ -17,6 +17,7 @@ pub mod events;
 pub mod faults;
 pub mod files;
 pub mod kafka;
+pub mod ledger;
 pub mod line_server;
 mod lineage;
 pub mod objects;

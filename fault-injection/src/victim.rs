@@ -161,6 +161,8 @@ pub enum Pipeline {
     Hdfs,
     /// Word count to files, of lines received over TCP by a reliable receiver and of lines pushed into a channel.
     Receivers,
+    /// Accounts with decimals, hash maps and tagged enums, from a channel to files.
+    Ledger,
 }
 
 impl Setup {
@@ -308,14 +310,14 @@ fn run(setup: &Setup) -> millpond::Result<()> {
     for (old, new) in &setup.renamed {
         builder = builder.renamed(old, new);
     }
-    let (context, pusher) = builder.open_with(|graph| pipelines::describe(setup, graph))?;
+    let (context, push) = builder.open_with(|graph| pipelines::describe(setup, graph))?;
     context.run_until_signal_with(|running| {
         if let Some(socket) = &setup.questions {
             questions::answer(setup, socket, running).expect("the directory of the socket exists");
         }
         eprintln!("ready");
-        if let Some(pusher) = pusher {
-            receivers::push(setup.second_input().to_owned(), pusher);
+        if let Some(push) = push {
+            push();
         }
     })
 }

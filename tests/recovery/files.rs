@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use millpond_fault_injection::files::Files;
+use millpond_fault_injection::ledger::Ledger;
 use millpond_fault_injection::victim::Pipeline;
 use millpond_fault_injection::{Dice, Lineage, kill_at_random, points, sweep};
 
@@ -33,6 +34,18 @@ fn killed_at_every_point_receiver_to_files_is_exactly_once() {
     let mut lineage = Lineage::new(world.setup());
     let points = [points::ENGINE, points::RECEIVER, points::SINK, points::FILE_SINK].concat();
     sweep(&mut lineage, &mut world, &points, points::RECOVERY).unwrap();
+}
+
+#[test]
+fn killed_at_random_and_around_commits_a_ledger_keeps_every_value() {
+    let seed = crate::seed();
+    let mut dice = Dice::new(seed);
+    let mut world = Ledger::new(seed).unwrap();
+    let mut lineage = Lineage::new(world.setup());
+    for _ in 0..crate::repetitions(5) {
+        kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(300)).unwrap();
+    }
+    sweep(&mut lineage, &mut world, &[points::RECEIVER, points::SINK].concat(), &[]).unwrap();
 }
 
 #[test]

@@ -12,17 +12,17 @@ use millpond::prelude::*;
 use millpond::rdd::StorageLevel;
 use millpond::receivers::{FlumeSource, HttpSource, KinesisSource, MqttSource};
 use millpond::sink::Records;
-use millpond::source::{Pusher, ReceiverSource};
+use millpond::source::ReceiverSource;
 
-use super::receivers::Tcp;
+use super::receivers::{Tcp, push};
 use super::spool::Spool;
 use super::{Pipeline, Poison, Setup};
 use crate::broken::BrokenSink;
 use crate::events::{DISORDER_MS, WINDOW_MS};
-use crate::recipe;
+use crate::{ledger, recipe};
 
-/// Builds the pipeline. Returns the pusher of its channel, if it has one.
-pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Option<Pusher<String>>> {
+/// Builds the pipeline. If it has a channel, returns the function that starts to push.
+pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Option<Box<dyn FnOnce()>>> {
     match setup.pipeline {
         Pipeline::Files | Pipeline::FilesInMemory => {
             let sink = BrokenSink::new(FileSink::text(&setup.output));
@@ -144,7 +144,13 @@ pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Opt
             let (pusher, source) = millpond::source::channel();
             let pushed = graph.source("pushed", source);
             count(setup, lines.union(pushed)).sink_records("out", FileSink::text(&setup.output), encode_count);
-            return Ok(Some(pusher));
+            let address = setup.second_input().to_owned();
+            return Ok(Some(Box::new(|| push(address, pusher, |line| Ok(line.to_owned())))));
+        }
+        Pipeline::Ledger => {
+            let ((pusher, source), address) = (millpond::source::channel(), setup.input.clone());
+            ledger::describe(graph.source("entries", source), &setup.output);
+            return Ok(Some(Box::new(|| push(address, pusher, |line| millpond::json::from_slice(line.as_bytes())))));
         }
     }
     Ok(None)

@@ -8,7 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use millpond::source::{Pusher, Receiver, ReceiverHandle};
-use millpond::{Error, ErrorKind};
+use millpond::{BoxError, Error, ErrorKind};
+use serde::Serialize;
 
 /// Number of lines stored together.
 const GROUP: usize = 3;
@@ -88,12 +89,14 @@ fn receive(address: &str, handle: &ReceiverHandle<String>) -> Result<(), Box<dyn
     Ok(())
 }
 
+type Parse<T> = fn(&str) -> Result<T, BoxError>;
+
 /// Pushes the lines of a server, starting with the first one that is not in the log, until the context stops. Retries
 /// while the log cannot be written to. If events cannot be pushed for any other reason, the service must exit, because
 /// it would otherwise look healthy while receiving nothing.
-pub(super) fn push(address: String, pusher: Pusher<String>) {
+pub(super) fn push<T: Serialize + Send + 'static>(address: String, pusher: Pusher<T>, parse: Parse<T>) {
     thread::spawn(move || {
-        let Err(error) = push_all(&address, &pusher);
+        let Err(error) = push_all(&address, &pusher, parse);
         if !error.downcast_ref::<Error>().is_some_and(|error| error.kind() == ErrorKind::Stopped) {
             eprintln!("no more events can be pushed: {error}");
             std::process::exit(1);
@@ -101,13 +104,17 @@ pub(super) fn push(address: String, pusher: Pusher<String>) {
     });
 }
 
-fn push_all(address: &str, pusher: &Pusher<String>) -> Result<Infallible, Box<dyn std::error::Error>> {
+fn push_all<T: Serialize + Send + 'static>(
+    address: &str,
+    pusher: &Pusher<T>,
+    parse: Parse<T>,
+) -> Result<Infallible, BoxError> {
     let mut next = pusher.last_sequence(PRODUCER).map_or(0, |last| last + 1);
     let mut lines = Lines::connect(address, next)?;
     loop {
         if let Some(line) = lines.next()? {
             // Retrying is safe because the push has a sequence number. A full disk may have space later.
-            while let Err(error) = pusher.push_once_blocking(PRODUCER, next, line.clone()) {
+            while let Err(error) = pusher.push_once_blocking(PRODUCER, next, parse(&line)?) {
                 match error.kind() {
                     ErrorKind::Retry | ErrorKind::Restart => thread::sleep(LOOK_EVERY),
                     _ => return Err(error.into()),
