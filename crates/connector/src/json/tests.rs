@@ -130,9 +130,10 @@ fn an_untagged_enum_never_takes_another_variant_for_a_long_number() {
 
 #[test]
 fn the_work_for_long_numbers_in_an_enum_has_a_limit_that_printed_doubles_do_not_meet() {
-    let many = |number| read(&format!(r#"{{"type":"Measured","values":[{}]}}"#, [number; 2000].join(",")));
+    let padding = " ".repeat(1 << 20);
+    let many = |number| read(&format!(r#"{{"type":"Measured","values":[{}]}}{padding}"#, [number; 2000].join(",")));
     assert_eq!(many("0.10000000000000001"), Ok(Event::Measured { values: vec![0.1; 2000] }));
-    assert!(many(LONG).unwrap_err().contains("The limit for a record of this size is 1596"));
+    assert!(many(LONG).unwrap_err().contains("The limit for a record of this size is 61."));
     let (doubles, amount) = (["0.10000000000000001"; 2000].join(","), "0.10000000000000001".parse().unwrap());
     assert_eq!(
         read(&format!(r#"{{"type":"Paid","other":[{doubles}],"amount":{amount}}}"#)),
