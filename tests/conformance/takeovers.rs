@@ -44,7 +44,8 @@ fn single(words: &WordCount, member: MemberSettings) -> Builder<InCluster> {
         .cluster(ClusterStorage { member, count: 1, ..words.storage.clone() })
 }
 
-/// The suffix of a release that cannot keep the rules of the batches that it finds.
+/// The suffixes of two releases. The second cannot keep the rules of the batches that it finds.
+const RELEASED: &str = " released";
 const CORRECTED: &str = " corrected";
 
 /// Starts a process that copies the lines with a suffix. Returns how many it has computed.
@@ -56,7 +57,12 @@ fn copying(
 ) -> (RunningCluster, Arc<AtomicU64>) {
     let (lines, out, calls) = (words.lines.clone(), out.clone(), Arc::new(AtomicU64::new(0)));
     let counted = calls.clone();
-    let context = single(words, member).open(move |graph| {
+    let mut builder = single(words, member);
+    if [RELEASED, CORRECTED].contains(&suffix) {
+        // Every ninth save would be uploaded, and leave nothing to replay.
+        builder = builder.test_hooks(TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() });
+    }
+    let context = builder.open(move |graph| {
         let (lines, calls) = (lines.clone(), calls.clone());
         let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
         let copy = move |line: String| {
@@ -97,18 +103,18 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
 #[test]
 fn a_release_that_cannot_keep_a_rule_does_not_follow_but_continues_the_task_after_each_crash() {
     let (mut words, out) = (WordCount::new(), Collection::new());
-    words.write(100);
-    let (one, _) = copying(&words, &out, member("one"), "");
-    await_copied(&out, 100);
+    words.write(1);
+    let (one, _) = copying(&words, &out, member("one"), RELEASED);
+    await_copied(&out, 1);
     let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, CORRECTED);
-    until("a follower that starts again", || calls.load(Ordering::Relaxed) > 100);
+    until("a follower that starts again", || calls.load(Ordering::Relaxed) > 1);
     one.stop().expect("it stops");
     words.write(10);
-    await_copied(&out, 110);
+    await_copied(&out, 11);
     two.stop().expect("it stops");
     let (three, _) = copying(&words, &out, member("three"), CORRECTED);
     words.write(10);
-    await_copied(&out, 120);
+    await_copied(&out, 21);
     three.stop_gracefully().expect("it stops");
 }
 
