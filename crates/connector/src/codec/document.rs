@@ -18,7 +18,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// let mut bytes = Vec::new();
 /// codec::encode(&(3_u32..7), &mut bytes)?;
 /// let document = Document::read(&bytes, Shape::of::<std::ops::Range<u32>>().structure())?;
-/// assert_eq!(document.get("end").map(Document::bare), Some(&Document::Scalar(Scalar::Unsigned(7))));
+/// assert_eq!(document.get("end").unwrap().bare(), &Document::Scalar(Scalar::Unsigned(7)));
 /// assert_eq!(codec::decode::<std::ops::Range<i64>>(&document.encode())?, 3..7);
 /// # Ok::<(), millpond_connector::Error>(())
 /// ```
