@@ -64,11 +64,11 @@ impl LastField {
 }
 
 fn count<T: StateValue + Default>(keys: DStream<'_, u64>, balance: fn(u64) -> T) {
-    let accounts = keys.map(|key| (key, 1_u64)).update_active_by_key("counts", move |ones, old: Option<Account<T>>| {
+    let accounts = keys.map(|key| (key, key)).update_active_by_key("counts", move |keys, old: Option<Account<T>>| {
         let old =
             old.unwrap_or_else(|| Account { owner: "a customer".into(), opened_ms: 1 << 40, ..Account::default() });
-        let count = old.count + ones.sum();
-        Some(Account { count, batches: old.batches + 1, balance: balance(count * 125), ..old })
+        let (count, key) = keys.fold((old.count, 0), |(count, _), key| (count + 1, key));
+        Some(Account { count, batches: old.batches + 1, balance: balance(count * key), ..old })
     });
     accounts.sink_records("out", at_least_once(Discard), |_: &_, _, _: &mut _| Ok::<_, Failure>(()));
 }

@@ -1,6 +1,6 @@
 //! Chooses the codec of a value, and makes sure that the value comes back. None of this is compiled for each type.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,7 +56,7 @@ impl AnyType {
 
     /// Returns what a value shows, if the structure explains all of it.
     #[inline]
-    pub(super) fn look(&self, value: &dyn AnyValue, purpose: Purpose) -> Option<Found> {
+    fn look(&self, value: &dyn AnyValue, purpose: Purpose) -> Option<Found> {
         let mut writer = Writer::new(self.shape, purpose, Mode::Look, Vec::new());
         value.walk(&mut writer).ok().map(|()| writer.found)
     }
@@ -110,6 +110,29 @@ impl AnyType {
                 Err(self.unfit(purpose, &failure))
             }
         }
+    }
+
+    /// Makes sure that a value comes back. If no code of the program reads the rest, that depends on its outline alone.
+    pub(super) fn check(&self, value: &dyn AnyValue) -> Result<()> {
+        thread_local! {
+            /// The hashes of outlines that have come back.
+            static PROVEN: [Cell<u128>; 64] = const { [const { Cell::new(0) }; 64] };
+        }
+        with_buffer(|buffer| {
+            let mut writer = Writer::new(self.shape, Purpose::Value, Mode::Outline, std::mem::take(buffer));
+            let decides = !self.shape.has_own_code && value.walk(&mut writer).is_ok() && !writer.found.is_doubtful;
+            *buffer = writer.out;
+            if decides && buffer.is_empty() {
+                return Ok(());
+            }
+            let hash = xxhash_rust::xxh3::xxh3_128(buffer) ^ u128::from(writer.found.kinds) << 64;
+            if !decides || PROVEN.with(|proven| proven[hash as usize % 64].get()) != hash {
+                buffer.clear();
+                self.encode(value, Purpose::Value, Trial::UnlessProven, buffer)?;
+                PROVEN.with(|proven| proven[hash as usize % 64].set(if decides { hash } else { 0 }));
+            }
+            Ok(())
+        })
     }
 
     /// Tries the bincode of a value that has the structure of its type. Equal bytes then mean equal values.

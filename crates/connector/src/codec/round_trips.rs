@@ -211,6 +211,8 @@ fn h16_values_that_do_not_come_back_are_refused_with_their_field() {
         #[serde(untagged)] enum Alike { Deposit(Deposit), Withdrawal(Withdrawal), Fee { cents: u64, reason: u8 } }
         #[serde(try_from = "i64")] struct Balance(i64);
         struct Account { balance: Balance }
+        #[serde(tag = "type")] enum Hold { Until { balance: Balance } }
+        struct Held { cents: u64, how: Hold }
     }
     impl TryFrom<i64> for Balance {
         type Error = &'static str;
@@ -224,6 +226,11 @@ fn h16_values_that_do_not_come_back_are_refused_with_their_field() {
     assert!(refusal(Alike::Fee { cents: 1, reason: 2 }).contains("field `reason`"));
     assert_eq!(comes_back(Account { balance: Balance(1) }), [2]);
     assert!(refusal(Account { balance: Balance(-1) }).contains("field `balance`: overdrawn"));
+    for cents in [1, 1, 2, -1, 1, -1] {
+        let checked = Codec::new().check(&Held { cents: 7, how: Hold::Until { balance: Balance(cents) } });
+        assert_eq!(checked.is_ok(), cents > 0, "no earlier value decides for {cents}");
+    }
+    assert!(!Shape::of::<Held>().has_own_code);
     let nested = |levels| (0..levels).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
     comes_back(nested(DEPTH_LIMIT));
     assert!(refusal(nested(DEPTH_LIMIT + 1)).contains("more than 256 levels"));

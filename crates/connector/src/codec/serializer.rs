@@ -13,6 +13,9 @@ impl Writer {
     #[inline]
     pub(super) fn value<T: Serialize + ?Sized>(&mut self, place: Place, value: &T) -> Done {
         self.enter(place, type_name::<T>())?;
+        if type_name::<T>() == "rust_decimal::decimal::Decimal" && self.passes_decimal() {
+            return Ok(());
+        }
         value.serialize(self)
     }
 }
@@ -68,7 +71,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn collect_str<T: Display + ?Sized>(self, text: &T) -> Done {
-        if self.mode == Mode::Look && self.special().is_none() { self.text("") } else { self.text(&text.to_string()) }
+        if !self.writes && self.special().is_none() { self.text("") } else { self.text(&text.to_string()) }
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Done {
@@ -230,7 +233,8 @@ macro_rules! structs {
             type Ok = ();
             type Error = Failure;
 
-            #[inline]
+            // The name is a constant then, which makes it much cheaper to compare and to copy.
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Done {
                 let place = self.field(name)?;
                 match self.writer.value(place, value) {

@@ -55,8 +55,20 @@ impl Scalar<'_> {
         u128::try_from(number).map_or(Scalar::Negative(number), Scalar::Unsigned)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn write(self, out: &mut Vec<u8>) {
+        match self {
+            // Half of all items are names, whose length fits into the first byte.
+            Scalar::Text(text) if text.len() < 24 => {
+                out.push(major::STRING << 5 | text.len() as u8);
+                out.extend_from_slice(text.as_bytes());
+            }
+            _ => self.encode(out),
+        }
+    }
+
+    #[inline]
+    fn encode(self, out: &mut Vec<u8>) {
         let out = &mut Output(out);
         let written = match self {
             Scalar::Null => types::Null.encode(out),

@@ -116,15 +116,6 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     }
 }
 
-impl AnyType {
-    fn check(&self, value: &dyn AnyValue) -> Result<()> {
-        if self.shape.is_plain && self.look(value, Purpose::Value).is_some_and(|found| !found.is_deep) {
-            return Ok(());
-        }
-        with_buffer(|bytes| self.encode(value, Purpose::Value, Trial::UnlessProven, bytes))
-    }
-}
-
 impl<T: Serialize + DeserializeOwned> Default for Codec<T> {
     fn default() -> Self {
         Codec::new()

@@ -24,6 +24,8 @@ pub(super) enum Purpose {
 pub(super) enum Mode {
     /// Writes nothing, and ends when the structure does not explain the value.
     Look,
+    /// Writes only what the structure leaves open: which fields are skipped, and the parts that are `any`.
+    Outline,
     /// Parts have their compact forms, as in bincode, wherever the structure is known.
     Guided,
     /// Like `Guided`, with a null for each skipped field.
@@ -44,7 +46,6 @@ pub(super) struct Found {
     pub(super) has_skipped_fields: bool,
     /// It is not written as its type reads it. Only a trial can tell which form works.
     pub(super) is_doubtful: bool,
-    pub(super) is_deep: bool,
     /// A sum over the kinds of numbers and the names of structs, which CBOR leaves out.
     pub(super) kinds: u64,
 }
@@ -72,6 +73,8 @@ pub(super) struct Writer {
     shape: &'static Shape,
     pub(super) purpose: Purpose,
     pub(super) mode: Mode,
+    /// Whether the current part is written.
+    pub(super) writes: bool,
     pub(super) out: Vec<u8>,
     pub(super) found: Found,
     pub(super) place: Place,
@@ -84,19 +87,29 @@ impl Writer {
     #[inline]
     pub(super) fn new(shape: &'static Shape, purpose: Purpose, mode: Mode, out: Vec<u8>) -> Self {
         let place = if mode == Mode::LikeJson { Place::Lost } else { Place::Known(shape.structure().root()) };
-        Writer { shape, purpose, mode, out, found: Found::default(), place, rust_type: "", depth: 0 }
-    }
-
-    #[inline]
-    pub(super) fn sign(&mut self, sign: Sign) {
-        if self.mode != Mode::Look {
-            self.out.push(sign as u8);
+        Writer {
+            shape,
+            purpose,
+            mode,
+            writes: !matches!(mode, Mode::Look | Mode::Outline),
+            out,
+            found: Found::default(),
+            place,
+            rust_type: "",
+            depth: 0,
         }
     }
 
     #[inline]
+    pub(super) fn sign(&mut self, sign: Sign) {
+        if self.writes {
+            self.out.push(sign as u8);
+        }
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn put(&mut self, scalar: Scalar<'_>) {
-        if self.mode != Mode::Look {
+        if self.writes {
             scalar.write(&mut self.out);
         }
     }
@@ -126,20 +139,45 @@ impl Writer {
     }
 
     /// Begins a value.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn enter(&mut self, place: Place, rust_type: &'static str) -> Done {
         (self.place, self.rust_type) = (place, rust_type);
         match (place, self.special()) {
-            (Place::Lost, _) | (_, Some(Special::Unknown)) => self.doubt()?,
-            (_, Some(Special::Any)) => self.end_look()?,
-            _ => return Ok(()),
+            (Place::Lost, _) | (_, Some(Special::Unknown | Special::Any)) => return self.leave_structure(),
+            (Place::Known(_), _) => self.writes &= self.mode != Mode::Outline,
+            (Place::Readable, _) => {}
         }
+        Ok(())
+    }
+
+    /// Returns whether the current value is a decimal that need not be formatted, because nothing is written.
+    #[inline]
+    pub(super) fn passes_decimal(&mut self) -> bool {
+        let passes = !self.writes && self.purpose == Purpose::Value && self.shape.has_asking_decimals;
+        self.found.has_asking_decimals |= passes;
+        passes
+    }
+
+    /// Tells the places in an outline apart.
+    fn outline<T>(&mut self, place: *const T) {
+        if self.mode == Mode::Outline {
+            self.out.extend_from_slice(&place.addr().to_le_bytes());
+        }
+    }
+
+    fn leave_structure(&mut self) -> Done {
+        self.end_look()?;
+        match self.place {
+            Place::Known(of) if self.special() == Some(Special::Any) => self.outline(of),
+            _ => self.doubt()?,
+        }
+        self.writes = true;
         self.place = Place::Readable;
         self.sign(Sign::Readable);
         Ok(())
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn leaf(&mut self, leaf: Leaf, scalar: Scalar<'_>) -> Done {
         if !matches!(self.place, Place::Known(Type::Leaf(known)) if *known == leaf) {
             self.stray()?;
@@ -175,15 +213,14 @@ impl Writer {
     #[inline]
     pub(super) fn descend(&mut self) -> Done {
         self.depth += 1;
-        self.found.is_deep |= self.depth > DEPTH_LIMIT;
-        if self.found.is_deep && self.mode != Mode::Look { Err(Failure::too_deep()) } else { Ok(()) }
+        if self.depth > DEPTH_LIMIT && self.mode != Mode::Look { Err(Failure::too_deep()) } else { Ok(()) }
     }
 
     /// Ends a `Some` whose value begins at `start`.
     #[inline]
     pub(super) fn end_some(&mut self, start: usize) {
         self.depth -= 1;
-        if !matches!(self.mode, Mode::Look | Mode::LikeJson) {
+        if self.writes && self.mode != Mode::LikeJson {
             self.found.is_doubtful |= wrap_in_some(&mut self.out, start);
         }
     }
@@ -298,7 +335,7 @@ impl Writer {
         if length.is_none() {
             self.stray()?;
         }
-        let (is_looking, is_value) = (self.mode == Mode::Look, self.purpose == Purpose::Value);
+        let (is_looking, is_value) = (!self.writes, self.purpose == Purpose::Value);
         // A flattened hash map does not show its type, and JSON objects are equal in any order.
         let is_object = sign == Sign::Map
             && (length.is_none() && !is_value || expected.is_none() && matches!(self.purpose, Purpose::Key { .. }));
@@ -345,30 +382,36 @@ impl Parts<'_> {
     }
 
     /// Writes the name of a field, and returns its place.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn field(&mut self, name: &str) -> Result<Place, Failure> {
         self.writer.put(Scalar::Text(name));
         self.find(name)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn find(&mut self, name: &str) -> Result<Place, Failure> {
         match self.expected {
-            Expected::Fields([(next, of), rest @ ..]) if next == name => {
+            Expected::Fields([(next, of), rest @ ..]) if name == next => {
                 self.expected = Expected::Fields(rest);
                 Ok(Place::Known(of))
             }
-            Expected::Fields(fields) => {
-                self.writer.doubt()?;
-                Ok(fields.iter().find(|(known, _)| known == name).map_or(Place::Lost, |(_, of)| Place::Known(of)))
-            }
+            Expected::Fields(fields) => self.search(fields, name),
             _ => Ok(self.value()),
         }
+    }
+
+    #[cold]
+    fn search(&mut self, fields: &'static [(String, Type)], name: &str) -> Result<Place, Failure> {
+        self.writer.doubt()?;
+        Ok(fields.iter().find(|(known, _)| known == name).map_or(Place::Lost, |(_, of)| Place::Known(of)))
     }
 
     pub(super) fn skip(&mut self, name: &str) -> Done {
         self.writer.end_look()?;
         self.writer.found.has_skipped_fields = true;
+        if let Expected::Fields(fields) = self.expected {
+            self.writer.outline(fields.as_ptr());
+        }
         if self.writer.mode == Mode::WithSkipped {
             self.writer.put(Scalar::Text(name));
             self.writer.sign(Sign::Null);

@@ -17,7 +17,7 @@ use std::sync::{PoisonError, RwLock};
 
 use serde::de::DeserializeOwned;
 
-use super::structure::{Leaf, Special, Structure, Type, quoted};
+use super::structure::{Body, Fields, Leaf, Special, Structure, Type, quoted};
 use tracer::{Read, Tracer};
 
 /// Maximum length of a structure's text in bytes. Longer texts are truncated and end with a checksum.
@@ -47,6 +47,8 @@ pub struct Shape {
     is_open: bool,
     /// No code of the program can reject or change a value that has this structure.
     pub(super) is_plain: bool,
+    /// Such code is also outside of the parts that are `any`.
+    pub(super) has_own_code: bool,
     /// It is made of standard types, and every value has one faithful encoding in bincode.
     pub(super) is_simple: bool,
     /// Its decimals ask the format what it has stored, which bincode cannot say.
@@ -85,7 +87,6 @@ impl Shape {
         let structure = Structure::parse_partly(&text).unwrap_or_else(Structure::unknown);
         let is_open = structure.has(Special::Any) || structure.has(Special::Unknown);
         let is_plain = !names.has_own_code && !is_open;
-        let is_standard = structure.specials.iter().all(|special| *special == Some(Special::Datum));
         let unnamed =
             traced.text(|name, is_type| if is_type { "_".into() } else { quoted(name, false) }).unwrap_or_default();
         Shape {
@@ -96,7 +97,8 @@ impl Shape {
             is_flat: traced.is_flat(),
             is_open,
             is_plain,
-            is_simple: is_plain && is_standard && !name.contains("Hash") && !can_look_marked(structure.root()),
+            has_own_code: names.has_own_code,
+            is_simple: is_plain && !names.has_other_types && !can_look_marked(&structure, structure.root(), true),
             has_asking_decimals: names.has_asking_decimals,
             structure,
         }
@@ -142,10 +144,21 @@ impl Shape {
 }
 
 /// Whether bincode can begin with the bytes that mark the other codec. No length and no larger integer begins with 255.
-fn can_look_marked(of: &Type) -> bool {
-    let Type::Tuple(types) = of else { return false };
-    let is_raw = |of: &Type| matches!(of, Type::Leaf(Leaf::Unit | Leaf::U8 | Leaf::I8 | Leaf::F32 | Leaf::F64));
-    types.first().is_some_and(|first| is_raw(first) || can_look_marked(first))
+fn can_look_marked(structure: &Structure, of: &Type, is_whole: bool) -> bool {
+    let first = match of {
+        Type::Leaf(leaf) => {
+            return !is_whole && matches!(leaf, Leaf::Unit | Leaf::U8 | Leaf::I8 | Leaf::F32 | Leaf::F64);
+        }
+        Type::Option(_) | Type::Seq(_) | Type::Map(_) => return false,
+        Type::Tuple(types) => types.first(),
+        Type::Named(number) => match structure.definition(*number) {
+            Body::Enum(_) => return false,
+            Body::Struct(Fields::Unit) => None,
+            Body::Struct(Fields::Tuple(types)) => types.first(),
+            Body::Struct(Fields::Named(fields)) => fields.first().map(|(_, of)| of),
+        },
+    };
+    first.is_none_or(|first| can_look_marked(structure, first, false))
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! What the names of Rust types tell about values, where serde does not.
 
-/// The beginnings of the names of visitors that accept whatever their own types have written.
-const TRUSTED: &[&str] =
-    &["serde::", "serde_core::", "rust_decimal::", "uuid::", "chrono::", "millpond_connector::datum::", ENGINE];
+/// The beginnings of the names of visitors whose types are always written as they are read.
+const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_connector::datum::", ENGINE];
 const ENGINE: &str = "millpond_engine::stream::";
 
 /// Whether a type is a decimal number, perhaps in an `Option` or behind a pointer.
@@ -28,8 +27,10 @@ pub(super) fn is_derived(visitor: &str) -> bool {
 pub(super) struct Names {
     /// The type that the current place must produce.
     pub(super) expected: &'static str,
-    /// A part has a visitor of the program, or is converted after it is read.
+    /// A part that is not `any` has a visitor of the program, or is converted after it is read.
     pub(super) has_own_code: bool,
+    /// A part can skip fields, have several encodings, or fail to be written.
+    pub(super) has_other_types: bool,
     pub(super) has_asking_decimals: bool,
 }
 
@@ -37,11 +38,12 @@ impl Names {
     /// Notes that the current place is read by a visitor that produces `value`.
     pub(super) fn visit(&mut self, visitor: &'static str, value: &'static str) {
         let expected = inside("alloc::boxed::Box<", self.expected).unwrap_or(self.expected);
-        let is_direct =
-            [value, "str"].contains(&expected) || expected.starts_with("chrono::") || expected.starts_with(ENGINE);
-        let is_trusted =
-            is_derived(visitor) || TRUSTED.iter().any(|trusted| visitor.trim_start_matches('<').starts_with(trusted));
-        self.has_own_code |= !(is_direct && is_trusted);
+        let is_in = |name: &str, path: &str| name.trim_start_matches('<').starts_with(path);
+        let is_direct = [value, "str"].contains(&expected) || is_in(expected, "chrono::") || is_in(expected, ENGINE);
+        let is_standard = STANDARD.iter().any(|path| is_in(visitor, path));
+        self.has_own_code |= !is_direct || !(is_standard || is_derived(visitor) || is_in(visitor, "rust_decimal::"));
+        self.has_other_types |=
+            !is_standard || is_unordered(value) || value.ends_with("PathBuf") || value.ends_with("SystemTime");
         self.expected = inside("core::option::Option<", value).unwrap_or(value);
     }
 }

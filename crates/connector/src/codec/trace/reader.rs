@@ -258,7 +258,7 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
         })
     }
 
-    fn deserialize_any<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
         if self.0.is_version_2 {
             return Err(Refused::Value);
         }
@@ -266,7 +266,7 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
             self.0.names.has_asking_decimals = true;
             return self.deserialize_str(visitor);
         }
-        self.see::<V>(ANY);
+        self.0.see(ANY);
         match self.0.value(3) {
             0 => visitor.visit_unit(),
             1 => visitor.visit_u64(0),

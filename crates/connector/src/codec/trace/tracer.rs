@@ -126,7 +126,7 @@ impl Tracer {
             self.done.insert(variant);
             self.given_up.insert(variant);
         }
-        self.names.has_own_code = true;
+        self.names.has_own_code |= refused != Refused::Blocked && self.structure.nodes.get(&failed) != Some(&ANY);
         !is_known && self.blocked.insert(failed)
     }
 
