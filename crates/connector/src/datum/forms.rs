@@ -85,6 +85,8 @@ impl Serialize for Plain<'_> {
                 (0..entries).try_for_each(|_| pairs.serialize_element(&(parts.next()?, parts.next()?)))?;
                 pairs.end()
             }
+            // The name tells a sink that the number is microseconds.
+            Token::Record("timedelta") => to.serialize_newtype_struct("timedelta", &parts),
             Token::Record(LARGE_INT) => {
                 let digits = parts.reader.datum().map_err(S::Error::custom)?;
                 match digits.as_str().and_then(|digits| digits.parse().ok()) {
