@@ -5,6 +5,7 @@ mod refusals;
 mod rows;
 mod tls;
 mod transactions;
+mod values;
 
 use std::time::Duration;
 

@@ -9,6 +9,7 @@ mod error;
 mod failpoint;
 mod group;
 mod options;
+mod parts;
 mod rows;
 mod session;
 mod sink;
@@ -16,6 +17,8 @@ mod source;
 mod table;
 #[cfg(feature = "tls")]
 mod tls;
+mod values;
+mod waiting;
 
 pub use rows::Rows;
 pub use sink::PostgresSink;

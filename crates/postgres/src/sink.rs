@@ -64,6 +64,7 @@ impl PostgresSink {
     /// let sink = PostgresSink::to("host=db.example dbname=shop user=pond", "sales.totals")
     ///     .upsert(["shop", "day"])
     ///     .columns(["shop", "day", "total"])
+    ///     .optional_columns(["manager"])
     ///     .cursor_table("sales.millpond_cursors")
     ///     .root_certificate("/etc/ssl/certs/ca-certificates.crt")
     ///     .server_timeout(Duration::from_secs(60))
@@ -78,6 +79,14 @@ impl PostgresSink {
     /// the left, without those that Postgres generates.
     pub fn columns<C: Into<String>>(mut self, names: impl IntoIterator<Item = C>) -> Self {
         self.options.columns = names.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Names the columns of fields that some records lack: those of a struct that may be `None`, and fields that are skipped.
+    ///
+    /// An upsert does not keep their old values. A `None` makes them NULL, and a skipped field gets the default of its column.
+    pub fn optional_columns<C: Into<String>>(mut self, names: impl IntoIterator<Item = C>) -> Self {
+        self.options.optional_columns = names.into_iter().map(Into::into).collect();
         self
     }
 

@@ -1,6 +1,7 @@
 //! JSON as sources read it and sinks write it. Unlike plain `serde_json`, it drops no digits in silence, and does not
 //! depend on the order of a hash map. Use it in your own decoders and encoders.
 
+mod documents;
 mod numbers;
 mod read;
 #[cfg(test)]
@@ -12,3 +13,5 @@ pub(crate) use numbers::report_doubles;
 pub use read::from_slice;
 pub(crate) use write::Written;
 pub use write::to_vec;
+#[doc(hidden)]
+pub use {documents::Documents, watch::Failure};

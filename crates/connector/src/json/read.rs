@@ -41,7 +41,7 @@ thread_local! {
 /// The text is not a `T`, or a field other than `f32` or `f64` would lose digits.
 pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, BoxError> {
     let mut value = None;
-    read(json, &mut |pass| {
+    read(json, |number| number.is_long(), &mut |pass| {
         let mut parser = serde_json::Deserializer::from_slice(json);
         value = Some(T::deserialize(Watched(&mut parser, pass)).map_err(Failure::into_inner)?);
         parser.end()
@@ -49,17 +49,21 @@ pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, Bo
     Ok(value.expect("the last pass has succeeded"))
 }
 
-fn read(json: &[u8], run: &mut dyn FnMut(&Pass<'_>) -> Result<()>) -> Result<()> {
+pub(super) fn read(
+    json: &[u8],
+    is_long: fn(Number<'_>) -> bool,
+    run: &mut dyn FnMut(&Pass<'_>) -> Result<()>,
+) -> Result<()> {
     let first = Pass::default();
     let outcome = run(&first);
     if Rules::of_batch() < Rules::Second {
         report_doubles(json);
         return outcome;
     }
-    if !first.saw_double.get() || !Number::all_in(json).any(Number::is_long) {
+    if !first.saw_double.get() || !Number::all_in(json).any(is_long) {
         return outcome;
     }
-    let place = |number: Number<'_>| Cell::new(if number.is_long() { None } else { Some(Field::Float) });
+    let place = |number: Number<'_>| Cell::new(if is_long(number) { None } else { Some(Field::Float) });
     let numbers: Vec<_> = Number::all_in(json).map(|number| (number, place(number))).collect();
     let mut again = || run(&Pass { numbers: &numbers, ..Pass::default() });
     let outcome = again();

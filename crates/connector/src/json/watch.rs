@@ -16,7 +16,7 @@ pub(super) struct Watched<'a, T>(pub(super) T, pub(super) &'a Pass<'a>);
 
 /// An error of the parser. Serde's buffers create their errors through this type, which reveals where a probe went.
 #[derive(Debug)]
-pub(super) struct Failure<E>(E);
+pub struct Failure<E>(pub(super) E);
 
 impl<E> Failure<E> {
     pub(super) fn into_inner(self) -> E {

@@ -31,6 +31,8 @@ pub struct Records {
     timestamps: Vec<u64>,
     /// The timestamp of records that set none.
     stamp_ms: Option<u64>,
+    /// The notes of the first records, and where each ends.
+    notes: (Vec<u8>, Vec<usize>),
     digest: Digest,
     /// The values before encoding, recorded only in tests.
     #[doc(hidden)]
@@ -89,6 +91,13 @@ impl<'a> RecordView<'a> {
     pub fn timestamp_ms(&self) -> Option<u64> {
         let time_ms = self.records.timestamps.get(self.entry.number as usize).copied();
         time_ms.filter(|time_ms| *time_ms != NO_TIME)
+    }
+
+    /// Returns what [`Records::push_noted`] has added; empty for other records.
+    #[doc(hidden)]
+    pub fn note(&self) -> &'a [u8] {
+        let ((notes, ends), number) = (&self.records.notes, self.entry.number as usize);
+        ends.get(number).map_or(&[], |end| &notes[ends[..number].last().copied().unwrap_or(0)..*end])
     }
 
     /// Returns the headers in order.
@@ -157,6 +166,16 @@ impl Records {
             let start = self.arena.len() - text.len();
             self.arena[start..].copy_from_slice(text);
         }
+    }
+
+    /// Appends a record with a note from an encoder to its sink. The note is no output, and not part of the digest.
+    #[doc(hidden)]
+    pub fn push_noted(&mut self, key: Option<&[u8]>, value: &[u8], note: &[&[u8]]) {
+        let (notes, ends) = &mut self.notes;
+        ends.resize(self.entries.len(), notes.len());
+        note.iter().for_each(|part| notes.extend_from_slice(part));
+        ends.push(notes.len());
+        self.push(key, Some(value));
     }
 
     /// Sets the timestamp of the next records that set none.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use millpond_connector::codec::Codec;
 use millpond_connector::source::{RecordRef, RowEdit, TableChange, TableEdit};
-use millpond_connector::{BoxError, Error, ErrorKind, Result, codec};
+use millpond_connector::{BoxError, Error, ErrorKind, Result, json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -81,7 +82,7 @@ impl Columns {
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         let field = fields(&self.0)?.into_iter().find(|field| field.name == name && field.value != Value::Omitted);
         field
-            .map(T::deserialize)
+            .map(text::value)
             .transpose()
             .map_err(|error| Error::new(ErrorKind::Program, format!("column {name}: {error}")))
     }
@@ -129,7 +130,7 @@ fn fed<R: DeserializeOwned>(key: &[u8], row: &[u8]) -> Result<Change<R>, BoxErro
         let (name, text) = column.split_once('=').ok_or("its key must name the primary key, as in `id=7`")?;
         Field { name, type_id: 0, value: Value::Text(text) }.write(&mut columns);
     }
-    let kind = serde_json::from_slice::<Option<R>>(row)?.map_or(ChangeKind::Delete, ChangeKind::Insert);
+    let kind = json::from_slice::<Option<R>>(row)?.map_or(ChangeKind::Delete, ChangeKind::Insert);
     Ok(Change { kind, key: Columns(columns), lsn: 0, time_ms: 0, generation: 0 })
 }
 
@@ -157,9 +158,9 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> TableChange for Change<R>
         let floats = [Type::FLOAT4_ARRAY, Type::FLOAT8_ARRAY, Type::NUMERIC_ARRAY];
         let mut omitted = fields.iter().filter(|field| field.value == Value::Omitted && field.is(&floats));
         if let Some(field) = omitted.find(|field| before.get(field.name).is_some_and(has_null)) {
-            let (mut stored, mut converted) = (Vec::new(), Vec::new());
-            codec::encode(row, &mut stored)?;
-            R::deserialize(&before).iter().try_for_each(|row| codec::encode(row, &mut converted))?;
+            let (codec, mut stored, mut converted) = (Codec::<R>::new(), Vec::new(), Vec::new());
+            codec.encode_stable(row, &mut stored)?;
+            R::deserialize(&before).iter().try_for_each(|row| codec.encode_stable(row, &mut converted))?;
             if stored != converted {
                 return Err(
                     format!("omitted column {} has NaN or infinity: read its elements as String", field.name).into()

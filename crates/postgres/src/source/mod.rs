@@ -11,6 +11,7 @@ mod catalog;
 mod change;
 mod copy;
 mod group;
+mod interval;
 mod login;
 mod pgoutput;
 mod position;

@@ -2,36 +2,52 @@
 
 use std::borrow::Cow;
 
+use millpond_connector::json::Documents;
+use millpond_connector::rules::Rules;
 use serde::de::value::{MapAccessDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
-use serde_json::{Error, Result, Value as Json};
+use serde_json::Value as Json;
 use tokio_postgres::types::{Kind, Type};
 
+use super::interval::seconds_and_nanos;
 use super::record::{Field, Value};
+
+type Error = millpond_connector::json::Failure<serde_json::Error>;
+type Result<T> = std::result::Result<T, Error>;
 
 /// Converts a row, with its omitted values from `before`. Returns `None` if `R` needs one that `before` lacks.
 pub(super) fn row<R: DeserializeOwned>(mut fields: Vec<Field<'_>>, before: &Json) -> Result<Option<R>> {
     // The conversion ends at an omitted value, and must have checked the others by then.
     fields.sort_by_key(|field| field.value == Value::Omitted);
-    let mut row = Row { fields: &fields, before, is_incomplete: false };
-    match R::deserialize(MapAccessDeserializer::new(&mut row)) {
-        Err(_) if row.is_incomplete => Ok(None),
-        outcome => outcome.map(Some),
-    }
+    Documents::read(|documents| {
+        let mut row = Row { fields: &fields, before, documents, is_incomplete: false };
+        match R::deserialize(MapAccessDeserializer::new(&mut row)) {
+            Err(_) if row.is_incomplete => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    })
+}
+
+/// Converts the value of one column.
+pub(super) fn value<T: DeserializeOwned>(field: Field<'_>) -> Result<T> {
+    Documents::read(|documents| T::deserialize(Reader(field, documents)))
 }
 
 /// Converts a primary key: its value if it has one column, otherwise a tuple.
 pub(super) fn key<K: DeserializeOwned>(fields: Vec<Field<'_>>) -> Result<K> {
     match fields[..] {
-        [field] => K::deserialize(field),
-        _ => K::deserialize(SeqDeserializer::new(fields.into_iter())),
+        [field] => value(field),
+        _ => Documents::read(|documents| {
+            K::deserialize(SeqDeserializer::new(fields.iter().map(|field| Reader(*field, documents))))
+        }),
     }
 }
 
 struct Row<'a> {
     fields: &'a [Field<'a>],
     before: &'a Json,
+    documents: &'a Documents<'a>,
     is_incomplete: bool,
 }
 
@@ -45,9 +61,11 @@ impl<'de> MapAccess<'de> for Row<'de> {
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         let field = *self.fields.split_off_first().ok_or_else(|| Error::custom("the row has no more columns"))?;
         let value = match (field.value, self.before.get(field.name)) {
-            (Value::Omitted, Some(before)) => seed.deserialize(before),
-            (Value::Omitted, None) => seed.deserialize(field).inspect_err(|_| self.is_incomplete = true),
-            _ => seed.deserialize(field),
+            (Value::Omitted, Some(before)) => seed.deserialize(before).map_err(Error::custom),
+            (Value::Omitted, None) => {
+                seed.deserialize(Reader(field, self.documents)).inspect_err(|_| self.is_incomplete = true)
+            }
+            _ => seed.deserialize(Reader(field, self.documents)),
         };
         value.map_err(|error| Error::custom(format_args!("column {}: {error}", field.name)))
     }
@@ -70,8 +88,11 @@ impl<'a> Field<'a> {
         self.is(&[Type::JSON, Type::JSONB])
     }
 
-    fn json(&self) -> Result<Json> {
-        serde_json::from_str(self.text()?)
+    /// Returns the seconds and nanoseconds of an interval, as `TimeDelta` and `Duration` read them.
+    fn interval(&self) -> Result<SeqDeserializer<std::array::IntoIter<i64, 2>, Error>> {
+        Rules::First.cannot_keep("an interval of Postgres can now be read as a duration");
+        let parts = seconds_and_nanos(self.text()?).map(|parts| SeqDeserializer::new(parts.into_iter()));
+        parts.ok_or_else(|| Error::custom("it is no interval of a fixed length. Read months and years into a String"))
     }
 
     /// Returns the text, with timestamps as in RFC 3339.
@@ -118,25 +139,42 @@ fn elements(array: &str) -> Option<Vec<Option<String>>> {
     element.is_empty().then_some(elements)
 }
 
+/// Deserializes a field, with all digits of the numbers in its JSON.
+struct Reader<'a>(Field<'a>, &'a Documents<'a>);
+
+/// Passes a call on to a parser of the field's JSON.
+macro_rules! json {
+    ($reader:ident.$method:ident($($argument:ident),*)) => {{
+        let text = $reader.0.text()?;
+        let mut parser = serde_json::Deserializer::from_reader(text.as_bytes());
+        let watched = $reader.1.watch(text, &mut parser);
+        if Rules::of_batch() < Rules::Second {
+            serde_json::from_str(text).and_then(|json: Json| json.$method($($argument),*)).map_err(Error::custom)
+        } else {
+            watched.$method($($argument),*).and_then(|value| parser.end().map(|()| value).map_err(Error::custom))
+        }
+    }};
+}
+
 macro_rules! numbers {
     ($($method:ident $visit:ident $type:ty),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             let invalid = |error| Error::custom(format_args!("it does not fit {}: {error}", stringify!($type)));
-            visitor.$visit(self.text()?.parse::<$type>().map_err(invalid)?)
+            visitor.$visit(self.0.text()?.parse::<$type>().map_err(invalid)?)
         }
     )*};
 }
 
-impl<'de> Deserializer<'de> for Field<'_> {
+impl<'de> Deserializer<'de> for Reader<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match Type::from_oid(self.type_id).unwrap_or(Type::TEXT) {
-            _ if self.value == Value::Null => visitor.visit_unit(),
+        match Type::from_oid(self.0.type_id).unwrap_or(Type::TEXT) {
+            _ if self.0.value == Value::Null => visitor.visit_unit(),
             Type::BOOL => self.deserialize_bool(visitor),
             Type::INT2 | Type::INT4 | Type::INT8 => self.deserialize_i64(visitor),
             Type::FLOAT4 | Type::FLOAT8 => self.deserialize_f64(visitor),
-            Type::JSON | Type::JSONB => self.json()?.deserialize_any(visitor),
+            Type::JSON | Type::JSONB => json!(self.deserialize_any(visitor)),
             other if matches!(other.kind(), Kind::Array(_)) => self.deserialize_seq(visitor),
             _ => self.deserialize_str(visitor),
         }
@@ -151,7 +189,7 @@ impl<'de> Deserializer<'de> for Field<'_> {
     forward_to_deserialize_any! { char unit unit_struct identifier }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.text()? {
+        match self.0.text()? {
             "t" | "true" => visitor.visit_bool(true),
             "f" | "false" => visitor.visit_bool(false),
             _ => Err(Error::custom("it is not a boolean")),
@@ -159,7 +197,7 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_str(&self.string()?)
+        visitor.visit_str(&self.0.string()?)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -167,7 +205,7 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_byte_buf(self.bytes()?)
+        visitor.visit_byte_buf(self.0.bytes()?)
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -175,7 +213,7 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.value == Value::Null { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.0.value == Value::Null { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
@@ -183,24 +221,28 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let text = self.text()?;
+        let text = self.0.text()?;
         if text.starts_with("\\x") {
-            return SeqDeserializer::new(self.bytes()?.into_iter()).deserialize_any(visitor);
+            return SeqDeserializer::new(self.0.bytes()?.into_iter()).deserialize_any(visitor);
         }
-        if self.is_json() || text.ends_with(']') {
-            return self.json()?.deserialize_seq(visitor);
+        if self.0.is_json() || text.ends_with(']') {
+            return json!(self.deserialize_seq(visitor));
         }
         let elements = elements(text).ok_or_else(|| Error::custom("it is not an array"))?;
         let is_nested = text.ends_with("}}");
-        let type_id = match Type::from_oid(self.type_id).as_ref().map(Type::kind) {
+        let type_id = match Type::from_oid(self.0.type_id).as_ref().map(Type::kind) {
             Some(Kind::Array(element)) if !is_nested => element.oid(),
-            _ => self.type_id,
+            _ => self.0.type_id,
         };
         let values = elements.iter().map(|element| element.as_deref().map_or(Value::Null, Value::Text));
-        SeqDeserializer::new(values.map(|value| Field { name: self.name, type_id, value })).deserialize_any(visitor)
+        SeqDeserializer::new(values.map(|value| Reader(Field { name: self.0.name, type_id, value }, self.1)))
+            .deserialize_any(visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
+        if length == 2 && self.0.text()?.starts_with('P') {
+            return self.0.interval()?.deserialize_any(visitor);
+        }
         self.deserialize_seq(visitor)
     }
 
@@ -209,7 +251,7 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.json()?.deserialize_map(visitor)
+        json!(self.deserialize_map(visitor))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -218,7 +260,10 @@ impl<'de> Deserializer<'de> for Field<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        self.json()?.deserialize_struct(name, fields, visitor)
+        if fields == ["secs", "nanos"] && self.0.text()?.starts_with('P') {
+            return self.0.interval()?.deserialize_any(visitor);
+        }
+        json!(self.deserialize_struct(name, fields, visitor))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -227,9 +272,9 @@ impl<'de> Deserializer<'de> for Field<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        match self.is_json() {
-            true => self.json()?.deserialize_enum(name, variants, visitor),
-            false => visitor.visit_enum(self.text()?.into_deserializer()),
+        match self.0.is_json() {
+            true => json!(self.deserialize_enum(name, variants, visitor)),
+            false => visitor.visit_enum(self.0.text()?.into_deserializer()),
         }
     }
 
@@ -239,7 +284,7 @@ impl<'de> Deserializer<'de> for Field<'_> {
     }
 }
 
-impl IntoDeserializer<'_, Error> for Field<'_> {
+impl IntoDeserializer<'_, Error> for Reader<'_> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {

@@ -11,6 +11,7 @@ mod changes;
 mod copy;
 mod gaps;
 mod killed;
+mod round_trip;
 mod support;
 mod tables;
 mod types;

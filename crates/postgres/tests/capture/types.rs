@@ -83,3 +83,30 @@ fn nan_in_an_omitted_array_does_not_become_null() {
     assert_eq!(Change::patch(&row(None), patch).unwrap(), row(None));
     assert!(Change::patch(&row(Some(f64::NAN)), patch).is_err());
 }
+
+#[test]
+fn numbers_in_json_keep_their_digits_or_are_refused() {
+    use millpond_connector::rules::Rules;
+    use rust_decimal::Decimal;
+    use serde_json::{Value, json};
+
+    use crate::round_trip::Event;
+
+    fn read<T: serde::de::DeserializeOwned>(type_id: u32, text: &str) -> Result<T, String> {
+        let field =
+            [b"\x01\0\0\0a", &type_id.to_le_bytes()[..], &[2], &(text.len() as u32).to_le_bytes(), text.as_bytes()];
+        let columns: millpond::postgres::Columns = serde_json::from_value(json!(field.concat())).unwrap();
+        columns.get("a").map(Option::unwrap).map_err(|error| error.to_string())
+    }
+    let (jsonb, jsonb_array, interval) = (3802, 3807, 1186);
+    let amount = Decimal::from_i128_with_scale(12_345_678_901_234_567_891, 2);
+    let paid = format!(r#"{{"type": "Paid", "amount": {amount}}}"#);
+    assert_eq!(read(jsonb, &paid), Ok(Event::Paid { amount }));
+    let amounts = [Decimal::MAX, amount, amount + Decimal::ONE];
+    assert_eq!(read(jsonb_array, &format!("{{{}}}", amounts.map(|amount| amount.to_string()).join(","))), Ok(amounts));
+    assert!(read::<Value>(jsonb, &paid).unwrap_err().contains("would lose digits"));
+    assert_eq!(Rules::First.apply(|| read::<Value>(jsonb, &paid)).0, Ok(serde_json::from_str(&paid).unwrap()));
+    assert_eq!(read(jsonb, "1500000000000000000000000"), Ok(json!(1.5e24)));
+    assert_eq!(read(interval, "P1DT-0.5S"), Ok(milliseconds(86_399_500)));
+    assert!(read::<Duration>(interval, "P1M").unwrap_err().contains("months"));
+}

@@ -1,14 +1,25 @@
 //! [`Rows`]: encodes records as rows in the text format of `COPY`.
 //!
 //! A record's value is its row: columns separated by tabs, with `\N` for NULL. Its key names the columns, each name
-//! followed by a zero byte. Values without a name have an empty one. A record without a key has no names at all.
+//! followed by a zero byte. Values without a name have an empty one. A record without a key has no names at all. Its
+//! [`note`] lets the sink rewrite the row when it knows the columns.
 
+pub(crate) mod note;
+
+use std::any::type_name;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use millpond_connector::sink::{Encode, Records, ValueOnly};
-use millpond_connector::{Error, ErrorKind, Result};
-use serde::ser::{self, Impossible, Serialize, SerializeMap, SerializeStruct, SerializeTuple, SerializeTupleStruct};
+use millpond_connector::{BoxError, Error, ErrorKind, Result, json};
+use serde::ser::{
+    self, Impossible, Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeTuple, SerializeTupleStruct,
+};
+
+use crate::values::hex;
+use note::{layout, mark};
+
+pub(crate) const NULL: &[u8] = b"\\N";
 
 /// Encodes each record as a row of a table. [`PostgresSink`](crate::PostgresSink) uses it.
 ///
@@ -38,7 +49,7 @@ impl<T: Serialize> Encode<T, ValueOnly> for Rows {
             return Err(Error::new(ErrorKind::Program, "cannot encode a record as a row: it has no fields"));
         }
         let names = row.is_named.then_some(&row.names[..]);
-        out.push(names, Some(&row.values));
+        out.push_noted(names, &row.values, &[&row.layout, &[0], row.marks.as_flattened()]);
         Ok(())
     }
 }
@@ -48,6 +59,11 @@ struct Row {
     names: Vec<u8>,
     values: Vec<u8>,
     is_named: bool,
+    count: u16,
+    layout: Vec<u8>,
+    marks: Vec<[u8; 3]>,
+    /// Whether this is no row, and only collects the marks of a list's elements.
+    is_list: bool,
 }
 
 impl Row {
@@ -61,19 +77,46 @@ impl Row {
             self.names.extend_from_slice(name.as_bytes());
         }
         self.names.push(0);
+        self.layout.push(layout::VALUE);
+        self.count = self.count.wrapping_add(1);
         &mut self.values
+    }
+
+    /// Marks the next column.
+    fn mark(&mut self, letters: impl IntoIterator<Item = u8>) {
+        let [low, high] = self.count.to_le_bytes();
+        self.marks.extend(letters.into_iter().map(|letter| [low, high, letter]));
+    }
+
+    fn letters(&self) -> impl Iterator<Item = u8> {
+        self.marks.iter().map(|[.., letter]| *letter)
     }
 }
 
 /// Appends a value: as columns if it has no name and consists of fields, else as one column.
 fn put<T: Serialize + ?Sized>(row: &mut Row, name: Option<&str>, value: &T) -> Result<(), Failed> {
-    match value.serialize(Column { row, name }) {
+    let of = type_name::<T>();
+    match value.serialize(Column { row, name, of }) {
+        Err(Failed::Nested) if row.is_list => Ok(()),
         Err(Failed::Nested) => {
-            let json = serde_json::to_string(value).map_err(|error| Failed::Other(error.to_string()))?;
+            let json = json_of(value).map_err(|error| Failed::Other(error.to_string()))?;
+            let json = String::from_utf8_lossy(&json);
+            if json.starts_with('[') {
+                let mut list = Row { is_list: true, ..Row::default() };
+                if json.contains("null") || note::is_datum(of) {
+                    put(&mut list, None, value)?;
+                }
+                row.mark(note::text_mark(of).into_iter().chain([mark::LIST]).chain(list.letters()));
+            }
             escape(&json, row.column(name))
         }
         outcome => outcome,
     }
+}
+
+/// Returns JSON that a replay repeats. The maps of a datum have an order of their own.
+fn json_of<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, BoxError> {
+    Ok(if note::is_datum(type_name::<T>()) { serde_json::to_vec(value)? } else { json::to_vec(value)? })
 }
 
 /// Appends text, with a backslash before what has a meaning in the format.
@@ -89,14 +132,6 @@ pub(crate) fn escape(text: &str, out: &mut Vec<u8>) -> Result<(), Failed> {
         }
     }
     Ok(())
-}
-
-/// Appends the text form of `bytea`.
-pub(crate) fn hex(bytes: impl IntoIterator<Item = u8>, out: &mut Vec<u8>) {
-    out.extend_from_slice(b"\\\\x");
-    for byte in bytes {
-        out.extend([byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[digit as usize]));
-    }
 }
 
 #[derive(Debug)]
@@ -127,6 +162,8 @@ impl ser::Error for Failed {
 struct Column<'r, 'n> {
     row: &'r mut Row,
     name: Option<&'n str>,
+    /// The name of the value's type.
+    of: &'static str,
 }
 
 impl<'r> Column<'r, '_> {
@@ -135,9 +172,23 @@ impl<'r> Column<'r, '_> {
         write!(self.row.column(self.name), "{value}").map_err(|error| Failed::Other(error.to_string()))
     }
 
-    /// The row itself, if its columns are the fields of the value.
-    fn fields(self) -> Result<&'r mut Row, Failed> {
-        if self.name.is_none() { Ok(self.row) } else { Err(Failed::Nested) }
+    fn float(self, value: impl Into<f64> + fmt::Debug + Copy) -> Result<(), Failed> {
+        self.row.mark(match value.into() {
+            f64::INFINITY => Some(mark::INFINITY),
+            f64::NEG_INFINITY => Some(mark::NEGATIVE_INFINITY),
+            other => other.is_nan().then_some(mark::NAN),
+        });
+        // With an exponent where `Display` would print hundreds of digits.
+        self.text(format_args!("{value:?}"))
+    }
+
+    /// Begins the columns for the parts of the value, unless it is one column.
+    fn fields(self, open: u8) -> Result<Fields<'r>, Failed> {
+        if self.name.is_some() || self.row.is_list && open == b'{' {
+            return Err(Failed::Nested);
+        }
+        self.row.layout.push(open);
+        Ok(Fields { row: self.row, of: self.of })
     }
 }
 
@@ -152,7 +203,7 @@ macro_rules! texts {
 impl<'r> ser::Serializer for Column<'r, '_> {
     type Ok = ();
     type Error = Failed;
-    type SerializeSeq = Impossible<(), Failed>;
+    type SerializeSeq = Fields<'r>;
     type SerializeTuple = Fields<'r>;
     type SerializeTupleStruct = Fields<'r>;
     type SerializeTupleVariant = Impossible<(), Failed>;
@@ -166,12 +217,11 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Failed> {
-        // With an exponent where `Display` would print hundreds of digits.
-        self.text(format_args!("{value:?}"))
+        self.float(value)
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Failed> {
-        self.text(format_args!("{value:?}"))
+        self.float(value)
     }
 
     fn serialize_char(self, value: char) -> Result<(), Failed> {
@@ -179,37 +229,52 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_str(self, value: &str) -> Result<(), Failed> {
+        if self.row.is_list {
+            return Ok(());
+        }
+        self.row.mark(note::text_mark(self.of));
         escape(value, self.row.column(self.name))
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Failed> {
-        hex(value.iter().copied(), self.row.column(self.name));
-        Ok(())
+        escape(&hex(value), self.row.column(self.name))
     }
 
     fn serialize_none(self) -> Result<(), Failed> {
-        self.row.column(self.name).extend_from_slice(b"\\N");
+        let Column { row, name, of } = self;
+        row.mark(row.is_list.then_some(mark::NULL));
+        row.column(name).extend_from_slice(NULL);
+        if name.is_none() && !row.is_list {
+            let at = row.layout.len();
+            note::missing(of, &mut row.layout);
+            match row.layout[at..] {
+                [layout::MISSING_VALUE] => row.layout.truncate(at),
+                _ => row.layout[at - 1] = layout::NONE,
+            }
+        }
         Ok(())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Failed> {
-        value.serialize(self)
+        value.serialize(Column { of: type_name::<T>(), ..self })
     }
 
     fn serialize_unit(self) -> Result<(), Failed> {
-        self.serialize_none()
+        self.row.mark(note::text_mark(self.of));
+        Column { of: "()", ..self }.serialize_none()
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Result<(), Failed> {
-        self.serialize_none()
+        self.serialize_unit()
     }
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<(), Failed> {
         self.serialize_str(variant)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Failed> {
-        value.serialize(self)
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<(), Failed> {
+        self.row.mark((name == "timedelta").then_some(mark::MICROSECONDS));
+        self.serialize_some(value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -223,15 +288,15 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self::SerializeSeq, Failed> {
-        Err(Failed::Nested)
+        if self.row.is_list { self.fields(b'(') } else { Err(Failed::Nested) }
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Fields<'r>, Failed> {
-        self.fields().map(Fields)
+        self.fields(b'(')
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Fields<'r>, Failed> {
-        self.fields().map(Fields)
+        self.fields(b'(')
     }
 
     fn serialize_tuple_variant(
@@ -245,11 +310,11 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Entries<'r>, Failed> {
-        Ok(Entries { row: self.fields()?, name: String::new(), columns: BTreeMap::new() })
+        Ok(Entries { row: self.fields(b'{')?.row, name: String::new(), columns: BTreeMap::new() })
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Fields<'r>, Failed> {
-        self.fields().map(Fields)
+        self.fields(b'{')
     }
 
     fn serialize_struct_variant(
@@ -264,53 +329,62 @@ impl<'r> ser::Serializer for Column<'r, '_> {
 }
 
 /// The fields of a struct, or the elements of a tuple, as columns.
-struct Fields<'r>(&'r mut Row);
+struct Fields<'r> {
+    row: &'r mut Row,
+    of: &'static str,
+}
+
+impl Fields<'_> {
+    fn end_tuple(self) -> Result<(), Failed> {
+        let letters = &mut self.row.layout;
+        let is_delta = note::is_delta(self.of) && letters.ends_with(&[b'(', layout::VALUE, layout::VALUE]);
+        if is_delta {
+            letters.truncate(letters.len() - 3);
+        }
+        letters.push(if is_delta { layout::DELTA } else { b')' });
+        Ok(())
+    }
+}
 
 impl SerializeStruct for Fields<'_> {
     type Ok = ();
     type Error = Failed;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Failed> {
-        put(self.0, Some(name), value)
+        put(self.row, Some(name), value)
     }
 
     fn end(self) -> Result<(), Failed> {
+        self.row.layout.push(b'}');
         Ok(())
     }
 }
 
-impl SerializeTuple for Fields<'_> {
-    type Ok = ();
-    type Error = Failed;
+macro_rules! elements {
+    ($($trait:ident $method:ident),*) => {$(
+        impl $trait for Fields<'_> {
+            type Ok = ();
+            type Error = Failed;
 
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
-        put(self.0, None, value)
-    }
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
+                put(self.row, None, value)
+            }
 
-    fn end(self) -> Result<(), Failed> {
-        Ok(())
-    }
+            fn end(self) -> Result<(), Failed> {
+                self.end_tuple()
+            }
+        }
+    )*};
 }
 
-impl SerializeTupleStruct for Fields<'_> {
-    type Ok = ();
-    type Error = Failed;
-
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
-        put(self.0, None, value)
-    }
-
-    fn end(self) -> Result<(), Failed> {
-        Ok(())
-    }
-}
+elements! { SerializeSeq serialize_element, SerializeTuple serialize_element, SerializeTupleStruct serialize_field }
 
 /// The entries of a map as columns, in the order of their names. Rows with the same columns are written together, and each
 /// `HashMap` has an order of its own.
 struct Entries<'r> {
     row: &'r mut Row,
     name: String,
-    columns: BTreeMap<String, Vec<u8>>,
+    columns: BTreeMap<String, Row>,
 }
 
 impl SerializeMap for Entries<'_> {
@@ -319,7 +393,7 @@ impl SerializeMap for Entries<'_> {
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Failed> {
         self.name = match serde_json::to_value(key) {
-            Ok(serde_json::Value::String(name)) => name,
+            Ok(serde_json::Value::String(name)) if !name.contains('\0') => name,
             Ok(serde_json::Value::Number(number)) => number.to_string(),
             _ => return Err(Failed::Other("the keys of a map must be names of columns".into())),
         };
@@ -329,96 +403,19 @@ impl SerializeMap for Entries<'_> {
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
         let mut column = Row::default();
         put(&mut column, Some(&self.name), value)?;
-        self.columns.insert(std::mem::take(&mut self.name), column.values);
+        self.columns.insert(std::mem::take(&mut self.name), column);
         Ok(())
     }
 
     fn end(self) -> Result<(), Failed> {
         for (name, value) in self.columns {
-            self.row.column(Some(&name)).extend_from_slice(&value);
+            self.row.mark(value.letters());
+            self.row.column(Some(&name)).extend_from_slice(&value.values);
         }
+        self.row.layout.push(b'}');
         Ok(())
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::HashMap;
-
-    use serde::Serialize;
-
-    use super::*;
-
-    #[derive(Clone, Default, Serialize)]
-    struct Visits {
-        count: u64,
-        last: Option<String>,
-        pages: Vec<&'static str>,
-    }
-
-    /// The names, separated by commas, and the row.
-    fn row(record: &impl Serialize) -> (String, String) {
-        let mut out = Records::new();
-        Rows.encode(record, &mut out).unwrap();
-        let view = out.iter().next().unwrap();
-        let text = |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap_or_default().to_vec()).unwrap();
-        (text(view.key()).replace('\0', ","), text(view.value()))
-    }
-
-    fn is(record: impl Serialize, names: &str, values: &str) {
-        assert_eq!(row(&record), (names.to_owned(), values.to_owned()));
-    }
-
-    #[test]
-    fn fields_are_columns_and_tuples_are_columns_without_names() {
-        let visits = Visits { count: 2, last: Some("a\tb\\c\nd\re".into()), pages: vec!["x", "y"] };
-        is(&visits, "count,last,pages,", r#"2	a\tb\\c\nd\re	["x","y"]"#);
-        is(("ada", &visits), ",count,last,pages,", r#"ada	2	a\tb\\c\nd\re	["x","y"]"#);
-        is((("ada", 3), 4.5), "", "ada\t3\t4.5");
-        is("one line", "", "one line");
-        is((Visits::default().last, ()), "", "\\N\t\\N");
-        is(HashMap::from([("b", 2), ("a", 1), ("c", 3)]), "a,b,c,", "1\t2\t3");
-        is(HashMap::from([(7, true)]), "7,", "true");
-    }
-
-    #[test]
-    fn each_type_has_a_form_that_postgres_reads() {
-        #[derive(Serialize)]
-        enum Kind {
-            Plain,
-            Tagged(u8),
-            Full { of: u8 },
-            Pair(u8, u8),
-        }
-        #[derive(Serialize)]
-        struct Id(u128);
-        #[derive(Serialize)]
-        struct Unit;
-        is(
-            (Kind::Plain, Kind::Tagged(1), Kind::Full { of: 2 }, Kind::Pair(3, 4)),
-            "",
-            concat!("Plain\t", r#"{"Tagged":1}"#, "\t", r#"{"Full":{"of":2}}"#, "\t", r#"{"Pair":[3,4]}"#),
-        );
-        is((f64::NAN, f64::NEG_INFINITY, 1e300, 0.1_f32), "", "NaN\t-inf\t1e300\t0.1");
-        is(
-            (Id(u128::MAX), i128::MIN, 'ö', Unit, false),
-            "",
-            "340282366920938463463374607431768211455\t-170141183460469231731687303715884105728\tö\t\\N\tfalse",
-        );
-        let mut out = Vec::new();
-        hex([0, 255, 16], &mut out);
-        assert_eq!(out, b"\\\\x00ff10");
-    }
-
-    #[test]
-    fn what_has_no_row_is_an_error() {
-        let failure =
-            |record: &dyn Fn(&mut Records) -> Result<()>| record(&mut Records::new()).unwrap_err().to_string();
-        let zero = failure(&|out| Rows.encode(&("a\0b", 1), out));
-        assert!(zero.contains("cannot store text that contains a zero byte"), "{zero}");
-        let empty = failure(&|out| Rows.encode(&HashMap::<String, u8>::new(), out));
-        assert!(empty.contains("it has no fields"), "{empty}");
-        let keys = failure(&|out| Rows.encode(&HashMap::from([((1, 2), 3)]), out));
-        assert!(keys.contains("must be names of columns"), "{keys}");
-    }
-}
+mod tests;

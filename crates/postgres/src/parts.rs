@@ -1,0 +1,214 @@
+//! Finds the column for each part of a record, also for the parts that are `None`.
+
+use std::slice::Iter;
+
+use crate::options::Options;
+use crate::rows::note::layout;
+use crate::table::Column;
+use crate::values::Form;
+
+/// A part of a record. Numbers are those of the row's values; a missing part has none.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Part {
+    /// A `None` that may stand for a value, a tuple or a struct.
+    #[default]
+    Unknown,
+    Value(Option<usize>),
+    /// Seconds and nanoseconds, which fill an `interval`, or two other columns.
+    Delta(Option<usize>),
+    Fields(Vec<(String, Option<usize>)>),
+    Tuple(Vec<Part>),
+}
+
+impl Part {
+    /// Returns the parts of a row. One that [`Rows`](crate::Rows) has not encoded has no layout.
+    pub(crate) fn of(names: &[u8], layout: &[u8]) -> Part {
+        let names = names.strip_suffix(&[0]).unwrap_or(names).split(|byte| *byte == 0);
+        let mut values = names.enumerate().map(|(at, name)| (String::from_utf8_lossy(name).into_owned(), Some(at)));
+        if !layout.is_empty() {
+            return Part::parse(&mut layout.iter(), &mut values).unwrap_or_default();
+        }
+        let part =
+            |value: (String, _)| if value.0.is_empty() { Part::Value(value.1) } else { Part::Fields(vec![value]) };
+        Part::Tuple(values.map(part).collect())
+    }
+
+    /// Returns `None` at the end of a tuple.
+    fn parse(letters: &mut Iter<'_, u8>, values: &mut dyn Iterator<Item = (String, Option<usize>)>) -> Option<Part> {
+        Some(match *letters.next()? {
+            b'(' => Part::Tuple(std::iter::from_fn(|| Part::parse(letters, values)).collect()),
+            b'{' => Part::Fields(values.take(letters.position(|letter| *letter == b'}')?).collect()),
+            layout::VALUE => Part::Value(values.next()?.1),
+            layout::DELTA => Part::Delta(values.nth(1)?.1.map(|second| second - 1)),
+            layout::NONE => values.next().and_then(|_| Part::parse(letters, values))?,
+            layout::MISSING_VALUE => Part::Value(None),
+            layout::MISSING_DELTA => Part::Delta(None),
+            layout::MISSING_UNKNOWN => Part::Unknown,
+            _ => return None,
+        })
+    }
+
+    /// Adds what `record` shows of its type, without its values.
+    pub(crate) fn learn(&mut self, record: &Part) {
+        *self = match (std::mem::take(self), record) {
+            (known, Part::Unknown) => known,
+            (_, Part::Value(_)) => Part::Value(None),
+            (_, Part::Delta(_)) => Part::Delta(None),
+            (known, Part::Fields(fields)) => {
+                let mut known = if let Part::Fields(known) = known { known } else { Vec::new() };
+                for (name, _) in fields {
+                    if known.iter().all(|(other, _)| other != name) {
+                        known.push((name.clone(), None));
+                    }
+                }
+                Part::Fields(known)
+            }
+            (known, Part::Tuple(parts)) => {
+                let mut known = if let Part::Tuple(known) = known { known } else { Vec::new() };
+                known.resize(parts.len(), Part::Unknown);
+                known.iter_mut().zip(parts).for_each(|(known, part)| known.learn(part));
+                Part::Tuple(known)
+            }
+        };
+    }
+
+    /// Appends the parts that are no tuples. Takes unknown ones from `known`.
+    fn flatten<'a>(&'a self, known: Option<&'a Part>, out: &mut Vec<&'a Part>) {
+        match (self, known) {
+            (Part::Unknown, Some(known)) => known.flatten(None, out),
+            (Part::Tuple(parts), Some(Part::Tuple(known))) if parts.len() == known.len() => {
+                parts.iter().zip(known).for_each(|(part, known)| part.flatten(Some(known), out));
+            }
+            (Part::Tuple(parts), _) => parts.iter().for_each(|part| part.flatten(None, out)),
+            _ => out.push(self),
+        }
+    }
+}
+
+/// Where a column gets its value.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Source {
+    Null,
+    Value(usize),
+    Delta(usize),
+}
+
+/// The columns of a statement, by their positions in the table.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Target {
+    pub(crate) filled: Vec<usize>,
+    /// Columns that may belong to an unknown part. An upsert can neither keep nor erase a value in them.
+    pub(crate) doubtful: Vec<usize>,
+}
+
+/// How records with the same parts become rows.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) target: Target,
+    /// One for each filled column.
+    pub(crate) sources: Vec<Source>,
+    /// Whether values have their columns because the table suggests that an unknown part is one value.
+    pub(crate) is_assumed: bool,
+}
+
+impl Plan {
+    /// `known` is what other records have shown. The error is the reason why the record does not fit.
+    pub(crate) fn new(record: &Part, known: &Part, columns: &[Column], options: &Options) -> Result<Plan, String> {
+        let (mut parts, table) = (Vec::new(), &options.table);
+        record.flatten(Some(known), &mut parts);
+        let find = |name: &String| position(columns, table, name);
+        let fields = parts.iter().flat_map(|part| if let Part::Fields(fields) = part { &fields[..] } else { &[] });
+        let named: Vec<usize> = fields.map(|(name, _)| find(name)).collect::<Result<_, _>>()?;
+        let chosen: Vec<usize> = match options.columns.is_empty() {
+            true => (0..columns.len()).filter(|at| !columns[*at].is_generated && !columns[*at].is_optional).collect(),
+            false => options.columns.iter().map(find).collect::<Result<_, _>>()?,
+        };
+        let is_interval = |at: &usize| columns[*at].form == Form::Interval;
+        let width = |part: &&Part| match part {
+            Part::Delta(_) if !chosen.iter().any(is_interval) => 2,
+            Part::Value(_) | Part::Delta(_) => 1,
+            _ => 0,
+        };
+        let given: usize = parts.iter().map(width).sum();
+        let is_unknown = |part: &&&Part| matches!(part, Part::Unknown);
+        let unknown = parts.iter().filter(is_unknown).count();
+        let mut free = chosen.iter().take_while(|at| !named.contains(at)).count().saturating_sub(given);
+        // An unknown part is one value, unless the program has said which columns there are.
+        let is_exact = free == 0 || !options.columns.is_empty() && (unknown == 1 || unknown == free);
+        let unknown_width = if is_exact { free / unknown.max(1) } else { 1 };
+        let has_struct = free < unknown;
+
+        let (mut plan, mut next) = (Plan::default(), chosen.iter().peekable());
+        let count = chosen.len();
+        let too_many = || {
+            format!(
+                "records have {given} values without a name, but there are {count} columns for them in table {table}"
+            )
+        };
+        let value = |at: Option<usize>| at.map_or(Source::Null, Source::Value);
+        for part in &parts {
+            let without_name = match part {
+                Part::Fields(fields) => {
+                    fields.iter().try_for_each(|(name, at)| plan.fill(find(name)?, value(*at), columns, table))?;
+                    continue;
+                }
+                Part::Value(at) => vec![value(*at)],
+                Part::Delta(at) if next.peek().copied().is_some_and(is_interval) => {
+                    vec![at.map_or(Source::Null, Source::Delta)]
+                }
+                Part::Delta(at) => vec![value(*at), value(at.map(|at| at + 1))],
+                Part::Unknown | Part::Tuple(_) => {
+                    let width = unknown_width.min(free);
+                    free -= width;
+                    vec![Source::Null; width]
+                }
+            };
+            for source in without_name {
+                plan.fill(*next.next().ok_or_else(too_many)?, source, columns, table)?;
+            }
+        }
+        if unknown == 0 {
+            return Ok(plan);
+        }
+
+        let rest: Vec<usize> = (0..columns.len()).filter(|at| !plan.target.filled.contains(at)).collect();
+        let spare: Vec<usize> =
+            rest.iter().copied().filter(|at| !columns[*at].has_default || columns[*at].is_optional).collect();
+        let mut later = parts.iter().skip_while(|part| !is_unknown(part));
+        let moves_values = later.any(|part| matches!(part, Part::Value(Some(_)) | Part::Delta(Some(_))));
+        plan.is_assumed = moves_values && !is_exact;
+        if plan.is_assumed && (has_struct || !spare.is_empty()) {
+            return Err(format!(
+                "a record has a None that may stand for one column of table {table} or for several, and values without a name \
+                 follow it: name the columns of all values without a name with `columns`, or write records with named fields"
+            ));
+        }
+        if options.optional_columns.is_empty() && options.upsert.is_some() && (has_struct || !is_exact) {
+            plan.target.doubtful = spare;
+        }
+        for at in rest.into_iter().filter(|at| columns[*at].is_optional && !columns[*at].is_not_null) {
+            plan.fill(at, Source::Null, columns, table)?;
+        }
+        Ok(plan)
+    }
+
+    fn fill(&mut self, column: usize, source: Source, columns: &[Column], table: &str) -> Result<(), String> {
+        if self.target.filled.contains(&column) {
+            return Err(format!(
+                "records have two values for column `{}` of table {table}: choose the columns of values without a name with columns()",
+                columns[column].name
+            ));
+        }
+        self.target.filled.push(column);
+        self.sources.push(source);
+        Ok(())
+    }
+}
+
+/// Returns the position of a column in its table.
+pub(crate) fn position(columns: &[Column], table: &str, name: &str) -> Result<usize, String> {
+    columns.iter().position(|column| column.name == name).ok_or_else(|| {
+        let names: Vec<_> = columns.iter().map(|column| column.name.as_str()).collect();
+        format!("table {table} has no column `{name}`: it has {}", names.join(", "))
+    })
+}

@@ -1,0 +1,169 @@
+//! Rewrites the text of a value for the type of its column. Numbers keep their digits: they are copied, not parsed.
+
+use std::borrow::Cow;
+use std::slice::Iter;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use tokio_postgres::types::Type;
+
+use crate::rows::note::mark;
+use crate::rows::{NULL, escape};
+use crate::table::Column;
+
+/// Maximum number of dimensions of an array in Postgres.
+const DIMENSION_LIMIT: usize = 6;
+const SECOND_NS: i128 = 1_000_000_000;
+const DAY_US: i128 = 86_400_000_000;
+
+/// The type of a column, or of the elements of an array.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Form {
+    /// Postgres reads the text as it is.
+    Plain,
+    Json,
+    Bytes,
+    Interval,
+    Timestamp,
+}
+
+impl Form {
+    pub(crate) fn of(type_id: u32) -> Option<Form> {
+        Some(match Type::from_oid(type_id)? {
+            Type::JSON | Type::JSONB => Form::Json,
+            Type::BYTEA => Form::Bytes,
+            Type::INTERVAL => Form::Interval,
+            Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Timestamp,
+            _ => return None,
+        })
+    }
+}
+
+/// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
+pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) {
+    // The mark of a list's type is its first.
+    let mut writer = Writer {
+        form: column.form,
+        is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
+        is_word: marks.first() == Some(&mark::WORD),
+        is_microseconds: marks.contains(&mark::MICROSECONDS),
+        marks: marks.iter(),
+    };
+    let rewritten = match value {
+        NULL => (writer.is_json && column.is_not_null).then(|| "null".to_owned()),
+        _ if column.is_array => writer.array(&unescape(value), 1),
+        _ if column.form == Form::Plain || marks.contains(&mark::LIST) && column.form == Form::Json => None,
+        _ => writer.single(&unescape(value)),
+    };
+    let start = out.len();
+    if rewritten.is_none_or(|text| escape(&text, out).is_err()) {
+        out.truncate(start);
+        out.extend_from_slice(value);
+    }
+}
+
+struct Writer<'a> {
+    form: Form,
+    is_json: bool,
+    is_word: bool,
+    is_microseconds: bool,
+    /// The marks after that of the last `null`.
+    marks: Iter<'a, u8>,
+}
+
+/// A `TimeDelta` is a list of these, and a `Duration` a struct.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Seconds {
+    secs: i64,
+    nanos: u32,
+}
+
+impl Writer<'_> {
+    /// Returns `None` if the text stays as it is.
+    fn single(&self, text: &str) -> Option<String> {
+        let is_document =
+            || text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
+        match self.form {
+            Form::Json if self.is_json || self.is_word && !is_document() => serde_json::to_string(text).ok(),
+            Form::Bytes => serde_json::from_str::<Vec<u8>>(text).ok().map(|bytes| hex(&bytes)),
+            // With days, as Python counts them.
+            Form::Interval if self.is_microseconds => {
+                let us: i128 = text.parse().ok()?;
+                Some(format!("{} days {}", us.div_euclid(DAY_US), hours(us.rem_euclid(DAY_US) * 1000)))
+            }
+            Form::Interval => {
+                let Seconds { secs, nanos } = serde_json::from_str(text).ok()?;
+                Some(hours(i128::from(secs) * SECOND_NS + i128::from(nanos)))
+            }
+            // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
+            Form::Timestamp => {
+                Some(text.strip_suffix(']')?.split_once('[').filter(|(time, _)| !time.is_empty())?.0.into())
+            }
+            Form::Json | Form::Plain => None,
+        }
+    }
+
+    /// Returns the literal of an array, or `None` if `json` is no list.
+    fn array(&mut self, json: &str, dimension: usize) -> Option<String> {
+        let mut rest = json.strip_prefix('[').filter(|_| dimension <= DIMENSION_LIMIT)?.trim();
+        let mut out = String::from("{");
+        while rest != "]" {
+            if out.len() > 1 {
+                rest = rest.strip_prefix(',')?.trim_start();
+                out.push(',');
+            }
+            let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+            values.next()?.ok()?;
+            let (element, after) = rest.split_at(values.byte_offset());
+            out += &self.element(element, dimension)?;
+            rest = after.trim_start();
+        }
+        Some(out + "}")
+    }
+
+    fn element(&mut self, json: &str, dimension: usize) -> Option<String> {
+        let text = match json.as_bytes().first()? {
+            b'n' => return Some(self.marks.find_map(instead_of_null).unwrap_or("NULL").into()),
+            _ if self.is_json => json.into(),
+            b'"' => serde_json::from_str(json).ok().map(|text: String| self.single(&text).unwrap_or(text))?,
+            first => match (self.form != Form::Json).then(|| self.single(json)).flatten() {
+                None if *first == b'[' => return self.array(json, dimension + 1),
+                text => text.unwrap_or_else(|| json.into()),
+            },
+        };
+        Some(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")))
+    }
+}
+
+fn instead_of_null(letter: &u8) -> Option<&'static str> {
+    match *letter {
+        mark::NULL => Some("NULL"),
+        mark::NAN => Some("NaN"),
+        mark::INFINITY => Some("Infinity"),
+        mark::NEGATIVE_INFINITY => Some("-Infinity"),
+        _ => None,
+    }
+}
+
+/// Returns an interval without days, whose length depends on the time zone. The sign makes every `IntervalStyle` read it alike.
+fn hours(ns: i128) -> String {
+    let (sign, seconds, rest_ns) = (if ns < 0 { '-' } else { '+' }, ns.abs() / SECOND_NS, ns.abs() % SECOND_NS);
+    format!("{sign}{}:{:02}:{:02}.{rest_ns:09}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+/// Returns the text form of `bytea`.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits =
+        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| b"0123456789abcdef"[usize::from(digit)]);
+    "\\x".chars().chain(digits.map(char::from)).collect()
+}
+
+fn unescape(value: &[u8]) -> Cow<'_, str> {
+    let text = String::from_utf8_lossy(value);
+    if !text.contains('\\') {
+        return text;
+    }
+    let parts = text.split("\\\\").map(|part| part.replace("\\n", "\n").replace("\\r", "\r").replace("\\t", "\t"));
+    parts.collect::<Vec<_>>().join("\\").into()
+}

@@ -1,0 +1,143 @@
+//! The rows that wait to be sent. They get their columns only then, because a later row may show what a `None` stands for.
+
+use std::collections::HashMap;
+
+use millpond_connector::sink::RecordView;
+
+use crate::options::Options;
+use crate::parts::{Part, Plan, Source, Target};
+use crate::rows::{NULL, note};
+use crate::table::Column;
+use crate::values::{self, Form};
+
+/// Names of columns without a name, as in the key of a record. Postgres allows 1,600 columns.
+const WITHOUT_NAMES: &[u8] = &[0; 1600];
+
+#[derive(Default)]
+pub(crate) struct Waiting {
+    runs: Vec<Run>,
+    bytes: usize,
+    /// What all records since the start have shown of their type.
+    known: Part,
+    /// A record whose columns were [assumed](Plan::is_assumed), until others show its type.
+    assumed: Option<(Part, Target)>,
+}
+
+/// Consecutive rows with the same parts.
+#[derive(Default)]
+struct Run {
+    names: Vec<u8>,
+    layout: Vec<u8>,
+    rows: Vec<u8>,
+    /// Where the row begins, the number of the value, and the letter.
+    marks: Vec<(usize, u16, u8)>,
+}
+
+impl Waiting {
+    /// Adds a row, and returns the size of all.
+    pub(crate) fn push(&mut self, record: RecordView<'_>) -> usize {
+        let (row, (layout, marks)) = (record.value().unwrap_or_default(), note::split(record.note()));
+        let names = record.key().unwrap_or_else(|| {
+            let count = 1 + row.iter().filter(|byte| **byte == b'\t').count();
+            WITHOUT_NAMES.get(..count).unwrap_or(WITHOUT_NAMES)
+        });
+        let last = self.runs.pop_if(|run| run.names == names && run.layout == layout);
+        let mut run = last.unwrap_or_else(|| Run { names: names.to_vec(), layout: layout.to_vec(), ..Run::default() });
+        run.marks
+            .extend(marks.iter().map(|&[low, high, letter]| (run.rows.len(), u16::from_le_bytes([low, high]), letter)));
+        run.rows.extend_from_slice(row);
+        run.rows.push(b'\n');
+        self.runs.push(run);
+        self.bytes += row.len() + 1;
+        self.bytes
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.runs.clear();
+        self.bytes = 0;
+    }
+
+    /// Removes all rows, and returns them for one `COPY` after the other.
+    pub(crate) fn take(&mut self, columns: &[Column], options: &Options) -> Result<Vec<(Target, Vec<u8>)>, String> {
+        let runs = std::mem::take(&mut self.runs);
+        self.clear();
+        let (mut numbers, mut records) = (HashMap::new(), Vec::new());
+        for Run { names, layout, .. } in &runs {
+            numbers.entry((names, layout)).or_insert_with(|| {
+                records.push(Part::of(names, layout));
+                records.len() - 1
+            });
+        }
+        records.iter().for_each(|record| self.known.learn(record));
+        let plans = records.iter().map(|record| Plan::new(record, &self.known, columns, options));
+        let plans = plans.collect::<Result<Vec<_>, _>>()?;
+        if let Some((record, target)) = &self.assumed
+            && let Ok(plan) = Plan::new(record, &self.known, columns, options)
+            && !plan.is_assumed
+        {
+            if plan.target != *target {
+                tracing::error!(
+                    table = options.table,
+                    "a None was written as one column, but stands for a tuple or a struct, so the values after it are in the \
+                     wrong columns: correct those rows, and name the columns of all values without a name with `columns`"
+                );
+            }
+            self.assumed = None;
+        }
+        let assumed = records.into_iter().zip(&plans).find(|(_, plan)| plan.is_assumed);
+        self.assumed = self.assumed.take().or(assumed.map(|(record, plan)| (record, plan.target.clone())));
+        let mut copies: Vec<(Target, Vec<u8>)> = Vec::new();
+        for run in &runs {
+            let plan = &plans[numbers[&(&run.names, &run.layout)]];
+            // In an upsert, the last of several rows with the same key counts, so their order must be kept.
+            let first = if options.upsert.is_some() { copies.len().saturating_sub(1) } else { 0 };
+            let at = (first..copies.len()).find(|at| copies[*at].0 == plan.target).unwrap_or_else(|| {
+                copies.push((plan.target.clone(), Vec::new()));
+                copies.len() - 1
+            });
+            run.write(plan, columns, &mut copies[at].1);
+        }
+        Ok(copies)
+    }
+}
+
+impl Run {
+    fn write(&self, plan: &Plan, columns: &[Column], out: &mut Vec<u8>) {
+        let targets = || plan.sources.iter().zip(plan.target.filled.iter().map(|at| &columns[*at]));
+        let is_plain = |(source, column): (&Source, &Column)| {
+            matches!(source, Source::Value(_)) && column.form == Form::Plain && !column.is_array
+        };
+        let has_none = self.layout.contains(&note::layout::NONE);
+        if !has_none && targets().all(is_plain) {
+            return out.extend_from_slice(&self.rows);
+        }
+        let (mut texts, mut letters, mut start) = (Vec::new(), Vec::new(), 0);
+        for row in self.rows.split_inclusive(|byte| *byte == b'\n') {
+            texts.clear();
+            texts.extend(row[..row.len() - 1].split(|byte| *byte == b'\t'));
+            // A row that the program has encoded itself may have too few values, or too many. Postgres refuses it.
+            if self.layout.is_empty() && texts.len() != plan.sources.len() {
+                out.extend_from_slice(row);
+                continue;
+            }
+            let marks = self.marks[self.marks.partition_point(|mark| mark.0 < start)..].iter();
+            let marks = marks.take_while(move |mark| mark.0 == start);
+            for (number, (source, column)) in targets().enumerate() {
+                out.extend((number > 0).then_some(b'\t'));
+                match *source {
+                    Source::Null => out.extend_from_slice(NULL),
+                    Source::Delta(at) => {
+                        values::write(&[b"[", texts[at], b",", texts[at + 1], b"]"].concat(), &[], column, out)
+                    }
+                    Source::Value(at) => {
+                        letters.clear();
+                        letters.extend(marks.clone().filter(|mark| usize::from(mark.1) == at).map(|mark| mark.2));
+                        values::write(texts[at], &letters, column, out);
+                    }
+                }
+            }
+            out.push(b'\n');
+            start += row.len();
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Values keep their meaning in every type of column, and missing parts of a record move no other value.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use chrono::TimeDelta;
+use millpond::datum::{self, Token};
+use millpond::postgres::{PostgresSink, Rows};
+use millpond::sink::{Cursor, Encode, Records, Sink, SinkStart};
+use millpond::{BatchTime, Datum};
+use millpond_connector::rules::Rules;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::Database;
+
+fn encoded<T: Serialize>(rows: &[T]) -> Records {
+    let mut records = Records::new();
+    rows.iter().for_each(|row| Rows.encode(row, &mut records).unwrap());
+    records
+}
+
+impl Database {
+    fn create(&self, columns: &str) -> PostgresSink {
+        self.query(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})"));
+        self.sink("t")
+    }
+
+    /// Commits a batch with a sink that has seen no other. Returns the rows of the table, or the error.
+    fn after(&self, mut sink: PostgresSink, records: Records) -> String {
+        let (deployment, run) = ([1; 16], [2; 16]);
+        let start = SinkStart {
+            name: "out".into(),
+            application: "shop".into(),
+            deployment,
+            run,
+            epoch: 0,
+            remembered: Vec::new(),
+            directory: Default::default(),
+            shared: Default::default(),
+            buffer_bytes: 1 << 20,
+        };
+        sink.read_cursor(&start).unwrap();
+        let batch = BatchTime::from_ms(sink.fence(&start).unwrap().map_or(0, |cursor| cursor.batch.as_ms()) + 1000);
+        sink.begin(batch, &[]).unwrap();
+        sink.write(batch, records).unwrap();
+        let outcome = sink
+            .prepare(&Cursor { deployment, run, batch, plans: 0, digest: 0, records: 0 })
+            .and_then(|()| sink.commit());
+        sink.close();
+        let rows =
+            |()| self.query("SELECT * FROM t ORDER BY 1").trim_end_matches('\n').replace('\t', "|").replace('\n', " ");
+        outcome.map_or_else(|error| error.to_string(), rows)
+    }
+}
+
+fn datum(tokens: &[Token<'_>]) -> Datum {
+    let mut writer = datum::Writer::default();
+    tokens.iter().for_each(|token| writer.token(*token));
+    writer.finish()
+}
+
+fn field<V: Serialize>(value: V) -> Records {
+    encoded(&[HashMap::from([("v", value)])])
+}
+
+#[test]
+fn a_value_is_written_for_the_type_of_its_column() {
+    #[derive(Serialize)]
+    enum Payment {
+        Cash,
+        Card(u128),
+    }
+    let database = Database::with("CREATE DOMAIN span AS interval; CREATE DOMAIN spans AS span[]");
+    let timedelta = [Token::Record("timedelta"), Token::Int(90_000_000)];
+    let timedeltas = datum(&[Token::List(2), Token::Null, timedelta[0], Token::Int(-1)]);
+    let floats = vec![vec![Some(f64::NAN), None], vec![Some(f64::NEG_INFINITY), Some(0.9372848283829921)]];
+    let cases = [
+        ("interval", field(datum(&timedelta)), "00:01:30"),
+        ("bigint", field(datum(&timedelta)), "90000000"),
+        ("spans", field(timedeltas), r#"{NULL,"-1 days +23:59:59.999999"}"#),
+        ("interval", field(90), "00:01:30"),
+        ("span", field(TimeDelta::milliseconds(-1500)), "-00:00:01.5"),
+        ("interval[]", field([Duration::from_secs(90_000)]), "{25:00:00}"),
+        ("float8[]", field(floats), "{{NaN,NULL},{-Infinity,0.9372848283829921}}"),
+        ("float4[]", field([f32::INFINITY, 0.1]), "{Infinity,0.1}"),
+        ("numeric[]", field(vec![i128::MIN]), "{-170141183460469231731687303715884105728}"),
+        ("bytea[]", field(vec![vec![0_u8, 255], vec![]]), r#"{"\\x00ff","\\x"}"#),
+        ("timestamp", field("2026-05-06T13:00:00+00:00[UTC]"), "2026-05-06 13:00:00"),
+        ("jsonb", field(json!("123")), r#""123""#),
+        ("jsonb", field(Some(json!("[\\n\n"))), r#""[\\n\n""#),
+        ("jsonb NOT NULL", field(Value::Null), "null"),
+        ("jsonb", field(json!(["a", null])), r#"["a", null]"#),
+        ("jsonb", field("123"), "123"),
+        ("text", field(json!("123")), "123"),
+        ("jsonb[]", field(vec![json!("1"), json!([2]), json!(3)]), r#"{"\"1\"",[2],3}"#),
+        ("jsonb", field(Payment::Cash), r#""Cash""#),
+        (
+            "jsonb[]",
+            field([Payment::Cash, Payment::Card(1 << 70)]),
+            r#"{"\"Cash\"","{\"Card\": 1180591620717411303424}"}"#,
+        ),
+    ];
+    for (column, records, stored) in cases {
+        assert_eq!(database.after(database.create(&format!("v {column}")), records), stored, "{column}");
+    }
+    let spans = || encoded(&[(1, Some(TimeDelta::seconds(90)), 7), (2, None, 8)]);
+    assert_eq!(database.after(database.create("id int, v interval, n int"), spans()), "1|00:01:30|7 2||8");
+    assert_eq!(database.after(database.create("id int, s int, ns int, n int"), spans()), "1|90|0|7 2|||8");
+}
+
+#[test]
+fn digests_stay_those_of_the_releases_and_ignore_the_order_of_hash_maps() {
+    let mut released = Records::new();
+    released.push(None, Some(b"\\N\t[null]\t123\t90\t0"));
+    let record = (None::<(i64, i64)>, vec![f64::NAN], json!("123"), TimeDelta::seconds(90));
+    assert_eq!(Rules::First.apply(|| encoded(&[record]).digest()), (released.digest(), None));
+    let digest = || field(HashMap::<_, _>::from_iter((0..20).zip(0..))).digest();
+    assert_eq!(digest(), digest());
+}
+
+#[derive(Serialize)]
+struct Customer {
+    name: &'static str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    city: &'static str,
+}
+
+const ADA: Option<Customer> = Some(Customer { name: "ada", city: "rome" });
+const MISSING: Option<Customer> = None;
+const JOINED: &str = "id int PRIMARY KEY, item text, name text, city text";
+
+#[test]
+fn a_missing_part_is_null_in_each_of_its_columns() {
+    let database = Database::with("SELECT");
+    let numbers = || database.create("id int, low int, high int DEFAULT 5, total int");
+    assert_eq!(database.after(numbers(), encoded(&[(2, None::<(i64, i64)>, 99)])), "2|||99");
+    assert_eq!(database.after(numbers(), encoded(&[(2, None::<i64>, 99)])), "2||99|");
+
+    let (joined, unmatched) = (|| database.create(JOINED), || encoded(&[(1, (MISSING, "tea"))]));
+    assert_eq!(
+        database.after(joined(), encoded(&[(1, (MISSING, "tea")), (2, (ADA, "jam"))])),
+        "1|tea|| 2|jam|ada|rome"
+    );
+    assert_eq!(database.after(joined().columns(["id", "item"]), unmatched()), "1|tea||");
+    assert_eq!(database.after(joined().optional_columns(["name", "city"]), unmatched()), "1|tea||");
+    let refusal = database.after(joined(), unmatched());
+    assert!(refusal.contains("may stand for one column of table t or for several"), "{refusal}");
+
+    // Python's `None` has no type.
+    let none = Datum::default;
+    assert_eq!(database.after(joined(), encoded(&[(1, (json!({"item": "tea"}), none()))])), "1|tea||");
+    let dated = database.create("id int, low int, total int, day int DEFAULT 6");
+    assert_eq!(database.after(dated, encoded(&[(2, none(), 99)])), "2||99|6");
+    assert_eq!(
+        database.after(numbers().columns(["id", "low", "high", "total"]), encoded(&[(2, none(), 99)])),
+        "2|||99"
+    );
+}
+
+#[test]
+fn an_upsert_keeps_nothing_of_a_part_that_is_missing_now() {
+    let database =
+        Database::with(&format!("CREATE TABLE t ({JOINED}, note text); INSERT INTO t (id, note) VALUES (1, 'kept')"));
+    let sink = || database.sink("t").upsert(["id"]);
+    let optional = || sink().optional_columns(["name", "city"]);
+    let row = |id: u8, customer| (id, (json!({"item": "tea"}), customer));
+    assert_eq!(database.after(sink(), encoded(&[row(1, ADA), row(1, MISSING)])), "1|tea|||kept");
+    assert_eq!(database.after(sink(), encoded(&[row(1, ADA)])), "1|tea|ada|rome|kept");
+    let refusal = database.after(sink(), encoded(&[row(1, MISSING)]));
+    assert!(refusal.contains("list them in `optional_columns`"), "{refusal}");
+    let skipping = || encoded(&[row(1, Some(Customer { name: "bo", city: "" }))]);
+    assert_eq!(database.after(sink(), skipping()), "1|tea|bo|rome|kept");
+    assert_eq!(database.after(optional(), skipping()), "1|tea|bo||kept");
+    assert_eq!(database.after(optional(), encoded(&[row(1, MISSING)])), "1|tea|||kept");
+    assert_eq!(database.after(sink(), encoded(&[row(2, MISSING)])), "1|tea|||kept 2|tea|||");
+}
