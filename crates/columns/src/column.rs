@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow_array::ArrayRef;
 use arrow_schema::{DataType, Field, FieldRef};
 use millpond_connector::Result;
+use millpond_connector::codec::{Document, Scalar, Special};
 use millpond_state::{Row, Structure};
 
 use crate::{failed, types};
@@ -18,13 +19,15 @@ pub struct ColumnBuilder {
 }
 
 impl ColumnBuilder {
-    /// Creates a builder for values of a structure. Without one, the column has the encoded bytes.
+    /// Creates a builder for values of a structure. Without one, the column has the encoded bytes. If a part of it is
+    /// unknown, the column is JSON text. A skipped field is null.
     ///
     /// # Errors
     /// [`Program`](millpond_connector::ErrorKind::Program) if Arrow refuses the column.
     pub fn new(name: &str, structure: Option<Structure>) -> Result<Self> {
         let field = Arc::new(match &structure {
-            Some(structure) => types::field(structure, name, structure.root()),
+            Some(structure) if structure.has(Special::Unknown) => Field::new(name, DataType::Utf8, false),
+            Some(structure) => types::with_nullable_parts(&types::field(structure, name, structure.root())),
             None => Field::new(name, DataType::Binary, false),
         });
         let builder = serde_arrow::ArrayBuilder::from_arrow(std::slice::from_ref(&field)).map_err(failed)?;
@@ -42,6 +45,10 @@ impl ColumnBuilder {
     /// [`Program`](millpond_connector::ErrorKind::Program) if the value has another structure.
     pub fn push(&mut self, encoded: &[u8]) -> Result<()> {
         let Some(structure) = &self.structure else { return self.builder.push((encoded,)).map_err(failed) };
+        if structure.has(Special::Unknown) {
+            let value = Document::read(encoded, structure).unwrap_or(Document::Scalar(Scalar::Bytes(encoded)));
+            return self.builder.push((serde_json::to_string(&value).map_err(failed)?,)).map_err(failed);
+        }
         self.builder.push(Row { structure, columns: std::slice::from_ref(structure.root()), encoded }).map_err(failed)
     }
 

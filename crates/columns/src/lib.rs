@@ -10,10 +10,11 @@
 //! | a struct, a tuple | a struct |
 //! | a list, an array, a map | the same |
 //! | an enum without data | text |
-//! | an enum with data, a recursive type, a map with other keys | JSON text |
-//! | `i128`, `u128` | text |
+//! | an enum with data, a recursive type, a map with other keys, a JSON value | JSON text |
+//! | `i128`, `u128`, a decimal | text |
 
 mod column;
+mod encoder;
 mod flat;
 mod records;
 mod types;
@@ -22,12 +23,14 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
+use millpond_connector::codec::{self, Document};
 use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use millpond_state::{Body, Fields, Row, Structure, Type};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use column::ColumnBuilder;
+pub use encoder::Encoder;
 use flat::FlatBuilder;
 
 /// The columns of a type.
@@ -57,8 +60,8 @@ pub struct Columns {
 }
 
 /// Why a structure cannot be read.
-const UNKNOWN: &str = "a part of the type is unknown. Likely causes: a field that holds any JSON value, #[serde(alias)], or a \
-                       name with a dot or other punctuation";
+const UNKNOWN: &str = "a part of the type is unknown. Likely causes: an alias of a variant, or a field that refuses most values. Map the \
+                       records to a struct without it";
 
 /// All that is needed to find the columns again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,6 +140,27 @@ impl Columns {
         Arc::new(Schema::new(self.fields.to_vec()))
     }
 
+    /// Returns whether a record lacks a field that is no `Option`. It then needs [`nullable`](Self::nullable) columns.
+    pub fn lacks_fields(&self, encoded: &[u8]) -> bool {
+        self.lacking_field(encoded).is_some()
+    }
+
+    fn lacking_field(&self, encoded: &[u8]) -> Option<&str> {
+        let (structure, mut found) = (&*self.structure, None);
+        let mut record = codec::is_named(encoded).then(|| Document::read(encoded, structure))?.ok()?;
+        encoder::fill(structure, structure.root(), &mut record, &mut |(_, name), of| {
+            found = found.or((!matches!(of, Type::Option(_))).then_some(name));
+            None
+        });
+        found
+    }
+
+    /// Returns the same columns, in which every field may be null. [`Encoder`] has an example.
+    pub fn nullable(self) -> Self {
+        let fields = self.fields.iter().map(|field| Arc::new(types::with_nullable_parts(field).with_nullable(true)));
+        Columns { fields: fields.collect(), ..self }
+    }
+
     /// Returns a builder without rows.
     ///
     /// # Errors
@@ -151,16 +175,14 @@ impl Columns {
     /// # Errors
     /// [`ErrorKind::Program`] if Arrow refuses the fields.
     pub fn builder_as(&self, fields: &[FieldRef]) -> Result<ColumnsBuilder> {
-        match FlatBuilder::new(&self.types, fields) {
-            Some(builder) => Ok(ColumnsBuilder(Builder::Flat(builder))),
-            None => self.general_builder(fields),
-        }
+        let flat = FlatBuilder::new(&self.types, fields);
+        let general = flat.is_none().then(|| general(fields)).transpose()?;
+        Ok(ColumnsBuilder { columns: Columns { fields: fields.into(), ..self.clone() }, flat, general })
     }
+}
 
-    fn general_builder(&self, fields: &[FieldRef]) -> Result<ColumnsBuilder> {
-        let builder = serde_arrow::ArrayBuilder::from_arrow(fields).map_err(failed)?;
-        Ok(ColumnsBuilder(Builder::General(self.clone(), Box::new(builder))))
-    }
+fn general(fields: &[FieldRef]) -> Result<serde_arrow::ArrayBuilder> {
+    serde_arrow::ArrayBuilder::from_arrow(fields).map_err(failed)
 }
 
 /// Returns the fields of a struct whose fields become columns.
@@ -174,26 +196,33 @@ fn fields_of<'a>(structure: &'a Structure, of: &Type) -> Option<&'a [(String, Ty
 
 /// Collects rows.
 #[derive(Debug)]
-pub struct ColumnsBuilder(Builder);
-
-#[derive(Debug)]
-enum Builder {
-    Flat(FlatBuilder),
-    General(Columns, Box<serde_arrow::ArrayBuilder>),
+pub struct ColumnsBuilder {
+    columns: Columns,
+    /// Takes the records of a flat type, up to the first in the second codec.
+    flat: Option<FlatBuilder>,
+    general: Option<serde_arrow::ArrayBuilder>,
 }
 
 impl ColumnsBuilder {
-    /// Appends a record that [`codec`](millpond_connector::codec) has encoded.
+    /// Appends a record that an [`Encoder`] or [`codec`] has encoded.
     ///
     /// # Errors
     /// [`ErrorKind::Program`] if the record is of another type.
     pub fn push(&mut self, encoded: &[u8]) -> Result<()> {
-        match &mut self.0 {
-            Builder::Flat(builder) => builder.push(encoded),
-            Builder::General(Columns { structure, types, .. }, builder) => {
-                builder.push(Row { structure, columns: types, encoded }).map_err(failed)
+        let Columns { structure, types, fields, .. } = &self.columns;
+        let builder = match (&mut self.flat, &mut self.general) {
+            (_, Some(builder)) => builder,
+            (Some(flat), None) if !codec::is_named(encoded) => return flat.push(encoded),
+            (_, none) => none.insert(general(fields)?),
+        };
+        builder.push(Row { structure, columns: types, encoded }).map_err(|error| {
+            match self.columns.lacking_field(encoded) {
+                Some(name) => {
+                    failed(format!("{error}. The record skips field `{name}`: make it an Option, or do not skip it"))
+                }
+                None => failed(error),
             }
-        }
+        })
     }
 
     /// Returns the rows, and begins anew.
@@ -201,10 +230,9 @@ impl ColumnsBuilder {
     /// # Errors
     /// [`ErrorKind::Program`] if Arrow refuses the columns.
     pub fn finish(&mut self) -> Result<RecordBatch> {
-        match &mut self.0 {
-            Builder::Flat(builder) => builder.finish(),
-            Builder::General(_, builder) => builder.to_record_batch().map_err(failed),
-        }
+        let mut parts = Vec::from_iter(self.flat.as_mut().map(FlatBuilder::finish).transpose()?);
+        parts.extend(self.general.as_mut().map(|builder| builder.to_record_batch()).transpose().map_err(failed)?);
+        arrow_select::concat::concat_batches(&parts[0].schema(), &parts).map_err(failed)
     }
 }
 

@@ -5,11 +5,17 @@ use arrow_array::types::{
     Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow_array::{Array, ArrayRef};
-use millpond_connector::codec::encode;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::codec::{Codec, Document, MARK, Scalar, Special, encode};
+use millpond_connector::{Error, ErrorKind, Result, json};
 use millpond_state::{Body, Fields, Leaf, Structure, Type};
+use serde::Serialize;
 
 use crate::{Columns, fields_of};
+
+// The bytes with which CBOR begins and ends lists and maps.
+const LIST: u8 = 0x9F;
+const MAP: u8 = 0xBF;
+const END: u8 = 0xFF;
 
 impl Columns {
     /// Returns for each column whether it is a field of a struct, and so has a name of its own.
@@ -24,7 +30,7 @@ impl Columns {
     /// Checks that [`read`](Self::read) can restore records of this type.
     ///
     /// # Errors
-    /// [`ErrorKind::Configuration`] if a column contains JSON text, which does not keep every number exactly.
+    /// [`ErrorKind::Configuration`] if a column contains JSON text that is not the form in which its type reads JSON.
     pub fn check_readable(&self) -> Result<()> {
         let Some(number) = self.types.iter().position(|of| has_json(&self.structure, of)) else { return Ok(()) };
         Err(Error::configuration(format!(
@@ -45,12 +51,10 @@ impl Columns {
         if !found.eq(self.fields.iter().map(|field| (field.data_type(), rows))) {
             return Err(unfit("the columns are not those of the type"));
         }
-        let mut writer = Writer { structure: &self.structure, out: Vec::new() };
+        let mut writer =
+            Writer { structure: &self.structure, is_named: self.structure.has(Special::Any), out: Vec::new() };
         for row in 0..rows {
-            writer.out.clear();
-            for ((of, column), field) in self.types.iter().zip(columns).zip(&*self.fields) {
-                writer.value(of, column, row).map_err(|error| error.context(format!("column `{}`", field.name())))?;
-            }
+            writer.record(self, columns, row)?;
             each(&writer.out)?;
         }
         Ok(())
@@ -60,6 +64,7 @@ impl Columns {
 fn has_json(structure: &Structure, of: &Type) -> bool {
     let has = |of: &Type| has_json(structure, of);
     match of {
+        _ if structure.special(of) == Some(Special::Any) => false,
         _ if structure.is_free_form(of) => true,
         Type::Leaf(_) => false,
         Type::Option(of) | Type::Seq(of) => has(of),
@@ -76,46 +81,116 @@ fn has_json(structure: &Structure, of: &Type) -> bool {
 /// Encodes values. Each column has the type that `types::field` gives, so no downcast fails.
 struct Writer<'a> {
     structure: &'a Structure,
+    /// Whether it writes the second codec, which JSON values need.
+    is_named: bool,
     out: Vec<u8>,
 }
 
 impl Writer<'_> {
+    fn record(&mut self, of: &Columns, columns: &[ArrayRef], row: usize) -> Result<()> {
+        let (parts, is_tuple) = match of.structure.root() {
+            Type::Tuple(types) => (&types[..], true),
+            root => (std::slice::from_ref(root), false),
+        };
+        self.out.clear();
+        self.signs(MARK.iter().copied().chain(is_tuple.then_some(LIST)));
+        let mut columns = of.types.iter().zip(columns).zip(&*of.fields);
+        for fields in parts.iter().map(|part| fields_of(&of.structure, part)) {
+            self.signs(fields.and(Some(MAP)));
+            for ((of, column), field) in columns.by_ref().take(fields.map_or(1, <[_]>::len)) {
+                if fields.is_some() {
+                    self.put((), Scalar::Text(field.name()))?;
+                }
+                self.value(of, column, row).map_err(|error| error.context(format!("column `{}`", field.name())))?;
+            }
+            self.signs(fields.and(Some(END)));
+        }
+        self.signs(is_tuple.then_some(END));
+        Ok(())
+    }
+
+    /// Appends bytes that only the second codec has.
+    fn signs(&mut self, bytes: impl IntoIterator<Item = u8>) {
+        if self.is_named {
+            self.out.extend(bytes);
+        }
+    }
+
+    /// Appends a value, given in the forms of both codecs.
+    fn put(&mut self, positional: impl Serialize, named: Scalar<'_>) -> Result<()> {
+        if !self.is_named {
+            return encode(&positional, &mut self.out);
+        }
+        self.out.extend_from_slice(&Document::Scalar(named).encode()[MARK.len()..]);
+        Ok(())
+    }
+
+    /// Appends a list or a map. bincode has `length` before it.
+    fn parts(&mut self, sign: u8, length: impl Serialize, write: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        if !self.is_named {
+            encode(&length, &mut self.out)?;
+        }
+        self.signs([sign]);
+        write(self).map(|()| self.signs([END]))
+    }
+
+    fn json(&mut self, text: &str) -> Result<()> {
+        let value: serde_json::Value = json::from_slice(text.as_bytes())
+            .map_err(|error| unfit("cannot read a text as JSON").with_source(error))?;
+        let start = self.out.len();
+        Codec::new().encode(&value, &mut self.out)?;
+        self.out.drain(start..start + MARK.len());
+        Ok(())
+    }
+
     fn value(&mut self, of: &Type, column: &ArrayRef, row: usize) -> Result<()> {
         let is_null = column.is_null(row) || column.data_type().is_null();
         let null = || unfit("a value is null. Read it into an Option, or replace it with coalesce()");
         match of {
+            Type::Option(_) if is_null => self.put(false, Scalar::Null),
             Type::Option(of) => {
-                self.out.push(u8::from(!is_null));
-                if is_null { Ok(()) } else { self.value(of, column, row) }
+                self.out.extend((!self.is_named).then_some(1));
+                self.value(of, column, row)
+            }
+            _ if self.structure.special(of) == Some(Special::Any) && !is_null => {
+                self.json(column.as_string::<i32>().value(row))
             }
             Type::Named(number) => match self.structure.definition(*number) {
-                Body::Struct(Fields::Unit) => Ok(()),
+                Body::Struct(Fields::Unit) => self.put((), Scalar::Null),
                 Body::Struct(Fields::Tuple(types)) if types.len() == 1 => self.value(&types[0], column, row),
                 _ if is_null => Err(null()),
-                Body::Struct(Fields::Tuple(types)) => self.tuple(types, column, row),
+                Body::Struct(Fields::Tuple(types)) => self.parts(LIST, (), |to| to.tuple(types, column, row)),
                 Body::Struct(Fields::Named(fields)) => {
                     let mut parts = fields.iter().zip(column.as_struct().columns());
-                    parts.try_for_each(|((_, of), part)| self.value(of, part, row))
+                    self.parts(MAP, (), |to| {
+                        parts.try_for_each(|((name, of), part)| {
+                            to.put((), Scalar::Text(name))?;
+                            to.value(of, part, row)
+                        })
+                    })
                 }
                 Body::Enum(variants) => {
-                    let variant = variants.iter().position(|(name, _)| name == column.as_string::<i32>().value(row));
-                    encode(&variant.ok_or_else(|| unfit("a text is no variant of the enum"))?, &mut self.out)
+                    let text = column.as_string::<i32>().value(row);
+                    let variant = variants.iter().position(|(name, _)| name == text);
+                    self.put(variant.ok_or_else(|| unfit("a text is no variant of the enum"))?, Scalar::Text(text))
                 }
             },
             _ if is_null && *of != Type::Leaf(Leaf::Unit) => Err(null()),
-            Type::Leaf(of) => leaf(*of, column, row, &mut self.out),
-            Type::Tuple(types) => self.tuple(types, column, row),
+            Type::Leaf(of) => leaf(*of, column, row, self),
+            Type::Tuple(types) => self.parts(LIST, (), |to| to.tuple(types, column, row)),
             Type::Seq(of) => {
                 let elements = column.as_list::<i32>().value(row);
-                encode(&elements.len(), &mut self.out)?;
-                (0..elements.len()).try_for_each(|element| self.value(of, &elements, element))
+                self.parts(LIST, elements.len(), |to| {
+                    (0..elements.len()).try_for_each(|at| to.value(of, &elements, at))
+                })
             }
             Type::Map(of) => {
                 let entries = column.as_map().value(row);
-                encode(&entries.len(), &mut self.out)?;
-                (0..entries.len()).try_for_each(|entry| {
-                    self.value(&of.0, entries.column(0), entry)?;
-                    self.value(&of.1, entries.column(1), entry)
+                self.parts(MAP, entries.len(), |to| {
+                    (0..entries.len()).try_for_each(|entry| {
+                        to.value(&of.0, entries.column(0), entry)?;
+                        to.value(&of.1, entries.column(1), entry)
+                    })
                 })
             }
         }
@@ -133,26 +208,36 @@ impl Writer<'_> {
     }
 }
 
-fn leaf(of: Leaf, column: &ArrayRef, row: usize, out: &mut Vec<u8>) -> Result<()> {
+fn leaf(of: Leaf, column: &ArrayRef, row: usize, to: &mut Writer<'_>) -> Result<()> {
+    fn put<'a, T: Serialize + Copy + Into<U>, U>(
+        value: T,
+        named: fn(U) -> Scalar<'a>,
+        to: &mut Writer<'_>,
+    ) -> Result<()> {
+        to.put(value, named(value.into()))
+    }
+    let signed = |number: i128| u128::try_from(number).map_or(Scalar::Negative(number), Scalar::Unsigned);
     let text = || column.as_string::<i32>().value(row);
     match of {
-        Leaf::Unit => Ok(()),
-        Leaf::Bool => encode(&column.as_boolean().value(row), out),
-        Leaf::I8 => encode(&column.as_primitive::<Int8Type>().value(row), out),
-        Leaf::I16 => encode(&column.as_primitive::<Int16Type>().value(row), out),
-        Leaf::I32 => encode(&column.as_primitive::<Int32Type>().value(row), out),
-        Leaf::I64 => encode(&column.as_primitive::<Int64Type>().value(row), out),
-        Leaf::U8 => encode(&column.as_primitive::<UInt8Type>().value(row), out),
-        Leaf::U16 => encode(&column.as_primitive::<UInt16Type>().value(row), out),
-        Leaf::U32 => encode(&column.as_primitive::<UInt32Type>().value(row), out),
-        Leaf::U64 => encode(&column.as_primitive::<UInt64Type>().value(row), out),
-        Leaf::F32 => encode(&column.as_primitive::<Float32Type>().value(row), out),
-        Leaf::F64 => encode(&column.as_primitive::<Float64Type>().value(row), out),
-        Leaf::I128 => encode(&text().parse::<i128>().map_err(|_| unfit("a value is no i128"))?, out),
-        Leaf::U128 => encode(&text().parse::<u128>().map_err(|_| unfit("a value is no u128"))?, out),
-        Leaf::Char => encode(&text().parse::<char>().map_err(|_| unfit("a text is not one character"))?, out),
-        Leaf::Text => encode(text(), out),
-        Leaf::Bytes => encode(column.as_binary::<i32>().value(row), out),
+        Leaf::Unit => to.put((), Scalar::Null),
+        Leaf::Bool => put(column.as_boolean().value(row), Scalar::Bool, to),
+        Leaf::I8 => put(column.as_primitive::<Int8Type>().value(row), signed, to),
+        Leaf::I16 => put(column.as_primitive::<Int16Type>().value(row), signed, to),
+        Leaf::I32 => put(column.as_primitive::<Int32Type>().value(row), signed, to),
+        Leaf::I64 => put(column.as_primitive::<Int64Type>().value(row), signed, to),
+        Leaf::U8 => put(column.as_primitive::<UInt8Type>().value(row), Scalar::Unsigned, to),
+        Leaf::U16 => put(column.as_primitive::<UInt16Type>().value(row), Scalar::Unsigned, to),
+        Leaf::U32 => put(column.as_primitive::<UInt32Type>().value(row), Scalar::Unsigned, to),
+        Leaf::U64 => put(column.as_primitive::<UInt64Type>().value(row), Scalar::Unsigned, to),
+        Leaf::F32 => put(column.as_primitive::<Float32Type>().value(row), Scalar::F32, to),
+        Leaf::F64 => put(column.as_primitive::<Float64Type>().value(row), Scalar::F64, to),
+        Leaf::I128 => put(text().parse::<i128>().map_err(|_| unfit("a value is no i128"))?, signed, to),
+        Leaf::U128 => put(text().parse::<u128>().map_err(|_| unfit("a value is no u128"))?, Scalar::Unsigned, to),
+        Leaf::Char => {
+            to.put(text().parse::<char>().map_err(|_| unfit("a text is not one character"))?, Scalar::Text(text()))
+        }
+        Leaf::Text => put(text(), Scalar::Text, to),
+        Leaf::Bytes => put(column.as_binary::<i32>().value(row), Scalar::Bytes, to),
     }
 }
 

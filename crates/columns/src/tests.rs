@@ -1,11 +1,12 @@
 //! Records of many types, compared with what Arrow shows of their columns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
 use arrow_array::types::UInt32Type;
-use millpond_connector::codec;
+use rust_decimal::Decimal;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -14,7 +15,7 @@ fn batch<T: Serialize + DeserializeOwned>(names: &[&str], records: &[T]) -> Reco
     let mut builder = Columns::from_description(&columns.description()).unwrap().builder().unwrap();
     for record in records {
         let mut encoded = Vec::new();
-        codec::encode(record, &mut encoded).unwrap();
+        Encoder::default().encode(record, &mut encoded).unwrap();
         builder.push(&encoded).unwrap();
     }
     let batch = builder.finish().unwrap();
@@ -133,7 +134,10 @@ fn tuples_are_columns_and_structs_in_them_add_theirs() {
     let refused = |columns: Result<Columns>| columns.unwrap_err().to_string();
     assert!(refused(Columns::of::<(String, u8)>(&["a", "b", "c"])).contains("no column to be named `c`"));
     assert!(refused(Columns::of::<(String, Statistics)>(&["sum"])).contains("two of them are named `sum`"));
-    assert!(refused(Columns::of::<serde_json::Value>(&[""; 0])).contains("a part of the type is unknown"));
+    assert!(
+        refused(Columns::find(Described { structure: "Vec<..>".into(), names: Vec::new() }))
+            .contains("a part of the type is unknown")
+    );
 }
 
 #[test]
@@ -152,8 +156,8 @@ fn flat_records_get_the_same_columns_both_ways() {
         (is_even, n as _, n as _, n as _, n, n as _, n as _, n as _, n as _, n as _, n as _, text, bool, number, note)
     };
     let columns = Columns::of::<Flat>(&[""; 0]).unwrap();
-    let mut builders = [columns.builder().unwrap(), columns.general_builder(&columns.fields).unwrap()];
-    assert!(matches!(builders[0].0, Builder::Flat(_)));
+    let mut builders = [columns.builder().unwrap(), ColumnsBuilder { flat: None, ..columns.builder().unwrap() }];
+    assert!(builders[0].flat.is_some());
     for n in [0, 1, -1, 250, 251, -126, 65_536, 1 << 32, i64::MAX, i64::MIN] {
         let mut encoded = Vec::new();
         codec::encode(&record(n), &mut encoded).unwrap();
@@ -166,4 +170,93 @@ fn flat_records_get_the_same_columns_both_ways() {
     }
     let [flat, general] = builders.map(|mut builder| builder.finish().unwrap());
     assert_eq!(flat, general);
+}
+
+fn shown(batch: &RecordBatch) -> Value {
+    serde_arrow::from_record_batch(batch).unwrap()
+}
+
+#[test]
+fn both_codecs_give_the_same_columns() {
+    let named = batch(&[], &[0, 1, 2].map(|id| (order(id), json!([id]))));
+    let (extra, columns) = named.columns().split_last().unwrap();
+    assert_eq!(columns, batch(&[], &[0, 1, 2].map(order)).columns());
+    assert_eq!(extra.as_string::<i32>().value(2), "[2]");
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Refund {
+    #[serde(skip_serializing_if = "is_default")]
+    refunded: bool,
+    #[serde(skip_serializing_if = "Clone::clone")]
+    open: bool,
+    #[serde(skip_serializing_if = "is_usual")]
+    days: u8,
+}
+
+fn is_usual(days: &u8) -> bool {
+    *days == 14
+}
+
+impl Default for Refund {
+    fn default() -> Self {
+        Refund { refunded: false, open: true, days: 14 }
+    }
+}
+
+#[test]
+fn a_skipped_field_has_its_value_or_is_null() {
+    let full = Refund { refunded: true, open: false, days: 1 };
+    let rows = shown(&batch(&[], &[full.clone(), Refund { days: 2, ..Refund::default() }, full.clone()]));
+    assert_eq!(rows, json!([full, {"refunded": false, "open": true, "days": 2}, full]));
+
+    // Sinks stage these bytes.
+    let mut encoded = Vec::new();
+    Encoder::default().encode(&Refund::default(), &mut encoded).unwrap();
+    assert_eq!(encoded, b"\xFF\xC1mpond\x02\xBF\x68refunded\xF4\x64open\xF5\xFF");
+    let columns = Columns::of::<Refund>(&[""; 0]).unwrap();
+    assert!(columns.builder().unwrap().push(&encoded).unwrap_err().to_string().contains("skips field `days`"));
+    let mut builder = columns.nullable().builder().unwrap();
+    builder.push(&encoded).unwrap();
+    assert_eq!(shown(&builder.finish().unwrap()), json!([{"refunded": false, "open": true, "days": null}]));
+}
+
+#[test]
+fn decimals_hash_maps_and_json_values_come_back_from_columns() {
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Account {
+        #[serde(skip_serializing_if = "is_default")]
+        balance: Decimal,
+        #[serde(skip_serializing_if = "is_default")]
+        refunds: HashMap<i8, Vec<Refund>>,
+        #[serde(skip_serializing_if = "is_default")]
+        details: Value,
+        limits: Option<(Decimal, u128, f32, char)>,
+    }
+    let refunds = (-2..2).map(|key| (key, vec![Refund { days: 3, ..Refund::default() }])).collect();
+    let (details, limits) =
+        (json!({"id": u64::MAX, "ratio": 0.9372848283829921}), Some((Decimal::MAX, u128::MAX, 0.1, 'é')));
+    let records =
+        [(1_u8, Account::default()), (2, Account { balance: Decimal::new(-1250, 2), refunds, details, limits })];
+    let (columns, mut read) = (Columns::of::<(u8, Account)>(&[""; 0]).unwrap(), Vec::<(u8, Account)>::new());
+    columns
+        .read(batch(&[], &records).columns(), 2, &mut |bytes| codec::decode(bytes).map(|record| read.push(record)))
+        .unwrap();
+    assert_eq!(read, records);
+}
+
+#[test]
+fn a_state_with_an_unknown_part_is_json_text() {
+    let mut builder = ColumnBuilder::new("value", Structure::parse_partly("Vec<..>")).unwrap();
+    [&b"\xFF\xC1mpond\x02\x9F\x07\xFF"[..], &[0], &[1, 7]].iter().for_each(|value| builder.push(value).unwrap());
+    assert_eq!(
+        Vec::from_iter(builder.finish().unwrap().as_string::<i32>().iter().flatten()),
+        ["[7]", "[]", "\"0107\""]
+    );
 }

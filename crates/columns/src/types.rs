@@ -74,3 +74,20 @@ fn tuple(structure: &Structure, types: &[Type]) -> DataType {
     let field = |(number, of)| field(structure, &format!("_{}", number + 1), of);
     DataType::Struct(types.iter().enumerate().map(field).collect())
 }
+
+/// Lets the fields of all structs in a column be null, because a record may skip them.
+pub(crate) fn with_nullable_parts(field: &Field) -> Field {
+    let data = match field.data_type() {
+        DataType::Struct(parts) => {
+            DataType::Struct(parts.iter().map(|part| with_nullable_parts(part).with_nullable(true)).collect())
+        }
+        DataType::List(element) => DataType::List(Arc::new(with_nullable_parts(element))),
+        DataType::Map(entries, is_sorted) => {
+            let DataType::Struct(pair) = entries.data_type() else { unreachable!("the entries of a map are structs") };
+            let pair = DataType::Struct(pair.iter().map(|part| with_nullable_parts(part)).collect());
+            DataType::Map(Arc::new(Field::new(entries.name(), pair, false)), *is_sorted)
+        }
+        other => other.clone(),
+    };
+    field.clone().with_data_type(data)
+}

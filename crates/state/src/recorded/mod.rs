@@ -1,5 +1,6 @@
 //! Decodes stored keys and values by their recorded structure, without their Rust type.
 
+mod named;
 mod row;
 
 use std::borrow::Cow;

@@ -2,15 +2,16 @@
 
 use std::cell::Cell;
 
+use millpond_connector::codec::{self, Document, Special};
 use serde::ser::{Error as _, SerializeTuple};
 use serde::{Serialize, Serializer};
 
-use super::{Form, Part, Structure, Type};
+use super::{Form, Part, Structure, Type, named};
 
 /// An encoded record whose columns are known. Serializes as a tuple of them.
 ///
 /// Inside a column, structs are tuples too, because readers of columns know the names of their fields. Bytes are bytes. Numbers of
-/// 128 bits are texts, and so is everything [free in its form](Structure::is_free_form), as JSON.
+/// 128 bits are texts, and so is everything [free in its form](Structure::is_free_form), as JSON. A skipped field is `None`.
 ///
 /// ```
 /// use millpond_connector::codec;
@@ -36,6 +37,11 @@ pub struct Row<'a> {
 
 impl Serialize for Row<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        // This also refuses a JSON value in bincode, which earlier releases could write but not read.
+        if codec::is_named(self.encoded) || self.structure.has(Special::Any) {
+            let record = Document::read(self.encoded, self.structure).map_err(S::Error::custom)?;
+            return named::row(self.structure, self.columns, &record, to);
+        }
         let (rest, structure, form) = (Cell::new(self.encoded), self.structure, Form::Columns);
         let mut row = to.serialize_tuple(self.columns.len())?;
         for of in self.columns {
