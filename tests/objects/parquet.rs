@@ -94,7 +94,31 @@ fn parquet_files_have_all_rows_once_and_a_new_field_begins_a_new_file() {
 fn records_without_columns_are_refused_at_the_start() {
     let (_, _, files) = s3();
     let directory = TempDir::new().unwrap();
-    let error = start::<serde_json::Value>(&directory, ObjectSink::parquet(files)).map(drop).unwrap_err();
+    let error = start::<(Order, Order)>(&directory, ObjectSink::parquet(files)).map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Configuration);
-    assert!(error.to_string().contains("a part of the type is unknown"), "{error}");
+    assert!(error.to_string().contains("two of them are named `shop`"), "{error}");
+}
+
+#[test]
+fn decimals_json_values_and_skipped_fields_are_columns() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Payment {
+        amounts: Vec<rust_decimal::Decimal>,
+        details: serde_json::Value,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        refunded: bool,
+        #[serde(default, skip_serializing)]
+        secret: String,
+    }
+    let (server, bucket, files) = s3();
+    let directory = TempDir::new().unwrap();
+    let (running, pusher) = start(&directory, sink(&files)).unwrap();
+    let payment =
+        Payment { amounts: vec!["0.10".parse().unwrap()], details: "7".into(), refunded: false, secret: String::new() };
+    let secret = payment.secret.clone();
+    pusher.push_blocking(payment).unwrap();
+    running.stop_gracefully().unwrap();
+    let files = format!("'{}/{bucket}/some/prefix/*.parquet'", server.directory().display());
+    let row = query_files(&format!("SELECT amounts[1], details, refunded, secret = '{secret}' FROM {files}")).unwrap();
+    assert_eq!(row, "0.10\t\"7\"\tFalse\tNone\n");
 }

@@ -3,12 +3,11 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::marker::PhantomData;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use millpond_columns::{Columns, ColumnsBuilder};
+use millpond_columns::{Columns, Encoder};
 use millpond_connector::files::{FileReader, FileWriter};
 use millpond_connector::sink::{Encode, Records, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result, codec};
@@ -25,11 +24,17 @@ pub(crate) const COLUMNS_BYTES: usize = 8 << 20;
 const USUAL_RECORD_BYTES: usize = 512;
 
 /// Encodes records for [`ObjectSink::parquet`](crate::ObjectSink::parquet), and for tables.
-pub struct Parquet<T>(pub(crate) PhantomData<fn(&T)>);
+pub struct Parquet<T>(OnceLock<Encoder<T>>);
+
+impl<T> Parquet<T> {
+    pub(crate) fn new() -> Self {
+        Parquet(OnceLock::new())
+    }
+}
 
 impl<T> Clone for Parquet<T> {
     fn clone(&self) -> Self {
-        Parquet(PhantomData)
+        Parquet::new()
     }
 }
 
@@ -42,9 +47,7 @@ impl<T> fmt::Debug for Parquet<T> {
 impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet<T> {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
         let mut encoded = Vec::with_capacity(USUAL_RECORD_BYTES);
-        codec::encode(record, &mut encoded)?;
-        // It becomes columns after its batch is committed, when it is too late to refuse it.
-        codec::check_bytes_round_trip::<T>(&encoded)?;
+        self.0.get_or_init(Encoder::default).encode(record, &mut encoded)?;
         out.push(None, Some(&encoded));
         Ok(())
     }
@@ -71,6 +74,21 @@ pub(crate) fn describe<T: DeserializeOwned>(names: &[String]) -> Result<Arc<[u8]
     Ok(columns.description().into())
 }
 
+/// Refuses a record in the second codec that does not have the structure of its type. It becomes columns after its batch is
+/// committed, when it is too late for that.
+pub(crate) fn check(description: &[u8], records: &Records) -> Result<()> {
+    if named(records).next().is_none() {
+        return Ok(());
+    }
+    let mut builder = Columns::from_description(description)?.nullable().builder()?;
+    named(records).try_for_each(|record| builder.push(record))
+}
+
+/// Returns the records in the second codec.
+pub(crate) fn named(records: &Records) -> impl Iterator<Item = &[u8]> {
+    records.iter().filter_map(|record| record.value()).filter(|value| codec::is_named(value))
+}
+
 /// Returns the description of the columns at the beginning of a file.
 pub(crate) fn columns_of(path: &Path) -> Result<Vec<u8>> {
     let read = || {
@@ -95,23 +113,17 @@ pub(crate) fn rows_of(mut object: Box<dyn FileReader>) -> Result<u64> {
 
 /// Writes the records of files that begin with the same columns. Returns their number.
 pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &mut dyn FileWriter) -> Result<u64> {
-    let mut table: Option<(ColumnsBuilder, ArrowWriter<Output<'_>>)> = None;
-    let (mut object, mut total) = (Some(object), 0);
+    let files = files.collect::<Result<Vec<_>>>()?;
+    let Some(first) = files.first() else { return Ok(0) };
+    let mut columns = Columns::from_description(frames(first).next().unwrap_or_default())?;
+    if files.iter().flat_map(|file| frames(file).skip(1)).any(|value| columns.lacks_fields(value)) {
+        columns = columns.nullable();
+    }
+    let mut writer = ArrowWriter::try_new(Output(object), columns.schema(), Some(properties())).map_err(failed)?;
+    let (mut columns, mut total) = (columns.builder()?, 0);
     for file in files {
-        let file = file?;
-        let mut values = frames(&file);
-        let description = values.next().unwrap_or_default();
-        let (columns, writer) = match &mut table {
-            Some(table) => table,
-            None => {
-                let Some(object) = object.take() else { break };
-                let columns = Columns::from_description(description)?;
-                let writer = ArrowWriter::try_new(Output(object), columns.schema(), Some(properties()));
-                table.insert((columns.builder()?, writer.map_err(failed)?))
-            }
-        };
         let mut bytes = 0;
-        for value in values {
+        for value in frames(&file).skip(1) {
             columns.push(value)?;
             total += 1;
             bytes += value.len();
@@ -122,9 +134,7 @@ pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &m
         }
         writer.write(&columns.finish()?).map_err(failed)?;
     }
-    if let Some((_, writer)) = table {
-        writer.close().map_err(failed)?;
-    }
+    writer.close().map_err(failed)?;
     Ok(total)
 }
 

@@ -1,8 +1,6 @@
 //! [`ObjectSink`]: writes objects of a sensible size, exactly once.
 
 use std::fmt;
-#[cfg(feature = "parquet")]
-use std::marker::PhantomData;
 use std::path::Path;
 #[cfg(feature = "parquet")]
 use std::sync::Arc;
@@ -132,7 +130,7 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
     /// let orders: ObjectSink<Parquet<Order>> = ObjectSink::parquet("s3://shop/orders");
     /// ```
     pub fn parquet(files: impl Into<ObjectFiles>) -> Self {
-        ObjectSink::new(files.into(), Parquet(PhantomData), columns::<T>(&[]))
+        ObjectSink::new(files.into(), Parquet::new(), columns::<T>(&[]))
     }
 
     /// Names the columns of records that are tuples or single values. Default: `_1`, `_2` ..., or `value`.
@@ -322,6 +320,10 @@ where
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
         if let Some(table) = self.format.table() {
             table.check(&records)?;
+        }
+        #[cfg(feature = "parquet")]
+        if let Format::Parquet(Ok(description)) = &self.format {
+            crate::parquet::check(description, &records)?;
         }
         if let Some(commits) = &mut self.commits {
             return commits.write(batch, &records);

@@ -135,6 +135,7 @@ impl Dialect for Words {
             DataType::Int8 => "byte",
             DataType::Int16 => "short",
             DataType::Int32 => "integer",
+            DataType::Timestamp(_, None) => "timestamp_ntz",
             DataType::Timestamp(..) => "timestamp",
             DataType::List(_) => "array",
             _ => return None,

@@ -115,6 +115,9 @@ impl Dialect for Words {
     fn name(&self, data: &DataType) -> Option<&'static str> {
         Some(match data {
             DataType::Int8 | DataType::Int16 | DataType::Int32 => "int",
+            DataType::FixedSizeBinary(16) => "uuid",
+            DataType::Time64(_) => "time",
+            DataType::Timestamp(_, None) => "timestamp",
             DataType::Timestamp(..) => "timestamptz",
             DataType::List(_) => "list",
             _ => return None,

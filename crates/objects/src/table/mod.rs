@@ -9,6 +9,7 @@
 //! - `schema` matches these columns with those of a table
 //! - `data` writes Parquet files, and `scalar` finds their partitions and statistics
 
+mod convert;
 pub(crate) mod data;
 pub(crate) mod scalar;
 pub(crate) mod schema;

@@ -58,7 +58,7 @@ fn scalars<'a>(column: &'a dyn Array) -> Vec<Option<Scalar<'a>>> {
         DataType::Int32 => all(column.as_primitive::<Int32Type>(), Scalar::Int),
         DataType::Int64 => all(column.as_primitive::<Int64Type>(), Scalar::Long),
         DataType::Date32 => all(column.as_primitive::<Date32Type>(), Scalar::Date),
-        DataType::Timestamp(..) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::Timestamp),
+        DataType::Timestamp(_, Some(_)) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::Timestamp),
         DataType::Utf8 => all(column.as_string::<i32>(), |text: &'a str| Scalar::Text(text.into())),
         _ => Vec::new(),
     }

@@ -6,9 +6,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow_schema::{DataType, Field, Fields};
+use arrow_schema::{DataType, Field, Fields, TimeUnit};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
+
+const UUID: DataType = DataType::FixedSizeBinary(16);
 
 /// Where a schema has a type.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,6 +102,8 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
             .into_iter()
             .find(|wide| wide.primitive_width() >= own.primitive_width() && type_name(dialect, wide) == found_name)
             .ok_or_else(differs)?,
+        DataType::Binary if dialect.name(&UUID) == Some(&found_name) => UUID,
+        DataType::Utf8 if found_name != own_name => parsed(dialect, &found_name).ok_or_else(differs)?,
         _ if found_name != own_name || own.is_nested() != found.is_object() => return Err(differs()),
         DataType::Struct(fields) => DataType::Struct(merge(dialect, found, fields, &path)?),
         DataType::List(element) => DataType::List(Arc::new(merge_slot(dialect, found, Slot::Element, element, &path)?)),
@@ -112,6 +116,23 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
         _ => own.clone(),
     };
     Ok(Field::new(wanted.name(), data, !is_required).with_metadata(HashMap::from_iter(id)))
+}
+
+/// Returns the type with this name, if texts can be converted to it.
+fn parsed(dialect: &dyn Dialect, name: &str) -> Option<DataType> {
+    let unit = TimeUnit::Microsecond;
+    let decimal = || {
+        let (precision, scale) = name.strip_prefix("decimal(")?.strip_suffix(')')?.split_once(',')?;
+        let (precision, scale): (u8, u8) = (precision.parse().ok()?, scale.parse().ok()?);
+        ((1..=38).contains(&precision) && scale <= precision).then_some(DataType::Decimal128(precision, scale as i8))
+    };
+    let times = [
+        DataType::Date32,
+        DataType::Time64(unit),
+        DataType::Timestamp(unit, None),
+        DataType::Timestamp(unit, Some("UTC".into())),
+    ];
+    times.into_iter().find(|data| type_name(dialect, data) == name).or_else(decimal)
 }
 
 fn type_name(dialect: &dyn Dialect, data: &DataType) -> String {

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Int64Type, TimestampMicrosecondType};
-use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
 use millpond_columns::{Columns, ColumnsBuilder};
 use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 
+use super::Layout;
+use super::convert::{Conversion, collected};
 use super::data::failed;
-use crate::parquet::frames;
+use crate::parquet::{frames, named};
 
 /// A type of column that the type of a field does not show. Pass it to [`column_type`](crate::TableSink::column_type).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +24,7 @@ pub enum ColumnType {
     Timestamp,
     /// A day, from text such as `2026-05-06`.
     Date,
-    /// An exact number, from text such as `12.50`. Digits beyond the scale are cut off.
+    /// An exact number, from a `Decimal`, or text such as `12.50` or `1E+3`. Digits beyond the scale are cut off.
     Decimal {
         /// Number of all digits, from 1 to 38.
         precision: u8,
@@ -43,12 +44,12 @@ pub(crate) struct Shape {
 
 impl Shape {
     pub(crate) fn new(columns: Columns, types: &ColumnTypes) -> Result<Self> {
-        let schema = columns.schema();
-        if let Some(name) = types.keys().find(|name| schema.index_of(name).is_err()) {
+        let (schema, mut unused) = (columns.schema(), types.clone());
+        let fields = schema.fields().iter().map(|field| in_table(field, field.name(), &mut unused));
+        let fields = fields.collect::<Result<_>>()?;
+        if let Some(name) = unused.keys().next() {
             return Err(Error::configuration(format!("`column_type` names `{name}`, but there is no such column")));
         }
-        let field = |field: &FieldRef| types.get(field.name()).map_or_else(|| signed(field), |to| declared(field, *to));
-        let fields = schema.fields().iter().map(field).collect::<Result<_>>()?;
         let description = serde_json::json!([String::from_utf8_lossy(&columns.description()), types]).to_string();
         Ok(Shape { columns, description: description.as_bytes().into(), fields })
     }
@@ -65,11 +66,16 @@ impl Shape {
     }
 
     /// Refuses a value that does not fit its column. After its batch is committed, it would block all later rows.
-    pub(crate) fn check(&self, records: &Records, non_empty: &[usize]) -> Result<()> {
-        if self.columns.schema().fields() == &self.fields && non_empty.is_empty() {
+    pub(crate) fn check(&self, records: &Records, layout: Option<&Layout>) -> Result<()> {
+        let (fields, non_empty) = layout.map_or((&self.fields, &[][..]), |layout| (&layout.fields, &layout.non_empty));
+        let is_same = |(own, field): (&FieldRef, &FieldRef)| own.data_type() == field.data_type();
+        if self.columns.schema().fields().iter().zip(fields).all(is_same)
+            && non_empty.is_empty()
+            && named(records).next().is_none()
+        {
             return Ok(());
         }
-        let mut rows = self.rows(&self.fields)?;
+        let mut rows = Rows { is_committed: false, ..self.rows(fields)? };
         let pushed = records.iter().try_for_each(|record| rows.push(record.value().unwrap_or_default()));
         let checked = pushed.and_then(|()| rows.finish());
         let rows = checked.map_err(|error| error.context("a value does not fit its column"))?;
@@ -83,20 +89,20 @@ impl Shape {
         Ok(())
     }
 
-    /// Returns a builder for `fields`, which are those of this shape or wider ones.
+    /// Returns a builder for `fields`, which are those of this shape as the table has them.
     pub(crate) fn rows(&self, fields: &Fields) -> Result<Rows> {
-        let built = |(own, field): (&FieldRef, &FieldRef)| match field.data_type() {
-            DataType::Timestamp(..) if own.data_type().is_integer() => with_type(field, DataType::Int64),
-            _ => Arc::clone(field),
-        };
-        let built: Fields = self.columns.schema().fields().iter().zip(fields).map(built).collect();
-        Ok(Rows { builder: self.columns.builder_as(&built)?, fields: fields.clone() })
+        let built: Fields =
+            self.columns.schema().fields().iter().zip(fields).map(|(own, to)| collected(own, to)).collect();
+        let builder = self.columns.builder_as(&built)?;
+        Ok(Rows { builder, declared: self.fields.clone(), fields: fields.clone(), is_committed: true })
     }
 }
 
 pub(crate) struct Rows {
     builder: ColumnsBuilder,
+    declared: Fields,
     fields: Fields,
+    is_committed: bool,
 }
 
 impl Rows {
@@ -106,16 +112,11 @@ impl Rows {
 
     /// Returns the rows, and begins anew.
     pub(crate) fn finish(&mut self) -> Result<RecordBatch> {
-        let column = |(column, field): (&ArrayRef, &FieldRef)| -> Result<ArrayRef> {
-            let (Some(times_ms), DataType::Timestamp(..)) = (column.as_primitive_opt::<Int64Type>(), field.data_type())
-            else {
-                return Ok(Arc::clone(column));
-            };
-            let times = times_ms.try_unary::<_, TimestampMicrosecondType, _>(|ms| ms.checked_mul(1000).ok_or(ms));
-            let wrong = |ms| Error::new(ErrorKind::Program, format!("`{}`: {ms} ms are no time", field.name()));
-            Ok(Arc::new(times.map_err(wrong)?.with_data_type(field.data_type().clone())))
-        };
-        let columns = self.builder.finish()?.columns().iter().zip(&self.fields).map(column).collect::<Result<_>>()?;
+        let mut columns = Vec::new();
+        for ((declared, to), column) in self.declared.iter().zip(&self.fields).zip(self.builder.finish()?.columns()) {
+            let conversion = Conversion { declared, to, is_committed: self.is_committed, is_present: &|_| true };
+            columns.push(conversion.apply(column).map_err(|error| error.context(format!("column `{}`", to.name())))?);
+        }
         RecordBatch::try_new(Arc::new(Schema::new(self.fields.clone())), columns).map_err(failed)
     }
 }
@@ -124,16 +125,26 @@ fn with_type(field: &Field, data: DataType) -> FieldRef {
     Arc::new(field.clone().with_data_type(data))
 }
 
-/// Replaces unsigned numbers, which tables do not have.
-fn signed(field: &FieldRef) -> Result<FieldRef> {
+/// Replaces unsigned numbers, which tables do not have, and applies the declared types. Removes those from `types`.
+fn in_table(field: &Field, path: &str, types: &mut ColumnTypes) -> Result<FieldRef> {
+    if !matches!(field.data_type(), DataType::List(_) | DataType::Map(..))
+        && let Some(to) = types.remove(path)
+    {
+        return declared(field, path, to);
+    }
     let data = match field.data_type() {
         DataType::UInt8 => DataType::Int16,
         DataType::UInt16 => DataType::Int32,
         DataType::UInt32 | DataType::UInt64 => DataType::Int64,
-        DataType::List(element) => DataType::List(signed(element)?),
-        DataType::Map(entries, is_sorted) => DataType::Map(signed(entries)?, *is_sorted),
+        DataType::List(element) => DataType::List(in_table(element, path, types)?),
+        DataType::Map(entries, is_sorted) => {
+            let DataType::Struct(pair) = entries.data_type() else { unreachable!("the entries of a map are structs") };
+            let pair = [in_table(&pair[0], path, &mut ColumnTypes::new())?, in_table(&pair[1], path, types)?];
+            DataType::Map(with_type(entries, DataType::Struct(pair.into())), *is_sorted)
+        }
         DataType::Struct(fields) if !fields.is_empty() => {
-            DataType::Struct(fields.iter().map(signed).collect::<Result<_>>()?)
+            let parts = fields.iter().map(|part| in_table(part, &format!("{path}.{}", part.name()), types));
+            DataType::Struct(parts.collect::<Result<_>>()?)
         }
         DataType::Null | DataType::Struct(_) => {
             return Err(Error::configuration(format!("`{}` has no content: remove the field", field.name())));
@@ -143,7 +154,7 @@ fn signed(field: &FieldRef) -> Result<FieldRef> {
     Ok(with_type(field, data))
 }
 
-fn declared(field: &Field, to: ColumnType) -> Result<FieldRef> {
+fn declared(field: &Field, path: &str, to: ColumnType) -> Result<FieldRef> {
     let data = match (to, field.data_type()) {
         (ColumnType::Timestamp, DataType::Utf8 | DataType::Int64 | DataType::UInt64) => {
             DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
@@ -153,7 +164,7 @@ fn declared(field: &Field, to: ColumnType) -> Result<FieldRef> {
             DataType::Decimal128(precision, scale as i8)
         }
         (_, from) => {
-            let what = format!("`{}` cannot be converted from {from} to {to:?}: see `ColumnType`", field.name());
+            let what = format!("`{path}` cannot be converted from {from} to {to:?}: see `ColumnType`");
             return Err(Error::configuration(what));
         }
     };

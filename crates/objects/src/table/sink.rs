@@ -1,6 +1,5 @@
 //! [`TableSink`]: the settings that the sinks for Delta and Iceberg share.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +52,7 @@ impl<T, F> TableSink<T, F> {
             commit_limit_bytes: 128 << 20,
             names: Vec::new(),
             types: ColumnTypes::new(),
-            encoder: Parquet(PhantomData),
+            encoder: Parquet::new(),
         }
     }
 
@@ -64,6 +63,8 @@ impl<T, F> TableSink<T, F> {
     }
 
     /// Stores a column as a timestamp, a date or a decimal. A value that cannot be converted fails its batch.
+    ///
+    /// For a list or a map, this is the type of its values. `lines.price` names a field of the structs in column `lines`.
     pub fn column_type(mut self, name: impl Into<String>, to: ColumnType) -> Self {
         self.types.insert(name.into(), to);
         self

@@ -23,8 +23,8 @@ pub(crate) struct Writer {
     fenced: Mutex<Option<Fenced>>,
     /// The client of `fenced`, which can be cancelled while that is locked.
     client: Mutex<Option<ObjectFiles>>,
-    /// [`Layout::non_empty`] at the last fence.
-    non_empty: Mutex<Vec<usize>>,
+    /// The layout at the last fence.
+    layout: Mutex<Option<Layout>>,
 }
 
 struct Fenced {
@@ -55,7 +55,7 @@ impl Writer {
             open,
             fenced: Mutex::default(),
             client: Mutex::default(),
-            non_empty: Mutex::default(),
+            layout: Mutex::default(),
         }
     }
 
@@ -70,7 +70,7 @@ impl Writer {
         let mut log = (self.open)(shape)?;
         let marks = race(&log.files().clone(), || {
             log.refresh()?;
-            *lock(&self.non_empty) = log.layout(shape)?.non_empty;
+            *lock(&self.layout) = Some(log.layout(shape)?);
             let before = log.marks(&writer);
             start.check_epoch(before.epoch)?;
             // Read after the table: the last owner may still commit, and it stages before it appends.
@@ -116,7 +116,7 @@ impl Table for Writer {
     }
 
     fn check(&self, records: &Records) -> Result<()> {
-        self.shape()?.check(records, &lock(&self.non_empty)).map_err(|error| error.context(&self.name))
+        self.shape()?.check(records, lock(&self.layout).as_ref()).map_err(|error| error.context(&self.name))
     }
 
     fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()> {

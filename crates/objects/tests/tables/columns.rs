@@ -24,7 +24,7 @@ struct Rich {
     first: Option<Order>,
 }
 
-fn shown(table: &Table, rows: &str) -> Value {
+pub(crate) fn shown(table: &Table, rows: &str) -> Value {
     serde_json::from_str(&table.python(&format!("show({rows})"))).unwrap()
 }
 

@@ -7,4 +7,5 @@ mod delta;
 mod iceberg;
 mod kills;
 mod support;
+mod values;
 mod writers;

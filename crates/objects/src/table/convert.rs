@@ -1,0 +1,177 @@
+//! Converts texts and milliseconds into the decimals, dates and times of a table, also inside lists, maps and structs.
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{Date32Type, Decimal128Type, Int64Type, Time64MicrosecondType, TimestampMicrosecondType};
+use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, ListArray, MapArray, PrimitiveArray, StructArray};
+use arrow_schema::{DataType, Field, FieldRef};
+use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
+use millpond_connector::{Error, ErrorKind, Result};
+
+use super::data::failed;
+
+/// Returns the field in which values of `own` are collected until they are converted for `to`.
+pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
+    let data = match (own.data_type(), to.data_type()) {
+        (DataType::Utf8, _) => DataType::Utf8,
+        (_, DataType::Timestamp(..)) => DataType::Int64,
+        (DataType::List(own), DataType::List(to)) => DataType::List(collected(own, to)),
+        (DataType::Map(own, _), DataType::Map(to, is_sorted)) => DataType::Map(collected(own, to), *is_sorted),
+        (DataType::Struct(own), DataType::Struct(to)) => {
+            DataType::Struct(own.iter().zip(to).map(|(own, to)| collected(own, to)).collect())
+        }
+        (_, to) => to.clone(),
+    };
+    Arc::new(Field::clone(to).with_data_type(data))
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Conversion<'a> {
+    /// The type that the program has asked for.
+    pub(super) declared: &'a Field,
+    pub(super) to: &'a Field,
+    /// Committed rows cannot be refused any more. Earlier releases have committed decimals without digits as zero.
+    pub(super) is_committed: bool,
+    /// Whether the structs around a value are there. The values in a missing struct are fillers.
+    pub(super) is_present: &'a dyn Fn(usize) -> bool,
+}
+
+impl Conversion<'_> {
+    pub(super) fn apply(self, column: &ArrayRef) -> Result<ArrayRef> {
+        if column.data_type() == self.to.data_type() {
+            return Ok(Arc::clone(column));
+        }
+        let elements = |declared, to, values| Conversion { declared, to, is_present: &|_| true, ..self }.apply(values);
+        let text = |row| column.as_string::<i32>().value(row);
+        let nulls = column.nulls().cloned();
+        match (self.declared.data_type(), self.to.data_type()) {
+            (DataType::List(declared), DataType::List(to)) => {
+                let list = column.as_list();
+                let values = elements(declared, to, list.values())?;
+                Ok(Arc::new(ListArray::try_new(to.clone(), list.offsets().clone(), values, nulls).map_err(failed)?))
+            }
+            (DataType::Map(declared, _), DataType::Map(to, is_sorted)) => {
+                let (_, offsets, entries, ..) = column.as_map().clone().into_parts();
+                let entries: ArrayRef = Arc::new(entries);
+                let entries = elements(declared, to, &entries)?.as_struct().clone();
+                Ok(Arc::new(MapArray::try_new(to.clone(), offsets, entries, nulls, *is_sorted).map_err(failed)?))
+            }
+            (DataType::Struct(declared), DataType::Struct(to)) => {
+                let is_present = &|row| column.is_valid(row) && (self.is_present)(row);
+                let parts = declared.iter().zip(to).zip(column.as_struct().columns());
+                let parts =
+                    parts.map(|((declared, to), part)| Conversion { declared, to, is_present, ..self }.apply(part));
+                Ok(Arc::new(StructArray::try_new(to.clone(), parts.collect::<Result<_>>()?, nulls).map_err(failed)?))
+            }
+            (declared, &DataType::Decimal128(precision, scale)) => {
+                let may_cut = *declared != DataType::Utf8;
+                let expected = format!("a number of at most {precision} digits, {scale} of them after the point");
+                self.each::<Decimal128Type>(column, &expected, &|row| {
+                    let is_old_zero =
+                        || self.is_committed && !text(row).contains(|letter: char| letter.is_ascii_digit());
+                    decimal(text(row), precision, scale, may_cut).or_else(|| is_old_zero().then_some(0))
+                })
+            }
+            (_, DataType::Date32) => self.each::<Date32Type>(column, "a date such as 2026-05-06", &|row| {
+                text(row).parse().ok().map(Date32Type::from_naive_date)
+            }),
+            (_, DataType::Time64(_)) => self.each::<Time64MicrosecondType>(column, "a time such as 13:00:14", &|row| {
+                let time = text(row).parse::<NaiveTime>().ok()? - NaiveTime::MIN;
+                time.num_microseconds().filter(|_| time.num_days() == 0)
+            }),
+            _ if column.data_type().is_integer() => {
+                self.each::<TimestampMicrosecondType>(column, "a time in ms", &|row| {
+                    column.as_primitive::<Int64Type>().value(row).checked_mul(1000)
+                })
+            }
+            (_, DataType::Timestamp(_, None)) => {
+                let parse = |row| Some(text(row).parse::<NaiveDateTime>().ok()?.and_utc().timestamp_micros());
+                self.each::<TimestampMicrosecondType>(
+                    column,
+                    "a time without an offset, such as 2026-05-06T13:00:14",
+                    &parse,
+                )
+            }
+            _ => {
+                let parse = |row| Some(text(row).parse::<DateTime<Utc>>().ok()?.timestamp_micros());
+                self.each::<TimestampMicrosecondType>(
+                    column,
+                    "a time with an offset, such as 2026-05-06T13:00:14Z",
+                    &parse,
+                )
+            }
+        }
+    }
+
+    fn each<A: ArrowPrimitiveType>(
+        self,
+        column: &ArrayRef,
+        expected: &str,
+        convert: &dyn Fn(usize) -> Option<A::Native>,
+    ) -> Result<ArrayRef> {
+        let mut values = vec![A::Native::default(); column.len()];
+        for row in (0..column.len()).filter(|row| column.is_valid(*row) && (self.is_present)(*row)) {
+            values[row] = convert(row).ok_or_else(|| {
+                let number = || column.as_primitive::<Int64Type>().value(row).to_string();
+                let value = column.as_string_opt::<i32>().map_or_else(number, |texts| texts.value(row).into());
+                Error::new(ErrorKind::Program, format!("`{value:.60}` is not {expected}"))
+            })?;
+        }
+        let values = PrimitiveArray::<A>::new(values.into(), column.nulls().cloned());
+        Ok(Arc::new(values.with_data_type(self.to.data_type().clone())))
+    }
+}
+
+/// Returns a number such as `-12.5` or `1E+3` in units of its last place. Arrow's parsers take `.` for zero, and do not report
+/// that they have dropped digits.
+fn decimal(text: &str, precision: u8, scale: i8, may_cut: bool) -> Option<i128> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (digits, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let [whole, fraction] = [whole, fraction].map(|part| part.chars().filter(|letter| *letter != '_'));
+    let mut places = whole.clone().count() as i64 + i64::from(exponent.parse::<i16>().ok()?) + i64::from(scale);
+    let mut units = None;
+    for letter in whole.chain(fraction) {
+        let (digit, before) = (i128::from(letter.to_digit(10)?), units.unwrap_or(0_i128));
+        units = Some(match places {
+            1.. => before.checked_mul(10)?.checked_add(digit)?,
+            _ => (digit == 0 || may_cut).then_some(before)?,
+        });
+        places -= 1;
+    }
+    let units = (0..places).try_fold(units?, |units, _| units.checked_mul(10))?;
+    (units < 10_i128.pow(precision.into())).then_some(if text.starts_with('-') { -units } else { units })
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::StringArray;
+
+    use super::*;
+
+    fn cents(text: &str, is_committed: bool) -> Option<i128> {
+        let to = &Field::new("price", DataType::Decimal128(6, 2), true);
+        let column: ArrayRef = Arc::new(StringArray::from(vec![text]));
+        let converted = Conversion { declared: to, to, is_committed, is_present: &|_| true }.apply(&column);
+        Some(converted.ok()?.as_primitive::<Decimal128Type>().value(0))
+    }
+
+    #[test]
+    fn a_decimal_has_digits_and_fits_its_precision() {
+        let texts = ["19.999", "-.5", "+7.", "1E+3", "1.234e3", "15e-3", "1_000", "0009999.99", "0e99"];
+        assert_eq!(
+            texts.map(|text| cents(text, false).unwrap()),
+            [1999, -50, 700, 100_000, 123_400, 1, 100_000, 999_999, 0]
+        );
+        for text in ["", "-", ".", "_", "e3", "1e", "--1", "NaN", "10000", "1e99", "1.50 EUR", "1,50", "1.2.3", " 1"] {
+            assert_eq!(cents(text, false), None, "{text}");
+        }
+        assert_eq!(["1.230", "1.234"].map(|text| decimal(text, 6, 2, false)), [Some(123), None]);
+    }
+
+    #[test]
+    fn an_empty_decimal_that_a_release_has_committed_blocks_no_rows() {
+        assert_eq!(["", "-", "."].map(|text| cents(text, true)), [Some(0); 3]);
+    }
+}

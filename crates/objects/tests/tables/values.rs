@@ -1,0 +1,129 @@
+//! Decimals, ids, times, maps and JSON values, as other programs read them.
+
+use std::collections::HashMap;
+
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Utc};
+use millpond::objects::ColumnType;
+use millpond::sink::{Encode, Records};
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::columns::shown;
+use crate::support::{Machine, NEVER, Order, Table, assert_says, sink};
+
+const MONEY: ColumnType = ColumnType::Decimal { precision: 9, scale: 2 };
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Event {
+    #[default]
+    Opened,
+    Paid {
+        amount: Decimal,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Line {
+    price: Decimal,
+    day: NaiveDate,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sale {
+    id: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tip: Option<Decimal>,
+    price: Decimal,
+    prices: Vec<Option<Decimal>>,
+    taxes: HashMap<String, Decimal>,
+    line: Option<Line>,
+    uid: Uuid,
+    times: Vec<DateTime<Utc>>,
+    local: NaiveDateTime,
+    clock: NaiveTime,
+    spans: Vec<TimeDelta>,
+    event: Event,
+    extra: Value,
+}
+
+fn sale() -> Sale {
+    let (price, at) = (Decimal::new(-125, 1), DateTime::from_timestamp_millis(90_500).unwrap());
+    Sale {
+        id: 1,
+        tip: Some(price),
+        price,
+        prices: vec![None, Some(price)],
+        taxes: ["a", "b", "c"].map(|name| (name.into(), price)).into(),
+        line: Some(Line { price, day: at.date_naive() }),
+        uid: Uuid::from_bytes(*b"0123456789abcdef"),
+        times: vec![at],
+        local: at.naive_utc(),
+        clock: at.time(),
+        spans: vec![TimeDelta::seconds(90)],
+        event: Event::Paid { amount: price },
+        extra: json!("123"),
+    }
+}
+
+#[test]
+fn usual_types_are_columns_alone_optional_and_in_lists() {
+    let full = json!({
+        "id": 1, "tip": "-12.50", "price": "-12.5", "prices": [null, "-12.50"], "line": {"price": "-12.50", "day": "1970-01-01"},
+        "taxes": [["a", "-12.50"], ["b", "-12.50"], ["c", "-12.50"]], "uid": "b'0123456789abcdef'", "times": [90.5],
+        "local": "1970-01-01T00:01:30.500", "clock": "00:01:30.500", "spans": [{"_1": 90, "_2": 0}],
+        "event": r#"{"type":"Paid","amount":"-12.5"}"#, "extra": "\"123\"",
+    });
+    for table in Table::both() {
+        let machine = Machine::new();
+        let sink = sink!(
+            table,
+            commit_interval(NEVER),
+            column_type("tip", MONEY),
+            column_type("prices", MONEY),
+            column_type("taxes", MONEY),
+            column_type("line.price", MONEY),
+            column_type("line.day", ColumnType::Date),
+            column_type("times", ColumnType::Timestamp)
+        );
+        let mut copies = Records::new();
+        (0..10).for_each(|_| Encode::<Sale, _>::encode(&sink.1, &sale(), &mut copies).unwrap());
+        assert!(copies.iter().all(|copy| copy.value() == copies.iter().next().unwrap().value()));
+        machine.start(sink).unwrap().commit(&[Sale::default(), sale()]).unwrap();
+        // A program without the type appends what was staged.
+        machine.start(sink!(table)).unwrap().commit_each(2..3);
+        let rows = shown(&table, "read().drop_columns('shop')");
+        assert_eq!(rows[1], full);
+        assert_eq!(
+            json!(["tip", "line", "price", "extra"].map(|name| &rows[0][name])),
+            json!([null, null, "0", "null"])
+        );
+    }
+}
+
+#[test]
+fn values_take_the_types_of_existing_columns_and_lose_no_digit() {
+    let common = "('price', pyarrow.decimal128(9, 2)), ('local', pyarrow.timestamp('us'))";
+    let iceberg = "('clock', pyarrow.time64('us')), ('uid', pyarrow.uuid())";
+    for (table, more, seen) in [
+        (Table::delta(), "", "00:01:30.500 b'0123456789abcdef'"),
+        (Table::iceberg(), iceberg, "00:01:30.500000 30313233-3435-3637-3839-616263646566"),
+    ] {
+        table.python(&format!("create(more=[{common}, {more}])"));
+        let machine = Machine::new();
+        let refused = machine.start(sink!(table)).unwrap().commit(&[Sale { price: Decimal::new(1, 3), ..sale() }]);
+        assert_says(refused.unwrap_err(), "column `price`: `0.001` is not a number of at most 9 digits, 2 of them");
+        machine.start(sink!(table)).unwrap().commit(&[sale()]).unwrap();
+        let row = table.python("print(*read().select(['price', 'local', 'clock', 'uid']).to_pylist()[0].values())");
+        assert_eq!(row, format!("-12.50 1970-01-01 00:01:30.500000 {seen}"));
+    }
+}
+
+#[test]
+fn an_empty_text_is_no_decimal() {
+    let (table, machine) = (Table::delta(), Machine::new());
+    let mut started = machine.start(sink!(table, column_type("shop", MONEY))).unwrap();
+    assert_says(started.commit(&[Order { id: 1, shop: String::new() }]).unwrap_err(), "`` is not a number");
+}
