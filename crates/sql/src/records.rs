@@ -7,7 +7,7 @@ use datafusion::arrow::compute::{BatchCoalescer, CastOptions, cast_with_options}
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::hash_utils::{RandomState, create_hashes};
 use millpond::{Error, Rdd, Result};
-use millpond_columns::Columns;
+use millpond_columns::{Columns, Encoder};
 use millpond_connector::codec;
 use millpond_state::hash;
 use serde::Serialize;
@@ -19,13 +19,12 @@ pub(crate) fn columns_of<T: DeserializeOwned>() -> Result<Columns> {
     Columns::of::<T>(&[""; 0])
 }
 
-pub(crate) fn to_chunks<T: Serialize>(columns: &Columns, records: &[T]) -> Result<Vec<RecordBatch>> {
-    let mut encoded = Vec::new();
+pub(crate) fn to_chunks<T: Serialize + DeserializeOwned>(columns: &Columns, records: &[T]) -> Result<Vec<RecordBatch>> {
+    let (encoder, mut encoded) = (Encoder::default(), Vec::new());
     let convert = |records: &[T]| {
         let mut builder = columns.builder()?;
         for record in records {
-            encoded.clear();
-            codec::encode(record, &mut encoded)?;
+            encoder.encode(record, &mut encoded)?;
             builder.push(&encoded)?;
         }
         builder.finish()
@@ -34,7 +33,10 @@ pub(crate) fn to_chunks<T: Serialize>(columns: &Columns, records: &[T]) -> Resul
 }
 
 /// Converts each partition in its own task.
-pub(crate) fn chunks_of<'b, T: Serialize + Send + 'static>(columns: Columns, rdd: Rdd<'b, T>) -> Rdd<'b, RecordBatch> {
+pub(crate) fn chunks_of<'b, T: Serialize + DeserializeOwned + Send + 'static>(
+    columns: Columns,
+    rdd: Rdd<'b, T>,
+) -> Rdd<'b, RecordBatch> {
     rdd.glom().try_map(move |records| to_chunks(&columns, &records)).flat_map(|chunks| chunks)
 }
 

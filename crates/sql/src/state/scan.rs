@@ -85,9 +85,9 @@ fn scan(state: &SavedState, table: &Table, send: impl Fn(RecordBatch) -> bool) -
     }
     let (mut rows, mut bytes) = (0, 0);
     state.scan(&table.name, |entry| {
-        let parts = [entry.key, entry.value].into_iter().chain(entry.updated_ms).map(|part| part.encoded());
+        let parts = [entry.key, entry.value].into_iter().chain(entry.updated_ms).map(|part| part.to_encoded());
         for (builder, encoded) in entries.builders.iter_mut().zip(parts) {
-            builder.push(encoded)?;
+            builder.push(&encoded)?;
             bytes += encoded.len();
         }
         rows += 1;

@@ -12,6 +12,7 @@ mod rules;
 mod state;
 mod streams;
 mod tpch;
+mod values;
 
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use millpond::{ErrorKind, Result, StateBackend};
 use millpond_chaos::{LIMIT, wait_until};
 use millpond_sql::{Format, StateTables};
 use millpond_testkit::{Collection, TestPond};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Order, assert_contains};
 
@@ -22,11 +22,26 @@ struct Visit {
     outcome: std::result::Result<u8, String>,
 }
 
-/// The checkpoint cannot describe a field with such a name.
-#[derive(Clone, Serialize, Deserialize)]
-struct Opaque {
-    #[serde(rename = "a.b")]
-    number: u8,
+/// The checkpoint cannot describe a type with such a long name.
+#[derive(Clone, Serialize)]
+struct Opaque(u8);
+
+impl<'de> Deserialize<'de> for Opaque {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        from.deserialize_newtype_struct(str::from_utf8(&[b'a'; 20_000]).unwrap(), Opaque(0))
+    }
+}
+
+impl<'de> serde::de::Visitor<'de> for Opaque {
+    type Value = Opaque;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a byte")
+    }
+
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> std::result::Result<Opaque, D::Error> {
+        u8::deserialize(from).map(Opaque)
+    }
 }
 
 fn pipeline(graph: &Graph<'_>) -> Result<()> {
@@ -35,7 +50,7 @@ fn pipeline(graph: &Graph<'_>) -> Result<()> {
     let apples = words.clone().filter(|(word, _)| word == "apple");
     let secret = apples.clone().update_active_by_key("secret", add).hidden();
     let opaque = apples.clone().map_with_state("opaque", |_, _, _, state: &mut State<'_, Opaque>| {
-        state.update(Opaque { number: 255 });
+        state.update(Opaque(255));
         None
     });
     let visits =
@@ -65,7 +80,7 @@ pub(crate) fn count(pond: &mut TestPond, words: &str) -> BatchTime {
     time
 }
 
-fn text(tables: &StateTables, format: Format, sql: &str) -> Result<String> {
+pub(crate) fn text(tables: &StateTables, format: Format, sql: &str) -> Result<String> {
     let mut text = Vec::new();
     tables.query(sql)?.write(format, &mut text)?;
     Ok(String::from_utf8(text).unwrap())

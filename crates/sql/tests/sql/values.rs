@@ -1,0 +1,63 @@
+//! Decimals, hash maps, tagged enums and skipped fields, in records and in stored state.
+
+use std::collections::HashMap;
+
+use millpond::prelude::*;
+use millpond_sql::{Format, Sql, StateTables};
+use millpond_testkit::{Collection, TestPond};
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+
+use crate::state::{count, text};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Event {
+    Paid { amount: Decimal },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Account {
+    balance: Option<Decimal>,
+    fees: HashMap<u8, u8>,
+    last: Option<Event>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    closed: bool,
+}
+
+/// Without a balance, it is stored in bincode.
+fn account(balance: &str) -> Account {
+    let balance = balance.parse().ok();
+    let fees = (0..3).filter(|_| balance.is_some()).zip(5..).collect();
+    Account { balance, fees, last: balance.map(|amount| Event::Paid { amount }), closed: balance.is_none() }
+}
+
+#[test]
+fn records_of_both_codecs_pass_through_a_query() {
+    let accounts = ["none", "0.10", "12345678901234567.21"].map(account);
+    let rdd = BatchContext::new().parallelize(accounts.clone(), 1);
+    assert_eq!(rdd.clone().sql::<Account>("select * from batch").unwrap().collect().unwrap(), accounts);
+    let total = rdd.sql::<Decimal>("select sum(cast(balance as decimal(20, 2))) from batch where not closed");
+    assert_eq!(total.unwrap().collect().unwrap(), [Decimal::new(1_234_567_890_123_456_731, 2)]);
+}
+
+#[test]
+fn states_of_both_codecs_are_rows_of_one_table() {
+    fn pipeline(graph: &Graph<'_>) -> millpond::Result<()> {
+        let words = graph.source("words", FileSource::directory("unused")).map(|word| (word, 1_u64));
+        let accounts = words.map_with_state("accounts", |_, word, _, state: &mut State<'_, Account>| {
+            state.update(account(word));
+            None::<(String, u64)>
+        });
+        accounts.timeout(minutes(10)).sink("out", Collection::new().sink());
+        Ok(())
+    }
+    let mut pond = TestPond::with(pipeline, |builder| builder.checkpoint_interval(seconds(1)));
+    count(&mut pond, "none 0.10");
+    let sql = "select balance, cardinality(fees) n, last, closed from accounts where updated_ms > 0 order by key";
+    let rows = text(&StateTables::new(pond.directory()).unwrap(), Format::Csv, sql).unwrap();
+    assert_eq!(
+        Vec::from_iter(rows.lines().skip(1)),
+        [r#"0.10,3,"{""type"":""Paid"",""amount"":""0.10""}","#, ",0,,true"]
+    );
+}
