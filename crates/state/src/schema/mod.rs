@@ -1,6 +1,7 @@
 //! Records the structure of types, so that a changed type causes an error that shows both structures. The structure is
 //! traced through serde, written as text into the manifest, and compared at the next start.
 
+mod declared;
 mod version_1;
 
 use millpond_connector::codec::{Conversion, Shape, Structure};
@@ -29,7 +30,7 @@ impl Schema {
     pub(crate) fn is_of(&self, wanted: &str, describe: Describe) -> bool {
         let ((recorded, was), (wanted, is)) = (split_declared(&self.shape), split_declared(wanted));
         let has_structure = recorded == wanted || self.tracer != TRACER && recorded == describe(self.tracer);
-        has_structure && was.zip(is).is_none_or(|(was, is)| was == is)
+        has_structure && was.zip(is).is_none_or(|(was, is)| declared::reads(is, was))
     }
 
     /// Returns the recorded structure, unless its text cannot be relied on.
@@ -66,8 +67,10 @@ impl Schema {
         if self.is_of(wanted, describe) {
             return Some(Conversion::default());
         }
-        let is_declared_alike =
-            split_declared(&self.shape).1.zip(split_declared(wanted).1).is_none_or(|(was, is)| was == is);
+        let is_declared_alike = split_declared(&self.shape)
+            .1
+            .zip(split_declared(wanted).1)
+            .is_none_or(|(was, is)| declared::reads(is, was));
         let found = find(&Structure::parse_partly(&self.shape)?, &Structure::parse_partly(wanted)?)?;
         (is_declared_alike && self.tracer > 1 && (found.keeps_bytes() || self.structure().is_some())).then_some(found)
     }

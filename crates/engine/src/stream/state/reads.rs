@@ -138,6 +138,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Describes the states of this operator, if their Rust type does not: a [`Datum`](millpond_connector::Datum), for example. A
     /// start with another description is refused like a changed type, until [`schema`](Self::schema) migrates the states.
+    /// The descriptions of Python's classes list their defaults, and may gain fields that have one.
     ///
     /// ```
     /// # use millpond::{Datum, prelude::*};
