@@ -10,6 +10,8 @@ use super::{DEPTH_LIMIT, Datum, Reader, TYPE_NAME, Token, Writer};
 
 /// The name of a record that has the digits of an integer beyond 64 bits.
 const LARGE_INT: &str = "int";
+/// The names of a record that adds what only its own language needs to a value, such as private attributes.
+const DETAILED: &str = "detailed\0details\0value";
 
 impl Serialize for Datum {
     #[inline]
@@ -94,6 +96,7 @@ impl Serialize for Plain<'_> {
                     None => to.serialize_str(digits.as_str().unwrap_or_default()),
                 }
             }
+            Token::Record(DETAILED) => parts.next().and_then(|_| parts.serialize(to)),
             Token::Record(name) if !name.contains('\0') => parts.serialize(to),
             Token::Record(names) => {
                 let mut map = to.serialize_map(Some(token.parts()))?;
@@ -147,7 +150,8 @@ impl<'de> Visitor<'de> for FromPlain {
     type Value = Datum;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
+        // Not "any value", by which `json` recognizes the buffer of serde.
+        f.write_str("a plain value")
     }
 
     fn visit_unit<E: de::Error>(self) -> Result<Datum, E> {

@@ -71,6 +71,8 @@ fn all_nans_are_one_and_numbers_of_two_kinds_are_two() {
 fn values_that_json_lacks_have_a_form_in_it() {
     let date = written(&[Token::Record("date"), Token::Text("2026-12-25")]);
     assert_eq!(date.to_string(), r#""2026-12-25""#);
+    let counter = written(&[Token::Record("detailed\0details\0value"), Token::List(1), Token::Null, Token::Map(0)]);
+    assert_eq!(counter.to_string(), "{}");
     let map = written(&[Token::Map(2), Token::Int(1), Token::Null, Token::Bool(true), Token::Set(0)]);
     assert_eq!(map.to_string(), "[[1,null],[true,[]]]");
 }
@@ -80,4 +82,11 @@ fn too_many_levels_are_an_error_and_not_a_stack_overflow() {
     let mut tokens = vec![Token::List(1); 100_000];
     tokens.push(Token::Null);
     assert_eq!(written(&tokens).to_string(), "<a datum has more than 200 levels>");
+}
+
+#[test]
+fn a_source_refuses_a_number_that_a_datum_would_round() {
+    let read = |text: &str| crate::json::from_slice::<Datum>(text.as_bytes()).map_err(|error| error.to_string());
+    assert_eq!(read("0.12379999458789825"), Ok(0.123_799_994_587_898_25.into()));
+    assert!(read("[89490200001234567891]").unwrap_err().contains("would lose digits"));
 }

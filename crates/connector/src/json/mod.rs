@@ -9,6 +9,8 @@ mod tests;
 mod watch;
 mod write;
 
+#[doc(hidden)]
+pub use numbers::declare_exact_doubles;
 pub(crate) use numbers::report_doubles;
 pub use read::from_slice;
 pub(crate) use write::Written;

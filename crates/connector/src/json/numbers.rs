@@ -1,5 +1,7 @@
 //! Numbers as they are written in JSON text.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use crate::rules::Rules;
 
 /// A double keeps any number with this many significant digits.
@@ -104,9 +106,20 @@ impl<'a> Number<'a> {
     }
 }
 
+static WERE_DOUBLES_EXACT: AtomicBool = AtomicBool::new(false);
+
+/// Declares that all earlier builds of this program had `float_roundtrip`, as the Python package did. A double then excuses
+/// no difference in a replay.
+pub fn declare_exact_doubles() {
+    WERE_DOUBLES_EXACT.store(true, Ordering::Relaxed);
+}
+
 /// Reports if the bytes contain a number that [`Rules::First`] may have read as another double. They need not be JSON,
 /// because the feature also changes what the program's own calls of `serde_json` make of any part of them.
 pub(crate) fn report_doubles(bytes: &[u8]) {
+    if WERE_DOUBLES_EXACT.load(Ordering::Relaxed) {
+        return;
+    }
     let words = bytes.split(|byte| !byte.is_ascii_alphanumeric() && !b"+-.".contains(byte));
     if words.filter_map(|word| str::from_utf8(word).ok()).any(|word| Number(word).needs_exact_parser()) {
         Rules::First.cannot_keep("JSON numbers are now read to their last digit");
