@@ -1,5 +1,6 @@
 //! Records as Arrow columns and back, for vectorised functions.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
@@ -17,6 +18,7 @@ use pyo3::prelude::*;
 use pyo3_arrow::PyRecordBatch;
 
 use crate::arguments::Arguments;
+use crate::details;
 use crate::function::failed;
 use crate::gil::attach;
 use crate::graph::Records;
@@ -33,11 +35,12 @@ pub(crate) fn map_batches<'g>(records: Records<'g>, node: &Arguments<'_>) -> Res
     Ok(records.try_map_partitions(move |records| {
         let mut results = Vec::new();
         for rows in records.as_slice().chunks(max_rows) {
+            let rows: Vec<_> = rows.iter().map(details::without).collect();
             let class = match rows[0].reader().token()? {
                 Token::Record(names) => names.split('\0').next(),
                 _ => None,
             };
-            let input = PyRecordBatch::new(to_columns(rows)?);
+            let input = PyRecordBatch::new(to_columns(&rows)?);
             let output: Vec<PyRecordBatch> = attach(|py| {
                 function
                     .bind(py)
@@ -105,7 +108,7 @@ fn fields<'a>(record: &'a Datum, mut each: impl FnMut(Option<&'a str>, Cell<'a>)
 }
 
 /// A field that a record lacks is null.
-fn to_columns(records: &[Datum]) -> Result<RecordBatch> {
+fn to_columns(records: &[Cow<'_, Datum>]) -> Result<RecordBatch> {
     let mut columns: Vec<(Option<&str>, Vec<Cell<'_>>)> = Vec::new();
     for (row, record) in records.iter().enumerate() {
         let mut position = 0;

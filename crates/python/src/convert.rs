@@ -8,9 +8,12 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PySet, PyString, PyTuple};
 
+use crate::details::{self, DETAILED};
+
 type Object<'py> = Bound<'py, PyAny>;
 
-/// By type: the names of its records, or `None` if its objects are replaced; and a function that returns their parts.
+/// By type: the names of its records, or `None` if its objects are replaced; a function that returns their parts; and
+/// perhaps one that returns their details.
 static ENCODERS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 /// By the names of a record: a function that makes the object from its parts.
 static DECODERS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
@@ -18,11 +21,20 @@ static DECODERS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 static OLD_DECODERS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 const CODEC: &str = "millpond._codec";
 
-/// Converts objects, and reuses its buffer.
+/// Converts objects, and reuses its buffer. It may have a table that takes the place of `ENCODERS`.
 #[derive(Default)]
-pub(crate) struct Encoder(Writer);
+pub(crate) struct Encoder(Writer, Option<Py<PyAny>>);
 
 impl Encoder {
+    pub(crate) fn with(encoders: Object<'_>) -> Self {
+        Encoder(Writer::default(), Some(encoders.unbind()))
+    }
+
+    /// Also takes the objects that [`old_object`] makes, which one migration may pass to the next.
+    pub(crate) fn between_migrations(py: Python<'_>) -> PyResult<Self> {
+        py.import(CODEC)?.getattr("OLD_ENCODERS").map(Encoder::with)
+    }
+
     #[inline]
     pub(crate) fn datum(&mut self, object: &Object<'_>) -> PyResult<Datum> {
         if let Ok(text) = object.cast_exact::<PyString>() {
@@ -82,20 +94,34 @@ impl Encoder {
 
     /// The order of a set differs from process to process.
     fn write_set(&mut self, set: &Object<'_>, depth: usize) -> PyResult<()> {
-        let (mut members, mut alone) = (Vec::new(), Encoder::default());
+        let encoders = self.1.as_ref().map(|encoders| encoders.clone_ref(set.py()));
+        let (mut members, mut alone) = (Vec::new(), Encoder(Writer::default(), encoders));
         for member in set.try_iter()? {
             alone.write(&member?, deeper(depth)?)?;
             members.push(alone.0.finish());
         }
         members.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
+        if members.iter().any(|member| details::records(member).any(|names| Token::Record(names) == DETAILED)) {
+            // A key has no details, and must still be sorted.
+            members.sort_by_cached_key(|member| details::without(member).as_bytes().to_vec());
+        }
         self.0.token(Token::Set(members.len()));
         members.iter().for_each(|member| self.0.datum(member));
         Ok(())
     }
 
-    fn write_other(&mut self, object: &Object<'_>, depth: usize) -> PyResult<()> {
-        let encoder = ENCODERS.import(object.py(), CODEC, "ENCODERS")?.get_item(object.get_type())?;
-        let (names, take_apart): (Option<Bound<'_, PyString>>, Object<'_>) = encoder.extract()?;
+    fn write_other(&mut self, object: &Object<'_>, mut depth: usize) -> PyResult<()> {
+        let encoders = match &self.1 {
+            Some(encoders) => encoders.bind(object.py()),
+            None => ENCODERS.import(object.py(), CODEC, "ENCODERS")?,
+        };
+        let (names, take_apart, details_of): (Option<Bound<'_, PyString>>, Object<'_>, Option<Object<'_>>) =
+            encoders.get_item(object.get_type())?.extract()?;
+        if let Some(details) = details_of.map(|of| of.call1((object,))).transpose()?.filter(|found| !found.is_none()) {
+            depth = deeper(depth)?;
+            self.0.token(DETAILED);
+            self.write(&details, depth)?;
+        }
         let parts = take_apart.call1((object,))?;
         match names {
             Some(names) => self.write_all(Token::Record(names.to_str()?), parts.cast::<PyTuple>()?.iter(), depth),
@@ -178,14 +204,9 @@ pub(crate) fn encode<'py>(value: &Object<'py>) -> PyResult<Bound<'py, PyBytes>> 
     Ok(PyBytes::new(value.py(), Encoder::default().datum(value)?.as_bytes()))
 }
 
-/// Returns the value that has these canonical bytes.
+/// Returns the value that has these canonical bytes. With `is_old`, its classes may have changed.
 #[pyfunction]
-pub(crate) fn decode<'py>(py: Python<'py>, data: &[u8]) -> PyResult<Object<'py>> {
-    object(py, &Datum::from_bytes(data))
-}
-
-/// Returns a value as the sinks write it in JSON.
-#[pyfunction]
-pub(crate) fn json(value: &Object<'_>) -> PyResult<String> {
-    Ok(format!("{:?}", Encoder::default().datum(value)?))
+#[pyo3(signature = (data, is_old = false))]
+pub(crate) fn decode<'py>(py: Python<'py>, data: &[u8], is_old: bool) -> PyResult<Object<'py>> {
+    Decoder { py, reader: Datum::from_bytes(data).reader(), is_old }.read(0)
 }

@@ -9,6 +9,7 @@ use crate::function::or_fail;
 use crate::graph::{self, Records, Stream, Streams, compose, count};
 use crate::keyed;
 use crate::keys;
+use crate::migrations::{Waiting, migrated};
 use crate::reducer::Reducer;
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
@@ -54,7 +55,9 @@ pub(crate) fn apply<'g>(
         "union" => Stream::Events(whole(input)?.union(whole(streams.take(node, "other")?)?)),
         "gather" => Stream::Events(whole(input)?.gather(&name()?)),
         "shuffle" => Stream::KeyedEvents(by_key(input)?.shuffle(&name()?)),
-        "in_time_order" => Stream::KeyedEvents(late.split(by_key(input)?.in_time_order(&name()?), pair)),
+        "in_time_order" => {
+            Stream::KeyedEvents(late.split(migrated::<Datum, _>(by_key(input)?.in_time_order(&name()?), node)?, pair))
+        }
         "drop_duplicates_within" => {
             // Python has made each record a pair of its id and itself.
             let once = by_key(input)?.drop_duplicates_within(&name()?, |(id, _)| id.clone(), node.duration("length")?);
@@ -66,18 +69,22 @@ pub(crate) fn apply<'g>(
             let of_side =
                 move |(key, Side::Left(value) | Side::Right(value)): (Datum, Side<Datum, Datum>)| pair((key, value));
             Stream::KeyedEvents(match node.flag("keeps_left")? {
-                false => late.split(left.join_between(&name()?, right, before, after), of_side).map_values(pair),
+                false => late
+                    .split(migrated::<Datum, _>(left.join_between(&name()?, right, before, after), node)?, of_side)
+                    .map_values(pair),
                 true => late
-                    .split(left.left_join_between(&name()?, right, before, after), of_side)
+                    .split(migrated::<Datum, _>(left.left_join_between(&name()?, right, before, after), node)?, of_side)
                     .map_values(move |(left, right)| pair((left, right.unwrap_or_default()))),
             })
         }
         "map_with_state" => {
             let function = node.function("function")?;
-            let results = by_key(input)?.map_with_state(&name()?, move |time_ms, key, value, state| {
-                keyed::map_with_state(&function, time_ms, key, value, state)
-            });
-            Stream::Events(late.split(results, pair))
+            let results =
+                by_key(input)?.map_values(Waiting).map_with_state(&name()?, move |time_ms, key, value, state| {
+                    keyed::map_with_state(&function, time_ms, key, value.map(|Waiting(value)| value), state)
+                });
+            let results = migrated::<Waiting, _>(migrated::<Datum, _>(results, node)?, node)?;
+            Stream::Events(late.split(results, move |(key, Waiting(value))| pair((key, value))))
         }
         "windows" => {
             Stream::Events(late.split(reduce_windows(by_key(input)?, node)?, pair).map(|((key, window), total)| {
@@ -97,7 +104,10 @@ fn reduce_windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<To
     // A fold leaves the records as they are, which matters for the late ones.
     let (adder, merger) = (Reducer::of(node, "function")?, Reducer::of(node, "function")?);
     let add = move |total: Option<Datum>, value| combine(&adder, total, Some(adder.first(value)));
-    Ok(windows.fold(&node.text("name")?, None, add, move |one, other| combine(&merger, one, other)))
+    migrated::<Option<Datum>, _>(
+        windows.fold(&node.text("name")?, None, add, move |one, other| combine(&merger, one, other)),
+        node,
+    )
 }
 
 fn combine(reducer: &Reducer, one: Option<Datum>, other: Option<Datum>) -> Option<Datum> {

@@ -12,7 +12,7 @@ use crate::gil::attach;
 use crate::keys::{self, KeyType, Keyed, with_key_type, with_pairs};
 use crate::reducer::Reducer;
 use crate::sources::Piece;
-use crate::{columns, convert, events, keyed, sinks, sources};
+use crate::{columns, convert, events, keyed, migrations, sinks, sources};
 
 /// The beginning of the names of `millpond.Failed`.
 const FAILED: &str = "millpond.errors:Failed\0";
@@ -137,7 +137,10 @@ fn apply<'g>(
             let (first, reducer) = (Reducer::of(node, "function")?, Reducer::of(node, "function")?);
             records.map(move |record| first.first(record)).reduce(move |one, other| reducer.reduce(one, other))
         }
-        "window" => records.window(&node.text("name")?, node.duration("length")?, node.duration("slide")?),
+        "window" => migrations::add(
+            records.window(&node.text("name")?, node.duration("length")?, node.duration("slide")?),
+            node,
+        )?,
         "count_by_window" => {
             records.count_by_window(&node.text("name")?, node.duration("length")?, node.duration("slide")?).map(count)
         }

@@ -11,6 +11,7 @@ use crate::function::{Function, explained, failed, or_fail, result_of};
 use crate::gil::attach;
 use crate::graph::{self, Stream, Streams};
 use crate::keys::{self, KeyType, Pairs};
+use crate::migrations;
 use crate::reducer::Reducer;
 
 pub(crate) fn apply<'g, K: KeyType>(
@@ -141,14 +142,7 @@ fn with_options<'g, T: Send + 'static>(stream: DStream<'g, T>, node: &Arguments<
     let stream = node.set_flag(stream, "served", DStream::served)?;
     let stream = node.set_flag(stream, "hidden", DStream::hidden)?;
     let stream = node.set(stream, "state_type", |stream, text: String| stream.declared_type(&text))?;
-    let Some(version) = node.optional("schema")? else { return Ok(stream) };
-    let function = node.function("migrate")?;
-    Ok(stream.schema(version, move |old: Datum| {
-        or_fail(attach(|py| {
-            let new = convert::old_object(py, &old).and_then(|old| function.bind(py).call1((old,)));
-            result_of(&mut Encoder::default(), &new.map_err(|error| failed(py, error, &[("old state", &old)]))?)
-        }))
-    }))
+    migrations::add(stream, node)
 }
 
 /// Attaches once for a chunk of keys.

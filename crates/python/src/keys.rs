@@ -5,6 +5,8 @@ use millpond::rdd::Key;
 use millpond::{DStream, Datum, Error, ErrorKind, Result};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::details::{self, DETAILED};
+
 pub(crate) type Pairs<'g, K> = DStream<'g, (K, Datum)>;
 
 pub(crate) trait KeyType: Key + Clone {
@@ -95,7 +97,7 @@ impl<'de> Deserialize<'de> for Text {
 impl KeyType for Text {
     #[inline]
     fn of(key: Datum) -> Result<Self> {
-        if key.as_bytes().is_ascii() || key.as_str().is_some() { Ok(Text(key)) } else { Err(other_type(&key, "str")) }
+        if key.as_bytes().is_ascii() || key.as_str().is_some() { Ok(Text(key)) } else { of_subclass(&key, "str") }
     }
 
     #[inline]
@@ -109,7 +111,7 @@ impl KeyType for Text {
 impl KeyType for i64 {
     #[inline]
     fn of(key: Datum) -> Result<Self> {
-        key.as_i64().ok_or_else(|| other_type(&key, "int of 64 bits"))
+        key.as_i64().map_or_else(|| of_subclass(&key, "int of 64 bits"), Ok)
     }
 
     #[inline]
@@ -129,7 +131,7 @@ impl KeyType for Vec<u8> {
     fn of(key: Datum) -> Result<Self> {
         match key.reader().token()? {
             Token::Bytes(bytes) => Ok(bytes.to_vec()),
-            _ => Err(other_type(&key, "bytes")),
+            _ => of_subclass(&key, "bytes"),
         }
     }
 
@@ -153,6 +155,7 @@ impl KeyType for Datum {
             values += token.parts();
             values -= 1;
             match token {
+                _ if token == DETAILED => return Self::of(details::without(&key).into_owned()),
                 Token::List(_) | Token::Map(_) => return Err(no_key(&key, "a list or a dict. Use a tuple")),
                 Token::Float(number) if number.is_nan() => return Err(no_key(&key, "NaN, which equals nothing")),
                 Token::Float(number) => has_minus_zero |= number == 0.0 && number.is_sign_negative(),
@@ -181,7 +184,7 @@ fn without_minus_zero(key: &Datum) -> Datum {
 /// Divides a record into key and value.
 #[inline]
 pub(crate) fn split<K: KeyType>(record: &Datum) -> Result<(K, Datum)> {
-    let (key, value) = record.as_pair().ok_or_else(|| {
+    let (key, value) = record.as_pair().or_else(|| details::inner(record)?.as_pair()).ok_or_else(|| {
         program(format!(
             "the record {:.200} is not a tuple of a key and a value. Call key_by or map first",
             shown(record)
@@ -190,9 +193,11 @@ pub(crate) fn split<K: KeyType>(record: &Datum) -> Result<(K, Datum)> {
     Ok((K::of(key)?, value))
 }
 
+/// Refuses a key unless its class derives from the wanted one.
 #[cold]
-fn other_type(key: &Datum, wanted: &str) -> Error {
-    program(format!("the key {:.200} is no {wanted}, which key_type demands", shown(key)))
+fn of_subclass<K: KeyType>(key: &Datum, wanted: &str) -> Result<K> {
+    let refusal = || program(format!("the key {:.200} is no {wanted}, which key_type demands", shown(key)));
+    K::of(details::inner(key).ok_or_else(refusal)?)
 }
 
 #[cold]

@@ -3,9 +3,9 @@
 //! The package in `python/millpond` records a pipeline as a list of nodes, and this crate turns that list into a graph of the engine.
 //! The engine holds no Python objects but functions: records, keys and states cross as [`Datum`](millpond::Datum).
 //!
-//! - values: `convert` (Python objects), `keys`, `columns` (Arrow)
-//! - calling Python: `gil`, `function`, `reducer`
-//! - the graph: `arguments`, `graph`, `keyed`, `events`, `sources`, `sinks`
+//! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
+//! - calling Python: `gil`, `function`, `reducer`, `rules`
+//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `sinks`
 //! - running it: `context`, `running`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
@@ -14,6 +14,8 @@ mod arguments;
 mod columns;
 mod context;
 mod convert;
+mod details;
+mod documents;
 mod events;
 mod function;
 mod gil;
@@ -21,7 +23,10 @@ mod graph;
 mod keyed;
 mod keys;
 mod logging;
+mod migrations;
+mod published;
 mod reducer;
+mod rules;
 mod running;
 mod sinks;
 mod sources;
@@ -32,6 +37,7 @@ use pyo3::prelude::*;
 
 #[pymodule]
 fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    millpond::json::declare_exact_doubles();
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<running::Running>()?;
     module.add_class::<sources::Channel>()?;
@@ -41,10 +47,14 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(context::start, module)?)?;
     module.add_function(wrap_pyfunction!(convert::decode, module)?)?;
     module.add_function(wrap_pyfunction!(convert::encode, module)?)?;
-    module.add_function(wrap_pyfunction!(convert::json, module)?)?;
     module.add_function(wrap_pyfunction!(gil::close, module)?)?;
     module.add_function(wrap_pyfunction!(gil::skip_destructors_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
     module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;
+    module.add_function(wrap_pyfunction!(published::json, module)?)?;
+    module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
+    module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;
+    module.add_function(wrap_pyfunction!(rules::note_new_type, module)?)?;
+    module.add_function(wrap_pyfunction!(state::key_classes, module)?)?;
     Ok(())
 }

@@ -2,10 +2,15 @@
 
 use std::cmp::Ordering;
 
+use millpond::datum::Token;
 use millpond::{Datum, Error, ErrorKind, Result};
+use millpond_connector::rules::Rules;
+use pyo3::prelude::*;
 
 use crate::arguments::Arguments;
-use crate::function::{Function, or_fail};
+use crate::details;
+use crate::function::{Function, failed, or_fail};
+use crate::gil::attach;
 
 #[derive(Clone)]
 pub(crate) enum Reducer {
@@ -36,7 +41,18 @@ impl Reducer {
             Reducer::Min | Reducer::Max => value.as_f64().is_some() || value.as_str().is_some(),
             Reducer::Python(_) => true,
         };
-        or_fail(if fits { Ok(value) } else { Err(self.refuse(format!("take {value:?}"))) })
+        if fits { value } else { or_fail(self.first_of_other_type(value)) }
+    }
+
+    fn first_of_other_type(&self, value: Datum) -> Result<Datum> {
+        match (self, value.reader().token()?) {
+            (_, Token::Record("decimal")) | (Reducer::Min | Reducer::Max, Token::Null | Token::Record("int")) => {
+                Ok(value)
+            }
+            _ => details::inner(&value)
+                .map(|plain| self.first(plain))
+                .ok_or_else(|| self.refuse(format!("take {value:?}"))),
+        }
     }
 
     /// Combines two results. Fails the task if they do not fit.
@@ -44,8 +60,8 @@ impl Reducer {
     pub(crate) fn reduce(&self, one: Datum, other: Datum) -> Datum {
         or_fail(match self {
             Reducer::Count | Reducer::Sum => self.add(&one, &other),
-            Reducer::Min => self.compare(&other, &one).map(|order| if order.is_lt() { other } else { one }),
-            Reducer::Max => self.compare(&other, &one).map(|order| if order.is_gt() { other } else { one }),
+            Reducer::Min => self.choose(one, other, Ordering::Less),
+            Reducer::Max => self.choose(one, other, Ordering::Greater),
             Reducer::Python(function) => function.of_values(["first", "second"], [&one, &other]),
         })
     }
@@ -56,25 +72,52 @@ impl Reducer {
             Some((one, other)) => one.checked_add(other).map(Datum::from),
             None => one.as_f64().zip(other.as_f64()).map(|(one, other)| Datum::from(one + other)),
         };
-        sum.ok_or_else(|| self.refuse(format!("add {one:?} and {other:?} within 64 bits")))
+        sum.map_or_else(|| self.in_python(one, other, || format!("add {one:?} and {other:?} within 64 bits")), Ok)
     }
 
-    /// As in Python, NaN is neither less nor greater than a number.
+    /// Every other value wins against NaN, and NaN against None, so the order of the values does not matter.
     #[inline]
-    fn compare(&self, one: &Datum, other: &Datum) -> Result<Ordering> {
-        let integers = || Some(one.as_i64()?.cmp(&other.as_i64()?));
-        let floats = || Some(one.as_f64()?.partial_cmp(&other.as_f64()?).unwrap_or(Ordering::Equal));
-        let texts = || Some(one.as_str()?.cmp(other.as_str()?));
-        integers().or_else(floats).or_else(texts).ok_or_else(|| self.refuse(format!("compare {one:?} and {other:?}")))
+    fn choose(&self, one: Datum, other: Datum, wanted: Ordering) -> Result<Datum> {
+        let integers = || Some(other.as_i64()?.cmp(&one.as_i64()?));
+        let floats = || {
+            let (one, other) = (one.as_f64()?, other.as_f64()?);
+            let replaces_nan = one.is_nan() && Rules::of_batch() > Rules::First;
+            Some(if replaces_nan { wanted } else { other.partial_cmp(&one).unwrap_or(Ordering::Equal) })
+        };
+        let texts = || Some(other.as_str()?.cmp(one.as_str()?));
+        match integers().or_else(floats).or_else(texts) {
+            Some(order) => Ok(if order == wanted { other } else { one }),
+            None if one.is_null() => Ok(other),
+            None if other.is_null() => Ok(one),
+            None => self.in_python(&one, &other, || format!("compare {one:?} and {other:?}")),
+        }
+    }
+
+    /// Combines decimals and long integers. `what` says what is impossible for other values.
+    fn in_python(&self, one: &Datum, other: &Datum, what: impl Fn() -> String) -> Result<Datum> {
+        if details::records(one).chain(details::records(other)).next().is_none() {
+            return Err(self.refuse(what()));
+        }
+        attach(|py| {
+            let function =
+                py.import("millpond.aggregations").and_then(|all| all.getattr("_EXACT")?.get_item(self.name()));
+            let function = Function::new(function.map_err(|error| failed(py, error, &[]))?.unbind());
+            function.of_values(["first", "second"], [one, other])
+        })
+    }
+
+    fn name(&self) -> &'static str {
+        match self {
+            Reducer::Min => "min",
+            Reducer::Max => "max",
+            _ => "sum",
+        }
     }
 
     #[cold]
     fn refuse(&self, what: String) -> Error {
-        let (name, takes) = match self {
-            Reducer::Min => ("min", "numbers or texts"),
-            Reducer::Max => ("max", "numbers or texts"),
-            _ => ("sum", "floats and integers of 64 bits"),
-        };
+        let name = self.name();
+        let takes = if name == "sum" { "floats, decimals and integers of 64 bits" } else { "numbers or texts" };
         let message =
             format!("millpond.{name} cannot {what:.400}. It is for {takes}; for other values, pass a function");
         Error::new(ErrorKind::Program, message)

@@ -1,17 +1,19 @@
 //! The sinks that Python can name, and how records become their keys and values.
 
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond::datum::Token;
 use millpond::kafka::KafkaSink;
 use millpond::objects::ObjectSink;
 use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
-use millpond::{BatchTime, Datum, Error, ErrorKind, Result};
+use millpond::{BatchTime, Datum, Error, Result};
 
 use crate::arguments::{Arguments, unknown};
 use crate::events;
 use crate::graph::Stream;
+use crate::published::{Publisher, to_json};
 use crate::sources::object_files;
 
 pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Result<()> {
@@ -22,8 +24,25 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         "json" => Format::Json,
         _ => Format::Rows,
     };
-    let encoder = Encoder { format, batch_header: sink.optional("batch_header")?, is_test };
+    let publisher = Publisher::new(match format {
+        Format::Rows => "ROWS",
+        _ if sink.flag("own_json")? => "OWN_JSON",
+        _ => "FIELDS",
+    });
+    let line_breaks = match (sink.text("kind")?.as_str(), format) {
+        ("files", Format::Text) if sink.flag("escape")? => LineBreaks::Escape,
+        ("files", Format::Text) => LineBreaks::Warn { sink: name.clone(), has_warned: AtomicBool::new(false) },
+        _ => LineBreaks::Keep,
+    };
+    let encoder = Encoder { format, publisher, line_breaks, batch_header: sink.optional("batch_header")?, is_test };
     let sink = connect(&sink, format)?;
+    // A test also keeps each record as a value of `serde_json`, which has no long integers.
+    let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
+    let stream = match stream {
+        _ if !is_test => stream,
+        Stream::Events(_) | Stream::KeyedEvents(_) => Stream::Events(events::whole(stream)?.map(as_bytes)),
+        _ => Stream::Records(stream.records().map(as_bytes)),
+    };
     match stream {
         Stream::Events(_) | Stream::KeyedEvents(_) if encoder.batch_header.is_some() => {
             return Err(Error::configuration(format!(
@@ -64,6 +83,7 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
             let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
             let table = sink.set::<_, Vec<String>>(table, "columns", PostgresSink::columns)?;
+            let table = sink.set::<_, Vec<String>>(table, "optional_columns", PostgresSink::optional_columns)?;
             let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
             sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)?.into_sink()
         }
@@ -85,8 +105,47 @@ enum Format {
     Rows,
 }
 
+/// What happens to a text that would be more than one line of a file.
+enum LineBreaks {
+    Keep,
+    Warn { sink: String, has_warned: AtomicBool },
+    Escape,
+}
+
+impl LineBreaks {
+    #[inline]
+    fn apply<'a>(&self, text: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+        match self {
+            LineBreaks::Escape => return text.iter().flat_map(escaped).copied().collect(),
+            LineBreaks::Warn { sink, has_warned }
+                if text.contains(&b'\n') && !has_warned.swap(true, Ordering::Relaxed) =>
+            {
+                tracing::warn!(
+                    target: "millpond",
+                    "sink `{sink}` writes a record with a line break as several lines. For one line, pass escape=True or \
+                     format=\"json\" to FileSink"
+                );
+            }
+            _ => {}
+        }
+        text
+    }
+}
+
+fn escaped(byte: &u8) -> &[u8] {
+    match byte {
+        b'\\' => br"\\",
+        b'\n' => br"\n",
+        b'\r' => br"\r",
+        b'\t' => br"\t",
+        _ => std::slice::from_ref(byte),
+    }
+}
+
 struct Encoder {
     format: Format,
+    publisher: Publisher,
+    line_breaks: LineBreaks,
     batch_header: Option<String>,
     /// A test reads records as Python has made them, but still sees if they cannot be encoded.
     is_test: bool,
@@ -101,24 +160,28 @@ impl Encode<Datum, ValueOnly> for Encoder {
 impl Encoder {
     #[inline]
     fn write(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
-        if self.is_test {
-            out.push(None, Some(record.as_bytes()));
-            return self.write_formatted(record, batch, &mut Records::new());
+        if self.is_test
+            && let Token::Bytes(record) = record.reader().token()?
+        {
+            out.push(None, Some(record));
+            return self.write_formatted(&Datum::from_bytes(record), batch, &mut Records::new());
         }
         self.write_formatted(record, batch, out)
     }
 
     #[inline]
     fn write_formatted(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
+        let record = &*self.publisher.form_of(record)?;
         let pair = record.as_pair();
         let (key, value) = match (self.format, &pair) {
             (Format::Text, Some((key, value))) => (text(key)?, text(value)?),
             (Format::Text, None) => (None, text(record)?),
             (Format::KeyedJson, Some((key, value))) if value.is_null() => (text(key)?, None),
-            (Format::KeyedJson, Some((key, value))) => (text(key)?, Some(json(value)?.into())),
-            (Format::Json | Format::KeyedJson, _) => (None, Some(json(record)?.into())),
+            (Format::KeyedJson, Some((key, value))) => (text(key)?, Some(to_json(value)?.into())),
+            (Format::Json | Format::KeyedJson, _) => (None, Some(to_json(record)?.into())),
             (Format::Rows, _) => return Rows.encode(record, out),
         };
+        let [key, value] = [key, value].map(|text| text.map(|text| self.line_breaks.apply(text)));
         let written = key.iter().fold(out.record(), RecordWriter::key);
         let written = value.iter().fold(written, RecordWriter::value);
         match self.batch_header.as_ref().zip(batch) {
@@ -145,11 +208,6 @@ fn text(value: &Datum) -> Result<Option<Cow<'_, [u8]>>> {
         Token::Text(text) => Some(text.as_bytes().into()),
         Token::Bytes(bytes) => Some(bytes.into()),
         Token::Int(number) => Some(number.to_string().into_bytes().into()),
-        _ => Some(json(value)?.into()),
+        _ => Some(to_json(value)?.into()),
     })
-}
-
-fn json(value: &Datum) -> Result<Vec<u8>> {
-    serde_json::to_vec(value)
-        .map_err(|error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error))
 }

@@ -13,13 +13,13 @@ use pyo3_arrow::PyRecordBatch;
 use crate::arguments::{Arguments, unknown};
 use crate::columns::Rows;
 use crate::convert::Encoder;
+use crate::documents;
 use crate::function::{detached, raised};
 use crate::graph::{Records, Stream, compose};
 use crate::keys::{self, KeyType};
 
 const KAFKA_RECORD: Token<'_> =
     Token::Record("millpond.kafka:KafkaRecord\0key\0value\0topic\0partition\0offset\0timestamp_ms\0headers");
-const MALFORMED: Token<'_> = Token::Record("millpond.errors:_Malformed\0value\0reason");
 /// Maximum number of records that a queue hands over as one.
 const PIECE_RECORDS: usize = 1024;
 /// Number of tasks that read a batch of a queue.
@@ -32,8 +32,12 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
     let decode: Decode = match node.text("format")?.as_str() {
         "text" => |record| Ok(record.text()?.into()),
         "bytes" => |record| Ok(bytes(record.value())),
-        "json" if source.flag("skip_malformed")? => json,
-        "json" => |record| Ok(json(record).unwrap_or_else(|error| malformed(record, &error))),
+        "json" => match (source.flag("skip_malformed")?, node.flag("as_text")?) {
+            (true, true) => documents::read::<true>,
+            (true, false) => documents::read::<false>,
+            (false, true) => documents::read_or_mark::<true>,
+            (false, false) => documents::read_or_mark::<false>,
+        },
         "datum" => |record| Ok(Datum::from_bytes(record.value().unwrap_or_default())),
         _ => |record| Ok(kafka_record(record)),
     };
@@ -57,16 +61,6 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
         }
         other => return Err(unknown(other)),
     }))
-}
-
-fn json(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
-    Ok(serde_json::from_slice(record.value().ok_or("the record has no value")?)?)
-}
-
-/// The parser in Python raises an exception for this record, so that `split_errors` covers it.
-fn malformed(record: &RecordRef<'_>, error: &BoxError) -> Datum {
-    let value = record.text().map_or_else(|_| bytes(record.value()), Datum::from);
-    compose(MALFORMED, &[value, error.to_string().as_str().into()])
 }
 
 fn bytes(bytes: Option<&[u8]>) -> Datum {

@@ -1,7 +1,26 @@
-"""Runs one operator on a few batches, with a crash after each."""
+"""Runs one operator on a few batches, with a crash after each. Seeds tests of properties."""
+
+import os
+import random
 
 import millpond as mp
+from hypothesis import HealthCheck, seed, settings
 from millpond.testing import Pond
+
+
+def seeded(test):
+    """Gives a test of Hypothesis the seed in MILLPOND_SEED or a random one, which a failure shows."""
+    number = int(os.environ.get("MILLPOND_SEED", random.getrandbits(32)))
+    examples = 60 * int(os.environ.get("MILLPOND_DEPTH", 1))
+    test = seed(number)(
+        settings(deadline=None, database=None, max_examples=examples, suppress_health_check=list(HealthCheck))(test)
+    )
+
+    def run():
+        print(f"MILLPOND_SEED={number}")
+        test()
+
+    return run
 
 
 def source(app, name="in"):

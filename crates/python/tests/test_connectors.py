@@ -4,12 +4,17 @@ import json
 import signal
 import subprocess
 import sys
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from zoneinfo import ZoneInfo
 
 import millpond as mp
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import PACKAGE, lines_in, until
+from ordinary import Line, Visitors
+from test_ordinary import survives_a_kill
 
 
 def create(brokers, *topics, partitions=2):
@@ -95,6 +100,11 @@ def test_two_processes_share_a_count_and_a_third_continues_without_their_disks(b
     assert len(set(reader.read())) == len(reader.read())
 
 
+def test_the_table_of_types_survives_a_kill_in_topics_and_shuffles(brokers, start, tmp_path):
+    create(brokers, "ordinary-in", partitions=1)
+    survives_a_kill(start, tmp_path, brokers)
+
+
 def test_a_broker_that_is_away_is_named(tmp_path):
     app = mp.StreamingContext("away", directory=tmp_path)
     app.source("in", mp.Channel()).sink("out", mp.KafkaSink("127.0.0.1:1", "out", broker_timeout=1))
@@ -124,6 +134,37 @@ def test_rows_are_upserted_into_postgres(postgres, tmp_path):
         with app.start():
             words.push_blocking("tab\there")
     assert psql("SELECT * FROM counts") == 'tab\there|2|{"list": [1, null]}\n'
+
+
+def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(postgres, tmp_path):
+    def stored(table, columns, *records, **options):
+        command = ["psql", "-XqAt", postgres, "-c", "SET timezone = 'UTC'", "-c"]
+        subprocess.run([*command, f"CREATE TABLE {table} ({columns})"], check=True)
+        app, queue = mp.StreamingContext(table, directory=tmp_path / table, batch_interval=0.02), mp.Channel()
+        app.source("in", queue).flat_map(list).sink("out", mp.PostgresSink(postgres, table, **options))
+        with app.start():
+            queue.push_blocking(records)
+        return subprocess.check_output([*command, f"SELECT * FROM {table} ORDER BY 1"], text=True).splitlines()
+
+    span = timedelta(seconds=90)
+    columns, values, texts = zip(
+        ("interval", span, "00:01:30"),
+        ("interval[]", [-span, None], '{"-1 days +23:58:30",NULL}'),
+        ("bigint", span, "90000000"),
+        ("timestamptz", datetime(2026, 3, 1, 11, tzinfo=ZoneInfo("Europe/Berlin")), "2026-03-01 10:00:00+00"),
+        ("numeric[]", [Decimal("1.50"), 10**20 + 1, 10**40], f"{{1.50,{10**20 + 1},{10**40}}}"),
+        ("float8[]", [float("nan"), float("inf"), 0.12379999458789825], "{NaN,Infinity,0.12379999458789825}"),
+        ("jsonb", {date(2026, 3, 1): Visitors(card="secret")}, '{"2026-03-01": {"page": null}}'),
+        strict=True,
+    )
+    row = {f"c{at}": value for at, value in enumerate(values)}
+    assert stored("forms", ", ".join(map("{} {}".format, row, columns)), row) == ["|".join(texts)]
+    joined = (1, (Line("tea"), None)), (2, (Line("jam"), {"name": "ada"}))
+    assert stored("joined", "id int, item text, price numeric, name text", *joined) == ["1|tea||", "2|jam||ada"]
+    assert stored("alone", "id int, name text, city text, item text", (1, (None, "tea")), optional_columns=["name", "city"]) == [
+        "1|||tea"
+    ]
+    assert stored("spans", "id int, low int, high int, total int", (1, None, 99), (2, (3, 4), 7)) == ["1|||99", "2|3|4|7"]
 
 
 def test_what_is_written_to_s3_is_read_from_it(s3, tmp_path):

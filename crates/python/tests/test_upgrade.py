@@ -8,10 +8,10 @@ from unittest import mock
 
 import millpond as mp
 import pytest
-from conftest import ROOT
+from conftest import ROOT, lines_in
 from millpond import _codec
 from millpond.testing import Pond
-from upgrade.archives import FIXTURES, VARIANTS, build_clock, run
+from upgrade.archives import FIXTURES, VARIANTS, build_clock, run, run_module
 from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe
 from upgrade.process import LAST_BATCH, time_ms
 from upgrade.values import VALUES, can_be_key, show
@@ -41,6 +41,42 @@ def test_a_directory_of_a_release_continues_as_if_it_had_never_stopped(archive, 
     for batch, expected in enumerate(uninterrupted(name), 1):
         parts = tmp_path.glob(f"out/batch-*{time_ms(batch)}/part-*")
         assert sorted(line for part in parts for line in part.read_text("utf-8").splitlines()) == expected, f"batch {batch}"
+
+
+def replayed(name, clock, directory):
+    """Returns the lines that the release has written, those that today's package adds for the same input, and its log."""
+    subprocess.run(["tar", "-xf", FIXTURES.parent / f"killed/fdf0251-{name}.tar.xz", "-C", directory], check=True)
+    (directory / "in/1").unlink()  # The unpacked copy would be a new file. The log has its content.
+    before = lines_in(directory / "out")
+    log = run_module(clock, directory, ["upgrade.replays", "continue", name], 0)
+    assert lines_in(directory / "out")[: len(before)] == before
+    return before, lines_in(directory / "out")[len(before) :], log
+
+
+def test_a_batch_of_a_release_is_replayed_by_its_rules_and_the_next_one_is_correct(clock, tmp_path):
+    before, after, log = replayed("corrected", clock, tmp_path)
+    assert after == [
+        '["Withdrawal","1.000000000000000001",89490200001234567891]',
+        f'[{{"2024-01-01":"2024-01-01T12:00:00+01:00"}},{10**40},{{"more":1}}]',
+        '["sold",{"tea":6}]',
+        "1.0",
+        '"TypeError: the record fits none of "',
+    ]
+    assert (len(before), set(before) & set(after), log) == (5, set(), "")
+
+
+def test_a_changed_function_still_stops_the_replay_of_a_release(clock, tmp_path):
+    subprocess.run(["tar", "-xf", FIXTURES.parent / "killed/fdf0251-corrected.tar.xz", "-C", tmp_path], check=True)
+    (tmp_path / "changed.py").write_text(
+        "from upgrade import replays\nreplays.count = lambda *_: 0\nreplays.commit(2, 'corrected')"
+    )
+    assert "deterministic" in run_module(clock, tmp_path, ["changed"], 1)
+
+
+def test_a_replay_of_a_batch_that_has_published_an_excluded_field_continues_with_a_warning(clock, tmp_path):
+    before, after, log = replayed("excluded", clock, tmp_path)
+    assert (before[0], after) == ('{"kind":"withdrawal","card":"0000"}', ['{"kind":"withdrawal"}', '{"kind":"deposit"}'])
+    assert "is no longer published" in log
 
 
 def test_the_uninterrupted_run_has_each_value_six_times_as_key_and_as_state():

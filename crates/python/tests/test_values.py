@@ -1,6 +1,5 @@
 """Values cross into the engine and back unchanged, and equal values have equal bytes."""
 
-import collections
 import dataclasses
 import enum
 import os
@@ -108,9 +107,9 @@ def test_arrays_and_models_come_back():
     assert decode(encode(Model(name="a", tags=["b"]))) == Model(name="a", tags=["b"])
 
 
-def test_subclasses_of_plain_types_come_back_plain():
-    back = decode(encode([collections.Counter("aab"), numpy.float64(0.5), numpy.int32(7), numpy.str_("a")]))
-    assert [(one, type(one)) for one in back] == [({"a": 2, "b": 1}, dict), (0.5, float), (7, int), ("a", str)]
+def test_scalars_of_numpy_come_back_plain():
+    back = decode(encode([numpy.float64(0.5), numpy.int32(7), numpy.str_("a")]))
+    assert [(one, type(one)) for one in back] == [(0.5, float), (7, int), ("a", str)]
 
 
 def test_json_has_the_plain_form_of_each_value():

@@ -4,21 +4,29 @@ Such an object becomes a record: the name of its class, the names of its fields,
 calls only classes that are made for data or were registered.
 """
 
+import copy
 import dataclasses
 import enum
+import functools
+import ipaddress
 import operator
 import pickle
 import sys
+from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from pathlib import PurePath
 from types import SimpleNamespace
 from typing import Any, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from millpond import _details, _millpond
+from millpond._details import Stored
+
 T = TypeVar("T")
-Encoder = tuple[str | None, Callable[[Any], Any]]
+Encoder = tuple[str | None, Callable[[Any], Any], _details.Finder | None]
 Decoder = Callable[..., Any]
 
 
@@ -27,10 +35,16 @@ def _datetime_text(value: datetime) -> str:
     return value.isoformat() + zone
 
 
-def _datetime_of(text: str) -> datetime:
+def datetime_of(text: str) -> datetime:
     moment, _, zone = text.partition("[")
     value = datetime.fromisoformat(moment)
-    return value.astimezone(ZoneInfo(zone[:-1])) if zone else value
+    if not zone:
+        return value
+    # A conversion would move a time that the clocks have skipped.
+    for fold in () if _millpond.has_first_rules() else (0, 1):
+        if (local := value.replace(tzinfo=ZoneInfo(zone[:-1]), fold=fold)).utcoffset() == value.utcoffset():
+            return local
+    return value.astimezone(ZoneInfo(zone[:-1]))
 
 
 def _array_parts(array: Any) -> tuple[str, tuple[int, ...], bytes]:
@@ -49,17 +63,20 @@ def _array_of(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
 # Types that one plain value stands for. The native module knows the names `int` and `datetime`.
 _VALUES: list[tuple[type, str, Callable[[Any], Any], Decoder]] = [
     (int, "int", str, int),
-    (datetime, "datetime", _datetime_text, _datetime_of),
+    (datetime, "datetime", _datetime_text, datetime_of),
     (date, "date", date.isoformat, date.fromisoformat),
     (time, "time", time.isoformat, time.fromisoformat),
     (timedelta, "timedelta", lambda span: span // timedelta(microseconds=1), lambda micros: timedelta(microseconds=micros)),
-    (Decimal, "decimal", str, Decimal),
+    (Decimal, "decimal", Decimal.__str__, Decimal),
     (UUID, "uuid", str, UUID),
     (frozenset, "frozenset", set, frozenset),
     (bytearray, "bytearray", bytes, bytearray),
 ]
 _ARRAY = "ndarray\0dtype\0shape\0data"
-# Subclasses of these come back as the plain type: a Counter as a dict.
+_DETAILED = "detailed\0details\0value"
+_STORED = "stored\0fields\0others"
+_ADDRESSES = (ipaddress.IPv4Address, ipaddress.IPv6Address, ipaddress.IPv4Network, ipaddress.IPv6Network)
+# An object of a subclass of these is stored as the plain value, with its class among the details.
 _PLAIN: list[tuple[type, Callable[[Any], Any]]] = [
     (str, lambda text: str.__str__(text)),
     (int, int.__int__),
@@ -92,6 +109,52 @@ def fields_of(cls: type) -> tuple[str, ...] | None:
     return getattr(cls, "__struct_fields__", None)
 
 
+def defaults_of(cls: Any) -> dict[str, Callable[[dict[str, Any]], Any]]:
+    """Returns the fields that have a default, each with a function from the other fields to that default."""
+
+    def of_pydantic(field: Any, others: dict[str, Any]) -> Any:
+        if getattr(field, "default_factory_takes_validated_data", False):
+            return field.default_factory(others)
+        return field.get_default(call_default_factory=True)
+
+    def of_field(default: Any, factory: Any, _: object) -> Any:
+        return default if factory is missing else factory()
+
+    missing = dataclasses.MISSING
+    if declared := pydantic_fields(cls):
+        return {name: functools.partial(of_pydantic, field) for name, field in declared.items() if not field.is_required()}
+    if issubclass(cls, tuple):
+        return {name: functools.partial(of_field, one, missing) for name, one in getattr(cls, "_field_defaults", {}).items()}
+    if dataclasses.is_dataclass(cls):
+        found = [(field.name, field.default, field.default_factory) for field in dataclasses.fields(cls)]
+    else:
+        # `msgspec.structs.fields` fails for an annotation that cannot be resolved.
+        missing, defaults = (
+            sys.modules["msgspec"].NODEFAULT,
+            zip(cls.__struct_fields__[::-1], cls.__struct_defaults__[::-1], strict=False),
+        )
+        found = [(name, one, one.factory if type(one).__name__ == "Factory" else missing) for name, one in defaults]
+    return {name: functools.partial(of_field, *both) for name, *both in found if any(one is not missing for one in both)}
+
+
+def pydantic_fields(cls: Any) -> dict[str, Any]:
+    return getattr(cls, "model_fields", None) or getattr(cls, "__pydantic_fields__", {})
+
+
+def is_text_class(cls: Any) -> bool:
+    """Returns whether the objects of a class are stored as their `str`."""
+    urls = getattr(sys.modules.get("pydantic.networks"), "AnyUrl", ())
+    return isinstance(cls, type) and issubclass(cls, (PurePath, _ADDRESSES, urls))
+
+
+def is_unset(cls: Any) -> bool:
+    return "msgspec" in sys.modules and cls is sys.modules["msgspec"].UnsetType
+
+
+def registered_decoder(cls: type) -> Decoder | None:
+    return _registered.get(name_of(cls))
+
+
 def names_of(cls: type) -> str:
     """Returns the names of the records of a class, and remembers the class for reading them."""
     name = name_of(cls)
@@ -113,24 +176,44 @@ class _Encoders(dict[type, Encoder]):
     @staticmethod
     def _find(cls: type) -> Encoder:
         fields = fields_of(cls)
-        if issubclass(cls, enum.Enum):
+        if issubclass(cls, enum.Flag):
             # A combination of flags has no name.
-            return names_of(cls), _alone(operator.attrgetter("value" if issubclass(cls, enum.Flag) else "name"))
+            return names_of(cls), _alone(operator.attrgetter("value")), _details.of_flags
+        if issubclass(cls, enum.Enum):
+            return names_of(cls), _alone(operator.attrgetter("name")), None
         if fields is not None:
-            if len(fields) > 1:
-                return names_of(cls), operator.attrgetter(*fields)
-            return names_of(cls), _alone(operator.attrgetter(*fields) if fields else lambda _: None)
+            parts = operator.attrgetter(*fields) if fields else lambda _: None
+            return names_of(cls), parts if len(fields) > 1 else _alone(parts), _details.of_records(cls, fields)
         if cls.__module__ == "numpy":
-            return (_ARRAY, _array_parts) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"))
+            return (_ARRAY, _array_parts, None) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"), None)
         for known, name, part, _ in _VALUES:
             if issubclass(cls, known) and (known is not int or cls is int):
-                return name, _alone(part)
+                return name, _alone(part), None if cls is known else _details.of_subclass(cls, names_of(cls), known)
         for known, plain in _PLAIN:
             if issubclass(cls, known):
-                return None, plain
+                return None, plain, _details.of_subclass(cls, names_of(cls), known)
+        if issubclass(cls, deque):
+            return None, list, _details.of_subclass(cls, names_of(cls), list)
+        if is_text_class(cls) or is_unset(cls):
+            return names_of(cls), _alone((lambda _: None) if is_unset(cls) else str), lambda _: _millpond.note_new_type()
         name = cls.__qualname__
         way_out = "Make it a list" if hasattr(cls, "__next__") else f"Use a dataclass, or call millpond.register({name}, ...)"
         raise TypeError(f"an object of type {name} cannot be encoded. {way_out}")
+
+
+class _OldEncoders:
+    """Also takes what one migration passes to the next."""
+
+    def __getitem__(self, cls: type) -> Encoder:
+        if cls in (Stored, SimpleNamespace):
+            return _STORED, lambda value: (vars(value), getattr(value, "__others__", {})), None
+        return ENCODERS[cls]
+
+
+def _stored(fields: dict[str, Any], others: dict[str, Any]) -> Stored:
+    made = Stored(**fields)
+    made.__others__ = others
+    return made
 
 
 def _in_its_module(name: str) -> type | None:
@@ -152,11 +235,17 @@ def _forget_decoders() -> None:
     OLD_DECODERS.clear()
 
 
-class Stored(SimpleNamespace):
-    """The fields of an object whose class has changed. It may be in a set."""
-
-    def __hash__(self) -> int:  # type: ignore[override]
-        return hash(tuple(vars(self).values()))
+def _anywhere(name: str) -> type | None:
+    """Finds a class that no module has under its name, such as one that a function defines."""
+    pending, seen = [object], set()
+    while pending:
+        cls = pending.pop()
+        if cls.__qualname__ == name.partition(":")[2] and name_of(cls) == name:
+            return _classes.setdefault(name, cls)
+        if id(cls) not in seen:
+            seen.add(id(cls))
+            pending += type.__subclasses__(cls)
+    return None
 
 
 def find_class(name: str) -> type | None:
@@ -164,7 +253,50 @@ def find_class(name: str) -> type | None:
         return found
     # The class has moved to another module.
     moved = [cls for known, cls in list(_classes.items()) if known.partition(":")[2] == name.partition(":")[2]]
-    return moved[0] if len(moved) == 1 else None
+    return moved[0] if len(moved) == 1 else _anywhere(name)
+
+
+def set_fields(made: Any, values: dict[str, Any]) -> None:
+    """Sets fields without validation, also those of a frozen object."""
+    assign = sys.modules["msgspec"].structs.force_setattr if hasattr(made, "__struct_fields__") else object.__setattr__
+    for name, value in values.items():
+        assign(made, name, value)
+
+
+def _constructor_of_library(cls: Any, fields: tuple[str, ...]) -> Decoder:
+    """Both libraries call a hook of the class for each new object. It must not change the fields a second time."""
+    make, hook = getattr(cls, "model_construct", cls), getattr(cls, "model_post_init", getattr(cls, "__post_init__", None))
+    has_hook = hook is not None and not hook.__module__.startswith("pydantic.")
+    has_crossed_names = any(field.alias in fields and field.alias != name for name, field in pydantic_fields(cls).items())
+
+    def construct(*values: Any) -> Any:
+        named = dict(zip(fields, values, strict=False))
+        if not (has_hook or has_crossed_names) or _millpond.has_first_rules():
+            return make(**named)
+        made = make(**copy.deepcopy(named))
+        set_fields(made, named)
+        return made
+
+    return construct
+
+
+def _with_defaults(cls: type, fields: tuple[str, ...], stored: list[str]) -> Decoder:
+    """Reads objects that were stored with fewer fields, or with another order."""
+    construct, defaults, added = _constructor(cls, fields), defaults_of(cls), [name for name in fields if name not in stored]
+
+    def convert(*values: Any) -> Any:
+        if not stored and values != (None,):
+            raise TypeError(
+                f"a stored {cls.__qualname__} is {values[0]!r:.100}, but the class has fields now. Go back, or call .schema"
+            )
+        named = dict(zip(stored, values, strict=False))
+        for name in added:
+            named[name] = defaults[name](named)
+        made = construct(*map(named.get, fields))
+        getattr(made, "__pydantic_fields_set__", set()).difference_update(added)
+        return made
+
+    return convert
 
 
 def _constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
@@ -172,8 +304,7 @@ def _constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
     if issubclass(cls, tuple):
         return lambda *values: tuple.__new__(cls, values[: len(fields)])
     if not dataclasses.is_dataclass(cls):
-        make = getattr(cls, "model_construct", cls)
-        return lambda *values: make(**dict(zip(fields, values, strict=False)))
+        return _constructor_of_library(cls, fields)
 
     def construct(*values: Any) -> Any:
         made = object.__new__(cls)  # type: ignore[arg-type]
@@ -194,15 +325,22 @@ class _Decoders(dict[str, Decoder]):
 
     def _find(self, names: str) -> Decoder:
         built_in = {name: make for _, name, _, make in _VALUES} | {_ARRAY: _array_of} | _registered
+        built_in |= {_DETAILED: functools.partial(_details.restore, find_class, self.accepts_changed), _STORED: _stored}
         if names in built_in:
             return built_in[names]
         name, *stored = names.split("\0")
         cls = find_class(name)
-        if cls is not None and issubclass(cls, enum.Enum):
+        if cls is not None and is_text_class(cls):
+            return cls
+        if is_unset(cls):
+            return lambda _: sys.modules["msgspec"].UNSET
+        if cls is not None and issubclass(cls, enum.Enum) and not stored:
             if issubclass(cls, enum.Flag):
                 return cls
             members = cls.__members__
-            return (lambda member: members.get(member, member)) if self.accepts_changed else members.__getitem__
+            return (
+                (lambda member: members.get(member, member)) if self.accepts_changed else functools.partial(_details.member, cls)
+            )
         fields = None if cls is None else fields_of(cls)
         if fields == tuple(stored):
             return _constructor(cls, tuple(stored))
@@ -214,13 +352,17 @@ class _Decoders(dict[str, Decoder]):
                 f"a stored value is a {was} of module {name.partition(':')[0]}, which this program does not know. "
                 "Import the class, or pass it to millpond.register"
             )
+        if set(stored) <= set(fields) <= {*stored, *defaults_of(cls)}:
+            return _with_defaults(cls, fields, stored)
         raise TypeError(
             f"a stored value is a {was}, but the class is now {cls.__qualname__}({', '.join(fields)}). "
-            "Go back, or call .schema(2, migrate) on the operator with this state"
+            "Keep the old fields and give new ones a default, or call .schema(2, migrate) on the operator with this state. "
+            "If it is a pushed record, run the old program and stop it gracefully first"
         )
 
 
 ENCODERS = _Encoders()
+OLD_ENCODERS = _OldEncoders()
 DECODERS = _Decoders(accepts_changed=False)
 OLD_DECODERS = _Decoders(accepts_changed=True)
 
@@ -229,7 +371,7 @@ def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: 
     """Lets objects of a class be records, keys and states. Returns the class.
 
     `encode` returns a value that Millpond can encode, the same one for equal objects. `decode` makes the object from it. A dataclass
-    needs neither, and needs this call only if it is defined inside a function and no annotation of the pipeline names it.
+    needs neither, and needs this call only if it has moved to another module and no annotation of the pipeline names it.
 
     >>> from fractions import Fraction
     >>> register(Fraction, encode=Fraction.as_integer_ratio, decode=lambda ratio: Fraction(*ratio))
@@ -241,7 +383,7 @@ def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: 
         ENCODERS[cls]
         return cls
     name = name_of(cls)
-    ENCODERS[cls], _registered[name] = (name, _alone(encode)), decode
+    ENCODERS[cls], _registered[name] = (name, _alone(encode), None), decode
     _forget_decoders()
     return cls
 

@@ -1,12 +1,14 @@
 """Wraps the user's functions for the engine. Neighbouring functions of single records become one function of a list."""
 
+import functools
 import inspect
 import re
+import typing
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from millpond import _millpond
+from millpond import _millpond, _states, _types
 from millpond._types import epoch_ms
 from millpond.errors import Failed, _failed, _RecordFailed
 
@@ -155,6 +157,23 @@ def copies_of(value: S) -> Callable[[], S]:
     return lambda: _millpond.decode(encoded)
 
 
+def fold(function: Callable[[Any, Any], Any], first: Function) -> Callable[[list[Any], Any], Any]:
+    """Returns a function of new values and a state. `first` makes the state of a key that has none from a value.
+
+    A result of None removes the state at once, as it would if the batch ended there.
+    """
+
+    def update(values: list[Any], state: Any) -> Any:
+        rest = iter(values)
+        for value in rest:
+            state = first(value) if state is None else function(state, value)
+            if state is None and _millpond.has_first_rules():
+                return functools.reduce(function, rest, state)
+        return state
+
+    return update
+
+
 class State(Generic[S]):
     """The state of one key during one call of the function of `map_with_state`."""
 
@@ -195,6 +214,10 @@ class State(Generic[S]):
         self._timers.append((epoch_ms(at), 0))
 
 
+def state_annotation(function: Callable[[Any, Any, State[Any]], Any]) -> Any:
+    return next(iter(typing.get_args(_types.parameter(function, 2))), None)
+
+
 def with_state(function: Callable[[Any, Any, State[Any]], Any]) -> Callable[..., Any]:
     """Returns a function of plain values, which returns the result, the new state if there is one, and the timers."""
 
@@ -202,4 +225,4 @@ def with_state(function: Callable[[Any, Any, State[Any]], Any]) -> Callable[...,
         state: State[Any] = State(stored, *occasion)
         return function(key, value, state), [state._state] if state._changed else [], state._timers
 
-    return call
+    return _states.restoring(call, 2, state_annotation(function))

@@ -23,6 +23,10 @@ class Stream:
         arguments = {"by_key": key_type is not None}
         return self._plan.add(Node("functions", arguments, before, None, key_type, before.has_event_time, step=step))
 
+    def _schema(self, version: int, migrate: Callable[[Any], Any], argument: str = "migrations") -> None:
+        steps = dict(self._node.arguments.get(argument, [])) | {version: _functions.checked(migrate, "schema")}
+        self._node.arguments[argument] = sorted(steps.items())
+
     def _sink(self, name: str, sink: Sink, key: Callable[[Any], Any] | None, value: Callable[[Any], Any] | None) -> None:
         if not isinstance(sink, Sink):
             raise TypeError(f"sink needs a name, and then a sink such as FileSink, but its second argument is {sink!r}")

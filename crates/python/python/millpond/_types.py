@@ -1,30 +1,26 @@
-"""What annotations are used for: to parse JSON into classes, and to notice that the class of a state has changed."""
+"""Reads annotations, durations and times."""
 
 import contextlib
+import dataclasses
 import enum
+import functools
 import inspect
+import operator
 import sys
 import types
 import typing
 from collections.abc import Callable
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
+from datetime import datetime, timedelta
 from typing import Any
-from uuid import UUID
 
 from millpond import _codec
-from millpond.errors import _Malformed
 
 Duration = float | timedelta
 """Seconds, or a `timedelta`."""
 
-_FROM_TEXT: dict[Any, Callable[[str], Any]] = {
-    # Python 3.10 does not know the Z.
-    datetime: lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")),
-    date: date.fromisoformat,
-    time: time.fromisoformat,
-    UUID: UUID,
-}
+UNIONS = (typing.Union, types.UnionType)
+# By name, because `typing_extensions` has its own, and Python 3.10 lacks some.
+_QUALIFIERS = ("Final", "Required", "NotRequired", "ReadOnly")
 
 
 def milliseconds(duration: Duration | None) -> int | None:
@@ -44,13 +40,13 @@ def epoch_ms(moment: datetime | int) -> int:
         moment = (moment - datetime.fromisoformat("1970-01-01T00:00+00:00")) // timedelta(milliseconds=1)
     if not isinstance(moment, int) or not 0 <= moment < 2**63:
         raise ValueError(f"a time must be a datetime, or an int of milliseconds since 1970, but it is {moment!r}")
-    return moment
+    return int(moment)
 
 
-def hints(annotated: Any) -> dict[str, Any]:
+def hints(annotated: Any, include_extras: bool = False) -> dict[str, Any]:
     """Returns the annotations of a function or a class, without those that cannot be resolved."""
     try:
-        return typing.get_type_hints(annotated)
+        return typing.get_type_hints(annotated, include_extras=include_extras)
     except TypeError:
         return {}
     except NameError:
@@ -58,7 +54,8 @@ def hints(annotated: Any) -> dict[str, Any]:
         scope = getattr(sys.modules.get(annotated.__module__), "__dict__", {})
         for name, annotation in getattr(annotated, "__annotations__", {}).items():
             with contextlib.suppress(NameError):
-                found |= typing.get_type_hints(types.SimpleNamespace(__annotations__={name: annotation}), scope)
+                alone = types.SimpleNamespace(__annotations__={name: annotation})
+                found |= typing.get_type_hints(alone, scope, include_extras=include_extras)
         return found
 
 
@@ -96,100 +93,59 @@ def describe(annotation: Any, outer: tuple[type, ...] = ()) -> str:
     return "None" if annotation is type(None) else getattr(annotation, "__name__", str(annotation).removeprefix("typing."))
 
 
-def state_type(annotation: Any) -> str | None:
-    """Returns what a checkpoint records about states with this annotation. Without a class in it, there is nothing to record."""
-    text = " | ".join(sorted(describe(one) for one in without_none(annotation)))
-    return text if "(" in text else None
+def is_typed_dict(cls: Any) -> bool:
+    return isinstance(cls, type) and hasattr(cls, "__required_keys__")
 
 
-def parser_of_records(annotation: Any) -> Callable[[Any], Any]:
-    parse = parser(annotation, "the record")
-
-    def parse_record(value: Any) -> Any:
-        if isinstance(value, _Malformed):
-            raise ValueError(f"the record is no JSON: {value.reason}")
-        return parse(value)
-
-    return parse_record
-
-
-def parser(annotation: Any, where: str) -> Callable[[Any], Any]:
-    """Returns a function that checks a JSON value against an annotation, and converts it."""
-    origin, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
-
-    def checked(value: Any, *kinds: type) -> Any:
-        if type(value) not in kinds:
-            raise TypeError(f"{where} must be {describe(annotation)}, but it is {value!r:.100}")
-        return value
-
-    if origin in (typing.Union, types.UnionType):
-        return _first_that_fits([parser(one, where) for one in without_none(annotation)], type(None) in arguments)
-    if origin in (str, int, bool):
-        return lambda value: checked(value, origin)
-    if origin is float:
-        return lambda value: float(checked(value, int, float))
-    if origin is Decimal:
-        return lambda value: _decimal(checked(value, str, int, float), where)
-    if origin in _FROM_TEXT:
-        return lambda value: _from_text(origin, checked(value, str), where)
-    if isinstance(origin, enum.EnumMeta):
-        members: dict[str, Any] = dict(origin.__members__)
-        return lambda value: members[value] if isinstance(value, str) and value in members else origin(value)
-    if origin is tuple and arguments and arguments[-1] is not Ellipsis:
-        parts = [parser(one, f"a part of {where}") for one in arguments]
-        return lambda value: tuple(parse(one) for parse, one in zip(parts, checked(value, list), strict=True))
-    if origin in (list, tuple, set, frozenset):
-        part = parser(arguments[0] if arguments else Any, f"a part of {where}")
-        return lambda value: origin([part(one) for one in checked(value, list)])
-    if origin is dict:
-        key, part = int if arguments[:1] == (int,) else str, parser(arguments[1] if arguments else Any, f"a value of {where}")
-        return lambda value: {key(name): part(one) for name, one in checked(value, dict).items()}
-    if hasattr(origin, "model_validate"):
-        return lambda value: origin.model_validate(value)
-    if is_record(origin):
-        return _record_parser(origin, checked)
-    return lambda value: value
+def required_keys(cls: Any) -> set[str]:
+    """The class itself misses `Required` and `NotRequired` in annotations that are texts."""
+    required = set(cls.__required_keys__)
+    for name, annotation in hints(cls, include_extras=True).items():
+        while typing.get_origin(annotation) is typing.Annotated or special_form(annotation) == "ReadOnly":
+            annotation = typing.get_args(annotation)[0]
+        if special_form(annotation) == "Required":
+            required.add(name)
+        elif special_form(annotation) == "NotRequired":
+            required.discard(name)
+    return required
 
 
-def _from_text(cls: type, text: str, where: str) -> Any:
-    try:
-        return _FROM_TEXT[cls](text)
-    except ValueError as error:
-        raise ValueError(f"{where} must be a {cls.__name__}, but it is {text!r:.100}") from error
+def special_form(annotation: Any) -> str | None:
+    origin = typing.get_origin(annotation) or annotation
+    return getattr(origin, "_name", None) if type(origin).__module__.startswith("typing") else None
 
 
-def _decimal(value: str | int | float, where: str) -> Decimal:
-    if isinstance(value, float) and float(f"{value:.15g}") != value:
-        raise ValueError(f"{where} is a number with more than 15 digits, of which JSON has lost some. Send it as a text")
-    return Decimal(str(value))
+def unwrapped(annotation: Any) -> Any:
+    """Returns the type that an alias, a `NewType`, a type variable or a qualifier such as `Final` stands for."""
+    origin = typing.get_origin(annotation) or annotation
+    if special_form(annotation) in _QUALIFIERS:
+        return unwrapped(next(iter(typing.get_args(annotation)), Any))
+    if type(origin).__name__ == "TypeAliasType":
+        return unwrapped(substituted(origin.__value__, annotation))
+    if isinstance(annotation, typing.TypeVar):
+        return unwrapped(annotation.__bound__ or functools.reduce(operator.or_, annotation.__constraints__ or [Any]))
+    if isinstance(annotation, dataclasses.InitVar):
+        return unwrapped(annotation.type)
+    if hasattr(annotation, "__supertype__"):
+        return unwrapped(annotation.__supertype__)
+    return type(None) if annotation is None else str if special_form(annotation) == "LiteralString" else annotation
 
 
-def _record_parser(cls: type, checked: Callable[..., Any]) -> Callable[[Any], Any]:
-    """Fields that the class lacks are ignored."""
-    _codec.names_of(cls)
-    found = hints(cls)
-    if unknown := [name for name in getattr(cls, "__annotations__", {}) if name not in found]:
-        raise TypeError(f"the annotation of {cls.__name__}.{unknown[0]} names something that its module lacks. Define it there")
-    parsers: dict[str, Callable[[Any], Any]] = {}
-
-    def parse(value: Any) -> Any:
-        # Not earlier, because a class can contain itself.
-        if not parsers:
-            parsers.update({name: parser(found.get(name), f"{cls.__name__}.{name}") for name in _codec.fields_of(cls) or ()})
-        return cls(**{name: parsers[name](one) for name, one in checked(value, dict).items() if name in parsers})
-
-    return parse
+def substituted(annotation: Any, generic: Any) -> Any:
+    """Replaces type variables by the arguments of a generic type such as `Page[int]`."""
+    given = dict(zip(getattr(typing.get_origin(generic), "__parameters__", ()), typing.get_args(generic), strict=False))
+    if isinstance(annotation, typing.TypeVar):
+        return given.get(annotation, annotation)
+    variables = getattr(annotation, "__parameters__", ()) if given and typing.get_origin(annotation) else ()
+    return annotation[tuple(given.get(one, one) for one in variables)] if variables else annotation
 
 
-def _first_that_fits(parsers: list[Callable[[Any], Any]], is_optional: bool) -> Callable[[Any], Any]:
-    def parse(value: Any) -> Any:
-        if value is None and is_optional:
-            return None
-        for one in parsers[:-1]:
-            try:
-                return one(value)
-            except (TypeError, ValueError):
-                continue
-        return parsers[-1](value)
-
-    return parse
+def field_hints(annotation: Any) -> dict[str, Any]:
+    """Returns the annotations of a class, with the arguments that it and its generic bases have been given."""
+    cls = typing.get_origin(annotation) or annotation
+    found = hints(cls, include_extras=True)
+    own = () if is_typed_dict(cls) else getattr(cls, "__annotations__", ())
+    for base in reversed(vars(cls).get("__orig_bases__", cls.__bases__)):
+        if isinstance(typing.get_origin(base) or base, type):
+            found |= {name: one for name, one in field_hints(base).items() if name not in own}
+    return {name: substituted(one, annotation) for name, one in found.items()}

@@ -84,15 +84,27 @@ class FileSink(Sink):
 
     In a local directory, each batch with output becomes a directory `batch-TIME`, which appears all at once. At a URL such as
     `s3://bucket/prefix`, the output of `object_interval` becomes one object; the default is a minute.
+
+    With `own_json`, classes of pydantic and msgspec write their own JSON. With `escape`, the format `text` writes line breaks, tabs and
+    backslashes as a Python literal does. Otherwise a text with a line break becomes several lines, with a warning.
     """
 
     def __init__(
-        self, path: Path, *, format: Format = "text", object_interval: Duration | None = None, settings: Settings | None = None
+        self,
+        path: Path,
+        *,
+        format: Format = "text",
+        object_interval: Duration | None = None,
+        settings: Settings | None = None,
+        own_json: bool = False,
+        escape: bool = False,
     ) -> None:
         self._arguments = {
             "kind": "files",
             "path": os.fspath(path),
             "format": checked_format(format),
+            "own_json": own_json,
+            "escape": escape,
             "object_interval": milliseconds(object_interval),
             "settings": as_texts(settings),
         }
@@ -104,6 +116,9 @@ class PostgresSink(Sink):
     Fields of classes and keys of dicts are columns with the same names. The parts of a tuple fill the table's columns from the left, or
     those in `columns`. With `upsert`, a row replaces the one that has the same values in these columns. `root_certificate` is a PEM
     file for TLS, and `server_timeout` limits the wait for a server that is away.
+
+    None in place of a tuple or an object is NULL in each of its columns. None does not show which these are, so name them: those of
+    tuples in `columns`, and those of an object that may be missing in `optional_columns`.
     """
 
     def __init__(
@@ -113,6 +128,7 @@ class PostgresSink(Sink):
         *,
         upsert: str | Sequence[str] | None = None,
         columns: Sequence[str] | None = None,
+        optional_columns: Sequence[str] | None = None,
         root_certificate: Path | None = None,
         server_timeout: Duration | None = None,
     ) -> None:
@@ -123,6 +139,7 @@ class PostgresSink(Sink):
             "table": table,
             "upsert": as_list(upsert),
             "columns": as_list(columns),
+            "optional_columns": as_list(optional_columns),
             "root_certificate": root_certificate and os.fspath(root_certificate),
             "server_timeout": milliseconds(server_timeout),
         }

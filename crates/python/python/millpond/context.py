@@ -5,11 +5,12 @@ import os
 import signal
 import sys
 import threading
+import warnings
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _process, _types
+from millpond import _codec, _millpond, _parse, _process, _states
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source
@@ -110,12 +111,14 @@ class StreamingContext:
     def source(self, name: str, source: Source) -> DStream[str]: ...
     @overload
     def source(self, name: str, source: Source, record_type: type[T]) -> DStream[T]: ...
+    @overload
+    def source(self, name: str, source: Source, record_type: object) -> DStream[Any]: ...
     def source(self, name: str, source: Source, record_type: Any = str) -> DStream[Any]:
         """Returns the stream of a source. Checkpoints store its position under `name`.
 
         `record_type` says what each line or Kafka value becomes: `str`, `bytes`, or a whole `KafkaRecord`. Any other type is read from
-        JSON: `dict`, `object` for any value, or a dataclass whose annotations are checked. A `Channel` and a `Queue` return what was
-        pushed.
+        JSON: `dict`, `object` for any value, a class with annotations, or a type of `typing`. Annotations are checked, and one that
+        cannot be causes a warning. A `Channel` and a `Queue` return what was pushed.
         """
         if not isinstance(source, Source):
             raise TypeError(f"source needs a name and a source such as FileSource, but it got {source!r}")
@@ -125,7 +128,13 @@ class StreamingContext:
         format = "datum" if is_pushed else _FORMATS.get(record_type, "json")
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         stream: DStream[Any] = DStream(self._plan, node)
-        return stream.map(_types.parser_of_records(record_type)) if format == "json" else stream
+        if format != "json":
+            return stream
+        parser = _parse.Parser(record_type)
+        for warning in parser.warnings:
+            warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
+        node.arguments["as_text"] = parser.needs_text
+        return stream.map(parser.parse)
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
@@ -171,6 +180,9 @@ class StreamingContext:
             source["place"] = place
             source["channel"].disconnect()
         _codec.forget_replaced_classes()
+        if "accept_changed_program" not in self._settings:
+            keyed = [node for node in self._plan.nodes if node.has_state and node.input and node.input.key_type in (None, "any")]
+            _states.check_keys(place, [node.arguments["name"] for node in keyed])
         starting = _process.in_background(lambda: Running(_millpond.start(self._settings, nodes, rig), self._plan, place))
         try:
             return _process.result_of(starting)

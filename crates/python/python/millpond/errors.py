@@ -1,5 +1,7 @@
 """The exceptions of Millpond. Their class says what to do, and their message says what happened to which thing."""
 
+import contextlib
+import json
 import os
 import re
 import reprlib
@@ -64,11 +66,21 @@ class _Malformed(NamedTuple):
     reason: str
 
 
+class _Document(NamedTuple):
+    """Valid JSON that a source leaves to Python, so that it keeps its digits."""
+
+    text: str
+
+
 class _RecordFailed(Exception):
     """Tells which record has caused the exception that is its `__cause__`."""
 
     def __init__(self, record: object) -> None:
         self.record = record.value if isinstance(record, _Malformed) else record
+        if isinstance(record, _Document):
+            self.record = record.text
+            with contextlib.suppress(ValueError):  # Python limits the digits of an integer.
+                self.record = json.loads(record.text)
         self.can_be_split = True
 
 

@@ -124,6 +124,22 @@ class EventStream(Stream, Generic[T]):
         """Calls `function(key, value, state)` for each record and each timer, and returns the results that are not None."""
         return self._then("map_with_state", name=name, function=_functions.with_state(checked(function, "map_with_state")))
 
+    def schema(
+        self, version: int, migrate: Callable[[Any], Any], *, records: Callable[[Any], Any] | None = None
+    ) -> EventStream[T]:
+        """Like `DStream.schema`. `migrate` gets a state, the total of a window, or a value that waits in a join or for its turn.
+
+        `map_with_state` also stores the values that wait for the watermark. If their class has changed too, `records` converts them.
+        """
+        if not self._node.has_state or self._node.operator == "drop_duplicates_within":
+            raise TypeError("schema() must directly follow a window, a join, in_time_order or map_with_state")
+        if records is not None:
+            if self._node.operator != "map_with_state":
+                raise TypeError("only map_with_state stores records next to its states. Leave out records=")
+            self._schema(version, records, "record_migrations")
+        self._schema(version, migrate)
+        return self
+
     def split_late(self) -> tuple[EventStream[T], DStream[Late]]:
         """Returns this stream, and the records that came too late for the operator that has made it."""
         if not self._node.has_state or self._node.arguments.get("splits_late"):

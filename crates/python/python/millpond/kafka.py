@@ -66,7 +66,7 @@ class KafkaSink(Sink):
 
     Readers see each result once if they have `isolation.level=read_committed`. A value that is None is a tombstone. The
     `transactional_id` is the application's name by default. `batch_header` names a header that gets the time of each record's batch, in
-    milliseconds.
+    milliseconds. With `own_json`, classes of pydantic and msgspec write their own JSON.
     """
 
     def __init__(
@@ -75,6 +75,7 @@ class KafkaSink(Sink):
         topic: str,
         *,
         format: Format = "text",
+        own_json: bool = False,
         transactional_id: str | None = None,
         batch_header: str | None = None,
         broker_timeout: Duration | None = None,
@@ -85,6 +86,7 @@ class KafkaSink(Sink):
             "brokers": brokers,
             "topic": topic,
             "format": checked_format(format),
+            "own_json": own_json,
             "transactional_id": transactional_id,
             "batch_header": batch_header,
             "broker_timeout": milliseconds(broker_timeout),

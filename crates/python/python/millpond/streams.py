@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import functools
 import re
-import typing
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from millpond import _batches, _functions, _types
+from millpond import _batches, _functions, _states, _types
 from millpond._functions import State, checked
 from millpond._plan import Node, key_type_name, reducer
 from millpond._stream import Stream
@@ -182,21 +181,45 @@ class DStream(Stream, Generic[T]):
         """Returns each key of a batch with its values in both streams."""
         return self._by_key("cogroup", other=other)
 
-    def join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V, W]]]:
-        """Returns all pairs of values that have the same key in the same batch."""
-        return self._by_key("join", other=other)
+    def join(
+        self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
+    ) -> DStream[tuple[K, tuple[V, W]]]:
+        """Returns all pairs of values that have the same key in the same batch.
 
-    def left_outer_join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V, W | None]]]:
+        None is a key like any other. With `match_none=False`, it has no partner, like NULL in SQL.
+        """
+        return self._join(other, match_none)
+
+    def left_outer_join(
+        self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
+    ) -> DStream[tuple[K, tuple[V, W | None]]]:
         """Like `join`, and pairs values of this stream that have no partner with None."""
-        return self._by_key("join", other=other, keeps_left=True)
+        return self._join(other, match_none, keeps_left=True)
 
-    def right_outer_join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V | None, W]]]:
+    def right_outer_join(
+        self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
+    ) -> DStream[tuple[K, tuple[V | None, W]]]:
         """Like `join`, and pairs values of the other stream that have no partner with None."""
-        return self._by_key("join", other=other, keeps_right=True)
+        return self._join(other, match_none, keeps_right=True)
 
-    def full_outer_join(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[V | None, W | None]]]:
+    def full_outer_join(
+        self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
+    ) -> DStream[tuple[K, tuple[V | None, W | None]]]:
         """Like `join`, and pairs all values that have no partner with None."""
-        return self._by_key("join", other=other, keeps_left=True, keeps_right=True)
+        return self._join(other, match_none, keeps_left=True, keeps_right=True)
+
+    def _join(self: DStream[Any], other: DStream[Any], match_none: bool, **keeps: bool) -> DStream[Any]:
+        if match_none or self._node.key_type not in (None, "any"):
+            return self._by_key("join", None, other, **keeps)
+
+        def joined(group: Any) -> list[Any]:
+            key, (left, right) = group
+            if left and right and key is not None:
+                return [(key, (one, partner)) for one in left for partner in right]
+            alone = [(key, (one, None)) for one in left if "keeps_left" in keeps]
+            return alone + [(key, (None, one)) for one in right if "keeps_right" in keeps]
+
+        return self.cogroup(other).flat_map(joined)
 
     # Windows by arrival.
 
@@ -312,10 +335,7 @@ class DStream(Stream, Generic[T]):
         combine = reducer(function, "reduce_state")
         if isinstance(combine, str):
             return self._by_key("reduce_state", key_type, name=name, function=combine)
-
-        def update(values: list[Any], total: Any) -> Any:
-            return functools.reduce(combine, values) if total is None else functools.reduce(combine, values, total)
-
+        update = _functions.fold(combine, lambda value: value)
         return self._update("update_active_by_key", name, update, function, key_type)
 
     def fold_state(
@@ -324,11 +344,8 @@ class DStream(Stream, Generic[T]):
         """Folds the values of each key into a state that starts as a copy of `initial`. Returns the keys of each batch."""
         checked(function, "fold_state")
         fresh = _functions.copies_of(initial)
-
-        def update(values: list[V], state: S | None) -> S:
-            return functools.reduce(function, values, fresh() if state is None else state)
-
-        return self._update("update_active_by_key", name, update, function, key_type)
+        update = _functions.fold(function, lambda value: function(fresh(), value))
+        return self._update("update_active_by_key", name, update, function, key_type, type(initial))
 
     def update_active_by_key(
         self: DStream[tuple[K, V]], name: str, function: Callable[[list[V], S | None], S | None], *, key_type: type | None = None
@@ -336,7 +353,7 @@ class DStream(Stream, Generic[T]):
         """Calls `function(new values, old state)` for each key of a batch, and returns these keys with their new states.
 
         A new key has the state None, and returning None removes a key. If the annotation of the result names a class, a start with
-        other fields in that class is refused until `schema` migrates the states.
+        other fields in that class is refused until `schema` migrates the states. A new field with a default needs no migration.
         """
         return self._update("update_active_by_key", name, function, function, key_type)
 
@@ -346,9 +363,13 @@ class DStream(Stream, Generic[T]):
         """Like `update_active_by_key`, but calls the function for all keys in every batch, as Spark does, and returns them all."""
         return self._update("update_state_by_key", name, function, function, key_type)
 
-    def _update(self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None) -> DStream[Any]:
-        state_type = _types.state_type(_types.hints(annotated).get("return"))
-        return self._by_key(operator, key_type, name=name, function=checked(function, operator), state_type=state_type)
+    def _update(
+        self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None, initial: type | None = None
+    ) -> DStream[Any]:
+        result = _types.hints(annotated).get("return")
+        old = _types.parameter(annotated, 1 if annotated is function else 0)
+        update = _states.restoring(checked(function, operator), 1, result, old, initial)
+        return self._by_key(operator, key_type, name=name, function=update, state_type=_states.declared_type(result))
 
     def map_with_state(
         self: DStream[tuple[K, V]],
@@ -365,7 +386,7 @@ class DStream(Stream, Generic[T]):
         for such calls instead.
         """
         call = _functions.with_state(checked(function, "map_with_state"))
-        state_type = _types.state_type(next(iter(typing.get_args(_types.parameter(function, 2))), None))
+        state_type = _states.declared_type(_functions.state_annotation(function))
         results = self._by_key(
             "map_with_state",
             key_type,
@@ -382,8 +403,12 @@ class DStream(Stream, Generic[T]):
         """Sets the version of this operator's states, which starts at 1, and a function from a state of the version before.
 
         All states are migrated at the first start. An object whose class has changed arrives with the attributes that were stored.
+        Call this once for each version to chain migrations. It also follows a window.
         """
-        return self._option("schema", schema=version, migrate=checked(migrate, "schema"))
+        if self._node.operator != "window":
+            self._option("schema")
+        self._schema(version, migrate)
+        return self
 
     def initial_state(self, states: Mapping[Any, Any]) -> DStream[T]:
         """Gives keys their states in the first batch of this operator. Later starts ignore it."""

@@ -149,4 +149,4 @@ def _fed(record: Any, format: str) -> tuple[bytes | None, bytes | None, int]:
         return None, record.encode() if isinstance(record, str) else record, 0
     if format != "json":
         raise TypeError(f"this source reads lines or values, so it needs str or bytes, but it got {record!r}")
-    return None, _millpond.json(record).encode(), 0
+    return None, _millpond.json(record, is_fed=True).encode(), 0

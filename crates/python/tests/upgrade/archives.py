@@ -29,11 +29,17 @@ def build_clock(directory):
 
 
 def run(clock, directory, name, backend, ending):
+    run_module(clock, directory, ["upgrade.process", name, backend, ending], -signal.SIGKILL if ending == "killed" else 0)
+
+
+def run_module(clock, directory, arguments, status):
+    """Returns what the program has logged."""
     path = os.pathsep.join(filter(None, [str(HERE.parent), os.environ.get("PYTHONPATH")]))
-    command = [sys.executable, "-m", "upgrade.process", name, backend, ending]
+    command = [sys.executable, "-m", *arguments]
     environment = os.environ | {"LD_PRELOAD": str(clock), "PYTHONPATH": path}
     ended = subprocess.run(command, cwd=directory, env=environment, timeout=LIMIT_SECONDS, capture_output=True, text=True)
-    assert ended.returncode == (-signal.SIGKILL if ending == "killed" else 0), ended.stderr
+    assert ended.returncode == status, ended.stderr
+    return ended.stderr
 
 
 def write(commit):

@@ -1,0 +1,179 @@
+"""Lets pydantic and msgspec parse their own classes, and keeps the text of numbers for them and for `Decimal`."""
+
+import enum
+import functools
+import importlib
+import json
+import re
+import typing
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from decimal import Decimal
+from typing import Annotated, Any
+
+from millpond import _codec, _types
+
+# A double keeps 15 digits.
+_MAY_BE_ROUNDED = re.compile(r"[\d.]{17}|\d{16}|[eE]-0*[1-9]\d\d")
+_OF_METADATA = {"pydantic": "pydantic", "annotated_types": "pydantic", "msgspec": "msgspec"}
+
+
+class Number(float):
+    """A number of JSON with a fraction or an exponent."""
+
+    __slots__ = ("text",)
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+loads = json.JSONDecoder(parse_float=Number).decode
+
+
+def dumps(value: Any) -> str:
+    if type(value) is list:
+        return f"[{','.join(map(dumps, value))}]"
+    if type(value) is dict:
+        return "{" + ",".join(f"{json.dumps(name)}:{dumps(one)}" for name, one in value.items()) + "}"
+    return value.text if type(value) is Number else json.dumps(value)
+
+
+def library_of(annotation: Any) -> str | None:
+    """Returns the name of the library that parses values with this annotation, if there is one."""
+    origin = typing.get_origin(annotation) or annotation
+    if origin is Annotated:
+        modules = (type(one).__module__.partition(".")[0] for one in annotation.__metadata__)
+        return next((_OF_METADATA[module] for module in modules if module in _OF_METADATA), None)
+    if origin in _types.UNIONS:
+        options = _types.without_none(annotation)
+        if all(getattr(getattr(one, "__struct_config__", None), "tag", None) is not None for one in options):
+            return "msgspec"
+        return "pydantic" if all(library_of(one) == "pydantic" for one in options) else None
+    if hasattr(origin, "__struct_fields__"):
+        return "msgspec"
+    return "pydantic" if hasattr(origin, "__pydantic_validator__") or hasattr(origin, "__get_pydantic_core_schema__") else None
+
+
+def parser_of_text(annotation: Any) -> Callable[[str], Any]:
+    library = importlib.import_module(str(library_of(annotation)))
+    parts = reachable(annotation, [])
+    rounds = library.__name__ == "pydantic" and Decimal in parts
+    renamed = [f'"{name}"' for part in parts for name in _renamed(part)]
+    if library.__name__ == "msgspec":
+        read = library.json.Decoder(annotation).decode
+    elif isinstance(annotation, type) and hasattr(annotation, "model_validate_json"):
+        read = annotation.model_validate_json
+    else:
+        read = library.TypeAdapter(annotation).validate_json
+
+    def rewritten(text: str, change: Callable[[Any, list[Any]], Any]) -> str:
+        value = loads(text)
+        changed = with_changes(value, [annotation], change)
+        return text if changed == value else dumps(changed)
+
+    def parse(text: str) -> Any:
+        if rounds and _MAY_BE_ROUNDED.search(text):
+            text = rewritten(text, _exact_decimal)
+        if renamed and any(name in text for name in renamed):
+            text = rewritten(text, _encoded_names)
+        try:
+            return read(text)
+        except library.ValidationError:
+            if (by_value := rewritten(text, _enum_value)) is text:
+                raise
+        return read(by_value)
+
+    return parse
+
+
+def _renamed(cls: Any) -> dict[str, str]:
+    fields, encoded = getattr(cls, "__struct_fields__", ()), getattr(cls, "__struct_encode_fields__", ())
+    return {name: other for name, other in zip(fields, encoded, strict=True) if name not in encoded}
+
+
+def _encoded_names(value: Any, wanted: list[Any]) -> Any:
+    """Sinks write the names of fields. msgspec would ignore those that a class renames, and take their defaults."""
+    if type(value) is not dict:
+        return value
+    known = {name for cls in wanted for name in getattr(cls, "__struct_encode_fields__", ())}
+    names = {name: other for cls in wanted for name, other in _renamed(cls).items() if other not in value and name not in known}
+    return {names.get(name, name): one for name, one in value.items()}
+
+
+def _exact_decimal(value: Any, wanted: list[Any]) -> Any:
+    """Pydantic reads a number as a double first, and a text exactly."""
+    is_decimal = type(value) is Number and Decimal in wanted and float not in wanted
+    return value.text if is_decimal and Decimal(value.text) != Decimal(repr(value)) else value
+
+
+def _enum_value(value: Any, wanted: list[Any]) -> Any:
+    """Sinks write the name of a member, and both libraries read only its value."""
+    for cls in wanted:
+        if type(value) is str and isinstance(cls, enum.EnumMeta) and str not in wanted:
+            values: dict[str, Any] = {name: one.value for name, one in dict[str, Any](cls.__members__).items()}
+            if isinstance(values.get(value), str | int | float) and value not in values.values():
+                return values[value]
+    return value
+
+
+def _alternatives(annotations: Iterable[Any]) -> Iterator[Any]:
+    for one in map(_types.unwrapped, annotations):
+        if typing.get_origin(one) in _types.UNIONS:
+            yield from _alternatives(typing.get_args(one))
+        elif typing.get_origin(one) is Annotated:
+            yield from _alternatives([one.__origin__])
+        elif getattr(one, "__pydantic_root_model__", False):
+            yield from _alternatives([one.model_fields["root"].annotation])
+        else:
+            yield one
+
+
+@functools.lru_cache(maxsize=1024)
+def _fields(cls: Any) -> list[tuple[list[str | int], Any]]:
+    """Returns the annotations of the fields of a class, each with a path at which JSON may have the field."""
+    if hasattr(cls, "__struct_fields__"):
+        hints, names = _types.hints(cls), zip(cls.__struct_fields__, cls.__struct_encode_fields__, strict=True)
+        return [([encoded], hints.get(name, Any)) for name, encoded in names]
+    found = []
+    for name, field in _codec.pydantic_fields(cls).items():
+        for alias in [name, *getattr(field.validation_alias, "choices", [field.validation_alias or name])]:
+            found.append((getattr(alias, "path", [alias]), field.annotation))
+    return found or [([name], annotation) for name, annotation in _types.hints(cls).items()]
+
+
+def _parts(annotation: Any, place: str | int | None) -> list[Any]:
+    """Returns the annotations of the part at a name or an index, or of all parts. A list stands for the rest of a path."""
+    origin, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    if isinstance(annotation, list) or _types.is_record(origin) or _types.is_typed_dict(origin):
+        fields = annotation if isinstance(annotation, list) else _fields(origin)
+        found = [(path, _types.substituted(one, annotation)) for path, one in fields if place in (None, path[0])]
+        return [[(path[1:], one)] if path[1:] else one for path, one in found]
+    if origin in (Callable, typing.Literal):
+        return []
+    if origin is tuple and ... not in arguments and isinstance(place, int):
+        return list(arguments[place : place + 1])
+    return list(arguments[1:] if isinstance(origin, type) and issubclass(origin, Mapping) else arguments)
+
+
+def reachable(annotation: Any, found: list[Any]) -> list[Any]:
+    """Returns all types that a value with this annotation can contain."""
+    for one in _alternatives([annotation]):
+        if one not in found:
+            found.append(one)
+            for part in _parts(one, None):
+                reachable(part, found)
+    return found
+
+
+def with_changes(value: Any, annotations: list[Any], change: Callable[[Any, list[Any]], Any]) -> Any:
+    """Replaces a document and each of its parts by `change(value, the types that it may become)`."""
+    wanted = list(_alternatives(annotations))
+    value = change(value, wanted)
+
+    def changed(place: str | int) -> Any:
+        parts = {id(part): part for one in wanted for part in _parts(one, place)}
+        return with_changes(value[place], list(parts.values()), change)
+
+    if isinstance(value, dict):
+        return {name: changed(name) for name in value}
+    return [changed(index) for index in range(len(value))] if type(value) in (list, tuple, deque) else value

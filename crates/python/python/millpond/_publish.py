@@ -1,0 +1,116 @@
+"""Lets classes decide what sinks write for their objects. The native module uses these tables in place of `_codec.ENCODERS`."""
+
+import functools
+import sys
+import typing
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any
+
+from millpond import _codec, _details, _libraries, _millpond, _types
+
+
+@functools.lru_cache(maxsize=1024)
+def _exclusions(cls: type) -> dict[str, Callable[[Any], object]]:
+    """Returns the fields that may be left out, each with a test of its value."""
+    found: dict[str, Callable[[Any], object]] = {}
+    hints = _types.hints(cls, include_extras=True)
+    for name in _codec.fields_of(cls) or hints:
+        # A plain dataclass can have pydantic's `Field` as a default, or in `Annotated`.
+        default = getattr(getattr(cls, "__dataclass_fields__", {}).get(name), "default", None)
+        declared = _codec.pydantic_fields(cls).get(name)
+        for field in [declared] if declared else [default, *getattr(_types.unwrapped(hints.get(name)), "__metadata__", ())]:
+            if getattr(field, "exclude", None) is True:
+                found[name] = lambda _: True
+            elif test := getattr(field, "exclude_if", None):
+                found[name] = test
+        if any(_codec.is_unset(one) for one in typing.get_args(hints.get(name))):
+            found[name] = lambda value: _codec.is_unset(type(value))
+    return found
+
+
+def _without_excluded(cls: Any, fields: dict[str, Any]) -> dict[str, Any]:
+    excluded = [name for name, is_excluded in _exclusions(cls).items() if name in fields and is_excluded(fields[name])]
+    if excluded:
+        _millpond.note_excluded_field()
+    return {name: one for name, one in fields.items() if name not in excluded}
+
+
+def _excludes_keys(annotation: Any) -> bool:
+    """A `TypedDict` is a plain dict at run time, so only the class around it knows which keys are excluded."""
+    return _types.is_typed_dict(annotation) and bool(_exclusions(annotation))
+
+
+def _public_keys(value: Any, wanted: list[Any]) -> Any:
+    for cls in filter(_excludes_keys, wanted if isinstance(value, dict) else ()):
+        value = _without_excluded(cls, value)
+    return value
+
+
+def _public_fields(fields: tuple[str, ...], has_dicts: bool, value: Any) -> dict[str, Any] | None:
+    if not fields and _millpond.has_first_rules():
+        return None
+    public = _without_excluded(type(value), {name: getattr(value, name) for name in fields})
+    if has_dicts:
+        public = _libraries.with_changes(public, [type(value)], _public_keys)
+    extra = getattr(value, "__pydantic_extra__", None) or {}
+    return public | {name: one for name, one in extra.items() if name not in fields}
+
+
+def _own_json(cls: type) -> Callable[[Any], tuple[str]]:
+    if hasattr(cls, "model_dump_json"):
+        return lambda value: (value.model_dump_json(),)
+    is_struct = _libraries.library_of(cls) == "msgspec"
+    dump = sys.modules["msgspec"].json.encode if is_struct else sys.modules["pydantic"].TypeAdapter(cls).dump_json
+    return lambda value: (dump(value).decode(),)
+
+
+def _reads_other_forms(cls: type) -> bool:
+    has_tag = getattr(getattr(cls, "__struct_config__", None), "tag", None) is not None
+    has_aliases = any(field.validation_alias not in (None, name) for name, field in _codec.pydantic_fields(cls).items())
+    return has_tag or has_aliases or any(part in (timedelta, bytes) for part in _libraries.reachable(cls, []))
+
+
+class _Writers:
+    def __init__(self, *libraries: str, excludes: bool = True, warns: bool = False) -> None:
+        """The classes of `libraries` write their own JSON."""
+        self._libraries, self._excludes, self._warns = libraries, excludes, warns
+        self._special = functools.lru_cache(maxsize=1024)(self._find)
+
+    def __getitem__(self, cls: type) -> _codec.Encoder:
+        return self._special(cls) or (*_codec.ENCODERS[cls][:2], None)
+
+    def has_say(self, names: str) -> bool:
+        """Returns whether the output of a record differs from its stored fields."""
+        name, *fields = names.split("\0")
+        cls = _codec.find_class(name)
+        if cls is None and fields and "pydantic" in sys.modules:
+            _codec.DECODERS[names]  # This raises an error: only the class knows which fields are public.
+        return cls is not None and self._special(cls) is not None
+
+    def _find(self, cls: type) -> _codec.Encoder | None:
+        if (fields := _codec.fields_of(cls)) is None:
+            return None
+        if _libraries.library_of(cls) in self._libraries:
+            return "json", _own_json(cls), None
+        if _codec.registered_decoder(cls) is not None:
+            return None
+        if self._warns and _libraries.library_of(cls) and _reads_other_forms(cls):
+            _details.warn_once(
+                f"{cls.__qualname__} cannot read the JSON that a sink writes for it, because it has its own form for names, tags, "
+                "durations or bytes. If it has to, pass own_json=True to the sink"
+            )
+        has_extras = getattr(cls, "model_config", {}).get("extra") == "allow"
+        if not self._excludes:
+            return (None, lambda model: dict(iter(model)), None) if has_extras else None
+        has_dicts = bool(_codec.pydantic_fields(cls)) and any(map(_excludes_keys, _libraries.reachable(cls, [])))
+        if has_extras or has_dicts or _exclusions(cls):
+            return None, functools.partial(_public_fields, fields, has_dicts), None
+        return None
+
+
+ROWS = _Writers()
+FIELDS = _Writers(warns=True)
+OWN_JSON = _Writers("pydantic", "msgspec")
+FED = _Writers("msgspec", excludes=False)
+"""For the input of tests."""

@@ -1,0 +1,84 @@
+"""Notices that the class of a state or a key has changed, and restores collections that were stored as dicts."""
+
+import typing
+from collections import Counter, OrderedDict
+from collections.abc import Callable
+from typing import Any
+
+from millpond import _codec, _millpond, _types
+from millpond.errors import ConfigurationError
+
+# Checkpoints replace the end of a text beyond 16 KiB by a checksum.
+_TEXT_LIMIT_BYTES = 16_000
+
+
+def _parts(annotation: Any, found: list[Any]) -> list[Any]:
+    """Returns an annotation with all that are in it or in its classes."""
+    if annotation not in found:
+        found.append(annotation)
+        for part in _types.hints(annotation).values() if _types.is_record(annotation) else typing.get_args(annotation):
+            _parts(part, found)
+    return found
+
+
+def declared_type(annotation: Any) -> str | None:
+    """Returns what a checkpoint records about states with this annotation. Without a class in it, there is nothing to record."""
+    text = " | ".join(sorted(_types.describe(one) for one in _types.without_none(annotation)))
+    classes = filter(_types.is_record, _parts(annotation, []))
+    defaults = sorted({f"{cls.__name__}.{name}" for cls in classes for name in _codec.defaults_of(cls)})
+    whole = f"{text} with defaults for [{', '.join(defaults)}]"
+    return None if "(" not in text else whole if len(whole.encode()) <= _TEXT_LIMIT_BYTES else text
+
+
+def check_keys(directory: str, operators: list[str]) -> None:
+    """Refuses a start after the class of stored keys has changed. No record would find their states again."""
+    for operator, stored in zip(operators, _millpond.key_classes(directory, operators) if operators else (), strict=False):
+        for names in sorted(names for names in stored if ":" in names):
+            cls = _codec.find_class(names.partition("\0")[0])
+            if cls is not None and _codec.registered_decoder(cls) is None and _codec.names_of(cls) not in stored:
+                was, now = (
+                    f"{name}({', '.join(fields)})" for name, *fields in (names.split("\0"), _codec.names_of(cls).split("\0"))
+                )
+                raise ConfigurationError(
+                    f"operator `{operator}` has keys of the class {was}, which is now {now}, so no record would find their states. "
+                    "Keep the old class for keys, or call accept_changed_program() to start the new keys without a state"
+                )
+
+
+def restoring(function: Callable[..., Any], position: int, *annotations: Any) -> Callable[..., Any]:
+    """Gives the state at this position of the arguments its annotated collections.
+
+    The first releases stored a `Counter` as a dict, whose `update` does not add.
+    """
+    annotation = next((one for one in annotations if any(map(_is_special_dict, _parts(one, [])))), None)
+    if annotation is None:
+        return function
+    hints = {cls: _types.hints(cls) for cls in _parts(annotation, []) if _types.is_record(cls)}
+
+    def restored(value: Any, annotation: Any) -> Any:
+        if type(value) in hints:
+            names = _codec.fields_of(type(value)) or ()
+            fields = {name: restored(getattr(value, name), hints[type(value)].get(name)) for name in names}
+            if isinstance(value, tuple):
+                return tuple.__new__(type(value), fields.values())
+            _codec.set_fields(value, fields)
+        if len(options := _types.without_none(annotation)) != 1:
+            return value
+        origin, arguments = typing.get_origin(options[0]) or options[0], typing.get_args(options[0])
+        if type(value) is dict:
+            entries = {key: restored(one, arguments[1]) for key, one in value.items()} if len(arguments) == 2 else value
+            return origin(entries) if _is_special_dict(origin) else entries
+        if type(value) in (list, tuple) and arguments:
+            is_fixed = len(arguments) == len(value) and ... not in arguments
+            return type(value)(restored(one, arguments[at if is_fixed else 0]) for at, one in enumerate(value))
+        return value
+
+    def call(*arguments: Any) -> Any:
+        state = arguments[position] if _millpond.has_first_rules() else restored(arguments[position], annotation)
+        return function(*arguments[:position], state, *arguments[position + 1 :])
+
+    return call
+
+
+def _is_special_dict(annotation: Any) -> bool:
+    return (typing.get_origin(annotation) or annotation) in (Counter, OrderedDict)

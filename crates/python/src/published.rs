@@ -1,0 +1,157 @@
+//! Turns the form in which a value is stored into the form that the readers of a sink get.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::io;
+use std::sync::{PoisonError, RwLock};
+
+use millpond::datum::{DEPTH_LIMIT, Reader, Token, Writer};
+use millpond::{Datum, Error, ErrorKind, Result};
+use millpond_connector::rules::Rules;
+use pyo3::prelude::*;
+use serde::Serialize;
+use serde_json::ser::{Formatter, Serializer};
+
+use crate::convert::{self, Encoder};
+use crate::details;
+use crate::function::{failed, raised};
+use crate::gil::attach;
+
+/// The name of a record with the JSON that a class has written for itself.
+const OWN_JSON: &str = "json";
+
+pub(crate) struct Publisher {
+    /// The name of a table in `millpond._publish`.
+    writers: &'static str,
+    /// By the names of a record: whether its class has a say in the output. Other records need no GIL.
+    has_say: RwLock<HashMap<String, bool>>,
+}
+
+impl Publisher {
+    pub(crate) fn new(writers: &'static str) -> Self {
+        Publisher { writers, has_say: RwLock::default() }
+    }
+
+    #[inline]
+    pub(crate) fn form_of<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
+        if details::records(value).next().is_none() {
+            Ok(Cow::Borrowed(value))
+        } else {
+            self.rewrite(value).map(Cow::Owned)
+        }
+    }
+
+    fn rewrite(&self, value: &Datum) -> Result<Datum> {
+        let mut value = details::without(&*self.ask_classes(value)?).into_owned();
+        if Rules::of_batch() > Rules::First {
+            let mut writer = Writer::default();
+            for_readers(&mut value.reader(), &mut writer, 0)?;
+            value = writer.finish();
+        }
+        Ok(value)
+    }
+
+    fn ask_classes<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
+        for names in details::records(value).filter(|names| names.contains(':')) {
+            if self.has_say(names)? {
+                return self.with_writers(|writers| {
+                    let object = convert::object(writers.py(), value)?;
+                    Encoder::with(writers).datum(&object).map(Cow::Owned)
+                });
+            }
+        }
+        Ok(Cow::Borrowed(value))
+    }
+
+    fn has_say(&self, names: &str) -> Result<bool> {
+        if let Some(known) = self.has_say.read().unwrap_or_else(PoisonError::into_inner).get(names) {
+            return Ok(*known);
+        }
+        let has_say = self.with_writers(|writers| writers.call_method1("has_say", (names,))?.extract())?;
+        self.has_say.write().unwrap_or_else(PoisonError::into_inner).insert(names.to_owned(), has_say);
+        Ok(has_say)
+    }
+
+    fn with_writers<R>(&self, call: impl FnOnce(Bound<'_, PyAny>) -> PyResult<R>) -> Result<R> {
+        attach(|py| {
+            let writers = py.import("millpond._publish").and_then(|module| module.getattr(self.writers));
+            writers.and_then(call).map_err(|error| failed(py, error, &[]))
+        })
+    }
+}
+
+/// Copies a value. A time loses the name of its zone, which RFC 3339 lacks, and keys such as dates become names.
+fn for_readers(from: &mut Reader<'_>, to: &mut Writer, depth: usize) -> Result<()> {
+    // A key may be next to the value.
+    if depth > DEPTH_LIMIT + 1 {
+        return Err(Error::new(ErrorKind::Program, format!("a record has more than {DEPTH_LIMIT} levels")));
+    }
+    let token = from.token()?;
+    to.token(token);
+    for part in 0..token.parts() {
+        let mut ahead = from.clone();
+        let plain = match token {
+            Token::Map(_) if part % 2 == 0 => plain_form(ahead.token()?, &mut ahead),
+            Token::Record("datetime") => plain_form(token, &mut ahead),
+            _ => None,
+        };
+        match plain {
+            Some(plain) => {
+                to.token(plain);
+                *from = ahead;
+            }
+            None => for_readers(from, to, depth + 1)?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns the text or the integer that stands for a record, if there is one.
+fn plain_form<'a>(record: Token<'_>, parts: &mut Reader<'a>) -> Option<Token<'a>> {
+    let Token::Record(name) = record else { return None };
+    match parts.token().ok()? {
+        Token::Text(text) if name == "datetime" => text.split('[').next().map(Token::Text),
+        plain @ (Token::Text(_) | Token::Int(_)) if name != OWN_JSON && !name.contains('\0') => Some(plain),
+        _ => None,
+    }
+}
+
+/// Returns the JSON of a published value.
+pub(crate) fn to_json(value: &Datum) -> Result<Vec<u8>> {
+    let is_verbatim = |names: &str| names == OWN_JSON || names == "int" && Rules::of_batch() > Rules::First;
+    let refused = |error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error);
+    if !details::records(value).any(is_verbatim) {
+        return serde_json::to_vec(value).map_err(refused);
+    }
+    // Serde has no type for finished JSON, so that travels as bytes, and real bytes as the list that JSON shows anyway.
+    let (mut reader, mut writer, mut json) = (value.reader(), Writer::default(), Vec::new());
+    while let Ok(token) = reader.token() {
+        match token {
+            Token::Record(names) if is_verbatim(names) => writer.token(Token::Bytes(reader.datum()?.as_bytes())),
+            Token::Bytes(bytes) => {
+                writer.token(Token::List(bytes.len()));
+                bytes.iter().for_each(|byte| writer.token(Token::Int((*byte).into())));
+            }
+            other => writer.token(other),
+        }
+    }
+    writer.finish().serialize(&mut Serializer::with_formatter(&mut json, VerbatimBytes)).map_err(refused)?;
+    Ok(json)
+}
+
+struct VerbatimBytes;
+
+impl Formatter for VerbatimBytes {
+    fn write_byte_array<W: io::Write + ?Sized>(&mut self, to: &mut W, json: &[u8]) -> io::Result<()> {
+        to.write_all(json)
+    }
+}
+
+/// Returns a value as the sinks write it in JSON, or as a test feeds it to a source.
+#[pyfunction]
+#[pyo3(signature = (value, is_fed = false))]
+pub(crate) fn json(value: &Bound<'_, PyAny>, is_fed: bool) -> PyResult<String> {
+    let (publisher, stored) = (Publisher::new(if is_fed { "FED" } else { "FIELDS" }), Encoder::default().datum(value)?);
+    let json = publisher.form_of(&stored).and_then(|value| to_json(&value));
+    Ok(String::from_utf8(json.map_err(|error| raised(value.py(), &error))?)?)
+}
