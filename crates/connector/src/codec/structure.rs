@@ -396,6 +396,7 @@ impl Structure {
     #[inline]
     pub fn is_free_form(&self, of: &Type) -> bool {
         match of {
+            Type::Map(map) if self.special(&map.0) == Some(Special::Decimal) => false,
             Type::Map(map) => {
                 !matches!(map.0, Type::Leaf(_))
                     || matches!(map.0, Type::Leaf(Leaf::Unit | Leaf::Bool | Leaf::F32 | Leaf::F64 | Leaf::Bytes))

@@ -159,12 +159,11 @@ impl Records {
         writer.end();
     }
 
-    /// Appends JSON text. The digest covers its sorted form, which has the same length.
+    /// Appends JSON text. The digest covers its sorted form.
     pub(super) fn push_json(&mut self, key: Option<&[u8]>, Written { text, sorted }: &Written) {
-        self.push(key, Some(sorted.as_ref().unwrap_or(text)));
-        if sorted.is_some() {
-            let start = self.arena.len() - text.len();
-            self.arena[start..].copy_from_slice(text);
+        match sorted {
+            Some(sorted) => self.push_described(key, sorted, text),
+            None => self.push(key, Some(text)),
         }
     }
 
@@ -184,10 +183,10 @@ impl Records {
         self.stamp_ms = time_ms;
     }
 
-    /// Appends a record whose digest covers `content` instead of its value, which also describes that content.
+    /// Appends a record whose digest covers `content` instead of its value, which is another form of that content.
     #[doc(hidden)]
-    pub fn push_described(&mut self, key: &[u8], content: &[u8], value: &[u8]) {
-        self.push(Some(key), Some(content));
+    pub fn push_described(&mut self, key: Option<&[u8]>, content: &[u8], value: &[u8]) {
+        self.push(key, Some(content));
         self.arena.truncate(self.arena.len() - content.len());
         self.arena.extend_from_slice(value);
         self.entries.last_mut().expect("it was just pushed").value.len = value.len() as u32;

@@ -200,7 +200,7 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
             }
             Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), value, whole)?;
             // A replay by a program with one more variant must have the same digest.
-            out.push_described(key, encoded, whole);
+            out.push_described(Some(key), encoded, whole);
             Ok(())
         })
     }

@@ -221,7 +221,7 @@ impl<'a> Part<'a> {
 
     fn map<S: Serializer>(&self, key: &'a Type, value: &'a Type, to: S) -> Result<S::Ok, S::Error> {
         let count = self.length()?;
-        if matches!(key, Type::Leaf(Leaf::Unit | Leaf::Bool | Leaf::F32 | Leaf::F64)) || !matches!(key, Type::Leaf(_)) {
+        if self.structure.is_free_form(self.of) && *key != Type::Leaf(Leaf::Bytes) {
             let mut pairs = to.serialize_seq(Some(count))?;
             (0..count).try_for_each(|_| pairs.serialize_element(&(self.part(key), self.part(value))))?;
             return pairs.end();

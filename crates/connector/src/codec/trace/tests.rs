@@ -284,6 +284,12 @@ fn the_neighbours_of_parts_that_describe_themselves_are_seen() {
 }
 
 #[test]
+fn a_map_with_decimal_keys_has_a_fixed_form_like_one_with_texts() {
+    let structure = Structure::of::<BTreeMap<rust_decimal::Decimal, u8>>().unwrap();
+    assert!(!structure.is_free_form(structure.root()));
+}
+
+#[test]
 fn fields_have_their_real_names() {
     types! {
         struct Aliased { #[serde(alias = "a", alias = "z")] cents: u64, #[serde(rename = "x.y")] kind: Kind }
