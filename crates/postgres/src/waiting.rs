@@ -85,6 +85,13 @@ impl Waiting {
             self.assumed = None;
         }
         let assumed = records.into_iter().zip(&plans).find(|(_, plan)| plan.is_assumed);
+        if assumed.is_some() && self.assumed.is_none() {
+            tracing::warn!(
+                table = options.table,
+                "a None of an unknown type is written as one column. If it stands for a tuple or a struct, the values after it \
+                 are in the wrong columns: name the columns of all values without a name with `columns`"
+            );
+        }
         self.assumed = self.assumed.take().or(assumed.map(|(record, plan)| (record, plan.target.clone())));
         let mut copies: Vec<(Target, Vec<u8>)> = Vec::new();
         for run in &runs {

@@ -17,7 +17,7 @@ use millpond_connector::source::{BlockId, SourceEvent, SourceEvents};
 /// Events reported by the test receiver.
 #[derive(Debug)]
 enum Seen {
-    Started(ReceiverHandle<u64>),
+    Started(Box<ReceiverHandle<u64>>),
     Stopping,
 }
 
@@ -36,7 +36,7 @@ impl Receiver for Handed {
 
     fn on_start(&mut self, handle: ReceiverHandle<u64>) {
         self.handle = Some(handle.clone());
-        let _ = self.seen.send(Seen::Started(handle));
+        let _ = self.seen.send(Seen::Started(handle.into()));
     }
 
     fn on_stop(&mut self) {
@@ -139,7 +139,7 @@ fn request(time_ms: u64) -> PlanRequest {
 
 fn next_start(inbox: &Inbox<Seen>) -> ReceiverHandle<u64> {
     match inbox.recv_timeout(PATIENCE).unwrap() {
-        Seen::Started(handle) => handle,
+        Seen::Started(handle) => *handle,
         Seen::Stopping => panic!("stopped where a start was expected"),
     }
 }
