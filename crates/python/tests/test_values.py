@@ -7,7 +7,6 @@ import subprocess
 import sys
 from datetime import date, datetime, timezone
 from decimal import Decimal
-from fractions import Fraction
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -118,10 +117,11 @@ def test_json_has_the_plain_form_of_each_value():
 
 
 def test_an_unknown_type_is_refused_until_it_is_registered():
-    with pytest.raises(TypeError, match=r"millpond.register\(Fraction"):
-        encode(Fraction(1, 3))
-    mp.register(Fraction, encode=Fraction.as_integer_ratio, decode=lambda ratio: Fraction(*ratio))
-    assert decode(encode(Fraction(1, 3))) == Fraction(1, 3)
+    # A registration lasts for the process, so no other test may use this type.
+    with pytest.raises(TypeError, match=r"millpond.register\(slice"):
+        encode(slice(1, 3))
+    mp.register(slice, encode=lambda part: (part.start, part.stop), decode=lambda ends: slice(*ends))
+    assert decode(encode(slice(1, 3))) == slice(1, 3)
 
 
 def test_a_value_that_contains_itself_is_refused():
