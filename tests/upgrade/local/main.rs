@@ -4,6 +4,7 @@
 //! - `state`: their fixtures, by backend and kind of checkpoint
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `rules`: replays of batches that were computed by older rules
+//! - `values`: the second codec, and blocks with shapes
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
 //! - `newer`: the other direction, in which this build meets data of a later one
@@ -15,3 +16,4 @@ mod operators;
 mod rules;
 mod state;
 mod stored;
+mod values;
