@@ -36,6 +36,9 @@ struct EventTime;
 #[doc = include_str!("../docs/operators/keyed-state.md")]
 struct KeyedState;
 
+#[doc = include_str!("../docs/operators/types.md")]
+struct Types;
+
 #[doc = include_str!("../docs/operators/sources.md")]
 struct Sources;
 

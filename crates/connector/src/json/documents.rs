@@ -25,6 +25,17 @@ impl Documents<'_> {
     }
 
     /// Wraps the parser of the next document.
+    ///
+    /// ```
+    /// use millpond_connector::json::Documents;
+    /// use serde::Deserialize;
+    ///
+    /// let text = "1.000000000000000001";
+    /// let read: Result<rust_decimal::Decimal, _> = Documents::read(|documents| {
+    ///     Deserialize::deserialize(documents.watch(text, &mut serde_json::Deserializer::from_str(text)))
+    /// });
+    /// assert_eq!(read.unwrap().to_string(), text);
+    /// ```
     pub fn watch<'de, D: Deserializer<'de>>(
         &self,
         text: &str,

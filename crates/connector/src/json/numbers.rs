@@ -110,6 +110,10 @@ static WERE_DOUBLES_EXACT: AtomicBool = AtomicBool::new(false);
 
 /// Declares that all earlier builds of this program had `float_roundtrip`, as the Python package did. A double then excuses
 /// no difference in a replay.
+///
+/// ```
+/// millpond_connector::json::declare_exact_doubles();
+/// ```
 pub fn declare_exact_doubles() {
     WERE_DOUBLES_EXACT.store(true, Ordering::Relaxed);
 }
