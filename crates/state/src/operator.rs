@@ -125,7 +125,7 @@ impl<V: StateValue> Operator<V> {
     /// Passes the committed value of each key to `found`, with the key's position. All are from the batch that is
     /// returned. Any thread can call it at any time. `found` may get the same key again, with another value.
     ///
-    /// Returns `None` if the operator is not [`served`](OperatorSpec::served), if no batch has been
+    /// Returns `None` if the operator is not [`served`](crate::OperatorSpec::served), if no batch has been
     /// [shown](crate::StateStore::show) yet, or if batches replace each other faster than the keys are read.
     ///
     /// ```

@@ -51,8 +51,8 @@ impl BatchContext {
     /// ```
     ///
     /// # Errors
-    /// [`Program`](ErrorKind::Program) if serde cannot write and read the type, or if its bytes are not stable. The
-    /// order of a `HashMap` or `HashSet` differs between processes; use a `BTreeMap` or `BTreeSet`.
+    /// [`Program`](millpond_connector::ErrorKind::Program) if serde cannot write and read the type, or if its bytes are not
+    /// stable. A `HashMap` or `HashSet` is sorted for the hash, but your functions must not depend on its order.
     pub fn broadcast<T: Serialize + DeserializeOwned>(&self, name: &str, value: T) -> Result<Broadcast<T>> {
         let mut bytes = Vec::new();
         let place = |error: Error| error.context(format!("the broadcast value `{name}`"));
