@@ -111,3 +111,26 @@ fn without_rocksdb_its_backend_is_refused_with_the_feature_to_enable() {
     let refused = StateStore::open(&pond.live(), None, options).err().unwrap();
     assert!(refused.to_string().contains("feature `rocksdb`"), "{refused}");
 }
+
+#[test]
+fn a_store_that_is_dropped_after_the_globals_of_rocksdb_does_not_abort_the_exit() {
+    static OPEN: std::sync::Mutex<Option<(StateStore, Pond)>> = std::sync::Mutex::new(None);
+    // SAFETY: the signature is that of glibc.
+    unsafe extern "C" {
+        safe fn on_exit(handler: extern "C" fn(i32, usize), argument: usize) -> i32;
+    }
+    extern "C" fn close(_: i32, _: usize) {
+        drop(OPEN.lock().unwrap().take());
+    }
+    extern "C" fn register() {
+        on_exit(close, 0);
+    }
+    // SAFETY: the section holds such functions. They run before libraries create their globals, so `close` runs after those are gone.
+    #[used]
+    #[unsafe(link_section = ".preinit_array")]
+    static REGISTER: extern "C" fn() = register;
+    millpond_test_support::in_own_process(|| {
+        let pond = Pond::small();
+        *OPEN.lock().unwrap() = Some((pond.open(), pond));
+    });
+}

@@ -1,5 +1,7 @@
 //! The database under the store: RocksDB, or a map in memory. The dispatch happens once per call, not per row.
 
+#[cfg(feature = "rocksdb")]
+mod exit;
 mod memory;
 #[cfg(feature = "rocksdb")]
 mod merges;

@@ -1,6 +1,7 @@
 //! The only module that uses RocksDB: opening, sorted reads, scans, table files, hard links. RocksDB's WAL is disabled,
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
 
+use super::exit::ClosedBeforeExit;
 use super::merges::{Merges, STALLING_RUNS, YOUTH};
 use super::readers::Readers;
 use super::{EachRow, Found, Layout};
@@ -38,7 +39,7 @@ impl Error {
 }
 
 pub(crate) struct RocksDatabase {
-    db: Db,
+    db: ClosedBeforeExit<Db>,
     path: PathBuf,
     family_options: Options,
     /// For table files with [`Layout::Plain`].
@@ -82,7 +83,7 @@ impl RocksDatabase {
         let merges = Mutex::new(operators.iter().map(|operator| (operator.clone(), Merges::USUAL)).collect());
         let (operators, opened) = (Mutex::new(operators.iter().cloned().collect()), Instant::now());
         Ok(RocksDatabase {
-            db,
+            db: ClosedBeforeExit::new(db, |db| db.cancel_all_background_work(true)),
             path: path.to_owned(),
             family_options,
             plain_options,
@@ -212,7 +213,7 @@ impl RocksDatabase {
 
     /// Flushes, and hard-links the current state into the new directory `to`.
     pub(crate) fn link(&self, to: &Path) -> Result<()> {
-        Checkpoint::new(&self.db)
+        Checkpoint::new(&*self.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(to))
             .map_err(|error| self.error("link a checkpoint", error))
     }
@@ -295,12 +296,6 @@ impl RocksDatabase {
         self.db
             .wait_for_compact(&rocksdb::WaitForCompactOptions::default())
             .map_err(|error| self.error("wait for compaction", error))
-    }
-}
-
-impl Drop for RocksDatabase {
-    fn drop(&mut self) {
-        self.db.cancel_all_background_work(true);
     }
 }
 
