@@ -319,8 +319,9 @@ impl<V: StateValue> View<V> {
         let (full, missing) = in_stored_order(missing, keys, operator.shared.options.shards);
         let mut values: Vec<Option<V>> = Vec::with_capacity(full.len());
         let full: Vec<&[u8]> = full.iter().map(Vec::as_slice).collect();
+        let form = StoredForm::new(operator.schema.version);
         operator.shared.database.get_sorted(&operator.name, operator.layout(), &full, |_, stored| {
-            values.push(stored.map(|stored| StoredForm::new(operator.schema.version).decode(stored)).transpose()?);
+            values.push(stored.map(|stored| form.decode(stored)).transpose()?);
             Ok(())
         })?;
         // If the view was emptied, the database may be older than the batch. Once it shows something again, `stored` is newer.
