@@ -15,10 +15,6 @@ use crate::spec::{Migrate, Rescue};
 /// Number of values that a start decodes if their type can change without a change of its text.
 const CHECKED_AT_START: usize = 1000;
 
-/// Number of keys with fields or collections that a start encodes again, if their whole structure is known. Their bytes then only
-/// change if a field comes to be skipped or a collection to be hashed, or the reverse.
-const KEYS_CHECKED_AT_START: usize = 100_000;
-
 /// What must be done with every stored value.
 pub(crate) struct Rewrite<V> {
     pub(crate) convert: Migrate<V>,
@@ -103,15 +99,13 @@ fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, eac
 /// tells such a key from a new one.
 pub(crate) fn check_keys(operator: &OperatorShared) -> Result<()> {
     let keys = &operator.key_codec;
-    let mut left = if keys.shape().structure().has(codec::Special::Any) { usize::MAX } else { KEYS_CHECKED_AT_START };
     if !keys.shape().is_open() && !keys.shape().text().contains(['{', '<']) {
         return Ok(());
     }
     operator.shared.database.scan(&operator.name, &[], None, |full, _| {
         let key = full.get(SHARD_BYTES..).unwrap_or_default();
-        left -= 1;
         if keys.finds(key) {
-            return Ok(left > 0);
+            return Ok(true);
         }
         let message = format!(
             "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
