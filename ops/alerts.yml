@@ -18,11 +18,23 @@ groups:
           summary: "{{ $labels.application }}: records of {{ $labels.source }} wait for {{ $value | humanizeDuration }}"
           description: "The pipeline is slower than its input. The console names the slowest operator or sink."
       - alert: MillpondLostRecords
-        expr: increase(millpond_lost_records_total[10m]) > 0
+        # What a source finds at its start is in the first sample already, and so is no increase.
+        expr: |
+          increase(millpond_lost_records_total[10m]) > 0
+            or (millpond_lost_records_total > 0 and ignoring (source) time() - millpond_start_time_seconds < 600)
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.application }}: records of {{ $labels.source }} were gone before they were read"
           description: "Retention deleted them, or a topic was deleted. Raise the retention, and see the log for the offsets."
+      - alert: MillpondFileIncident
+        expr: |
+          increase(millpond_file_incidents_total[10m]) > 0
+            or (millpond_file_incidents_total > 0 and ignoring (source) time() - millpond_start_time_seconds < 600)
+            or (millpond_file_incidents_total > 0 unless millpond_file_incidents_total offset 10m)
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.application }}: records of a file of {{ $labels.source }} may be lost or doubled"
+          description: "The console and the log name the file and the reason. The other files are read."
       - alert: MillpondDiskFillsUp
         # The second half: a trend of a few minutes, such as right after a start, predicts nothing.
         expr: predict_linear(millpond_disk_free_bytes[1h], 4 * 3600) < 0 and millpond_disk_free_bytes offset 30m
@@ -67,3 +79,10 @@ groups:
         annotations:
           summary: "{{ $labels.application }}: {{ $labels.source }} has malformed records or partitions that cannot be read"
           description: "A producer writes bad records or left a transaction open, or a broker is away."
+      - alert: MillpondSourceErrors
+        expr: increase(millpond_source_errors_total[5m]) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.application }}: {{ $labels.source }} has reported errors for a quarter of an hour"
+          description: "The console lists them. The source tries again, but may receive nothing meanwhile."

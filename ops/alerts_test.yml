@@ -99,3 +99,27 @@ tests:
       - expr: 'count(ALERTS{alertname="MillpondBadInput",alertstate="firing"})'
         eval_time: 20m
         exp_samples: [{ value: 2 }]
+  - name: an incident counts while running, at a restart, and after a slow first start
+    interval: 1m
+    input_series:
+      - { series: 'millpond_file_incidents_total{application="running",source="s"}', values: "0x19 1x20" }
+      - { series: 'millpond_file_incidents_total{application="restarted",source="s"}', values: "1x40" }
+      - { series: 'millpond_lost_records_total{application="restarted",source="s"}', values: "1x40" }
+      - { series: 'millpond_start_time_seconds{application="restarted"}', values: "0x19 1200x20" }
+      - { series: 'millpond_file_incidents_total{application="slow",source="s"}', values: "_x20 1x20" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MillpondFileIncident"}', eval_time: 19m }
+      - expr: 'count(ALERTS{alertname=~"MillpondFileIncident|MillpondLostRecords",alertstate="firing"})'
+        eval_time: 21m
+        exp_samples: [{ value: 4 }]
+      - { expr: 'ALERTS{alertname="MillpondFileIncident"}', eval_time: 35m }
+  - name: errors of a source last, or pass
+    interval: 1m
+    input_series:
+      - { series: 'millpond_source_errors_total{application="a",source="lasting"}', values: "0+1x20" }
+      - { series: 'millpond_source_errors_total{application="a",source="passing"}', values: "0 30 60x18" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MillpondSourceErrors",alertstate="firing"}', eval_time: 10m }
+      - expr: 'count(ALERTS{alertname="MillpondSourceErrors",alertstate="firing"})'
+        eval_time: 17m
+        exp_samples: [{ value: 1 }]

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use millpond::{Error, ErrorKind, Result};
-use millpond_console::{Role, Status, Summary};
+use millpond_connector::printable;
+use millpond_console::{PassedOverFiles, Role, Status, Summary};
 use serde::Deserialize;
 
 use crate::human::{count, counted, duration, size};
@@ -38,6 +39,8 @@ struct Shown {
     #[serde(flatten)]
     status: Status,
     summary: Summary,
+    #[serde(default)]
+    passed_over: Vec<PassedOverFiles>,
 }
 
 pub(crate) fn run(options: Options) -> Result<ExitCode> {
@@ -100,7 +103,7 @@ fn ms(ms: u64) -> String {
 }
 
 fn screen(shown: &Shown) -> String {
-    let Shown { status, summary } = shown;
+    let Shown { status, summary, passed_over } = shown;
     let crash = &summary.crash;
     let mut text = format!(
         "{}\n{}\n\n{} records/s, results {} old, 99 % of batches within {}{}\n\
@@ -133,8 +136,16 @@ fn screen(shown: &Shown) -> String {
             text += &format!("  {:<28} {:>12} {disk:>12}\n", state.operator, count(state.keys));
         }
     }
+    for files in passed_over {
+        let (unread, incidents) =
+            (counted(files.count, "file is", "files are"), counted(files.incidents, "incident", "incidents"));
+        text += &format!("\n  {}: {unread} not read; {incidents} since the start\n", files.source);
+        for (name, reason) in &files.examples {
+            text += &format!("    {}: {}\n", printable::line(name), printable::line(reason));
+        }
+    }
     for problem in status.problems.iter().take(5) {
-        text += &format!("\n  {} × {}: {}", count(problem.count), problem.stage, problem.text);
+        text += &format!("\n  {} × {}: {}", count(problem.count), problem.stage, printable::line(&problem.text));
     }
     text + "\n"
 }

@@ -26,6 +26,8 @@ pub mod inspect;
 pub mod json;
 pub mod log;
 mod plan;
+#[doc(hidden)]
+pub mod printable;
 pub mod rules;
 pub mod sink;
 mod size;

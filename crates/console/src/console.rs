@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::access::Access;
 use crate::http::{Request, Response};
 use crate::page;
-use crate::status::{Phase, Status};
+use crate::status::{PassedOverFiles, Phase, Status};
 use crate::summary::Summary;
 use crate::verdict::Verdict;
 use crate::words::duration;
@@ -20,6 +20,11 @@ use crate::words::duration;
 pub trait Application: Send + Sync + 'static {
     /// Returns the current state. Called twice per second while a page is open.
     fn status(&self) -> Status;
+
+    /// Returns the sources that pass over files. Called with [`status`](Application::status). Default: none.
+    fn passed_over(&self) -> Vec<PassedOverFiles> {
+        Vec::new()
+    }
 
     /// Returns all metrics in the Prometheus text format.
     fn metrics(&self) -> String;
@@ -132,6 +137,7 @@ struct Shown {
     #[serde(flatten)]
     status: Status,
     summary: Summary,
+    passed_over: Vec<PassedOverFiles>,
 }
 
 impl Console {
@@ -261,7 +267,11 @@ impl Console {
         let json = match &self.subject {
             Subject::Application(application) => {
                 let status = application.status();
-                serde_json::to_string(&Shown { summary: Summary::of(&status), status })
+                serde_json::to_string(&Shown {
+                    summary: Summary::of(&status),
+                    status,
+                    passed_over: application.passed_over(),
+                })
             }
             Subject::Cluster(member) => {
                 let here: Vec<u32> = member.tasks().into_keys().collect();

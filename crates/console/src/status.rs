@@ -177,6 +177,20 @@ pub struct Partition {
     pub behind_ms: Option<u64>,
 }
 
+/// The files that a source does not read, or may not have read exactly once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PassedOverFiles {
+    /// Name of the source.
+    pub source: String,
+    /// Number of files that are not read at present.
+    pub count: u64,
+    /// Names and reasons of some files of either kind.
+    pub examples: Vec<(String, String)>,
+    /// Number of files since the start with which records may have been lost or doubled.
+    pub incidents: u64,
+}
+
 /// The state that an operator keeps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

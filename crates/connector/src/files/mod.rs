@@ -4,8 +4,10 @@
 //! another store implements the trait, and passes it to `FileSource::store`. `millpond_testkit::conformance::file_store`
 //! tests it.
 
+mod local_path;
 mod memory;
 
+pub use local_path::check_local_path;
 pub use memory::MemoryFiles;
 
 use std::io::Read;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Division, FedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart,
-    SourceStatus,
+    Division, FedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition,
+    SourceStart, SourceStatus,
 };
 use crate::error::Result;
 use crate::task::Task;
@@ -70,6 +70,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     }
     fn status(&self) -> SourceStatus {
         (**self).status()
+    }
+    fn passed_over(&self) -> PassedOver {
+        (**self).passed_over()
     }
     fn stop(&mut self) {
         (**self).stop();

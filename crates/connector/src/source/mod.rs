@@ -218,6 +218,12 @@ pub trait Source: Send + 'static {
         SourceStatus::default()
     }
 
+    /// Returns the files that the source does not read, for metrics and the console. Called like
+    /// [`status`](Source::status), so it must be fast. By default, there are none.
+    fn passed_over(&self) -> PassedOver {
+        PassedOver::default()
+    }
+
     /// Releases all resources. Called last.
     fn stop(&mut self) {}
 
@@ -307,6 +313,18 @@ pub struct SourceStatus {
     /// How far the source is behind in ms, if it has no partitions with offsets: the age of the oldest input that is in no batch
     /// yet, or what the other system says.
     pub waiting_ms: u64,
+}
+
+/// The files that a source does not read, or may not have read exactly once.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PassedOver {
+    /// Number of files that are not read at present.
+    pub count: u64,
+    /// Names and reasons of at most 20 files. They may include incidents, which `count` does not.
+    pub examples: Vec<(String, String)>,
+    /// Number of files since the start with which records may have been lost or doubled.
+    pub incidents: u64,
 }
 
 /// How far a partition has been read.

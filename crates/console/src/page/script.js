@@ -158,12 +158,15 @@ function show(state) {
   const partitions = worst.slice(0, WORST_PARTITIONS).map(row => [row.source, row.partition, count(row.records_behind), duration(row.behind_ms)]);
   if (more > 0) partitions.push(["", `and ${more} more`, "", ""]);
   table("sources", [["source"], ["partition"], ["records behind", "number"], ["time behind", "number"]], partitions, "No source reports its partitions.");
+  table("passed-over", [["source"], ["file", "text"], ["why", "text"]], state.passed_over.flatMap(row => [
+    [row.source, "", `${plural(row.count, "file is", "files are")} not read; ${plural(row.incidents, "incident", "incidents")} since the start`],
+    ...row.examples.map(example => ["", ...example])]), "");
   table("state", [["operator"], ["keys", "number"], ["in memory", "number"], ["on disk", "number"]],
     state.state.map(row => [row.operator, count(row.keys), bytes(row.memory_bytes), bytes(row.disk_bytes)]), "No operator keeps state.");
   table("event-times", [["operator"], ["event time", "number"], ["behind", "number"], ["waits for"], ["late records", "number"]],
     state.event_times.map(row => [row.operator, row.watermark_ms == null ? UNKNOWN : when(row.watermark_ms, now), row.watermark_ms == null ? UNKNOWN : duration(Math.max(0, now - row.watermark_ms)), row.held_back_by, count(row.late_records)]), "");
   // What the engine does not report is not claimed to be missing.
-  for (const id of ["sources", "state", "event-times"]) element(id).closest("section").hidden = !element(id).querySelector("td:not(.dim)");
+  for (const id of ["sources", "passed-over", "state", "event-times"]) element(id).closest("section").hidden = !element(id).querySelector("td:not(.dim)");
   table("problems", [["times", "number"], ["last"], ["where"], ["what", "text"]],
     state.problems.map(row => [count(row.count), when(row.last_ms, now), row.stage, row.example ? `${row.text}, for example ${row.example}` : row.text]), "None since the start.");
   table("starts", [["when"], ["why", "text"], ["replayed", "number"], ["took", "number"]],

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use super::driver::Driver;
 use super::lag::Lag;
 use crate::metrics::Metrics;
-use millpond_connector::source::SourceStatus;
+use millpond_connector::source::{PassedOver, SourceStatus};
 
 const INTERVAL_MS: u64 = 1000;
+/// Maximum number of files that are named for each source.
+const EXAMPLES: usize = 20;
 
 /// Records of a partition that are in no batch yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub(crate) struct Samples {
     lags: HashMap<(Arc<str>, String), Lag>,
     /// Lost records of each source.
     lost: HashMap<Arc<str>, u64>,
+    /// Incidents with files of each source.
+    incidents: HashMap<Arc<str>, u64>,
 }
 
 impl Samples {
@@ -73,6 +77,14 @@ impl Samples {
         );
         partitions
     }
+
+    /// Counts the files that a source passes over. Returns them if there is something to show.
+    fn files(&mut self, source: &Arc<str>, mut files: PassedOver, metrics: &Metrics) -> Option<(Arc<str>, PassedOver)> {
+        let before = self.incidents.insert(source.clone(), files.incidents).unwrap_or(0);
+        metrics.files(source, files.count, files.incidents.saturating_sub(before));
+        files.examples.truncate(EXAMPLES);
+        (files != PassedOver::default()).then(|| (source.clone(), files))
+    }
 }
 
 impl Driver {
@@ -97,7 +109,10 @@ impl Driver {
         let behind: Vec<Behind> = sources
             .flat_map(|source| self.samples.source(source.name(), source.status(), planned_ms, now_ms, metrics))
             .collect();
-        self.reporting.status.update(|shown| shown.behind = behind);
+        let sources = self.inputs.sources.iter();
+        let files =
+            sources.filter_map(|source| self.samples.files(source.name(), source.passed_over()?, metrics)).collect();
+        self.reporting.status.update(|shown| (shown.behind, shown.passed_over) = (behind, files));
         // A simulation's directory is not on this disk.
         if self.clock.runtime.has_threads()
             && let Ok(disk) = rustix::fs::statvfs(self.state.directory.path())

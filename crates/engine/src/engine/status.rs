@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 #[cfg(feature = "console")]
 use std::net::SocketAddr;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::committer::AtWork;
@@ -12,6 +12,7 @@ use super::samples::Behind;
 use crate::listen::CheckpointInfo;
 use crate::metrics::OperatorState;
 use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::source::PassedOver;
 use millpond_connector::time::BatchTime;
 
 /// Lifecycle state of a context. States only move forward.
@@ -84,6 +85,8 @@ pub(crate) struct StatusSnapshot {
     pub(crate) stored: Vec<OperatorState>,
     /// How far each input partition is behind.
     pub(crate) behind: Vec<Behind>,
+    /// The sources that pass over files.
+    pub(crate) passed_over: Vec<(Arc<str>, PassedOver)>,
     /// The sink that is at work.
     pub(crate) sink_at_work: AtWork,
     /// Durations of batches and checkpoints since the start, in µs, for benchmarks.
@@ -130,6 +133,7 @@ impl Status {
             checkpoints: VecDeque::new(),
             stored: Vec::new(),
             behind: Vec::new(),
+            passed_over: Vec::new(),
             sink_at_work: AtWork::default(),
             batch_us: Vec::new(),
             checkpoint_us: Vec::new(),

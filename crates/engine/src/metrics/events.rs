@@ -93,6 +93,8 @@ impl Metrics {
                     &LAG_SECONDS,
                     &MALFORMED_RECORDS,
                     &LOST_RECORDS,
+                    &PASSED_OVER_FILES,
+                    &FILE_INCIDENTS,
                     &UNREADABLE_PARTITIONS,
                     &HELD_BACK_PARTITIONS,
                 ];
@@ -185,6 +187,12 @@ impl Metrics {
         self.set(&LAG_SECONDS, source, seconds(lag_ms));
         self.add(&LOST_RECORDS, source, lost);
         self.set(&HELD_BACK_PARTITIONS, source, held_back as f64);
+    }
+
+    /// Sets the number of files that a source does not read. `incidents` is the number since the last call.
+    pub(crate) fn files(&self, source: &str, passed_over: u64, incidents: u64) {
+        self.set(&PASSED_OVER_FILES, source, passed_over as f64);
+        self.add(&FILE_INCIDENTS, source, incidents);
     }
 
     pub(crate) fn rate(&self, source: &str, records_per_second: f64) {

@@ -74,6 +74,9 @@ families! {
     LAG_SECONDS: Gauge "millpond_lag_seconds" "source", "Estimated age of the oldest record that is in no batch yet.";
     MALFORMED_RECORDS: Counter "millpond_malformed_records_total" "source", "Malformed records that were skipped.";
     LOST_RECORDS: Counter "millpond_lost_records_total" "source", "Records that were gone before they were read.";
+    PASSED_OVER_FILES: Gauge "millpond_passed_over_files" "source", "Files that are not read at present.";
+    FILE_INCIDENTS: Counter "millpond_file_incidents_total" "source",
+        "Files with which records may have been lost or doubled.";
     UNREADABLE_PARTITIONS: Gauge "millpond_unreadable_partitions" "source", "Partitions that cannot be read at present.";
     HELD_BACK_PARTITIONS: Gauge "millpond_held_back_partitions" "source",
         "Partitions with records behind an open transaction of another producer.";

@@ -11,8 +11,8 @@ use crate::rdd::{Rdd, SourceRdd};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
-    Division, FedRecord, MalformedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourceEvents,
-    SourcePartition, SourceStart, SourceStatus,
+    Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, Source,
+    SourceEvents, SourcePartition, SourceStart, SourceStatus,
 };
 use millpond_connector::time::BatchTime;
 
@@ -62,6 +62,9 @@ pub(crate) trait AnySource: Send {
     fn has_pending(&self) -> bool;
     fn status(&self) -> SourceStatus {
         SourceStatus::default()
+    }
+    fn passed_over(&self) -> Option<PassedOver> {
+        None
     }
     fn stop(&mut self);
     /// Decodes records fed by a test with the source's own decoder.
@@ -173,6 +176,14 @@ impl<S: Source> AnySource for Typed<S> {
             tracing::warn!(source = %self.name, %error, "a source could not say how far it is");
             SourceStatus::default()
         })
+    }
+    fn passed_over(&self) -> Option<PassedOver> {
+        let asked = self.source.ask(Place::SourceStatus, Source::passed_over);
+        asked
+            .inspect_err(
+                |error| tracing::warn!(source = %self.name, %error, "a source could not list what it passes over"),
+            )
+            .ok()
     }
     fn stop(&mut self) {
         if let Err(error) = self.source.call(Place::SourceStop, Source::stop) {

@@ -15,8 +15,8 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
 use millpond_connector::source::{
-    Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, Plan, PlanRequest, Prefetch, Relay, RelayWriter,
-    Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus,
+    Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, PassedOver, Plan, PlanRequest, Prefetch, Relay,
+    RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus,
 };
 use millpond_connector::time::BatchTime;
 
@@ -276,6 +276,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     fn status(&self) -> SourceStatus {
         let waiting_ms = self.receiver().as_ref().map_or(0, |receiver| receiver.status().waiting_ms);
         SourceStatus { waiting_ms, ..self.reader().status() }
+    }
+
+    fn passed_over(&self) -> PassedOver {
+        self.reader().passed_over()
     }
 
     fn stop(&mut self) {

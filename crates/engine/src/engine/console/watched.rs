@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millpond_console::{
-    Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, Partition, Phase, Role, Stage, Start,
-    StateOfOperator, Status, Wait,
+    Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, Partition, PassedOverFiles, Phase, Role, Stage,
+    Start, StateOfOperator, Status, Wait,
 };
 
 use super::Problems;
@@ -16,7 +16,7 @@ use crate::listen::{BatchInfo, OperatorInfo, ProgressTracker};
 use crate::metrics::Metrics;
 use crate::stream::PartInfo;
 use millpond_connector::clock::Clock;
-use millpond_connector::source::without_record;
+use millpond_connector::source::{PassedOver, without_record};
 
 /// Number of batches on the page.
 const BATCHES: usize = 120;
@@ -132,6 +132,16 @@ impl Application for Watched {
             starts: starts(&shown),
             failure: shown.error().map(|error| without_record(&error.to_string())),
         }
+    }
+
+    fn passed_over(&self) -> Vec<PassedOverFiles> {
+        let files = |(source, files): &(Arc<str>, PassedOver)| PassedOverFiles {
+            source: source.to_string(),
+            count: files.count,
+            examples: files.examples.iter().map(|(name, reason)| (name.clone(), without_record(reason))).collect(),
+            incidents: files.incidents,
+        };
+        self.status.read().passed_over.iter().map(files).collect()
     }
 
     fn metrics(&self) -> String {
