@@ -3,8 +3,12 @@
 //! Use the `millpond` crate, which re-exports everything a program needs.
 
 mod deprecated;
+#[doc(hidden)]
+pub mod file_records;
 mod file_sink;
 mod file_source;
+#[allow(dead_code)] // Until the file source uses it.
+mod formats;
 #[cfg(test)]
 #[path = "../../../tests/formats_page.rs"]
 mod formats_page;
@@ -20,6 +24,9 @@ mod testing;
 pub use file_sink::FileFormat;
 pub use file_sink::{FileSink, committed_in};
 pub use file_source::{FileSource, TextFiles};
+#[doc(hidden)]
+pub use formats::{Cell, Column, DecodeRow, Row};
+pub use formats::{Csv, DateOrder, DecimalMark, Encoding};
 pub use inspect::InspectFiles;
 pub use local_files::LocalFiles;
 pub use queue::{Queue, QueueSource};

@@ -67,8 +67,8 @@ pub mod source {
     pub use crate::deprecated::in_source::*;
     pub use millpond_connector::source::*;
     pub use millpond_local::{
-        ChannelSource, FileSource, Push, PushAll, Pusher, Queue, QueueSource, Receiver, ReceiverHandle, ReceiverSource,
-        SocketReceiver, SocketSource, TextFiles, Through, channel,
+        ChannelSource, Csv, DateOrder, DecimalMark, Encoding, FileSource, Push, PushAll, Pusher, Queue, QueueSource,
+        Receiver, ReceiverHandle, ReceiverSource, SocketReceiver, SocketSource, TextFiles, Through, channel,
     };
 }
 

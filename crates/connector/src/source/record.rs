@@ -16,7 +16,7 @@ use crate::error::BoxError;
 /// let record = RecordRef::fed(&fed, 12);
 /// assert_eq!((record.partition(), record.offset(), record.timestamp_ms()), (0, 12, Some(5)));
 /// assert_eq!((record.key(), record.value()), (Some(&b"till-7"[..]), Some(&b"a coffee"[..])));
-/// assert!(record.headers().next().is_none() && record.header("till").is_none());
+/// assert!(record.headers().next().is_none() && record.header("till").is_none() && record.line().is_none());
 /// assert_eq!(record.to_owned().topic, record.topic());
 /// ```
 #[derive(Clone, Copy)]
@@ -33,6 +33,11 @@ pub struct RecordRef<'a> {
 pub trait RecordDetails {
     /// Returns the timestamp in milliseconds since the epoch, if the record has one.
     fn timestamp_ms(&self) -> Option<i64> {
+        None
+    }
+
+    /// Returns the number of the line in which a record of a text file begins.
+    fn line(&self) -> Option<u64> {
         None
     }
 
@@ -111,6 +116,11 @@ impl<'a> RecordRef<'a> {
     /// Returns the offset in the partition, or the byte offset in a file. Gaps between offsets are normal.
     pub fn offset(&self) -> i64 {
         self.offset
+    }
+
+    /// Returns the number of the line in which a record of a text file begins, counted from 1.
+    pub fn line(&self) -> Option<u64> {
+        self.more.line()
     }
 
     /// Returns the key, if there is one.

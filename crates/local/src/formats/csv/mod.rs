@@ -1,0 +1,21 @@
+//! Reads CSV.
+//!
+//! - `settings` has what a file cannot show
+//! - `split` divides a row into cells, and `header` finds the header and the separator
+//! - `table` assigns columns to fields, and `cell` reads numbers and dates
+//! - `typed` fills a type through serde
+
+mod cell;
+mod header;
+mod settings;
+mod split;
+mod table;
+mod typed;
+
+pub use cell::Cell;
+pub(crate) use header::Layout;
+pub(super) use header::{Header, Top};
+pub use settings::{Csv, DateOrder, DecimalMark};
+pub(super) use table::Table;
+pub use table::{Column, DecodeRow, Row};
+pub(crate) use typed::Typed;

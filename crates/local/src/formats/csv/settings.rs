@@ -1,0 +1,81 @@
+//! The settings for reading CSV.
+
+use crate::formats::Encoding;
+
+/// Settings for CSV files that are ambiguous. Most files need none.
+///
+/// ```
+/// use millpond::source::{Csv, DateOrder, DecimalMark, Encoding};
+///
+/// let german = Csv::new().decimal_mark(DecimalMark::Comma).date_order(DateOrder::DayFirst);
+/// let statement = Csv::new().header_line(5).encoding(Encoding::WINDOWS_1252);
+/// let without_header = Csv::new().separator(b':').columns(["user", "password", "id"]);
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Csv {
+    pub(crate) encoding: Option<Encoding>,
+    pub(super) separator: Option<u8>,
+    pub(super) decimal_mark: Option<DecimalMark>,
+    pub(super) date_order: Option<DateOrder>,
+    pub(super) header_line: Option<u64>,
+    pub(super) columns: Option<Vec<String>>,
+}
+
+/// What precedes the fraction of a number. The other mark separates thousands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DecimalMark {
+    /// `1,234.5`
+    Point,
+    /// `1.234,5`
+    Comma,
+}
+
+/// The order of a date that ends with its year.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DateOrder {
+    /// `03/04/2026` is in April.
+    DayFirst,
+    /// `03/04/2026` is in March.
+    MonthFirst,
+}
+
+impl Csv {
+    /// Returns the default settings.
+    pub fn new() -> Self {
+        Csv::default()
+    }
+
+    /// Sets the separator of cells. Default: a comma, a semicolon, a tab or `|`, whichever the header of a file has.
+    ///
+    /// # Panics
+    /// If it is a quote, a line end, or not ASCII.
+    pub fn separator(self, separator: u8) -> Self {
+        assert!(separator.is_ascii() && !b"\"\r\n".contains(&separator), "this byte cannot separate cells");
+        Csv { separator: Some(separator), ..self }
+    }
+
+    /// Sets the encoding of files without a byte order mark. Default: that of the source.
+    pub fn encoding(self, encoding: Encoding) -> Self {
+        Csv { encoding: Some(encoding), ..self }
+    }
+
+    /// Sets the decimal mark. Default: a point, but a number that may have either mark is malformed.
+    pub fn decimal_mark(self, mark: DecimalMark) -> Self {
+        Csv { decimal_mark: Some(mark), ..self }
+    }
+
+    /// Sets how to read a date such as `03/04/2026`. Default: it is malformed.
+    pub fn date_order(self, order: DateOrder) -> Self {
+        Csv { date_order: Some(order), ..self }
+    }
+
+    /// Sets the line of the header, counted from 1. Default: it is searched in the first 32 rows.
+    pub fn header_line(self, line: u64) -> Self {
+        Csv { header_line: Some(line), ..self }
+    }
+
+    /// Names the columns of files that have no header. With [`header_line`](Self::header_line), they replace the header.
+    pub fn columns(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Csv { columns: Some(names.into_iter().map(Into::into).collect()), ..self }
+    }
+}

@@ -1,0 +1,82 @@
+//! Divides a row into cells. The parser of the `csv` crate reads the quoted ones.
+
+use std::ops::Range;
+
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
+use memchr::{memchr, memchr_iter};
+
+use crate::formats::ends::Dialect;
+
+const BAD_QUOTES: &str = "a cell begins with a quote, but does not end with one. Write a quote inside a cell twice";
+
+pub(super) struct Splitter {
+    pub(super) dialect: Dialect,
+    /// Built for the first quote, because that takes longer than reading a small file.
+    parser: Option<Box<Reader>>,
+    unquoted: Vec<u8>,
+    cells: Vec<Range<usize>>,
+}
+
+impl Splitter {
+    pub(super) fn new(dialect: Dialect) -> Self {
+        Splitter { dialect, parser: None, unquoted: Vec::new(), cells: Vec::new() }
+    }
+
+    /// Returns a text, and where the cells are in it.
+    pub(super) fn split<'a>(&'a mut self, row: &'a str) -> Result<(&'a str, &'a [Range<usize>]), &'static str> {
+        self.cells.clear();
+        if self.dialect.is_spaced || memchr(b'"', row.as_bytes()).is_some() {
+            let length = self.unquote(row.as_bytes()).ok_or(BAD_QUOTES)?;
+            return Ok((str::from_utf8(&self.unquoted[..length]).map_err(|_| BAD_QUOTES)?, &self.cells));
+        }
+        let mut from = 0;
+        for (at, _) in row.bytes().enumerate().filter(|(_, byte)| *byte == self.dialect.separator) {
+            self.cells.push(from..at);
+            from = at + 1;
+        }
+        self.cells.push(from..row.len());
+        Ok((row, &self.cells))
+    }
+
+    /// Returns the cells of a header.
+    pub(super) fn names(mut self, row: &str) -> Result<Vec<String>, &'static str> {
+        let (text, cells) = self.split(row)?;
+        Ok(cells.iter().map(|cell| text[cell.clone()].trim().to_owned()).collect())
+    }
+
+    /// Copies the cells to `unquoted`, and returns their length.
+    fn unquote(&mut self, mut row: &[u8]) -> Option<usize> {
+        let (Dialect { separator, is_spaced }, mut length) = (self.dialect, 0);
+        self.unquoted.resize(self.unquoted.len().max(row.len()), 0);
+        loop {
+            while is_spaced && let [b' ', rest @ ..] = row {
+                row = rest;
+            }
+            let out = &mut self.unquoted[length..];
+            let (read, written) = if row.first() == Some(&b'"') {
+                let new = || Box::new(ReaderBuilder::new().delimiter(separator).build());
+                read_quoted(self.parser.get_or_insert_with(new), row, out)?
+            } else {
+                let end = row.iter().position(|byte| *byte == separator).unwrap_or(row.len());
+                out[..end].copy_from_slice(&row[..end]);
+                (end, end)
+            };
+            self.cells.push(length..length + written);
+            length += written;
+            let Some(rest) = row.get(read + 1..) else { return Some(length) };
+            row = rest;
+        }
+    }
+}
+
+/// Returns the length of the first cell in `row` and in `out`.
+fn read_quoted(parser: &mut Reader, row: &[u8], out: &mut [u8]) -> Option<(usize, usize)> {
+    parser.reset();
+    let (result, read, written) = parser.read_field(row, out);
+    let read = read - usize::from(matches!(result, ReadFieldResult::Field { .. }));
+    let cell = row[..read].trim_ascii_end();
+    let written = written.checked_sub(read - cell.len())?;
+    // The parser accepts a stray quote, which would merge rows.
+    let is_closed = cell.ends_with(b"\"") && cell.len() == written + 2 + memchr_iter(b'"', &out[..written]).count();
+    is_closed.then_some((read, written))
+}

@@ -1,0 +1,220 @@
+//! Fills a type from a row through serde: a struct or a map by names, and a tuple by position.
+
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
+
+use millpond_connector::source::RecordRef;
+use serde::de::value::StrDeserializer;
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, Visitor};
+use serde::forward_to_deserialize_any;
+
+use super::cell::{Cell, Wanted};
+use super::table::{DecodeRow, Row};
+use crate::formats::json::Probe;
+
+type Result<T, E = Error> = std::result::Result<T, E>;
+
+pub(crate) struct Typed<T>(pub(crate) PhantomData<fn() -> T>);
+
+impl<T: DeserializeOwned + Send + 'static> DecodeRow for Typed<T> {
+    type Item = T;
+
+    fn fields(&self) -> Vec<String> {
+        Probe::of::<T>().fields.iter().map(|field| (*field).to_owned()).collect()
+    }
+
+    #[inline]
+    fn decode_row(&self, row: Result<Row<'_>, String>, _: &RecordRef<'_>) -> Result<T, String> {
+        let row = row?;
+        T::deserialize(OfRow(row)).map_err(|error| match error {
+            Error::Missing(field) => row.lacks(field),
+            Error::Other(reason) => reason,
+        })
+    }
+}
+
+#[derive(Debug)]
+enum Error {
+    Missing(&'static str),
+    Other(String),
+}
+
+impl Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Missing(field) => write!(f, "missing field `{field}`"),
+            Error::Other(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl de::Error for Error {
+    fn custom<T: Display>(reason: T) -> Self {
+        Error::Other(reason.to_string())
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Error::Missing(field)
+    }
+}
+
+struct OfRow<'a>(Row<'a>);
+
+impl<'de> Deserializer<'de> for OfRow<'_> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_map(Cells { rest: self.0.cells(), current: None })
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_seq(Cells { rest: self.0.all_cells(), current: None })
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct map
+        struct enum identifier ignored_any
+    }
+}
+
+struct Cells<'a, I> {
+    rest: I,
+    current: Option<Cell<'a>>,
+}
+
+#[inline]
+fn read<'de, S: DeserializeSeed<'de>>(seed: S, cell: Cell<'_>) -> Result<S::Value> {
+    seed.deserialize(OfCell(cell)).map_err(|why| Error::Other(cell.refuse(why)))
+}
+
+impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::MapAccess<'de> for Cells<'a, I> {
+    type Error = Error;
+
+    #[inline]
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        self.current = self.rest.next();
+        self.current.map(|cell| seed.deserialize(StrDeserializer::new(&cell.column.name))).transpose()
+    }
+
+    #[inline]
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        read(seed, self.current.ok_or_else(|| Error::custom("the type asks for a value before its name"))?)
+    }
+}
+
+impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::SeqAccess<'de> for Cells<'a, I> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        self.rest.next().map(|cell| read(seed, cell)).transpose()
+    }
+}
+
+/// Recognizes the types of other crates by what they say that they expect.
+fn wanted(expected: &dyn Expected) -> Wanted {
+    match &*expected.to_string().to_lowercase() {
+        "any value" => Wanted::Unknown,
+        text if text.contains("fixed-point") || text.contains("formatted decimal") => Wanted::Decimal,
+        "a formatted date string" | "a date string" | "a datetime string" | "a timestamp string" | "a `date`" => {
+            Wanted::Date
+        }
+        text if text.ends_with("formatted date and time string") => Wanted::Date,
+        _ => Wanted::Text,
+    }
+}
+
+struct OfCell<'a>(Cell<'a>);
+
+macro_rules! integers {
+    ($($method:ident $visit:ident)*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            let with_marks = |_| self.0.integer().map_err(Error::custom)?.parse().map_err(Error::custom);
+            visitor.$visit(self.0.text.parse().or_else(with_marks)?)
+        }
+    )*};
+}
+
+macro_rules! floats {
+    ($($method:ident $visit:ident)*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            let number = self.0.number().map_err(Error::custom)?;
+            visitor.$visit(number.parse().map_err(|_| Error::custom("it is no number"))?)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for OfCell<'_> {
+    type Error = Error;
+
+    #[inline]
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let OfCell(cell) = self;
+        match cell.column.wanted.get_or_init(|| wanted(&visitor)) {
+            Wanted::Text => visitor.visit_str(cell.text),
+            Wanted::Decimal => visitor.visit_str(&cell.number().map_err(Error::custom)?),
+            Wanted::Date => visitor.visit_str(&cell.date().map_err(Error::custom)?),
+            Wanted::Unknown => guess(cell, visitor),
+        }
+    }
+
+    integers! {
+        deserialize_i8 visit_i8 deserialize_i16 visit_i16 deserialize_i32 visit_i32 deserialize_i64 visit_i64
+        deserialize_u8 visit_u8 deserialize_u16 visit_u16 deserialize_u32 visit_u32 deserialize_u64 visit_u64
+        deserialize_i128 visit_i128 deserialize_u128 visit_u128
+    }
+
+    floats! { deserialize_f32 visit_f32 deserialize_f64 visit_f64 }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_bool(self.0.boolean().map_err(Error::custom)?)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.0.is_blank() { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value> {
+        visitor.visit_enum(StrDeserializer::new(self.0.text.trim()))
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_unit()
+    }
+
+    forward_to_deserialize_any! {
+        char str string bytes byte_buf unit_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}
+
+/// Passes a cell as a number if that loses neither leading zeros nor digits.
+fn guess<'de, V: Visitor<'de>>(cell: Cell<'_>, visitor: V) -> Result<V::Value> {
+    let number = cell.number().unwrap_or_default();
+    let shortest = if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.') } else { &number };
+    match (number.parse::<i64>(), number.parse::<f64>(), cell.text.parse()) {
+        (Ok(whole), ..) if whole.to_string() == number => visitor.visit_i64(whole),
+        (_, Ok(float), _) if float.is_finite() && float.to_string() == shortest => visitor.visit_f64(float),
+        (.., Ok(truth)) => visitor.visit_bool(truth),
+        _ if cell.text.is_empty() => visitor.visit_none(),
+        _ => visitor.visit_str(cell.text),
+    }
+}

@@ -1,0 +1,103 @@
+//! The formats of input files, as pure functions on bytes.
+//!
+//! A file is walked twice: [`Format::scan`] counts its records for a plan, and [`DecodePiece`] decodes them. The second
+//! walk sees only what the first has consumed, so no decision may depend on later bytes. The settings that an error can
+//! advise (encoding, decimal mark, order of dates) move no record boundary, so they work on a planned piece.
+//!
+//! - `compression` recognizes and decompresses files, and `encoding` does the same for text
+//! - `cursor` is a place between two records, and `ends` finds the end of one
+//! - `walk` goes from record to record, with the decisions of `json` and `csv`
+//! - `piece` decodes records
+
+mod compression;
+mod csv;
+mod cursor;
+mod encoding;
+mod ends;
+mod json;
+mod piece;
+#[cfg(test)]
+mod tests;
+mod walk;
+
+pub(crate) use self::compression::Compression;
+pub use self::csv::{Cell, Column, Csv, DateOrder, DecimalMark, DecodeRow, Row};
+pub(crate) use self::csv::{Layout, Typed};
+pub(crate) use self::cursor::Cursor;
+pub use self::encoding::Encoding;
+pub(crate) use self::json::JsonShape;
+pub(crate) use self::piece::{DecodePiece, Piece, Rows};
+
+use std::sync::Arc;
+
+/// How a file is split into records. A record of more than `limit_bytes` is malformed.
+#[derive(Clone, Debug)]
+pub(crate) enum Framing {
+    /// Lines that end with `\n`, `\r\n` or `\r`.
+    Lines { limit_bytes: usize },
+    /// Binary records of this length in bytes.
+    FixedLength(usize),
+    /// JSON values: one per line, indented, or the elements of an array.
+    Json { limit_bytes: usize, shape: JsonShape },
+    /// The rows below a header.
+    Csv { limit_bytes: usize, layout: Arc<Layout> },
+}
+
+/// How the text of a file becomes records.
+#[derive(Clone, Debug)]
+pub(crate) struct Format {
+    pub(crate) framing: Framing,
+    pub(crate) encoding: Encoding,
+}
+
+impl Format {
+    pub(crate) fn lines() -> Self {
+        Format { framing: Framing::Lines { limit_bytes: 16 << 20 }, encoding: Encoding::UTF_8 }
+    }
+
+    /// Returns the maximum length of a record.
+    pub(crate) fn limit_bytes(&self) -> usize {
+        let (Framing::Lines { limit_bytes }
+        | Framing::FixedLength(limit_bytes)
+        | Framing::Json { limit_bytes, .. }
+        | Framing::Csv { limit_bytes, .. }) = self.framing;
+        limit_bytes
+    }
+
+    /// Does nothing to records of fixed length. A piece must be decoded with the limit that it was scanned with.
+    pub(crate) fn set_limit_bytes(&mut self, bytes: usize) {
+        if let Framing::Lines { limit_bytes } | Framing::Json { limit_bytes, .. } | Framing::Csv { limit_bytes, .. } =
+            &mut self.framing
+        {
+            *limit_bytes = bytes;
+        }
+    }
+
+    /// Splits text into JSON values of any type.
+    pub(crate) fn expect_json(&mut self) {
+        self.expect_json_of(JsonShape::Any);
+    }
+
+    /// Splits text into JSON values, unless its records have a fixed length.
+    pub(crate) fn expect_json_of(&mut self, shape: JsonShape) {
+        if !matches!(self.framing, Framing::FixedLength(_)) {
+            self.framing = Framing::Json { limit_bytes: self.limit_bytes(), shape };
+        }
+    }
+
+    /// Splits text into rows, and returns their decoder.
+    pub(crate) fn expect_csv<D: DecodeRow>(&mut self, csv: Csv, decoder: D) -> Rows<D> {
+        self.encoding = csv.encoding.unwrap_or(self.encoding);
+        let layout = Arc::new(Layout::new(csv, decoder.fields()));
+        self.framing = Framing::Csv { limit_bytes: self.limit_bytes(), layout: layout.clone() };
+        Rows { layout, decoder }
+    }
+
+    /// Returns the columns of the header that `cursor` has passed.
+    pub(crate) fn columns(&self, cursor: &Cursor) -> Result<Vec<Column>, String> {
+        let (Framing::Csv { layout, .. }, Some(header)) = (&self.framing, &cursor.header) else {
+            return Ok(Vec::new());
+        };
+        Ok(csv::Table::new(layout, Some(header), self.encoding, cursor.units)?.columns)
+    }
+}

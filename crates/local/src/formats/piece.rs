@@ -1,0 +1,103 @@
+//! Decodes the records that scans have counted.
+
+use std::borrow::Cow;
+use std::path::Path;
+use std::sync::Arc;
+
+use millpond_connector::error::Result;
+use millpond_connector::source::{Chunks, Decode, MalformedRecord, RecordDetails, RecordRef};
+
+use super::csv::{DecodeRow, Layout, Table};
+use super::encoding::{ADVICE, Units};
+use super::walk::Record;
+use super::{Cursor, Format};
+
+/// Exactly the bytes that consecutive scans have consumed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Piece<'a> {
+    pub(crate) format: &'a Format,
+    pub(crate) path: &'a Path,
+    pub(crate) from: &'a Cursor,
+    pub(crate) bytes: &'a [u8],
+}
+
+/// Decodes pieces, with one dynamic call per piece instead of per record.
+pub(crate) trait DecodePiece<T>: Send + Sync {
+    /// Yields the records that the scans have counted. Their number differs only if the program has changed the framing
+    /// or the place of the header since, so another number is no sign of a changed file.
+    fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, T>) -> Result<()>;
+}
+
+impl<D: Decode> DecodePiece<D::Item> for D {
+    fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
+        let path = piece.path.to_string_lossy();
+        piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
+            let text = match piece.text(&record, cursor) {
+                Ok(text) => text,
+                Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
+            };
+            match self.decode(&record.for_decoder(&path, &text)) {
+                Ok(item) => out.push(item),
+                Err(reason) => out.reject(|| {
+                    let is_text = record.line.is_some() && cursor.units == Units::Bytes;
+                    let advice = (is_text && str::from_utf8(&text).is_err()).then(|| format!(". {ADVICE}"));
+                    piece.malformed(&record, &text, format!("{reason}{}", advice.unwrap_or_default()))
+                }),
+            }
+        })
+    }
+}
+
+/// Decodes pieces of CSV.
+pub(crate) struct Rows<D> {
+    pub(super) layout: Arc<Layout>,
+    pub(super) decoder: D,
+}
+
+impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
+    fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
+        let (path, mut table) = (piece.path.to_string_lossy(), None);
+        piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
+            let text = match piece.text(&record, cursor) {
+                Ok(text) => text,
+                Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
+            };
+            let new = || Table::new(&self.layout, cursor.header.as_deref(), piece.format.encoding, cursor.units);
+            let row = table.get_or_insert_with(new).as_mut().map_err(|why| why.clone()).and_then(|it| it.row(&text));
+            match self.decoder.decode_row(row, &record.for_decoder(&path, &text)) {
+                Ok(item) => out.push(item),
+                Err(reason) => out.reject(|| piece.malformed(&record, &text, reason)),
+            }
+        })
+    }
+}
+
+impl Piece<'_> {
+    #[inline]
+    fn text<'r>(&self, record: &Record<'r>, cursor: &Cursor) -> Result<Cow<'r, [u8]>, String> {
+        match (&record.fault, record.line) {
+            (Some(fault), _) => Err(fault.clone()),
+            (None, Some(_)) => self.format.encoding.convert(cursor.units, record.bytes),
+            (None, None) => Ok(Cow::Borrowed(record.bytes)),
+        }
+    }
+
+    fn malformed(&self, record: &Record<'_>, value: &[u8], reason: String) -> MalformedRecord {
+        let line = record.line.map(|line| format!(", line {line}")).unwrap_or_default();
+        let origin = format!("{}{line}, byte {}", self.path.display(), record.offset);
+        MalformedRecord { origin, reason, key: None, value: Some(value.to_vec()), headers: Vec::new() }
+    }
+}
+
+impl Record<'_> {
+    #[inline]
+    fn for_decoder<'r>(&'r self, path: &'r str, text: &'r [u8]) -> RecordRef<'r> {
+        RecordRef::new(path, 0, self.offset as i64, Some(text)).with_details(self)
+    }
+}
+
+impl RecordDetails for Record<'_> {
+    fn line(&self) -> Option<u64> {
+        self.line
+    }
+}

@@ -1,0 +1,159 @@
+//! Files as people save them, each with its right records.
+
+#[cfg(all(feature = "gzip", feature = "zstd"))]
+mod compressed;
+mod rows;
+mod splits;
+
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::path::Path;
+
+use millpond_connector::source::{Chunks, Json, OnMalformed, Utf8};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::testing::Collected;
+
+/// The records, and the origin and reason of each malformed one.
+type Outcome<T> = (Vec<T>, Vec<String>);
+
+fn decoded<T>(format: &Format, decoder: &dyn DecodePiece<T>, from: &Cursor, bytes: &[u8]) -> Outcome<T> {
+    let mut out = Collected::new(true);
+    let mut chunks = Chunks::new(&mut out, OnMalformed::Stop);
+    decoder.decode_piece(Piece { format, path: Path::new("a"), from, bytes }, &mut chunks).unwrap();
+    chunks.finish().unwrap();
+    (out.records, out.refused.iter().map(|record| format!("{}: {}", record.origin, record.reason)).collect())
+}
+
+fn read<T>(format: &Format, decoder: &dyn DecodePiece<T>, file: &[u8]) -> Outcome<T> {
+    let (mut cursor, outcome) = (Cursor::default(), decoded(format, decoder, &Cursor::default(), file));
+    assert_eq!(format.scan(&mut cursor, file, true, u64::MAX), (outcome.0.len() + outcome.1.len()) as u64);
+    assert_eq!(cursor.offset, file.len() as u64);
+    outcome
+}
+
+fn lines(encoding: &str, file: &[u8]) -> Outcome<String> {
+    read(&Format { encoding: encoding.parse().unwrap(), ..Format::lines() }, &Utf8, file)
+}
+
+fn json_format(shape: JsonShape) -> Format {
+    let mut format = Format::lines();
+    format.expect_json_of(shape);
+    format
+}
+
+fn values<T: DeserializeOwned + Send + 'static>(file: impl AsRef<[u8]>) -> Outcome<T> {
+    read(&json_format(JsonShape::of::<T>()), &Json::default(), file.as_ref())
+}
+
+#[track_caller]
+fn good<T>((records, malformed): Outcome<T>) -> Vec<T> {
+    assert_eq!(malformed, [""; 0]);
+    records
+}
+
+/// Returns the records next to the only malformed one.
+#[track_caller]
+fn but_one<T>((records, malformed): Outcome<T>, words: &str) -> Vec<T> {
+    assert!(malformed.len() == 1 && malformed[0].contains(words), "{malformed:?}");
+    records
+}
+
+/// Returns a text in each encoding that needs no setting.
+fn encoded(text: &str) -> Vec<Vec<u8>> {
+    let all = |text: &str| {
+        let wide = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        [text.into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)]
+    };
+    [all(text), all(&format!("\u{feff}{text}"))].concat()
+}
+
+/// Like `encoded`, with each line end.
+fn saved(text: &str) -> Vec<Vec<u8>> {
+    ["\n", "\r\n", "\r"].iter().flat_map(|end| encoded(&text.replace('\n', end))).collect()
+}
+
+#[test]
+fn text_has_the_same_lines_in_every_encoding_and_with_every_line_end() {
+    // In UTF-16, two of these characters contain the bytes of line ends.
+    for file in [saved("tea\n\n上不🫖\n"), saved("tea\n\n上不🫖")].concat() {
+        assert_eq!(good(lines("utf-8", &file)), ["tea", "", "上不🫖"]);
+    }
+    assert_eq!(good(lines("binary", b"a\0b\0\rc\r\nd")), ["a\0b\0\rc", "d"]);
+}
+
+#[test]
+fn another_encoding_is_named_and_its_setting_reads_it() {
+    let file = b"th\xc3\xa9\ncaf\xe9 \x80\x9f\n";
+    but_one(lines("utf-8", file), "a, line 2, byte 5: not UTF-8");
+    but_one(lines("utf-8", file), "set `encoding`");
+    assert_eq!(good(lines("latin-1", file)), ["thé", "café €Ÿ"]);
+    assert_eq!(but_one(lines("utf-8", b"\xff\xfea\0\n\0b"), "line 2, byte 6: not UTF-16"), ["a"]);
+    #[cfg(feature = "encodings")]
+    assert_eq!(good(lines("Shift_JIS", b"\x95\x5c\n")), ["表"]);
+    assert!("ebcdic".parse::<Encoding>().unwrap_err().message().contains("`ebcdic` is not known"));
+}
+
+#[test]
+fn a_file_that_is_no_text_is_one_malformed_record() {
+    let tar = [&b"a.txt"[..], &[0; 252], b"ustar\0", &[0; 249], b"tea\njam\n"].concat();
+    for (file, words) in
+        [(&tar[..], "tar archive"), (b"\xff\xfe\0\0a\0\0\0\n\0\0\0", "UTF-32"), (b"PAR1\x15\na", "Parquet")]
+    {
+        assert!(but_one(lines("utf-8", file), words).is_empty());
+    }
+}
+
+#[test]
+fn json_is_read_from_lines_indented_values_and_arrays() {
+    let [one, two] = [json!({"a": [{"b": "}\"\\"}]}), json!({"a": 2})];
+    let both = json!([one, two]);
+    let forms = [
+        format!("{one}\n\n  \n{two}\n\n"),
+        format!("{one:#}\n{two:#}"),
+        format!("{both:#}\n"),
+        format!("{both:#}").replace(' ', ""),
+        format!("[{one},\n {two}]"),
+    ];
+    for file in forms.iter().flat_map(|form| saved(form)) {
+        assert_eq!(json!(good(values::<Value>(&file))), both);
+        assert_eq!(json!(good(values::<BTreeMap<String, Value>>(&file))), both);
+    }
+    assert_eq!(json!(good(values::<BTreeMap<String, Value>>(both.to_string()))), both);
+    assert_eq!(good(values::<u8>("[1, 2]\n[]\n[3]")), [1, 2, 3]);
+    assert_eq!(good(values::<(u8, u8)>("[\n [1, 2],\n [3, 4]\n]")), [(1, 2), (3, 4)]);
+}
+
+#[test]
+fn an_array_in_one_line_stays_a_record_of_a_type_that_can_hold_it() {
+    assert_eq!(good(values::<(u8, u8)>("[1,2]\n[3,4]\n")), [(1, 2), (3, 4)]);
+    assert_eq!(good(values::<Value>("[{}]\n[]")), [json!([{}]), json!([])]);
+    assert_eq!(good(values::<Vec<Value>>("[{},{}]")), [[json!({}), json!({})]]);
+}
+
+#[test]
+fn broken_json_does_not_swallow_the_next_record() {
+    for broken in ["{", "{\"a\":", "{\"a\":[", "{\"a\":\"x,", "{\n \"a\": 1", "oops", &"[".repeat(10_000)] {
+        let outcome = values::<Value>(format!("{{\n}}\n{broken}\n{{\"a\":2}}\n"));
+        assert_eq!(but_one(outcome, "a, line 3, byte 4: "), [json!({}), json!({"a": 2})]);
+    }
+}
+
+#[test]
+fn the_rest_of_a_record_that_was_taken_is_passed_over() {
+    let fixed = Format { framing: Framing::FixedLength(3), ..Format::lines() };
+    for (format, first, more, continues) in [
+        (Format::lines(), "jam,12", "50\nrye\n", true),
+        (Format::lines(), "jam,12", "\r\nrye\n", false),
+        (Format::lines(), "jam,12\r", "\nrye\n", false),
+        (json_format(JsonShape::Any), "{\n \"a\":", "\n 1\n}\nrye\n", true),
+        (fixed, "ja", "mrye", true),
+    ] {
+        let mut cursor = Cursor::default();
+        assert_eq!(format.scan(&mut cursor, first.as_bytes(), true, 9), 1);
+        assert_eq!(cursor.continues_taken_record(more.as_bytes()), continues, "{first}");
+        assert_eq!(good(decoded(&format, &Utf8, &cursor, more.as_bytes())), ["rye"]);
+    }
+}

@@ -1,0 +1,315 @@
+//! Goes through the text of a file from record to record. Counting and decoding share this walk, so they agree.
+
+use std::sync::Arc;
+
+use memchr::{memchr, memchr_iter, memchr2_iter, memrchr};
+use millpond_connector::error::Result;
+
+use super::csv::{Layout, Top};
+use super::cursor::{Cursor, Stage};
+use super::encoding::{HEAD_BYTES, Units};
+use super::ends::{Search, is_blank, line_end_length};
+use super::json::{self, JsonShape};
+use super::{Format, Framing};
+
+/// Maximum number of bytes shown of a record that is too long.
+const SHOWN_BYTES: usize = 1024;
+/// Maximum number of bytes whose lines are counted at once.
+const BLOCK_BYTES: usize = 16 << 10;
+
+/// A record as the file has it, without its line end.
+pub(super) struct Record<'a> {
+    pub(super) offset: u64,
+    /// Counts from 1. Records of fixed length have none.
+    pub(super) line: Option<u64>,
+    pub(super) bytes: &'a [u8],
+    /// Why no decoder can use it.
+    pub(super) fault: Option<String>,
+}
+
+impl Format {
+    /// Advances `cursor`, at which `bytes` begin, over at most `max_records` records. Returns their number, including
+    /// malformed ones.
+    ///
+    /// Half a record at the end is left, unless `is_complete` says that the file ends there. The cursor always advances
+    /// if `bytes` exceed the limit of a record by 64 KiB.
+    pub(crate) fn scan(&self, cursor: &mut Cursor, bytes: &[u8], is_complete: bool, max_records: u64) -> u64 {
+        self.walk(cursor, bytes, is_complete, |walk| {
+            let (mut count, mut is_plain) = (0, matches!(self.framing, Framing::Lines { .. }));
+            while count < max_records && walk.next().is_some() {
+                count += 1;
+                if is_plain {
+                    let lines = walk.pass_plain_lines(max_records - count);
+                    is_plain = lines.is_some();
+                    count += lines.unwrap_or(0);
+                }
+            }
+            count
+        })
+    }
+
+    /// Calls `visit` with each record of bytes that scans have consumed, and with the place after it.
+    #[inline]
+    pub(super) fn for_each(
+        &self,
+        from: &Cursor,
+        bytes: &[u8],
+        mut visit: impl FnMut(Record<'_>, &Cursor) -> Result<()>,
+    ) -> Result<()> {
+        self.walk(&mut from.clone(), bytes, true, |walk| {
+            while let Some(record) = walk.next() {
+                visit(record, walk.cursor)?;
+            }
+            Ok(())
+        })
+    }
+
+    #[inline]
+    fn walk<R>(&self, cursor: &mut Cursor, bytes: &[u8], is_complete: bool, run: impl FnOnce(&mut Walk<'_>) -> R) -> R {
+        // The file may have grown after it had ended with half a unit.
+        let (mut skipped, mut refusal) = ((cursor.offset as usize % cursor.units.width()).min(bytes.len()), None);
+        if cursor.stage == Stage::Start && !bytes.is_empty() && !matches!(self.framing, Framing::FixedLength(_)) {
+            let head = &bytes[..bytes.len().min(HEAD_BYTES)];
+            let end = Search::Line.end(head, None).or((is_complete || head.len() == HEAD_BYTES).then_some(head.len()));
+            // An offset alone is a place that an older release has reached.
+            match end.map(|end| self.encoding.recognize(if cursor.offset == 0 { &head[..end] } else { &[] })) {
+                Some(Ok((units, mark))) => (cursor.units, cursor.stage, skipped) = (units, Stage::Top, mark),
+                Some(Err(reason)) => refusal = Some(reason),
+                None => {}
+            }
+        }
+        cursor.offset += skipped as u64;
+        let (bytes, width) = (&bytes[skipped..], cursor.units.width());
+        let text = &cursor.units.narrowed(bytes, is_complete);
+        let limit = self.limit_bytes() / width;
+        run(&mut Walk { format: self, cursor, bytes, text, width, limit, is_complete, refusal })
+    }
+}
+
+struct Walk<'a> {
+    format: &'a Format,
+    cursor: &'a mut Cursor,
+    /// What follows the cursor.
+    bytes: &'a [u8],
+    /// The same with one byte per unit of `width` bytes. All lengths count units.
+    text: &'a [u8],
+    width: usize,
+    limit: usize,
+    is_complete: bool,
+    /// Why the file is no text.
+    refusal: Option<&'static str>,
+}
+
+impl<'a> Walk<'a> {
+    #[inline]
+    fn next(&mut self) -> Option<Record<'a>> {
+        match (&self.format.framing, self.cursor.stage) {
+            (Framing::FixedLength(length), _) => self.fixed(*length),
+            (_, Stage::Start) => self.refusal.map(|reason| self.refuse(reason)),
+            (_, Stage::Refused) => {
+                self.advance(self.text.len());
+                None
+            }
+            (Framing::Lines { .. }, _) => self.line(),
+            (Framing::Json { shape, .. }, _) => self.value(*shape),
+            (Framing::Csv { layout, .. }, _) => self.row(layout),
+        }
+    }
+
+    fn fixed(&mut self, length: usize) -> Option<Record<'a>> {
+        let missing = self.cursor.offset.next_multiple_of(length as u64) - self.cursor.offset;
+        self.advance(self.text.len().min(missing as usize));
+        let found = self.text.len().min(length);
+        if found == 0 || (found < length && !self.is_complete) {
+            return None;
+        }
+        let fault = (found < length).then(|| format!("the file ends with {found} bytes of a record of {length} bytes"));
+        let record = Record { line: None, fault, ..self.record(found) };
+        self.advance(found);
+        self.cursor.is_cut = found < length;
+        Some(record)
+    }
+
+    #[inline]
+    fn line(&mut self) -> Option<Record<'a>> {
+        self.reach_record()?;
+        if self.cursor.units != Units::Binary {
+            return self.take(Search::Line);
+        }
+        let record = self.take(Search::BinaryLine)?;
+        Some(Record { bytes: record.bytes.strip_suffix(b"\r").unwrap_or(record.bytes), ..record })
+    }
+
+    fn value(&mut self, shape: JsonShape) -> Option<Record<'a>> {
+        loop {
+            self.reach_record()?;
+            let (window, is_all) = (self.window(), self.is_complete || self.text.len() > self.limit);
+            match (self.cursor.stage, self.text[0]) {
+                (_, b' ' | b'\t' | b'\r' | b'\n') | (Stage::InArray, b',') => {}
+                (Stage::InArray, b']') => self.cursor.stage = Stage::Top,
+                (Stage::InArray, _) => return self.take(Search::VALUE),
+                (Stage::Top, b'[') if shape.is_array(window, is_all)? => self.cursor.stage = Stage::InArray,
+                _ => {
+                    let record = match Search::Line.end(window, None) {
+                        Some(end) if json::continues(window, end, is_all)? => self.take(Search::VALUE)?,
+                        end => self.take_until(end, Search::Line)?,
+                    };
+                    self.cursor.stage = Stage::Records;
+                    return Some(record);
+                }
+            }
+            self.pass(1);
+        }
+    }
+
+    #[inline]
+    fn row(&mut self, layout: &Layout) -> Option<Record<'a>> {
+        loop {
+            self.reach_record()?;
+            let Some(dialect) = self.cursor.dialect() else {
+                match self.header(layout)? {
+                    Ok(()) => continue,
+                    Err(fault) => return Some(fault),
+                }
+            };
+            let text = self.text;
+            let record = self.take(Search::ROW)?;
+            if record.fault.is_some() || !is_blank(&text[..record.bytes.len().div_ceil(self.width)], Some(dialect)) {
+                return Some(record);
+            }
+        }
+    }
+
+    /// Passes the header and what precedes it. `None`: more text is needed.
+    #[cold]
+    fn header(&mut self, layout: &Layout) -> Option<Result<(), Record<'a>>> {
+        let Walk { bytes, text, limit, is_complete, .. } = *self;
+        let (units, lines, encoding) = (self.cursor.units, self.cursor.lines, self.format.encoding);
+        let found = match layout.find_header(&Top { bytes, text, units, encoding, lines, limit, is_complete })? {
+            Ok(found) => found,
+            Err(reason) => return Some(Err(self.refuse(reason))),
+        };
+        self.pass(found.place.start);
+        let fault = found.fault.map(|fault| Record { fault: Some(fault), ..self.record(found.place.len()) });
+        if !found.place.is_empty() {
+            self.take(Search::ROW);
+        }
+        self.cursor.header = found.header.map(Arc::new);
+        Some(fault.map_or(Ok(()), Err))
+    }
+
+    /// Passes what is left of the previous record. Returns `None` if nothing follows it.
+    #[inline]
+    fn reach_record(&mut self) -> Option<()> {
+        if let Some(mut rest) = self.cursor.rest {
+            let end = rest.end(self.text, self.cursor.dialect());
+            self.pass_record(end, self.text.len(), rest);
+        }
+        if self.cursor.is_after_cr && self.text.first() == Some(&b'\n') {
+            self.advance(1);
+        }
+        (!self.text.is_empty()).then_some(())
+    }
+
+    /// Returns the text in which the next record must end.
+    #[inline]
+    fn window(&self) -> &'a [u8] {
+        &self.text[..self.text.len().min(self.limit.saturating_add(1))]
+    }
+
+    #[inline(always)]
+    fn take(&mut self, mut search: Search) -> Option<Record<'a>> {
+        let end = search.end(self.window(), self.cursor.dialect());
+        self.take_until(end, search)
+    }
+
+    /// Takes the next record, for which `search` has gone through the window.
+    #[inline(always)]
+    fn take_until(&mut self, end: Option<usize>, search: Search) -> Option<Record<'a>> {
+        let searched = self.window().len();
+        let mut record = self.record(end.unwrap_or(searched));
+        if end.is_none() && searched > self.limit {
+            record.bytes = &record.bytes[..record.bytes.len().min(SHOWN_BYTES)];
+            record.fault = Some(too_long(search, self.format.limit_bytes()));
+        } else if end.is_none() && !self.is_complete {
+            return None;
+        }
+        self.pass_record(end, searched, search);
+        self.cursor.is_cut = end.is_none() && record.fault.is_none();
+        Some(record)
+    }
+
+    #[inline]
+    fn record(&self, length: usize) -> Record<'a> {
+        let bytes = &self.bytes[..self.bytes.len().min(length * self.width)];
+        Record { offset: self.cursor.offset, line: Some(self.cursor.lines + 1), bytes, fault: None }
+    }
+
+    fn refuse(&mut self, reason: &str) -> Record<'a> {
+        let record = Record { fault: Some(reason.to_owned()), ..self.record(0) };
+        self.advance(self.text.len());
+        self.cursor.stage = Stage::Refused;
+        record
+    }
+
+    /// Passes a record with its line end, or else the part of it that was searched.
+    #[inline(always)]
+    fn pass_record(&mut self, end: Option<usize>, searched: usize, search: Search) {
+        match search {
+            Search::Line | Search::BinaryLine => self.advance(end.unwrap_or(searched)),
+            Search::Row(_) | Search::Value(_) => self.pass(end.unwrap_or(searched)),
+        }
+        self.cursor.rest = end.is_none().then_some(search);
+        if end.is_some()
+            && let length @ 1.. = line_end_length(self.text)
+        {
+            let is_after_cr = self.text[length - 1] == b'\r';
+            self.advance(length);
+            self.cursor.lines += 1;
+            self.cursor.is_after_cr = is_after_cr;
+        }
+    }
+
+    /// Passes a block of at most `max_lines` lines, and returns their number. `None`: take them one by one.
+    fn pass_plain_lines(&mut self, max_lines: u64) -> Option<u64> {
+        let block = &self.text[..self.text.len().min(self.limit).min(BLOCK_BYTES)];
+        let block = &block[..memrchr(b'\n', block).map_or(0, |last| last + 1)];
+        let lines = memchr_iter(b'\n', block).count() as u64;
+        (lines <= max_lines && self.cursor.rest.is_none() && memchr(b'\r', block).is_none()).then(|| {
+            self.advance(block.len());
+            self.cursor.lines += lines;
+            lines
+        })
+    }
+
+    /// Advances over text that may contain line ends.
+    #[inline]
+    fn pass(&mut self, length: usize) {
+        let (text, was_after_cr) = (&self.text[..length], self.cursor.is_after_cr);
+        let is_after_cr = |at: usize| text[..at].last().map_or(was_after_cr, |last| *last == b'\r');
+        let ends = memchr2_iter(b'\n', b'\r', text).filter(|at| text[*at] == b'\r' || !is_after_cr(*at));
+        self.cursor.lines += ends.count() as u64;
+        self.advance(length);
+        self.cursor.is_after_cr = is_after_cr(length);
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, length: usize) {
+        let bytes = self.bytes.len().min(length * self.width);
+        (self.text, self.bytes) = (&self.text[length..], &self.bytes[bytes..]);
+        self.cursor.offset += bytes as u64;
+        if length > 0 {
+            (self.cursor.is_after_cr, self.cursor.is_cut) = (false, false);
+        }
+    }
+}
+
+#[cold]
+fn too_long(search: Search, limit_bytes: usize) -> String {
+    let what = match search {
+        Search::Line | Search::BinaryLine => "the line",
+        Search::Row(_) => "a closing quote is missing, or the row",
+        Search::Value(_) => "a closing bracket is missing, or the value",
+    };
+    format!("{what} is longer than the limit of {limit_bytes} bytes")
+}
