@@ -34,7 +34,7 @@ impl Driver {
         // Read the end first: a block that is logged meanwhile is then either unplanned or after it.
         let log_end = self.journal.log.end();
         let needed = [self.journal.plans.needed_after(batch), self.inputs.oldest_unplanned()];
-        let sources = self.inputs.states_after(self.journal.plans.get(batch), newest);
+        let sources = self.inputs.states_after(batch, &self.journal.plans, newest);
         Manifest {
             application: newest.application.clone(),
             deployment: newest.deployment,

@@ -24,7 +24,7 @@ use millpond_connector::time::BatchTime;
 
 pub(crate) struct Inputs {
     pub(crate) sources: Vec<Box<dyn AnySource>>,
-    /// By source: its positions after the newest plan.
+    /// By source: all its positions at a start, and then those that the newest plan lists.
     positions: Vec<Option<Vec<PartitionPosition>>>,
     /// Limits the received records that wait for a batch.
     budget: Arc<Budget>,
@@ -213,8 +213,7 @@ impl Inputs {
         let until_ms = if limits.is_stopping { None } else { self.until_ms() };
         for number in sources.len()..self.sources.len() {
             // A source without records for the plan keeps its positions. If it has none yet, it must be queried.
-            let positions = if extent.too_early[number] { self.positions[number].clone() } else { None };
-            let unchanged = positions.map(|positions| Plan { positions, ..Plan::default() });
+            let unchanged = self.positions[number].as_deref().filter(|_| extent.too_early[number]).map(unchanged);
             let request = PlanRequest { until_ms, ..self.request(number, extent.last, limits) };
             let source = &mut self.sources[number];
             let plan = unchanged.map_or_else(|| source.plan(&request), Ok).map_err(|error| {
@@ -280,29 +279,28 @@ impl Inputs {
         Ok((inputs, empty))
     }
 
-    /// Returns the positions of all sources after a batch. `plan` is that of the batch; without one, they are those of
-    /// the checkpoint. A source without partitions has an empty list, because `None` would make its next start a first one.
+    /// Returns the positions of all sources after a batch. A source without partitions has an empty list, because `None`
+    /// would make its next start a first one.
     pub(crate) fn states_after(
         &self,
-        plan: Option<&BatchPlan>,
+        batch: BatchTime,
+        plans: &Plans,
         manifest: &Manifest,
     ) -> impl Iterator<Item = SourceState> {
         self.sources.iter().map(move |source| {
-            let planned = plan.and_then(|plan| planned(plan, source.name())).map(|plan| &plan.positions);
-            let positions = planned.or_else(|| manifest.positions_of(source.name())).cloned();
+            let positions = manifest.positions_after(source.name(), plans.iter().filter(|plan| plan.last <= batch));
             SourceState { name: source.name().to_string(), positions }
         })
     }
 
-    /// Like [`states_after`](Self::states_after), for sinks.
+    /// Returns the positions that sinks see: those that the plan of a batch lists, or else those of the checkpoint.
     pub(crate) fn positions_after(&self, plan: Option<&BatchPlan>, manifest: &Manifest) -> Vec<SourcePositions> {
-        let kinds = self.sources.iter().map(|source| source.kind());
-        let one = |(SourceState { name, positions }, kind)| SourcePositions {
-            source: name,
-            kind,
-            positions: positions.unwrap_or_default(),
-        };
-        self.states_after(plan, manifest).zip(kinds).map(one).collect()
+        let of_sources = self.sources.iter().map(|source| {
+            let planned = plan.and_then(|plan| planned(plan, source.name())).map(|plan| &plan.positions);
+            let positions = planned.or_else(|| manifest.positions_of(source.name())).cloned().unwrap_or_default();
+            SourcePositions { source: source.name().to_string(), kind: source.kind(), positions }
+        });
+        of_sources.collect()
     }
 
     /// Returns the oldest block in the log that is in no plan.
@@ -373,11 +371,13 @@ fn newest_positions(
     plans: &Plans,
     manifest: &Manifest,
 ) -> Vec<Option<Vec<PartitionPosition>>> {
-    let positions = |name: &str| {
-        let newest = plans.iter().filter_map(|plan| planned(plan, name)).last();
-        newest.map(|plan| plan.positions.clone()).or_else(|| manifest.positions_of(name).cloned())
-    };
-    sources.iter().map(|source| positions(source.name())).collect()
+    sources.iter().map(|source| manifest.positions_after(source.name(), plans.iter())).collect()
+}
+
+/// Returns a plan without records, which keeps the positions.
+fn unchanged(positions: &[PartitionPosition]) -> Plan {
+    let changes_only = positions.first().filter(|first| first.is_changes_only());
+    Plan { positions: changes_only.map_or(positions, std::slice::from_ref).to_vec(), ..Plan::default() }
 }
 
 /// Returns a source's part of a plan.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::stream::Fingerprint;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::Result;
-use millpond_connector::log::{read_position, write_position};
+use millpond_connector::log::{BatchPlan, read_position, write_position};
 use millpond_connector::source::{BlockId, PartitionPosition};
 use millpond_connector::time::BatchTime;
 
@@ -141,6 +141,17 @@ impl Manifest {
     /// Returns the positions of a source, if it has any.
     pub(crate) fn positions_of(&self, name: &str) -> Option<&Vec<PartitionPosition>> {
         self.sources.iter().find(|source| source.name == name)?.positions.as_ref()
+    }
+
+    /// Returns all positions of a source after the plans that follow this checkpoint.
+    pub(crate) fn positions_after<'a>(
+        &'a self,
+        name: &str,
+        plans: impl Iterator<Item = &'a BatchPlan>,
+    ) -> Option<Vec<PartitionPosition>> {
+        let planned = plans.flat_map(|plan| &plan.sources).filter(|planned| planned.source == name);
+        let all = self.positions_of(name).into_iter().chain(planned.map(|planned| &planned.plan.positions));
+        PartitionPosition::after(all.map(Vec::as_slice))
     }
 
     pub(crate) fn sink(&self, name: &str) -> Option<&SinkState> {

@@ -7,7 +7,7 @@
 //! - `renamed(old, new)` moves the entry. It is required if a source is missing and there is a new one of the same
 //!   kind.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::manifest::{Manifest, SinkState, SourceState};
 use super::plan_rules;
@@ -107,18 +107,12 @@ impl Names<'_> {
     /// Fails if the log contains acknowledged records of a missing source that are in no batch, or if the program has a
     /// new source of the same kind, which may be a renamed one.
     pub(crate) fn absent(&self, manifest: &Manifest, log: &LogState) -> Result<Absent> {
-        let mut known: BTreeMap<&str, SourceState> =
-            manifest.sources.iter().map(|source| (source.name.as_str(), source.clone())).collect();
-        for planned in log.plans.iter().flat_map(|plan| &plan.sources) {
-            let positions = Some(planned.plan.positions.clone());
-            known.insert(&planned.source, SourceState { name: planned.source.clone(), positions });
-        }
-        for (_, source) in &log.unplanned {
-            known.entry(source).or_insert_with(|| SourceState { name: source.clone(), positions: None });
-        }
-        let new: Vec<&str> = self.sources.iter().copied().filter(|name| !known.contains_key(name)).collect();
-        known.retain(|name, _| !self.sources.contains(name) && !self.is_removed(name) && *name != plan_rules::NAME);
-        for name in known.keys() {
+        let planned = log.plans.iter().flat_map(|plan| &plan.sources).map(|planned| &*planned.source);
+        let mut known: BTreeSet<&str> = manifest.sources.iter().map(|source| &*source.name).chain(planned).collect();
+        known.extend(log.unplanned.iter().map(|(_, source)| &**source));
+        let new: Vec<&str> = self.sources.iter().copied().filter(|name| !known.contains(name)).collect();
+        known.retain(|name| !self.sources.contains(name) && !self.is_removed(name) && *name != plan_rules::NAME);
+        for name in &known {
             let blocks = log.unplanned.iter().filter(|(_, source)| source == name).count();
             if blocks > 0 {
                 return Err(Error::configuration(format!(
@@ -143,6 +137,8 @@ impl Names<'_> {
             let remembered = if self.is_removed(&sink.name) { Vec::new() } else { sink.remembered.clone() };
             SinkState { absent: true, remembered, ..sink.clone() }
         };
-        Ok(Absent { sources: known.into_values().collect(), sinks: sinks.map(absent).collect() })
+        let state =
+            |name: &str| SourceState { name: name.into(), positions: manifest.positions_after(name, log.plans.iter()) };
+        Ok(Absent { sources: known.into_iter().map(state).collect(), sinks: sinks.map(absent).collect() })
     }
 }

@@ -157,10 +157,6 @@ fn sinks(
 
 fn sources(connectors: &[&dyn Inspect], manifest: &Manifest, plans: &[BatchPlan]) -> Vec<InspectedSource> {
     let newest = plans.last();
-    let planned = |name: &str| {
-        let of_source = newest?.sources.iter().find(|source| source.source == name)?;
-        Some(of_source.plan.positions.as_slice())
-    };
     let mut names: Vec<&str> = manifest.sources.iter().map(|source| source.name.as_str()).collect();
     for source in newest.into_iter().flat_map(|plan| &plan.sources) {
         if !names.contains(&source.source.as_str()) {
@@ -171,11 +167,11 @@ fn sources(connectors: &[&dyn Inspect], manifest: &Manifest, plans: &[BatchPlan]
     let source = |name: &str| {
         let description = manifest.fingerprint.0.get(name).cloned().unwrap_or_default();
         let at_snapshot: &[PartitionPosition] = manifest.positions_of(name).map_or(&[], Vec::as_slice);
-        let at_planned = planned(name).unwrap_or(at_snapshot);
+        let at_planned = manifest.positions_after(name, plans.iter()).unwrap_or_default();
         InspectedSource {
             name: name.to_owned(),
             at_snapshot: positions::read(connectors, &description, at_snapshot),
-            at_planned: positions::read(connectors, &description, at_planned),
+            at_planned: positions::read(connectors, &description, &at_planned),
             description,
         }
     };

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millpond::source::{
-    MalformedRecord, Plan, PlanRequest, Replay, Source, SourceEvent, SourceEvents, SourceOutput, SourceStart,
+    MalformedRecord, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceEvent, SourceEvents, SourceOutput, SourceStart,
 };
 use millpond::{BatchTime, Result};
 use millpond_connector::clock::{Clock, SystemClock};
@@ -141,7 +141,8 @@ pub fn an_idle_source_keeps_its_positions<H: SourceHarness>(harness: H) {
     for _ in 0..3 {
         let idle = world.plan(&mut source);
         assert_eq!(idle.records, 0);
-        assert_eq!(names(&idle), names(&newest), "an idle batch must contain the positions of all partitions");
+        let keeps_others = idle.positions.first().is_some_and(PartitionPosition::is_changes_only);
+assert!(keeps_others || names(&idle) == names(&newest), "an idle batch must contain the positions of all partitions");
         assert!(read(&mut source, &idle).concat().is_empty());
         drop(source);
         source = world.started();
@@ -288,14 +289,14 @@ impl<H: SourceHarness> World<H> {
 
     /// Creates the next incarnation, and starts it like the engine.
     fn started(&mut self) -> H::Source {
-        let (mut positions, mut unplanned) = (None, Vec::new());
+        let (mut positions, mut unplanned) = (None::<Vec<_>>, Vec::new());
         let recovered = self.log.recover(&mut |id, entry| {
             match entry {
                 LogEntry::Block(_) => unplanned.push(id),
                 LogEntry::Plan(plan) => {
                     let plan = &plan.sources[0].plan;
                     unplanned.retain(|id| !plan.blocks.contains(id));
-                    positions = Some(plan.positions.clone());
+                    positions = PartitionPosition::after(positions.as_deref().into_iter().chain([&*plan.positions]));
                 }
                 _ => {}
             }
