@@ -85,7 +85,7 @@ wheel: setup-prebuilt ## the Python package, into target/wheels
 	scripts/wheel --release
 
 # The programs are there when `make test` has run.
-python: setup-prebuilt+postgres+objects ## the tests of the Python package, installed from a wheel; ARGS go to pytest
+python: setup-prebuilt+postgres+objects+files ## the tests of the Python package, installed from a wheel; ARGS go to pytest
 	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --example word_count
 	$(LINT) scripts/test-python $(ARGS)
 

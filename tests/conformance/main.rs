@@ -17,6 +17,7 @@ mod event_operators;
 mod event_time;
 mod event_timers;
 mod failures;
+mod file_operations;
 mod forks;
 mod guarded_code;
 mod input_files;

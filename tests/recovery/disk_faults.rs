@@ -70,8 +70,7 @@ fn a11_a_clock_that_jumps_an_hour_back_and_forth_under_live_processes_loses_and_
     const HOUR: i64 = 3600;
     for pipeline in [Pipeline::Files, Pipeline::Spool] {
         let (mut world, mut lineage, disk) = faulty(pipeline, 223);
-        // Input files have times of the real clock, so the batches that read them may be an hour ahead, far beyond the
-        // remember window.
+        // Input files have times of the real clock, so the batches that read them may be an hour ahead.
         for (before, live) in [(0, -HOUR), (-HOUR, 0), (0, HOUR), (HOUR, -HOUR), (-HOUR, 0)] {
             disk.shift_clock(before).unwrap();
             world.feed().unwrap();

@@ -63,9 +63,19 @@ mod file_sink {
 
 #[path = "../../../crates/local/src/file_source"]
 mod file_source {
+    mod baseline;
+    mod entry;
+    pub(crate) mod ledger;
+    mod mark;
     pub(crate) mod plan;
-    pub(crate) mod progress;
+    pub(crate) mod released {
+        pub(crate) mod plan;
+    }
 }
+
+#[path = "../../../crates/local/src/formats/mod.rs"]
+#[allow(unused_imports, unexpected_cfgs, reason = "the exports and the features are those of its own crate")]
+mod formats;
 
 #[path = "../../../crates/local/src/queue"]
 mod queue {

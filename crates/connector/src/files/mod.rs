@@ -131,7 +131,7 @@ pub enum Finished {
 
 /// Version of a file's content. If it is equal, the file has not changed.
 ///
-/// It has 16 bytes, which plans and positions of the file source contain.
+/// It has 16 bytes, which the positions of the file source contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FileVersion {
     /// Size in bytes.
@@ -165,11 +165,8 @@ pub struct StoredFile {
     pub size: u64,
     /// Time of the last change to the content.
     pub mtime_ns: u64,
-    /// When the file appeared at its path. Programs must not be able to set this time, because the first listing after a
-    /// restart uses it to tell new files from old ones.
-    ///
-    /// S3 reports the time at which an upload in parts began, and the object may appear much later. If that happens while
-    /// no process is running, the object can be mistaken for an old one, which is not read.
+    /// When the file appeared at its path. Programs must not be able to set this time, because the first listing of a
+    /// source uses it to tell new files from those that existed before.
     pub arrived_ns: u64,
     /// When the file was created, if the store records it.
     pub created_ns: Option<u64>,

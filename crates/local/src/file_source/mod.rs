@@ -1,34 +1,40 @@
-//! Reads text lines, JSON lines or binary records from files: those of a directory, of a glob pattern, or of another
-//! store. All access to them is through [`FileStore`].
+//! Reads records from files: those of a directory, of a glob pattern, or of another [`FileStore`].
 //!
-//! A plan lists files with their size, mtime, and ranges of whole records, so a large file can span several batches.
-//! The plan contains the content of small files. A large file that was changed or deleted causes an error that names it
-//! (H24).
+//! A ledger records how far each file was read, with checksums of that text. A plan names pieces of text by offset and
+//! hash, so a file may grow or move before they are read again (H24).
 //!
-//! - `place` lists the files of a store, and `looks` runs it on a thread
-//! - `progress` decides which files are due, and `take` takes them into a batch
-//! - `since` finds the arrival time of the oldest waiting file
-//! - `cut` splits files at record boundaries and counts records, and `gzip` decompresses them
-//! - `plan` encodes a plan
-//! - `partition` reads the files, and `decode` decodes their records
-//! - `report` creates messages
+//! - `place` lists and opens files, `looks` lists them on a thread, and `text` decompresses them
+//! - `ledger` holds an `entry` with a `mark` for each file; `baseline` judges the files that it cannot know
+//! - `recognize` matches a listing with the ledger, using `probe` and `rotation`; `absent` judges what is gone
+//! - `take` fills a batch, `cut` finds whole records, `finished` decides about a last one, and `plan` encodes them
+//! - `running` runs these steps, and `report` tells what they pass over
+//! - `partition` reads a plan, and `released` one of an earlier release
 
+mod absent;
+mod baseline;
 mod cut;
-mod decode;
-mod gzip;
+mod entry;
+mod finished;
+mod ledger;
 mod looks;
+mod mark;
 mod partition;
 mod place;
 mod plan;
-mod progress;
+mod probe;
+mod recognize;
+mod released;
 mod report;
-mod since;
+mod rotation;
+mod running;
+mod settings;
 mod take;
 #[cfg(test)]
 mod tests;
+mod text;
 mod whole;
 
-pub(crate) use progress::describe as describe_position;
+pub(crate) use ledger::describe as describe_position;
 pub use whole::TextFiles;
 
 use std::convert::Infallible;
@@ -39,42 +45,36 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use self::decode::{DecodeRun, Framing, Run};
-use self::looks::Looks;
-use self::partition::FilePartition;
-use self::place::{Place, not_hidden};
-use self::progress::Progress;
+use self::partition::Reading;
+use self::place::Place;
+use self::released::{DecodeRun, Run};
+use self::running::Running;
+use self::settings::Settings;
+use crate::formats::{Cursor, DecodePiece, Format, Framing, Piece};
 use crate::local_files::LocalFiles;
-use millpond_connector::clock::Clock;
 use millpond_connector::cluster::Task;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
-use millpond_connector::files::{FileStore, StoredFile};
+use millpond_connector::files::FileStore;
 use millpond_connector::source::{
-    Chunks, DataLoss, Decode, DecodeWith, FedRecord, Json, OnMalformed, Plan, PlanRequest, PlannedBatches, RecordRef,
-    Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus, Utf8,
+    Chunks, DataLoss, Decode, DecodeWith, FedRecord, Json, OnMalformed, PassedOver, Plan, PlanRequest, RecordRef,
+    Replay, Source, SourceOutput, SourcePartition, SourceStart, SourceStatus, Utf8,
 };
 use millpond_connector::time::BatchTime;
 
-/// Reads new files of a directory or a glob pattern as text lines, decoded lines or binary records. Replayable and
+/// Reads the files of a directory or a glob pattern as text lines, decoded lines or binary records. Replayable and
 /// exactly-once.
 ///
-/// A batch takes the files that have arrived since the previous batch, whatever their mtime. A file with an mtime after
-/// the batch time waits for a later batch. Files that exist at the first start of the context are skipped (see
-/// [`existing_files`](FileSource::existing_files)).
+/// A batch takes the files that have arrived since the previous batch, and the lines that were appended to others. The
+/// source records how far it has read each file, and recognizes it after a rename, a rotation or a restart. What exists
+/// at the first start of the context is skipped (see [`existing_files`](FileSource::existing_files)). A last line without
+/// a line end waits until its file is [finished](FileSource::quiet_time).
 ///
-/// Write each file elsewhere on the same file system, then move it into place. Do not change it afterwards. Keep it
-/// until a checkpoint contains its last batch, by default 10 seconds later, because it is read again after a crash. The
-/// log stores the content of small files (see [`log_content_bytes`](FileSource::log_content_bytes)). You can delete
-/// those as soon as they have been read.
+/// Keep a file until a checkpoint contains its last batch, by default 10 seconds later, because it is read again after a
+/// crash. The log stores the content of small files (see [`log_content_bytes`](FileSource::log_content_bytes)). You can
+/// delete those as soon as they have been read.
 ///
-/// Files whose name ends with `.gz` are decompressed (feature `gzip`). Each one is read by one task in one batch, however
-/// large it is, because it can only be read from its beginning. If it is damaged or incomplete, it counts as one malformed
-/// record.
-///
-/// After a restart, the source recognizes files from the [remember window](FileSource::remember_window) by name. An
-/// older file that arrived during the downtime is read if the file system shows that it was created since, for example
-/// as a copy. If the file may be an old one (it was moved, its permissions changed, or the clock was set back), it is
-/// not read, and an error names it.
+/// Compressed files are decompressed (features `gzip` and `zstd`). One that is damaged or stays incomplete counts as one
+/// malformed record.
 ///
 /// ```
 /// use millpond::source::FileSource;
@@ -83,18 +83,11 @@ use millpond_connector::time::BatchTime;
 /// ```
 pub struct FileSource<T = String> {
     place: Place,
-    framing: Framing,
-    decoder: Arc<dyn DecodeRun<T>>,
-    on_malformed: OnMalformed,
-    existing: bool,
-    remember: Duration,
-    batch_bytes: u64,
-    partition_bytes: u64,
-    remembered_files: usize,
-    keep_records_in_log: usize,
-    on_lost: DataLoss,
-    /// Whose files are read. `None`: all are.
-    task: Option<Task>,
+    format: Format,
+    decoder: Arc<dyn DecodePiece<T>>,
+    /// The same decoder, if it takes single records. Earlier releases had no others.
+    record_decoder: Option<Arc<dyn DecodeRun<T>>>,
+    settings: Settings,
     running: Option<Running>,
 }
 
@@ -104,33 +97,17 @@ impl<T> fmt::Debug for FileSource<T> {
     }
 }
 
-/// State of a started source.
-struct Running {
-    progress: Progress,
-    planned: PlannedBatches,
-    first_start: BatchTime,
-    clock: Arc<dyn Clock>,
-    looks: Looks,
-    /// The store may be unavailable for a while, unlike a local disk.
-    is_remote: bool,
-    /// Files for later batches, from the last listing; `None` before the first.
-    waiting: Option<Vec<StoredFile>>,
-    events: SourceEvents,
-    /// Maximum size of a log entry in bytes.
-    entry_bytes: usize,
-    receiving: bool,
-}
-
 impl FileSource<String> {
     /// Reads the text lines of all files in a directory. Subdirectories are ignored.
     pub fn directory(path: impl AsRef<Path>) -> Self {
-        FileSource::new(Place::Local(LocalFiles::directory(path)))
+        FileSource::new(Place::local(LocalFiles::directory(path)))
     }
 
     /// Reads the text lines of all files that match a pattern with `*`, `?`, `[a-z]` and `**`, and of the files in
-    /// matching directories. For example, `/logs/*/` matches the files in all directories below `/logs`.
+    /// matching directories. For example, `/logs/*/` matches the files in all directories below `/logs`. Wildcards
+    /// skip names that begin with `.` or `_`.
     pub fn glob(pattern: impl Into<String>) -> Self {
-        FileSource::new(Place::Local(LocalFiles::glob(pattern)))
+        FileSource::new(Place::local(LocalFiles::glob(pattern)))
     }
 
     /// Reads the text lines of all files in a store, for example the objects in a bucket.
@@ -144,29 +121,23 @@ impl FileSource<String> {
     /// let lines = FileSource::store(orders.clone());
     /// ```
     pub fn store(files: impl FileStore) -> Self {
-        FileSource::new(Place::Store(Arc::new(files), Arc::new(not_hidden)))
+        FileSource::new(Place::store(files))
     }
 
     fn new(place: Place) -> Self {
         FileSource {
-            place: place.filter(Arc::new(not_hidden)),
-            framing: Framing::Lines { limit_bytes: 16 << 20 },
+            place,
+            format: Format::lines(),
             decoder: Arc::new(Utf8),
-            on_malformed: OnMalformed::Stop,
-            existing: false,
-            remember: Duration::from_secs(60),
-            batch_bytes: 64 << 20,
-            partition_bytes: 4 << 20,
-            remembered_files: 1000,
-            keep_records_in_log: 256 << 10,
-            on_lost: DataLoss::Stop,
-            task: None,
+            record_decoder: Some(Arc::new(Utf8)),
+            settings: Settings::default(),
             running: None,
         }
     }
 
     /// Decodes each line as JSON.
-    pub fn json<T: DeserializeOwned + Send + 'static>(self) -> FileSource<T> {
+    pub fn json<T: DeserializeOwned + Send + 'static>(mut self) -> FileSource<T> {
+        self.format.expect_json();
         self.with_decoder(Json::default())
     }
 }
@@ -188,7 +159,8 @@ impl<T: Send + 'static> FileSource<T> {
 
     /// Decodes each line with a [`Decode`] implementation. Other sources accept the same ones.
     pub fn with_decoder<D: Decode>(self, decoder: D) -> FileSource<D::Item> {
-        self.decode_runs(Arc::new(decoder))
+        let decoder = Arc::new(decoder);
+        FileSource { record_decoder: Some(decoder.clone()), ..self.decode_pieces(decoder) }
     }
 
     /// Reads binary records of `bytes` bytes each instead of lines.
@@ -197,25 +169,38 @@ impl<T: Send + 'static> FileSource<T> {
     /// If `bytes` is 0.
     pub fn fixed_length(mut self, bytes: usize) -> FileSource<Vec<u8>> {
         assert!(bytes > 0, "a record of 0 bytes");
-        self.framing = Framing::FixedLength(bytes);
+        self.format.framing = Framing::FixedLength(bytes);
         self.decode(|record| Ok::<_, Infallible>(record.value().unwrap_or_default().to_vec()))
     }
 
-    /// Reads only the files that `accepts` returns true for. Default: files whose name does not begin with a dot.
+    /// Reads only the files that `accepts` returns true for. Default: files that are not hidden.
     pub fn filter(mut self, accepts: impl Fn(&Path) -> bool + Send + Sync + 'static) -> Self {
-        self.place = self.place.filter(Arc::new(accepts));
+        self.place.filter = Some(Arc::new(accepts));
         self
     }
 
     /// Sets whether to read files that exist at the first start of the context. Default: no.
     pub fn existing_files(mut self, taken: bool) -> Self {
-        self.existing = taken;
+        self.settings.existing = taken;
         self
     }
 
-    /// Maximum age, by mtime, of a file that is moved into place while the source is stopped. Default: 60 seconds.
+    /// Sets whether to read a new file at once if its mtime is after the batch time. Default: no, it waits for its batch.
+    pub fn future_files(mut self, taken: bool) -> Self {
+        self.settings.future = taken;
+        self
+    }
+
+    /// Time without a change after which a file that is written in place counts as finished. Default: 10 seconds.
     ///
-    /// Increase it if files wait elsewhere before they are moved. Every plan lists the files of this window.
+    /// Only then does a last line without a line end become a record. A file that is moved into place is finished at
+    /// once. On Linux, no file is finished while a process that this one can see has it open for writing.
+    pub fn quiet_time(mut self, time: Duration) -> Self {
+        self.settings.quiet = time;
+        self
+    }
+
+    /// Time for which a file is remembered after it has vanished, in case it comes back. Default: 60 seconds.
     ///
     /// ```
     /// use std::time::Duration;
@@ -223,8 +208,10 @@ impl<T: Send + 'static> FileSource<T> {
     ///
     /// let lines = FileSource::directory("/var/spool/lines")
     ///     .existing_files(true)
+    ///     .future_files(true)
+    ///     .quiet_time(Duration::from_secs(60))
     ///     .remember_window(Duration::from_secs(600))
-    ///     .remembered_files_limit(100_000)
+    ///     .remembered_files_limit(1000)
     ///     .batch_limit_bytes(256 << 20)
     ///     .partition_bytes(16 << 20)
     ///     .log_content_bytes(64 << 10)
@@ -233,7 +220,7 @@ impl<T: Send + 'static> FileSource<T> {
     /// let records = FileSource::directory("/var/spool/records").fixed_length(16);
     /// ```
     pub fn remember_window(mut self, window: Duration) -> Self {
-        self.remember = window;
+        self.settings.remember = window;
         self
     }
 
@@ -243,7 +230,7 @@ impl<T: Send + 'static> FileSource<T> {
     /// If `bytes` is 0.
     pub fn batch_limit_bytes(mut self, bytes: u64) -> Self {
         assert!(bytes > 0, "a batch of 0 bytes");
-        self.batch_bytes = bytes;
+        self.settings.batch_bytes = bytes;
         self
     }
 
@@ -253,29 +240,25 @@ impl<T: Send + 'static> FileSource<T> {
     /// If `bytes` is 0.
     pub fn partition_bytes(mut self, bytes: u64) -> Self {
         assert!(bytes > 0, "a partition of 0 bytes");
-        self.partition_bytes = bytes;
+        self.settings.partition_bytes = bytes;
         self
     }
 
     /// Maximum length of a line in bytes. Longer lines are malformed. Default: 16 MiB. Does not apply to records of
     /// fixed length.
     pub fn line_limit_bytes(mut self, bytes: usize) -> Self {
-        if let Framing::Lines { limit_bytes } = &mut self.framing {
-            *limit_bytes = bytes;
-        }
+        self.format.set_limit_bytes(bytes);
         self
     }
 
-    /// Maximum number of files in the remember window. If more files arrive, the window becomes shorter. Default:
-    /// 1,000.
-    ///
-    /// Each file adds about 100 bytes per batch to the log.
+    /// Maximum number of files whose positions every plan lists, and sinks see. With more, a plan lists only those that
+    /// have changed. The source remembers all files in either case. Default: 100.
     ///
     /// # Panics
     /// If `files` is 0.
     pub fn remembered_files_limit(mut self, files: usize) -> Self {
         assert!(files > 0, "no file may be remembered");
-        self.remembered_files = files;
+        self.settings.listed_files = files;
         self
     }
 
@@ -285,37 +268,32 @@ impl<T: Send + 'static> FileSource<T> {
     /// contains their last batch. The effective maximum is 2 MiB per batch, or less if
     /// `log_segment_bytes` is below 32 MiB. 0 stores no content.
     pub fn log_content_bytes(mut self, bytes: usize) -> Self {
-        self.keep_records_in_log = bytes;
+        self.settings.content_bytes = bytes;
         self
     }
 
-    /// Sets what happens if a file was changed or deleted too early. Default: [`DataLoss::Stop`].
+    /// Sets what happens if planned records, or the rest of a file that was begun, are deleted too early.
+    /// Default: [`DataLoss::Stop`].
     pub fn on_lost_file(mut self, what: DataLoss) -> Self {
-        self.on_lost = what;
+        self.settings.on_lost = what;
         self
     }
 
     /// Skips and counts malformed records instead of stopping.
     pub fn skip_malformed(mut self) -> Self {
-        self.on_malformed = OnMalformed::Skip;
+        self.settings.on_malformed = OnMalformed::Skip;
         self
     }
 
-    fn decode_runs<U>(self, decoder: Arc<dyn DecodeRun<U>>) -> FileSource<U> {
-        FileSource {
-            place: self.place,
-            framing: self.framing,
-            decoder,
-            on_malformed: self.on_malformed,
-            existing: self.existing,
-            remember: self.remember,
-            batch_bytes: self.batch_bytes,
-            partition_bytes: self.partition_bytes,
-            remembered_files: self.remembered_files,
-            keep_records_in_log: self.keep_records_in_log,
-            on_lost: self.on_lost,
-            task: self.task,
-            running: None,
+    fn decode_pieces<U>(self, decoder: Arc<dyn DecodePiece<U>>) -> FileSource<U> {
+        let FileSource { place, format, settings, .. } = self;
+        FileSource { place, format, decoder, record_decoder: None, settings, running: None }
+    }
+
+    fn record_framing(&self) -> released::Framing {
+        match self.format.framing {
+            Framing::FixedLength(length) => released::Framing::FixedLength(length),
+            _ => released::Framing::Lines { limit_bytes: self.format.limit_bytes() },
         }
     }
 }
@@ -334,9 +312,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn identity(&self) -> String {
-        match self.framing {
-            Framing::Lines { .. } => self.place.describe(),
-            Framing::FixedLength(length) => format!("{}, records of {length} bytes", self.place.describe()),
+        match self.format.framing {
+            Framing::FixedLength(length) => format!("{}, records of {length} bytes", self.place.description),
+            _ => self.place.description.clone(),
         }
     }
 
@@ -345,64 +323,44 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {
-        self.task = Some(task.clone());
+        self.settings.task = Some(task.clone());
         Ok(())
     }
 
     fn start(&mut self, start: SourceStart) -> Result<()> {
-        self.place.check()?;
-        let store = self.place.store();
-        let progress = start
-            .positions
-            .as_deref()
-            .map(|positions| Progress::from_positions(positions, store.root()))
-            .transpose()?;
-        self.running = Some(Running {
-            progress: progress.unwrap_or_default(),
-            planned: PlannedBatches::default(),
-            first_start: start.first_start,
-            clock: start.clock,
-            looks: Looks::start(&start.name, self.place.clone(), self.task.clone())?,
-            is_remote: matches!(self.place, Place::Store(..)),
-            waiting: None,
-            events: start.events,
-            entry_bytes: start.blocks.block_limit_bytes(),
-            receiving: true,
-        });
+        self.running = Some(Running::start(self.place.clone(), self.format.clone(), self.settings.clone(), start)?);
         Ok(())
     }
 
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
-        if let Some(plan) = self.running()?.planned.again(request.time)? {
-            return Ok(plan);
-        }
-        let partitions = if self.running()?.receiving { self.take(request)? } else { Vec::new() };
-        let running = self.running()?;
-        let plan = Plan {
-            records: partitions.iter().flatten().map(|range| range.records).sum(),
-            read: if partitions.is_empty() { Vec::new() } else { plan::encode(&partitions) },
-            blocks: Vec::new(),
-            positions: running.progress.positions(),
-            watermark_ms: None,
-        };
-        running.planned.keep(request.time, &plan);
-        Ok(plan)
+        self.running()?.plan(request)
     }
 
     fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
-        self.oldest_waiting(request)
+        self.running()?.pending_since(request)
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
-        let events = self.running.as_ref().map(|running| running.events.clone());
-        let on_lost = events.filter(|_| self.on_lost == DataLoss::Skip);
-        let store = self.place.store();
+        let Some(&version) = plan.read.first() else { return Ok(Vec::new()) };
+        let (running, Settings { on_malformed, on_lost, .. }) = (self.running.as_ref(), &self.settings);
+        let losses = running.filter(|_| *on_lost == DataLoss::Skip).map(|running| running.report.losses.clone());
+        let (place, on_malformed) = (self.place.clone(), *on_malformed);
+        if version >= plan::VERSION {
+            let parked = running.map(|running| running.parked.clone()).unwrap_or_default();
+            let (format, decoder) = (self.format.clone(), self.decoder.clone());
+            return Ok(
+                Reading { place, format, decoder, on_malformed, losses, parked }.partitions(plan::decode(&plan.read)?)
+            );
+        }
+        let decoder = self.record_decoder.as_ref().ok_or_else(|| {
+            Error::configuration("an earlier release has planned this batch as lines. Start once with the former decoder, and stop gracefully")
+        })?;
         let partition = |ranges| -> Arc<dyn SourcePartition<T>> {
-            let store = store.clone();
-            let (framing, decoder, on_malformed) = (self.framing, Arc::clone(&self.decoder), self.on_malformed);
-            Arc::new(FilePartition { store, ranges, framing, decoder, on_malformed, on_lost: on_lost.clone() })
+            let (store, framing, decoder, losses) =
+                (place.store.clone(), self.record_framing(), decoder.clone(), losses.clone());
+            Arc::new(released::FilePartition { store, ranges, framing, decoder, on_malformed, losses })
         };
-        Ok(plan::decode(&plan.read, store.root())?.into_iter().map(partition).collect())
+        Ok(released::plan::decode(&plan.read, place.store.root())?.into_iter().map(partition).collect())
     }
 
     fn release(&mut self, committed: BatchTime) {
@@ -412,53 +370,53 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn stop_receiving(&mut self, _: std::time::Duration) -> Result<()> {
-        self.running()?.receiving = false;
+        self.running()?.is_receiving = false;
         Ok(())
     }
 
     fn has_pending(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.receiving && running.progress.has_backlog())
+        self.running.as_ref().is_some_and(Running::has_pending)
     }
 
     fn status(&self) -> SourceStatus {
-        let Some(running) = self.running.as_ref().filter(|running| running.progress.has_backlog()) else {
-            return SourceStatus::default();
-        };
-        let now_ms = running.clock.wall_ms();
-        let oldest_ms = running.waiting.iter().flatten().map(|file| file.mtime_ns / 1_000_000).min();
-        let waiting_ms = now_ms.saturating_sub(oldest_ms.unwrap_or(now_ms));
-        SourceStatus { waiting_ms, ..SourceStatus::default() }
+        self.running.as_ref().map(Running::status).unwrap_or_default()
+    }
+
+    fn passed_over(&self) -> PassedOver {
+        self.running.as_ref().map(|running| running.report.passed_over()).unwrap_or_default()
     }
 
     fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
+        // Restores the line end, so that an empty record becomes an empty line.
+        let end: &[u8] = if matches!(self.format.framing, Framing::FixedLength(_)) { b"" } else { b"\n" };
         Ok(Arc::new(FedPartition {
-            records,
-            framing: self.framing,
-            decoder: Arc::clone(&self.decoder),
-            on_malformed: self.on_malformed,
+            records: records.into_iter().map(|record| [&record.value.unwrap_or_default(), end].concat()).collect(),
+            singly: self.record_decoder.clone().map(|decoder| (decoder, self.record_framing())),
+            as_file: (self.decoder.clone(), self.format.clone()),
+            on_malformed: self.settings.on_malformed,
         }))
     }
 }
 
-/// Records fed by a test.
+/// Records fed by a test. If the decoder needs a header, they are the lines of one file.
 struct FedPartition<T> {
-    records: Vec<FedRecord>,
-    framing: Framing,
-    decoder: Arc<dyn DecodeRun<T>>,
+    records: Vec<Vec<u8>>,
+    singly: Option<(Arc<dyn DecodeRun<T>>, released::Framing)>,
+    as_file: (Arc<dyn DecodePiece<T>>, Format),
     on_malformed: OnMalformed,
 }
 
 impl<T: Send> SourcePartition<T> for FedPartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
-        let mut chunks = Chunks::new(out, self.on_malformed);
-        for record in &self.records {
-            let mut bytes = record.value.clone().unwrap_or_default();
-            if let Framing::Lines { .. } = self.framing {
-                // Restores the line ending, so that an empty record becomes an empty line.
-                bytes.push(b'\n');
+        let (mut chunks, path) = (Chunks::new(out, self.on_malformed), Path::new("fed by the test"));
+        if let Some((decoder, framing)) = &self.singly {
+            for bytes in &self.records {
+                decoder.decode(Run { path, offset: 0, bytes, framing: *framing }, &mut chunks)?;
             }
-            self.decoder.decode(
-                Run { path: Path::new("fed by the test"), offset: 0, bytes: &bytes, framing: self.framing },
+        } else {
+            let (decoder, format) = &self.as_file;
+            decoder.decode_piece(
+                Piece { format, path, from: &Cursor::default(), bytes: &self.records.concat() },
                 &mut chunks,
             )?;
         }

@@ -1,159 +1,164 @@
-//! Reads the planned ranges of files. Returns exactly the planned bytes of exactly the planned files.
+//! Reads exactly the planned bytes, from whichever file has them by now.
 
-use std::io::{self, Read};
-use std::path::Path;
-use std::sync::Arc;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use super::cut::Piece;
-use super::decode::{DecodeRun, Framing, Run, malformed, malformed_part};
-use super::gzip::{decompressed, is_compressed, is_damage};
-use super::place::full_path;
-use super::plan::Range;
-use super::report::{lost, skipped};
-use millpond_connector::error::{Error, Result};
-use millpond_connector::files::{FileReader, FileStore, FileVersion};
-use millpond_connector::source::{Chunks, OnMalformed};
-use millpond_connector::source::{SourceEvents, SourceOutput, SourcePartition};
-use millpond_wal::durable::input_failed;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes per read.
-const BLOCK: usize = 256 << 10;
+use super::place::Place;
+use super::plan::{Part, Piece};
+use super::released::malformed;
+use super::report::{Losses, lost};
+use super::rotation;
+use super::text::{Open, Parked, Text, in_memory, unreadable};
+use crate::formats::{self, Compression, DecodePiece, Format};
+use millpond_connector::error::Result;
+use millpond_connector::source::{Chunks, OnMalformed, SourceOutput, SourcePartition};
 
-/// One partition: some ranges of files.
-pub(crate) struct FilePartition<T> {
-    pub(crate) store: Arc<dyn FileStore>,
-    pub(crate) ranges: Vec<Range>,
-    pub(crate) framing: Framing,
-    pub(crate) decoder: Arc<dyn DecodeRun<T>>,
-    pub(crate) on_malformed: OnMalformed,
+/// Number of recently changed files in which a text is sought if neither inode nor name leads to it.
+const NEWEST_TRIED: usize = 100;
+/// Maximum number of listings for the missed files of one batch.
+const LISTINGS_LIMIT: usize = 8;
+
+/// What the partitions of a batch share.
+pub(super) struct Reading<T> {
+    pub(super) place: Place,
+    pub(super) format: Format,
+    pub(super) decoder: Arc<dyn DecodePiece<T>>,
+    pub(super) on_malformed: OnMalformed,
     /// Receives reports of lost files, if the program accepts losses.
-    pub(crate) on_lost: Option<SourceEvents>,
+    pub(super) losses: Option<Losses>,
+    pub(super) parked: Parked,
 }
 
-/// Why a range could not be read.
-enum Failure {
-    /// The file is not the planned one any more.
-    DataLoss(Error),
-    Other(Error),
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Failure::Other(error)
+impl<T: Send + 'static> Reading<T> {
+    pub(super) fn partitions(self, partitions: Vec<Vec<Part>>) -> Vec<Arc<dyn SourcePartition<T>>> {
+        let (reading, index) = (Arc::new(self), Arc::<Mutex<Index>>::default());
+        let partition = |parts| Arc::new(FilePartition { reading: reading.clone(), index: index.clone(), parts }) as _;
+        partitions.into_iter().map(partition).collect()
     }
+}
+
+struct FilePartition<T> {
+    reading: Arc<Reading<T>>,
+    /// Made when the first file is missed.
+    index: Arc<Mutex<Index>>,
+    parts: Vec<Part>,
 }
 
 impl<T: Send> SourcePartition<T> for FilePartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
-        let mut chunks = Chunks::new(out, self.on_malformed);
-        for range in &self.ranges {
-            match (self.read(range, &mut chunks), &self.on_lost) {
-                (Ok(()), _) => {}
-                (Err(Failure::DataLoss(error)), Some(events)) => events.error(skipped(error)),
-                (Err(Failure::DataLoss(error) | Failure::Other(error)), _) => return Err(error),
-            }
-        }
+        let mut chunks = Chunks::new(out, self.reading.on_malformed);
+        self.parts.iter().try_for_each(|part| self.read(part, &mut chunks))?;
         chunks.finish().map(drop)
     }
 
     fn records(&self) -> u64 {
-        self.ranges.iter().map(|range| range.records).sum()
+        self.parts.iter().map(Part::records).sum()
     }
 }
 
 impl<T: Send> FilePartition<T> {
-    fn read(&self, range: &Range, chunks: &mut Chunks<'_, T>) -> Result<(), Failure> {
-        let path = &full_path(&*self.store, &range.path);
-        if let Some(content) = &range.content {
-            return self.read_range(&mut &**content, path, range, chunks);
+    fn read(&self, part: &Part, chunks: &mut Chunks<'_, T>) -> Result<()> {
+        let Reading { place, format, losses, parked, .. } = &*self.reading;
+        let path = place.full(&part.path);
+        if let Some(damage) = &part.damage {
+            return chunks.reject(|| {
+                malformed(&path, 0, &[], format!("the file is damaged or cannot be decompressed: {damage}"))
+            });
         }
-        let Some(mut file) = self.store.open(&range.path, range.from..range.to)? else {
-            return Err(Failure::DataLoss(lost(path, "has gone")));
+        let mut pieces = &part.pieces[..];
+        let Some(from) = pieces.first().map(|piece| piece.from.offset) else { return Ok(()) };
+        let stored = |path: &Path, range| Ok(place.store.open(path, range)?.map(|file| file as Box<dyn Read + Send>));
+        let open: Open<'_> = &|range| match &part.content {
+            Some(content) => Ok(Some(in_memory(content, if part.is_compressed { 0 } else { from }, range))),
+            None => stored(&part.path, range),
         };
-        check(&*file, path, range)?;
-        let before = chunks.total();
-        self.read_range(&mut file, path, range, chunks)?;
-        check(&*file, path, range)?;
-        if chunks.total() - before != range.records {
-            return Err(Failure::DataLoss(lost(path, "has changed")));
+        let key = (&part.path, part.identity, part.size);
+        let text = match part.is_compressed.then(|| parked.resume(key, from)) {
+            Some(None) => Text::any(open, &path, format, from, part.size)?,
+            Some(resumed) => resumed,
+            None => Text::plain(open, from..from + part.len())?,
+        };
+        let what = if text.is_some() { "has changed" } else { "has gone" };
+        if let Some(mut text) = text {
+            self.decode(&mut text, &path, &mut pieces, chunks)?;
+            parked.park(key, text);
+        }
+        // The second search is for a file that has moved again since the index was made.
+        for is_second in [false, true] {
+            let others = if pieces.is_empty() { Vec::new() } else { self.other_paths(part, is_second)? };
+            for other in &others {
+                let Some(next) = pieces.first() else { break };
+                // A file that cannot be opened is most likely not the one.
+                if let Ok(Some(mut text)) =
+                    Text::any(&|range| stored(other, range), other, format, next.from.offset, u64::MAX)
+                {
+                    self.decode(&mut text, &path, &mut pieces, chunks)?;
+                }
+            }
+        }
+        match losses {
+            _ if pieces.is_empty() => {}
+            Some(losses) => losses.accept(lost(&path, what), pieces.iter().map(|piece| piece.records).sum()),
+            None => return Err(lost(&path, what)),
         }
         Ok(())
     }
 
-    fn read_range(
-        &self,
-        file: &mut impl Read,
-        path: &Path,
-        range: &Range,
-        chunks: &mut Chunks<'_, T>,
-    ) -> Result<(), Failure> {
-        if !is_compressed(path) {
-            return self.read_text(file, path, range.from, Some(range.to - range.from), chunks);
+    /// Decodes pieces as long as the text has them, and leaves the others. Records show the path of the plan.
+    fn decode(&self, text: &mut Text, path: &Path, pieces: &mut &[Piece], chunks: &mut Chunks<'_, T>) -> Result<()> {
+        let Reading { format, decoder, .. } = &*self.reading;
+        while let Some((piece, others)) = pieces.split_first() {
+            match text.next_bytes(piece.len) {
+                Ok(bytes) if xxh3_64(&bytes) == piece.hash => {
+                    let format = &mut format.clone();
+                    piece.exceeded_limit.into_iter().for_each(|limit| format.set_limit_bytes(limit as usize));
+                    decoder.decode_piece(formats::Piece { format, path, from: &piece.from, bytes: &bytes }, chunks)?;
+                }
+                Err(error) if !Compression::is_damage(&error) => return Err(unreadable(path, error)),
+                _ => break,
+            }
+            *pieces = others;
         }
-        if Piece::from(range).is_damaged() {
-            let what = "the file is damaged, or is not a complete gzip file".into();
-            return Ok(chunks.reject(|| malformed(path, 0, &[], what))?);
-        }
-        self.read_text(&mut decompressed(file), path, 0, None, chunks)
+        Ok(())
     }
 
-    /// Reads records up to the end of `text`, which begins at byte `start` and has `length` bytes, if that is known.
-    fn read_text(
-        &self,
-        text: &mut impl Read,
-        path: &Path,
-        mut start: u64,
-        length: Option<u64>,
-        chunks: &mut Chunks<'_, T>,
-    ) -> Result<(), Failure> {
-        let capacity = length.map_or(BLOCK, |length| BLOCK.min(length as usize));
-        let mut buffer: Vec<u8> = Vec::with_capacity(capacity);
-        let mut total = 0;
-        // True while skipping the rest of a line that was rejected as too long.
-        let mut passing = false;
-        loop {
-            let read = text.by_ref().take(BLOCK as u64).read_to_end(&mut buffer).map_err(|error| {
-                let is_changed = is_compressed(path) && is_damage(&error);
-                match error.kind() {
-                    io::ErrorKind::UnexpectedEof => Failure::DataLoss(lost(path, "has become shorter")),
-                    _ if is_changed => Failure::DataLoss(lost(path, "has changed")),
-                    _ => input_failed("read", path, error).into(),
-                }
-            })?;
-            total += read as u64;
-            let at_end = read < BLOCK;
-            if at_end && length.is_some_and(|length| length != total) {
-                return Err(Failure::DataLoss(lost(path, "has become shorter")));
-            }
-            if passing {
-                let end = memchr::memchr(b'\n', &buffer);
-                passing = end.is_none();
-                let passed = end.map_or(buffer.len(), |end| end + 1);
-                buffer.drain(..passed);
-                start += passed as u64;
-            }
-            let whole = if at_end { buffer.len() } else { self.framing.whole_records(&buffer) };
-            self.decoder.decode(Run { path, offset: start, bytes: &buffer[..whole], framing: self.framing }, chunks)?;
-            buffer.drain(..whole);
-            start += whole as u64;
-            if at_end {
-                return Ok(());
-            }
-            if self.framing.is_too_long(&buffer) {
-                chunks.reject(|| malformed_part(path, start, &buffer, self.framing))?;
-                passing = true;
-                start += buffer.len() as u64;
-                buffer.clear();
-            }
+    /// Returns where a planned file may be after a rename or a rotation.
+    fn other_paths(&self, part: &Part, looks_again: bool) -> Result<Vec<PathBuf>> {
+        let place = &self.reading.place;
+        let (Some(files), Some(directory)) = (&place.local, part.path.parent()) else { return Ok(Vec::new()) };
+        let (mut index, mut found) = (self.index.lock().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        if index.listings == 0 || (looks_again && index.listings < LISTINGS_LIMIT) {
+            found = files.walk(&mut |_| Ok(true), false)?.files;
+            *index = Index { listings: index.listings + 1, ..Index::default() };
         }
+        if index.directories.insert(directory.to_owned()) {
+            found.extend(files.files_in(directory, |_| true));
+        }
+        found.sort_unstable_by_key(|file| Reverse(file.arrived_ns));
+        let room = NEWEST_TRIED - index.newest.len();
+        index.newest.extend(found.iter().take(room).map(|file| file.path.clone()));
+        for file in found {
+            for family in rotation::families(&file.path) {
+                index.families.entry(family).or_default().insert(file.path.clone());
+            }
+            index.identities.extend(place.identity(&file).map(|identity| (identity, file.path)));
+        }
+        let related = index.families.get(&rotation::family(&part.path)).into_iter().flatten();
+        Ok(index.identities.get(&part.identity).into_iter().chain(related).chain(&index.newest).cloned().collect())
     }
 }
 
-/// Checks that the file is the planned one.
-fn check(file: &dyn FileReader, path: &Path, range: &Range) -> Result<(), Failure> {
-    if file.version()? == (FileVersion { size: range.size, mtime_ns: range.mtime_ns }) {
-        Ok(())
-    } else {
-        Err(Failure::DataLoss(lost(path, "has changed")))
-    }
+/// The files of the source, and all files of some directories.
+#[derive(Default)]
+struct Index {
+    newest: Vec<PathBuf>,
+    listings: usize,
+    directories: BTreeSet<PathBuf>,
+    identities: HashMap<u64, PathBuf>,
+    families: HashMap<String, BTreeSet<PathBuf>>,
 }

@@ -1,82 +1,118 @@
 //! Where a file source finds its files.
 
+use std::any::Any;
 use std::fmt;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::local_files::{Filter, LocalFiles, accepts};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::local_files::{Listing, LocalFiles, is_hidden, stored};
 use millpond_connector::error::Result;
 use millpond_connector::files::{FileStore, StoredFile};
+use millpond_connector::guard;
+use millpond_wal::durable::input_failed;
+
+/// Returns whether to read the file at a path.
+pub(super) type Filter = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
 
 /// A store, and which of its files to read.
 #[derive(Clone)]
-pub(crate) enum Place {
-    /// Files on a local disk. The store calls the filter, before it looks up a file's size.
-    Local(LocalFiles),
-    Store(Arc<dyn FileStore>, Filter),
+pub(super) struct Place {
+    pub(super) store: Arc<dyn FileStore>,
+    /// The same store, if it is a file system. Only there are files renamed, linked, and visible while they are written.
+    pub(super) local: Option<LocalFiles>,
+    /// For messages and for the fingerprint.
+    pub(super) description: String,
+    /// Without one, hidden files are left out.
+    pub(super) filter: Option<Filter>,
 }
 
 impl fmt::Debug for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.describe())
+        f.write_str(&self.description)
     }
 }
 
 impl Place {
-    /// Returns the place with another filter.
-    pub(crate) fn filter(self, filter: Filter) -> Self {
-        match self {
-            Place::Local(files) => Place::Local(files.filter(filter)),
-            Place::Store(store, _) => Place::Store(store, filter),
-        }
+    pub(super) fn local(files: LocalFiles) -> Self {
+        Place { description: files.describe(), ..Place::store(files) }
     }
 
-    /// Describes the place, for messages and for the fingerprint.
-    pub(crate) fn describe(&self) -> String {
-        match self {
-            Place::Local(files) => files.describe(),
-            Place::Store(store, _) => format!("files of {}", store.root().display()),
-        }
+    pub(super) fn store(store: impl FileStore) -> Self {
+        let local = (&store as &dyn Any).downcast_ref().cloned();
+        let description = format!("files of {}", store.root().display());
+        Place { store: Arc::new(store), local, description, filter: None }
     }
 
-    /// Checks that a local place can be listed. Other stores are checked by the first listing, on its own thread, because
-    /// they may be slow.
-    pub(crate) fn check(&self) -> Result<()> {
-        match self {
-            Place::Local(files) => files.check(),
-            Place::Store(..) => Ok(()),
-        }
+    /// Returns the path of a file for messages, records and filters.
+    pub(super) fn full(&self, path: &Path) -> PathBuf {
+        self.store.root().join(path)
     }
 
-    pub(crate) fn store(&self) -> Arc<dyn FileStore> {
-        match self {
-            Place::Local(files) => Arc::new(files.clone()),
-            Place::Store(store, _) => store.clone(),
-        }
+    /// Asks the program's filter.
+    pub(super) fn accepts(&self, path: &Path) -> Result<bool> {
+        let Some(filter) = &self.filter else { return Ok(true) };
+        let path = self.full(path);
+        guard::call(guard::Place::FileFilter, || filter(&path))
+            .map_err(|error| error.context(format!("the filter of files, at {}", path.display())))
     }
 
-    /// Lists the files that the filter accepts, except those that are known.
-    pub(crate) fn list(&self, known: &mut dyn FnMut(&Path) -> bool) -> Result<Vec<StoredFile>> {
-        let (store, filter) = match self {
-            Place::Local(files) => return files.list(known),
-            Place::Store(store, filter) => (store, filter),
-        };
-        let mut accepted = Vec::new();
-        for file in store.list(known)? {
-            if accepts(filter, &full_path(&**store, &file.path))? {
-                accepted.push(file);
+    /// Lists the files that `wants` returns true for.
+    pub(super) fn list(&self, wants: &mut dyn FnMut(&Path) -> Result<bool>) -> Result<Listing> {
+        if let Some(files) = &self.local {
+            return files.walk(wants, self.filter.is_none());
+        }
+        let mut listing = Listing::default();
+        for file in self.store.list(&mut |_| false)? {
+            if self.filter.is_none() && is_hidden_object(&file.path) {
+                listing.hide(&file.path);
+            } else if wants(&file.path)? {
+                listing.files.push(file);
             }
         }
-        Ok(accepted)
+        Ok(listing)
+    }
+
+    /// Returns what a file keeps when it is renamed or written to. Inode numbers are reused, so its birth is part of it.
+    /// The number of the device is not, because it can change with every mount.
+    pub(super) fn identity(&self, file: &StoredFile) -> Option<u64> {
+        let is_known = self.local.is_some() && file.id != 0;
+        is_known.then(|| xxh3_64_with_seed(&file.id.to_le_bytes(), file.created_ns.unwrap_or_default()))
+    }
+
+    /// Opens a listed file. Returns `None` if its path leads elsewhere by now.
+    pub(super) fn open(&self, file: &StoredFile, range: Range<u64>) -> Result<Option<Box<dyn Read + Send>>> {
+        if self.local.is_none() {
+            let Some(reader) = self.store.open(&file.path, range.start..range.end.min(file.size))? else {
+                return Ok(None);
+            };
+            return Ok((reader.version()? == file.version()).then_some(reader as _));
+        }
+        let path = self.full(&file.path);
+        let opened = File::open(&path).and_then(|mut opened| {
+            opened.seek(io::SeekFrom::Start(range.start))?;
+            let is_same = self.identity(&stored(PathBuf::new(), &opened.metadata()?)) == self.identity(file);
+            Ok(is_same.then(|| Box::new(opened.take(range.end.saturating_sub(range.start))) as _))
+        });
+        match opened {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map_err(|error| input_failed("read", &path, error)),
+        }
+    }
+
+    /// Returns whether a file that was just read is still as it was listed. An open object never changes.
+    pub(super) fn is_unchanged(&self, file: &StoredFile) -> bool {
+        self.local.as_ref().is_none_or(|files| files.file(file.path.clone()).as_ref() == Some(file))
     }
 }
 
-/// The default filter: skips names that begin with a dot.
-pub(crate) fn not_hidden(path: &Path) -> bool {
-    !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
-}
-
-/// Returns the path of a file for messages, records and filters.
-pub(crate) fn full_path(store: &dyn FileStore, path: &Path) -> PathBuf {
-    store.root().join(path)
+/// Hadoop's tools write `_SUCCESS` beside their output, and upload a file as `NAME._COPYING_`.
+fn is_hidden_object(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    let in_hidden = path.parent().is_some_and(|directory| directory.iter().any(is_hidden));
+    in_hidden || name.starts_with(b".") || name == b"_SUCCESS" || name.ends_with(b"._COPYING_")
 }

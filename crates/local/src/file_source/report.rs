@@ -1,57 +1,156 @@
-//! Messages about files that were lost, changed or not read.
+//! Tells the operator about files that are passed over, and about records that may be lost or doubled.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::place::full_path;
 use millpond_connector::error::{Error, ErrorKind};
-use millpond_connector::files::FileStore;
+use millpond_connector::source::{PassedOver, SourceEvents};
 
-/// Maximum number of paths in a message.
-const SHOWN: usize = 10;
+/// Maximum number of files that the console shows.
+const SHOWN: usize = 20;
+/// Maximum number of warnings for one batch. Incidents are always named.
+const WARNINGS_LIMIT: usize = 20;
 
-/// Error for a file that is not the planned one any more. `path` is its full path.
-pub(crate) fn lost(path: &Path, what: &str) -> Error {
+/// How much it matters that a file is not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Concern {
+    /// Somebody has to act.
+    Warning,
+    /// It is read later.
+    Waiting,
+    /// It is not meant to be read.
+    Hint,
+}
+
+struct Note {
+    concern: Concern,
+    reason: String,
+    is_current: bool,
+}
+
+pub(super) struct Report {
+    pub(super) events: SourceEvents,
+    root: PathBuf,
+    notes: BTreeMap<PathBuf, Note>,
+    /// The newest notices and incidents, newest first.
+    recent: VecDeque<(String, String)>,
+    warnings: usize,
+    pub(super) losses: Losses,
+}
+
+impl Report {
+    pub(super) fn new(events: SourceEvents, root: &Path) -> Self {
+        let (notes, recent) = Default::default();
+        let losses = Losses { events: events.clone(), incidents: Arc::default(), records: Arc::default() };
+        Report { events, root: root.to_owned(), notes, recent, warnings: 0, losses }
+    }
+
+    /// Notes that a file is not read at present. The note lasts as long as it is repeated after each listing.
+    pub(super) fn pass_over(&mut self, path: &Path, concern: Concern, reason: impl ToString) {
+        if self.notes.get(path).is_some_and(|note| note.is_current && note.concern < concern) {
+            return;
+        }
+        let reason = reason.to_string();
+        if concern == Concern::Warning && self.notes.get(path).is_none_or(|note| note.concern != concern) {
+            self.warn(path, &format!("is not read: {reason}"));
+        }
+        self.notes.insert(path.to_owned(), Note { concern, reason, is_current: true });
+    }
+
+    /// Reports a decision that is probably what the user wants.
+    pub(super) fn notice(&mut self, path: &Path, what: &str) {
+        self.warn(path, what);
+        self.remember(path, what);
+    }
+
+    /// Reports that records may be lost or doubled.
+    pub(super) fn incident(&mut self, path: &Path, what: &str) {
+        self.losses.add(Error::new(ErrorKind::Restore, format!("{} {what}", self.name(path))), 0);
+        self.remember(path, what);
+    }
+
+    /// Reports that records are lost.
+    pub(super) fn loss(&mut self, path: &Path, what: &str) {
+        self.losses.records.fetch_add(1, Ordering::Relaxed);
+        self.incident(path, what);
+    }
+
+    pub(super) fn end_batch(&mut self, has_listed: bool) {
+        if let more @ 1.. = std::mem::take(&mut self.warnings).saturating_sub(WARNINGS_LIMIT) {
+            self.events.error(Error::configuration(format!("warnings about {more} more files are left out")));
+        }
+        if has_listed {
+            self.notes.retain(|_, note| std::mem::take(&mut note.is_current));
+        }
+    }
+
+    pub(super) fn passed_over(&self) -> PassedOver {
+        let notes = |concern| self.notes.iter().filter(move |(_, note)| note.concern == concern);
+        let ranked = [Concern::Warning, Concern::Waiting, Concern::Hint].into_iter().flat_map(notes);
+        let current = ranked.map(|(path, note)| (self.name(path), note.reason.clone()));
+        let mut passed = PassedOver::default();
+        passed.count = (self.notes.len() - notes(Concern::Hint).count()) as u64;
+        passed.examples = self.recent.iter().cloned().chain(current).take(SHOWN).collect();
+        passed.incidents = self.losses.incidents.load(Ordering::Relaxed);
+        passed
+    }
+
+    fn warn(&mut self, path: &Path, what: &str) {
+        self.warnings += 1;
+        if self.warnings <= WARNINGS_LIMIT {
+            self.events.error(Error::configuration(format!("{} {what}", self.name(path))));
+        }
+    }
+
+    /// Shows something on the console only.
+    pub(super) fn remember(&mut self, path: &Path, what: &str) {
+        self.recent.truncate(SHOWN / 2 - 1);
+        self.recent.push_front((self.name(path), format!("it {what}")));
+    }
+
+    fn name(&self, path: &Path) -> String {
+        self.root.join(path).components().as_path().display().to_string()
+    }
+}
+
+/// Error for a file whose records are still needed. `path` is its full path.
+pub(super) fn lost(path: &Path, what: &str) -> Error {
     Error::new(
         ErrorKind::Restore,
         format!(
             "{} {what} before all batches that hold records of it were in a checkpoint: they cannot be computed again. \
-             Put the file back as it was (bytes and mtime), or accept the loss with on_lost_file(DataLoss::Skip). Files must be \
-             moved into place whole, not be changed, and stay until a checkpoint holds their last batch",
+             Put the file back as it was, or accept the loss with on_lost_file(DataLoss::Skip). A file must keep its \
+             lines until a checkpoint holds their batches",
             path.display()
         ),
     )
 }
 
-/// Error event for a loss that the program accepts.
-pub(crate) fn skipped(lost: Error) -> Error {
-    Error::new(ErrorKind::Restore, "records of a file are lost and left out, as on_lost_file says").with_source(lost)
+/// Counts the files with incidents, and lost records. Tasks share it with the planner.
+#[derive(Clone)]
+pub(super) struct Losses {
+    events: SourceEvents,
+    incidents: Arc<AtomicU64>,
+    records: Arc<AtomicU64>,
 }
 
-/// Error for a file that was changed after it had been taken completely.
-pub(crate) fn changed(store: &dyn FileStore, path: &Path) -> Error {
-    Error::new(
-        ErrorKind::Configuration,
-        format!(
-            "{} was changed after it had been taken: the change is not read. Move new data into place under a new name",
-            full_path(store, path).display()
-        ),
-    )
-}
+impl Losses {
+    /// Reports planned records that are gone, and whose loss the program accepts.
+    pub(super) fn accept(&self, lost: Error, records: u64) {
+        let what = "records of a file are lost and left out, as on_lost_file says";
+        self.add(Error::new(ErrorKind::Restore, what).with_source(lost), records);
+    }
 
-/// Error for files that may be old or new.
-pub(crate) fn unknown(store: &dyn FileStore, files: &[PathBuf]) -> Error {
-    let shown = files.iter().take(SHOWN).map(|path| full_path(store, path).display().to_string());
-    let shown: Vec<String> = shown.collect();
-    let more = match files.len() - shown.len() {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    Error::new(
-        ErrorKind::Configuration,
-        format!(
-            "these files are older than the remember window, and it cannot be said whether they came while the source was stopped: {}{more}. \
-             They are taken for read; put those that are new in place once more, under another name",
-            shown.join(", ")
-        ),
-    )
+    /// Returns a lower bound, because lines that vanished before their plan cannot be counted.
+    pub(super) fn records(&self) -> u64 {
+        self.records.load(Ordering::Relaxed)
+    }
+
+    fn add(&self, error: Error, records: u64) {
+        self.incidents.fetch_add(1, Ordering::Relaxed);
+        self.records.fetch_add(records, Ordering::Relaxed);
+        self.events.error(error);
+    }
 }

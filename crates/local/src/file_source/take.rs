@@ -1,218 +1,200 @@
-//! Takes files into a batch, up to its limits, and groups them into partitions.
+//! Takes the new records of files into a batch, up to its limits, and groups them into partitions.
 
-use std::io;
-use std::path::PathBuf;
+use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::cut::{Limits, Piece, cut};
-use super::decode::Framing;
-use super::looks::Look;
-use super::place::full_path;
-use super::plan::Range;
-use super::progress::{At, Candidate, Candidates, Seen, Window};
-use super::report::{changed, lost, skipped, unknown};
-use super::{FileSource, Running};
-use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::files::{FileStore, StoredFile};
-use millpond_connector::source::DataLoss;
-use millpond_connector::source::PlanRequest;
-use millpond_connector::time::BatchTime;
-use millpond_wal::durable::input_failed;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Fraction of a log entry that ranges, content and remembered files may each take. The entry also contains the plans
-/// of other sources.
-const PART_OF_ENTRY: usize = 8;
+use super::cut::{Cut, Limits};
+use super::entry::{Entry, Rest};
+use super::finished::Writing;
+use super::plan::Part;
+use super::probe::{Likeness, Obstacle, Probe};
+use super::text::{Open, Parked, Text, in_memory, unreadable};
+use crate::formats::Compression;
+use millpond_connector::cluster::Task;
 
-impl<T> FileSource<T> {
-    /// Takes files up to the limits, and returns the partitions.
-    pub(super) fn take(&mut self, request: &PlanRequest) -> Result<Vec<Vec<Range>>> {
-        let (framing, batch_bytes, piece_bytes) = (self.framing, self.batch_bytes, self.partition_bytes);
-        let (remember, existing, on_lost) = (self.remember, self.existing, self.on_lost);
-        let (remembered_files, keep_records_in_log) = (self.remembered_files, self.keep_records_in_log);
-        let store = self.place.store();
-        let running = self.running()?;
-        let first = running.waiting.is_none();
-        let look = running.looks.next(request, &*running.clock).or_else(|error| running.without_store(error, None))?;
-        // Read in this order, so that a manual clock advancing in between does not look like a clock that was set
-        // forward.
-        let (wall_ms, now_ms) = (running.clock.wall_ms(), running.clock.now_ms());
-        let (clock, ahead_ms) = (BatchTime::from_ms(wall_ms), wall_ms.saturating_sub(now_ms));
-        let at = At { time: request.time, interval: request.interval, clock, ahead_ms };
-        let window = Window { first_start: running.first_start, remember, existing };
-        let look = match look {
-            Some(look) => look,
-            None if first => {
-                running.progress.begin(at, window);
-                return Ok(Vec::new());
-            }
-            None => Look { found: running.waiting.take().unwrap_or_default(), changed: Vec::new() },
-        };
-        if let Some(low_ns) = running.progress.set_back_to(at, window).filter(|_| !first) {
-            running.progress.set_back(low_ns, running.looks.settled_since(low_ns));
-        }
-        let seen = Seen { found: look.found, first };
-        let candidates = running.progress.candidates(at, window, seen);
-        let Candidates { files, mut waiting, mut settled, .. } = candidates;
-        look.changed.iter().chain(&candidates.changed).for_each(|path| running.events.error(changed(&*store, path)));
-        if !candidates.unknown.is_empty() {
-            running.events.error(unknown(&*store, &candidates.unknown));
-        }
-        running.give_up(&*store, candidates.lost, on_lost)?;
+/// Size of a part in a plan, without its path, pieces and content.
+const PART_BYTES: usize = 37;
+/// A larger compressed file is not tested for completeness while it grows, because each test reads all of it.
+const TESTED_AT_ONCE_BYTES: u64 = 4 << 20;
+/// Maximum number of bytes of a file that decide which task reads it.
+const OWNER_BYTES: u64 = 64 << 10;
 
-        let entry_bytes = running.entry_bytes / PART_OF_ENTRY;
-        let mut content_bytes = keep_records_in_log.min(entry_bytes);
-        let mut partitions = Partitions { limit_bytes: piece_bytes, ..Partitions::default() };
-        let mut full = false;
-        for Candidate { found, offset } in files {
-            let records_left = request.max_records.unwrap_or(u64::MAX) - partitions.records;
-            let limits = Limits {
-                bytes: batch_bytes - partitions.bytes.min(batch_bytes),
-                records: records_left,
-                piece_bytes,
-                at_least_one: partitions.bytes == 0,
-            };
-            full = full
-                || limits.records == 0
-                || (limits.bytes == 0 && !limits.at_least_one)
-                || partitions.encoded_bytes > entry_bytes;
-            if full {
-                running.progress.hold_back(&found);
-                waiting.push(found);
-                continue;
-            }
-            // Without pieces, the file and all after it wait for the next batch.
-            let cut = cut_file(&*store, framing, &found, offset, limits, content_bytes)
-                .or_else(|error| running.without_store(error, Cut::Pieces(Vec::new())))?;
-            let pieces = match cut {
-                Cut::Pieces(pieces) => pieces,
-                Cut::Changed if offset == 0 => {
-                    // The file is being written, or was deleted since the listing. The next batch checks it again.
-                    if !running.progress.is_late(&found) {
-                        running.progress.hold_back(&found);
-                    }
-                    waiting.push(found);
-                    continue;
-                }
-                Cut::Changed => {
-                    running.give_up(&*store, vec![(found.path.clone(), "has changed")], on_lost)?;
-                    settled.push(found);
-                    continue;
-                }
-            };
-            if pieces.is_empty() && found.size > offset {
-                full = true;
-                running.progress.hold_back(&found);
-                waiting.push(found);
-                continue;
-            }
-            let end = pieces.last().map_or(found.size, |(piece, _)| piece.to);
-            running.progress.take(&found, end);
-            full = end < found.size;
-            for (piece, content) in pieces {
-                content_bytes -= content.as_ref().map_or(0, |content| content.len());
-                partitions.add(piece.range(&found, content));
-            }
-            if full { waiting.push(found) } else { settled.push(found) }
-        }
-        running.progress.shrink(remembered_files, entry_bytes);
-        running.looks.settle(settled, running.progress.low_ns());
-        running.waiting = Some(waiting);
-        Ok(partitions.done)
-    }
+/// A batch that is being filled.
+pub(super) struct Taking<'a> {
+    pub(super) probe: Probe<'a>,
+    pub(super) writing: Writing<'a>,
+    pub(super) parked: &'a Parked,
+    /// The task whose share is taken, if the listing has the files of all.
+    pub(super) task: Option<&'a Task>,
+    pub(super) limits: Limits,
+    /// The room for the content of files in the plan.
+    pub(super) content_bytes: usize,
+    pub(super) partitions: Partitions,
 }
 
-impl Running {
-    /// Reports that a remote store is unavailable, and returns `instead`. Returns all other errors.
-    pub(super) fn without_store<R>(&self, error: Error, instead: R) -> Result<R> {
-        if !self.is_remote || error.kind() != ErrorKind::Retry {
+impl Taking<'_> {
+    /// Takes what fits of a file, and advances its entry. Returns whether the rest of a record had to be left out, because
+    /// its beginning was taken for a whole one.
+    pub(super) fn take(&mut self, entry: &mut Entry) -> Result<bool, Obstacle> {
+        let (Probe { place, format }, file) = (self.probe, entry.file.clone());
+        let (path, was_skipped) = (place.full(&file.path), entry.cursor.offset < entry.mark.len);
+        let failed = |error| unreadable(&path, error);
+        let is_plain = entry.cursor.offset > 0 && !entry.is_compressed;
+        let first = if is_plain { entry.cursor.offset } else { 0 };
+
+        // A small rest is read only once, so that the counted records are exactly the logged ones.
+        let mut content: Option<Arc<[u8]>> = None;
+        if file.size.saturating_sub(first) <= self.content_bytes as u64 {
+            let mut stored =
+                Text::plain(&|range| place.open(&file, range), first..file.size)?.ok_or(Obstacle::Changed)?;
+            content = Some(stored.next_bytes(file.size.saturating_sub(first)).map_err(failed)?.into());
+        }
+        let open: Open<'_> = &|range| match &content {
+            Some(content) => Ok(Some(in_memory(content, first, range))),
+            None => place.open(&file, range),
+        };
+        let text_at = |from| match is_plain {
+            true => Text::plain(open, from..file.size)?.ok_or(Obstacle::Changed),
+            false => Text::any(open, &path, format, from, file.size)?.ok_or(Obstacle::Changed),
+        };
+        let key = (&file.path, file.version(), file.arrived_ns);
+        let resumed = entry.is_compressed.then(|| self.parked.resume(key, entry.cursor.offset)).flatten();
+        let mut text = resumed.map_or_else(|| text_at(entry.cursor.offset), Ok)?;
+        let identity = place.identity(&file).unwrap_or_default();
+        let is_compressed = text.is_compressed;
+        let mut part = Part { path: file.path.clone(), identity, size: file.size, is_compressed, ..Part::default() };
+
+        if let Some(task) = self.task.filter(|_| entry.cursor.offset == 0) {
+            let owner = self.owner(entry, text_at(0)?).map_err(failed)?;
+            if !owner.as_ref().is_some_and(|owner| task.has_name(owner)) {
+                entry.rest = if owner.is_some() { Rest::Nothing } else { Rest::Unfinished };
+                return Ok(false);
+            }
+        }
+        if is_compressed && !entry.live.is_intact {
+            entry.rest = Rest::Unfinished;
+            if file.size > TESTED_AT_ONCE_BYTES && !self.writing.is_finished(entry) {
+                return Ok(false);
+            }
+            part.damage = damage(text_at(0)?).map_err(failed)?;
+            if part.damage.is_some() {
+                if self.writing.is_finished(entry) {
+                    (entry.rest, self.limits.records) = (Rest::Nothing, self.limits.records - 1);
+                    self.add(part, 0);
+                }
+                return Ok(false);
+            }
+            (entry.rest, entry.live.is_intact) = (Rest::Unseen, true);
+        }
+
+        let mut cut = Cut::at(entry.cursor.clone(), entry.mark, self.limits);
+        if was_skipped {
+            // The header, the encoding and the number of the line are in the part that is not delivered.
+            let mut skipped = Cut::at_start(Limits::NONE);
+            skipped.advance(format, text.by_ref().take(entry.mark.len), || true).map_err(failed)?;
+            cut = Cut { ahead: skipped.ahead, ..Cut::at(skipped.cursor, skipped.mark, self.limits) };
+        }
+        let rest =
+            cut.advance(format, &mut text, || is_compressed || self.writing.is_finished(entry)).map_err(failed)?;
+        let after = Entry { cursor: cut.cursor, mark: cut.mark, rest, is_compressed, ..entry.clone() };
+        if !place.is_unchanged(&file) {
+            self.check([entry, &after])?;
+        }
+        *entry = after;
+        if rest == Rest::Backlog {
+            text.put_back(cut.ahead);
+            self.parked.park(key, text);
+        }
+        self.limits = cut.limits;
+        if !cut.pieces.is_empty() {
+            self.add(Part { pieces: cut.pieces, content: content.clone(), ..part }, first);
+        }
+        Ok(cut.continues_taken_record && !was_skipped)
+    }
+
+    /// Checks that a file that has changed while it was read has only grown.
+    fn check(&self, entries: [&Entry; 2]) -> Result<(), Obstacle> {
+        let opening = self.probe.opening(&entries[0].file)?;
+        entries.into_iter().try_for_each(|entry| match self.probe.compare(entry, &entry.file, &opening)? {
+            Likeness::Holds => Ok(()),
+            _ => Err(Obstacle::Changed),
+        })
+    }
+
+    /// Returns a name that decides which task reads a file; `None` if it is too early. It depends only on the text up to
+    /// the end of the first record, so all tasks agree, under whichever path each has seen the file.
+    fn owner(&mut self, entry: &mut Entry, text: Text) -> io::Result<Option<String>> {
+        let mut bytes = Vec::new();
+        if let Err(error) = text.take(OWNER_BYTES).read_to_end(&mut bytes)
+            && !Compression::is_damage(&error)
+        {
             return Err(error);
         }
-        self.events.error(error);
-        Ok(instead)
-    }
-
-    /// Handles files whose rest is lost: fails, or reports the loss and continues.
-    fn give_up(&mut self, store: &dyn FileStore, files: Vec<(PathBuf, &'static str)>, on_lost: DataLoss) -> Result<()> {
-        for (path, what) in files {
-            let error = lost(&full_path(store, &path), what);
-            if on_lost == DataLoss::Stop {
-                return Err(error);
-            }
-            self.events.error(skipped(error));
-            self.progress.give_up(&path);
+        let mut cursor = crate::formats::Cursor::default();
+        if self.probe.format.scan(&mut cursor, &bytes, false, 1) == 1 {
+            bytes.truncate(cursor.offset as usize);
+        } else if (bytes.len() as u64) < OWNER_BYTES && !self.writing.is_finished(entry) {
+            return Ok(None);
         }
-        Ok(())
+        bytes.retain(u8::is_ascii_alphanumeric);
+        Ok(Some(xxh3_64(&bytes).to_string()))
     }
-}
 
-/// The pieces of a file, with their bytes if they are stored in the log.
-enum Cut {
-    Pieces(Vec<(Piece, Option<Arc<[u8]>>)>),
-    /// The file has changed since the listing.
-    Changed,
-}
-
-/// Cuts a file within the limits. If no more than `content_bytes` remain, the file is read only once, so that the
-/// counted records are exactly the logged ones.
-fn cut_file(
-    store: &dyn FileStore,
-    framing: Framing,
-    found: &StoredFile,
-    offset: u64,
-    limits: Limits,
-    content_bytes: usize,
-) -> Result<Cut> {
-    let failed = |error: io::Error| -> Error { input_failed("read", &full_path(store, &found.path), error) };
-    let Some(mut file) = store.open(&found.path, offset..found.size)? else { return Ok(Cut::Changed) };
-    if file.version()? != found.version() {
-        return Ok(Cut::Changed);
-    }
-    let left = found.size - offset;
-    if left > content_bytes as u64 {
-        let pieces = cut(&found.path, framing, &mut file, offset, found.size, limits).map_err(failed)?;
-        if pieces.first().is_some_and(Piece::is_damaged) && file.version()? != found.version() {
-            return Ok(Cut::Changed);
+    /// Adds a part whose content, if it has any, begins at `first`.
+    fn add(&mut self, part: Part, first: u64) {
+        let own_bytes = PART_BYTES + part.path.as_os_str().len() + part.damage.as_ref().map_or(0, String::len);
+        for part in split(part, first, self.limits.partition_bytes) {
+            self.limits.plan_bytes = self.limits.plan_bytes.saturating_sub(own_bytes);
+            self.content_bytes -= part.content.as_ref().map_or(0, |content| content.len());
+            self.partitions.add(part, self.limits.partition_bytes);
         }
-        return Ok(Cut::Pieces(pieces.into_iter().map(|piece| (piece, None)).collect()));
     }
-    let mut content = Vec::with_capacity(left as usize);
-    file.read_to_end(&mut content).map_err(failed)?;
-    if content.len() as u64 != left || file.version()? != found.version() {
-        return Ok(Cut::Changed);
-    }
-    let pieces = cut(&found.path, framing, &mut &*content, offset, found.size, limits).map_err(failed)?;
-    let with_content = |piece: Piece| {
-        let bytes = &content[(piece.from - offset) as usize..(piece.to - offset) as usize];
-        (piece, Some(bytes.into()))
-    };
-    Ok(Cut::Pieces(pieces.into_iter().map(with_content).collect()))
 }
 
-/// Groups ranges into partitions. Small files share one.
+/// Reads a compressed text to its end, and returns what is wrong with it.
+fn damage(mut text: Text) -> io::Result<Option<String>> {
+    match io::copy(&mut text, &mut io::sink()) {
+        Err(error) if Compression::is_damage(&error) => Ok(Some(error.to_string())),
+        copied => copied.map(|_| None),
+    }
+}
+
+/// Splits a part for several tasks. A compressed file is read by one, because it can only be read from its beginning.
+pub(super) fn split(mut part: Part, first: u64, limit_bytes: u64) -> Vec<Part> {
+    if part.is_compressed {
+        return vec![part];
+    }
+    let mut parts: Vec<Part> = Vec::new();
+    for piece in std::mem::take(&mut part.pieces) {
+        match parts.last_mut().filter(|last| last.len() + piece.len <= limit_bytes) {
+            Some(last) => last.pieces.push(piece),
+            None => parts.push(Part { pieces: vec![piece], ..part.clone() }),
+        }
+    }
+    for part in &mut parts {
+        let (from, len) = ((part.pieces[0].from.offset - first) as usize, part.len() as usize);
+        part.content = part.content.take().map(|content| content[from..][..len].into());
+    }
+    parts
+}
+
+/// Groups parts into partitions. Small files share one.
 #[derive(Default)]
-struct Partitions {
-    limit_bytes: u64,
-    done: Vec<Vec<Range>>,
+pub(super) struct Partitions {
+    pub(super) done: Vec<Vec<Part>>,
     newest_bytes: u64,
-    bytes: u64,
-    records: u64,
-    encoded_bytes: usize,
 }
 
 impl Partitions {
-    fn add(&mut self, range: Range) {
-        let bytes = range.to - range.from;
-        self.bytes += bytes;
-        self.records += range.records;
-        self.encoded_bytes += range.encoded_bytes();
+    fn add(&mut self, part: Part, limit_bytes: u64) {
+        self.newest_bytes += part.len();
         match self.done.last_mut() {
-            Some(newest) if self.newest_bytes + bytes <= self.limit_bytes => {
-                self.newest_bytes += bytes;
-                newest.push(range);
-            }
+            Some(newest) if self.newest_bytes <= limit_bytes => newest.push(part),
             _ => {
-                self.newest_bytes = bytes;
-                self.done.push(vec![range]);
+                self.newest_bytes = part.len();
+                self.done.push(vec![part]);
             }
         }
     }

@@ -3,6 +3,10 @@
 mod arrivals;
 #[cfg(feature = "gzip")]
 mod compressed;
+mod growth;
+mod ledger;
+mod patterns;
+mod site;
 mod stores;
 
 use std::fs::{self, File};
@@ -16,7 +20,9 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::testing::{Collected, ManualClock, collect, started_with};
-use millpond_connector::source::{PartitionPosition, PlanRequest, SourceEvent};
+use millpond_connector::clock::Clock;
+use millpond_connector::files::StoredFile;
+use millpond_connector::source::{PartitionPosition, PlanRequest, SourceEvent, SourceEvents};
 
 struct Folder(TempDir);
 
@@ -195,7 +201,7 @@ fn a_refused_line_stops_by_default_and_is_counted_or_seen_if_asked() {
     let plan = plan(&mut stopping, 1000);
     let error = collect(&mut stopping, &plan).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Program);
-    assert!(error.to_string().contains("a, byte 5: the record is malformed: not UTF-8"), "{error}");
+    assert!(error.to_string().contains("a, line 2, byte 5: the record is malformed: not UTF-8"), "{error}");
 
     let mut skipping = started(source().skip_malformed(), None);
     let collected = read(&mut skipping, &plan);
@@ -292,46 +298,13 @@ fn h24_a_planned_file_that_changed_or_went_is_an_error_that_names_it() {
     };
 
     folder.put("a", "one\ntwo\nthree\n", 500);
-    assert!(wrong(&mut source).contains(&format!("{} has changed", path.display())));
+    assert_eq!(read(&mut source, &plan).records, ["one", "two"], "growth leaves the planned bytes");
     folder.put("a", "one\nTWO\n", 501);
-    assert!(wrong(&mut source).contains("has changed"));
+    assert!(wrong(&mut source).contains(&format!("{} has changed", path.display())));
     fs::remove_file(&path).unwrap();
     assert!(wrong(&mut source).contains(&format!("{} has gone", path.display())));
     folder.put("a", "one\ntwo\n", 500);
     assert_eq!(read(&mut source, &plan).records, ["one", "two"]);
-}
-
-#[test]
-fn lost_files_are_reported_and_left_out_if_asked() {
-    let folder = Folder::new();
-    for (name, time) in [("a", 500), ("b", 501), ("c", 502)] {
-        folder.put(name, format!("{name}1\n{name}2\n"), time);
-    }
-    let (events, seen) = channel();
-    let source =
-        FileSource::directory(folder.path()).log_content_bytes(0).batch_limit_bytes(9).on_lost_file(DataLoss::Skip);
-    let mut source = started_with(source, None, |start| {
-        start.clock = manual_clock();
-        start.events = SourceEvents::new(move |event| drop(events.send(event)));
-    });
-    let first = plan(&mut source, 1000);
-    assert_eq!(read(&mut source, &first).records, ["a1", "a2", "b1"]);
-    for name in ["a", "b"] {
-        fs::remove_file(folder.path().join(name)).unwrap();
-    }
-    assert_eq!(collect(&mut source, &first).unwrap().records, [""; 0]);
-    assert_eq!(batch(&mut source, 2000), ["c1", "c2"], "the rest of b is given up");
-    // Two errors from the replay, one from the new batch.
-    let reported: Vec<_> = seen.try_iter().collect();
-    assert_eq!(reported.len(), 3, "{reported:?}");
-    // Like a volume that is mounted again.
-    folder.put("b", "b1\nb2\n", 501);
-    for time in [3000, 4000] {
-        assert_eq!(batch(&mut source, time), [""; 0], "its first line was read before");
-    }
-    assert!(
-        reported.iter().all(|event| matches!(event, SourceEvent::Error(error) if error.to_string().contains("lost")))
-    );
 }
 
 #[test]
@@ -347,26 +320,6 @@ fn the_log_keeps_the_content_of_small_files_within_its_limit() {
     assert_eq!(read(&mut source, &plan).records, ["one", "two", "three", "four"]);
     fs::remove_file(folder.path().join("b")).unwrap();
     assert!(collect(&mut source, &plan).unwrap_err().to_string().contains("b has gone"), "it did not fit");
-}
-
-#[test]
-fn a_change_after_a_file_was_taken_is_reported_once() {
-    let folder = Folder::new();
-    folder.put("a", "one\n", 500);
-    let (events, seen) = channel();
-    let mut source = started_with(FileSource::directory(folder.path()), None, |start| {
-        start.clock = manual_clock();
-        start.events = SourceEvents::new(move |event| drop(events.send(event)));
-    });
-    assert_eq!(batch(&mut source, 1000), ["one"]);
-    folder.put("a", "one\ntwo\n", 1500);
-    assert_eq!(batch(&mut source, 2000), [""; 0]);
-    assert_eq!(batch(&mut source, 3000), [""; 0]);
-    let reported: Vec<_> = seen.try_iter().collect();
-    assert!(
-        matches!(&reported[..], [SourceEvent::Error(error)] if error.to_string().contains("changed after it had")),
-        "{reported:?}"
-    );
 }
 
 #[test]
@@ -394,26 +347,6 @@ fn m2_planning_a_batch_again_changes_nothing() {
     assert_eq!(plan(&mut source, 1000), first);
     assert_eq!(plan(&mut source, 2000), second);
     assert_eq!(batch(&mut source, 3000), ["two"]);
-}
-
-#[test]
-fn where_more_files_come_than_may_be_remembered_the_oldest_are_forgotten_and_not_read_again() {
-    let folder = Folder::new();
-    let limited = || FileSource::directory(folder.path()).remembered_files_limit(4).batch_limit_bytes(12);
-    let mut positions = None;
-    let mut all = Vec::new();
-    for n in 0..20 {
-        folder.put(&format!("f{n:02}"), format!("{n:02}\n"), 500 + n);
-    }
-    for time in 1..10 {
-        // Each batch is planned by a new process.
-        let mut source = started(limited(), positions);
-        let plan = plan(&mut source, time * 1000);
-        assert!(plan.positions.len() <= 1 + 4, "{}", plan.positions.len());
-        all.extend(read(&mut source, &plan).records);
-        positions = Some(plan.positions);
-    }
-    assert_eq!(all, (0..20).map(|n| format!("{n:02}")).collect::<Vec<_>>());
 }
 
 #[test]

@@ -4,14 +4,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::cut::{Limits, cut};
-use super::decode::Framing;
-use super::partition::FilePartition;
-use super::place::{full_path, not_hidden};
+use super::cut::{Cut, Limits};
+use super::partition::Reading;
+use super::place::Place;
+use super::plan::Part;
+use super::take::split;
+use super::text::{Parked, Text, unreadable};
+use crate::formats::{Compression, DecodePiece, Format};
 use crate::local_files::{LocalFiles, stored};
 use millpond_connector::Result;
 use millpond_connector::batch::{BatchContent, BatchInput, BatchSource};
-use millpond_connector::files::{FileStore, StoredFile};
+use millpond_connector::files::StoredFile;
 use millpond_connector::source::{OnMalformed, SourcePartition, Utf8};
 use millpond_wal::durable::content_hash;
 use millpond_wal::durable::input_failed;
@@ -19,10 +22,7 @@ use millpond_wal::durable::input_failed;
 /// Approximate size of a partition in bytes.
 const PARTITION_BYTES: u64 = 4 << 20;
 
-/// Maximum length of a line in bytes.
-const LINE_LIMIT_BYTES: usize = 16 << 20;
-
-type Partitions = Vec<Arc<dyn SourcePartition<String>>>;
+type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
 
 /// Reads the lines of text files as a data set for `BatchContext::source`.
 ///
@@ -51,7 +51,7 @@ impl BatchSource for TextFiles {
     type Item = String;
 
     fn open(self) -> Result<BatchInput<String>> {
-        let (partitions, files) = text_partitions(&self.path)?;
+        let (partitions, files) = whole_files(&self.path, Format::lines(), Arc::new(Utf8))?;
         let content = move || {
             let hash = content_hash(&files)?;
             Ok(format!("text of {} files, content {hash:016x}", files.len()))
@@ -61,39 +61,43 @@ impl BatchSource for TextFiles {
     }
 }
 
-/// Returns the partitions, and the files in order.
-fn text_partitions(path: &Path) -> Result<(Partitions, Vec<PathBuf>)> {
+/// Returns the partitions of the files at a path, and the files in order.
+pub(super) fn whole_files<T: Send + 'static>(
+    path: &Path,
+    format: Format,
+    decoder: Arc<dyn DecodePiece<T>>,
+) -> Result<(Partitions<T>, Vec<PathBuf>)> {
     let (store, files) = find(path)?;
-    let store: Arc<dyn FileStore> = Arc::new(store);
-    let framing = Framing::Lines { limit_bytes: LINE_LIMIT_BYTES };
-    let limits = Limits { bytes: u64::MAX, records: u64::MAX, piece_bytes: PARTITION_BYTES, at_least_one: true };
-    let mut partitions: Partitions = Vec::new();
-    let mut paths = Vec::new();
-    for found in &files {
-        let path = full_path(&*store, &found.path);
-        let failed = |error| input_failed("read", &path, error);
-        let opened = store.open(&found.path, 0..found.size)?;
-        let mut file = opened.ok_or_else(|| failed(io::ErrorKind::NotFound.into()))?;
-        let pieces = cut(&found.path, framing, &mut file, 0, found.size, limits).map_err(failed)?;
-        for piece in pieces {
-            let decoder = Arc::new(Utf8);
-            let on_malformed = OnMalformed::Stop;
-            let (store, ranges) = (store.clone(), vec![piece.range(found, None)]);
-            let partition = FilePartition { store, ranges, framing, decoder, on_malformed, on_lost: None };
-            partitions.push(Arc::new(partition));
+    let place = Place::local(store);
+    let mut partitions = Vec::new();
+    for file in &files {
+        let path = place.full(&file.path);
+        let failed = |error| unreadable(&path, error);
+        let text = Text::any(&|range| place.open(file, range), &path, &format, 0, file.size)?;
+        let (text, mut cut) =
+            (text.ok_or_else(|| failed(io::ErrorKind::NotFound.into()))?, Cut::at_start(Limits::NONE));
+        let mut part =
+            Part { path: file.path.clone(), size: file.size, is_compressed: text.is_compressed, ..Part::default() };
+        match cut.advance(&format, text, || true) {
+            Ok(_) => part.pieces = cut.pieces,
+            Err(error) if part.is_compressed && Compression::is_damage(&error) => part.damage = Some(error.to_string()),
+            Err(error) => return Err(failed(error)),
         }
-        paths.push(path);
+        partitions.extend(split(part, 0, PARTITION_BYTES).into_iter().map(|part| vec![part]));
     }
-    Ok((partitions, paths))
+    let paths = files.iter().map(|file| place.full(&file.path)).collect();
+    let reading =
+        Reading { place, format, decoder, on_malformed: OnMalformed::Stop, losses: None, parked: Parked::default() };
+    Ok((reading.partitions(partitions), paths))
 }
 
 /// Finds the files in path order, and the store that they are in.
 fn find(path: &Path) -> Result<(LocalFiles, Vec<StoredFile>)> {
-    let visible = |files: LocalFiles| files.filter(Arc::new(not_hidden));
+    let visible = |files: &LocalFiles| files.walk(&mut |_| Ok(true), true)?.complete();
     let (store, mut files) = match std::fs::metadata(path) {
         Ok(metadata) if metadata.is_dir() => {
-            let store = visible(LocalFiles::directory(path));
-            let files = store.list(&mut |_| false)?;
+            let store = LocalFiles::directory(path);
+            let files = visible(&store)?;
             (store, files)
         }
         // Without a root, a file keeps its path.
@@ -102,8 +106,8 @@ fn find(path: &Path) -> Result<(LocalFiles, Vec<StoredFile>)> {
             let Some(pattern) = path.to_str().filter(|pattern| pattern.contains(['*', '?', '['])) else {
                 return Err(input_failed("read", path, error));
             };
-            let store = visible(LocalFiles::glob(pattern));
-            let files = store.list(&mut |_| false)?;
+            let store = LocalFiles::glob(pattern);
+            let files = visible(&store)?;
             if files.is_empty() {
                 return Err(input_failed("read", path, error));
             }

@@ -1,15 +1,23 @@
 //! Lists the files of a directory, or those that match a pattern.
 
+use std::ffi::OsStr;
 use std::fs;
-use std::io;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use glob::Pattern;
+
 use super::writing::is_unfinished;
-use super::{Filter, LocalFiles, stored};
+use super::{LocalFiles, stored};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::files::StoredFile;
-use millpond_connector::guard::{self, Place as At};
 use millpond_wal::durable::input_failed;
+
+/// Maximum number of ignored paths that a listing names.
+const IGNORED_SHOWN: usize = 20;
+/// Maximum depth of the directories that `**` enters.
+const DEPTH_LIMIT: usize = 100;
 
 /// Where to look for files.
 #[derive(Clone, Debug)]
@@ -20,14 +28,61 @@ pub(super) enum Place {
     Glob(String),
 }
 
-/// Returns the directory that contains all files that match a pattern.
+/// What one pass through a place has found.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    pub(crate) files: Vec<StoredFile>,
+    /// Files and directories of which nothing is known.
+    pub(crate) unreadable: Vec<(PathBuf, Error)>,
+    /// Some of the paths that are left out on purpose, with the reason.
+    pub(crate) ignored: Vec<(PathBuf, &'static str)>,
+    /// The directories in which files were looked for.
+    pub(crate) directories: Vec<PathBuf>,
+}
+
+impl Listing {
+    /// Returns the files, or an error if there may be more.
+    pub(crate) fn complete(mut self) -> Result<Vec<StoredFile>> {
+        self.unreadable.pop().map_or(Ok(self.files), |(_, error)| Err(error))
+    }
+
+    pub(crate) fn hide(&mut self, path: &Path) {
+        self.ignore(path, "its name marks it as hidden or unfinished");
+    }
+
+    fn ignore(&mut self, path: &Path, reason: &'static str) {
+        if self.ignored.len() < IGNORED_SHOWN && self.ignored.iter().all(|(known, _)| known != path) {
+            self.ignored.push((path.to_owned(), reason));
+        }
+    }
+}
+
+/// Returns whether shells or Hadoop's readers skip a name. `_day=1` is the name of a partition.
+pub(crate) fn is_hidden(name: &OsStr) -> bool {
+    let name = name.as_encoded_bytes();
+    name.starts_with(b".") || (name.starts_with(b"_") && !name.contains(&b'='))
+}
+
+fn is_plain(part: &Component<'_>) -> bool {
+    !part.as_os_str().as_encoded_bytes().iter().any(|c| b"*?[".contains(c))
+}
+
+/// Returns the directory that the paths of a pattern's files are relative to.
 pub(super) fn directory_of(pattern: &str) -> PathBuf {
     let pattern = Path::new(pattern);
     if !pattern.is_absolute() {
         return PathBuf::new();
     }
-    let is_plain = |part: &Component<'_>| !part.as_os_str().as_encoded_bytes().iter().any(|c| b"*?[".contains(c));
     pattern.parent().unwrap_or(Path::new("/")).components().take_while(is_plain).collect()
+}
+
+/// A part of a pattern.
+enum Step {
+    Name(PathBuf),
+    Wildcard(Pattern),
+    AnyDirectories,
+    /// The files of a directory.
+    Files,
 }
 
 impl LocalFiles {
@@ -39,96 +94,197 @@ impl LocalFiles {
         }
     }
 
+    /// Returns the directory or the pattern.
+    pub(crate) fn as_given(&self) -> &Path {
+        if let Place::Glob(pattern) = &self.place { pattern.as_ref() } else { &self.root }
+    }
+
     /// Checks that the place can be listed.
     pub(crate) fn check(&self) -> Result<()> {
         match &self.place {
             Place::Directory => {
                 fs::read_dir(&self.root).map(drop).map_err(|error| input_failed("list", &self.root, error))
             }
-            Place::Glob(pattern) => matches(pattern).map(drop),
+            Place::Glob(_) => self.steps().map(drop),
         }
     }
 
-    /// Returns the files that the filter accepts, except those that are known.
-    ///
-    /// # Errors
-    /// If a directory or file cannot be read, or if the filter panics.
-    pub(super) fn find(&self, known: &mut dyn FnMut(&Path) -> bool) -> Result<Vec<StoredFile>> {
-        let mut found = Vec::new();
-        match &self.place {
-            Place::Directory => self.find_in(Path::new(""), known, &mut found)?,
-            Place::Glob(pattern) => {
-                for path in matches(pattern)? {
-                    let full = path.map_err(|error| {
-                        let path = error.path().to_owned();
-                        input_failed("list", &path, io::Error::from(error))
-                    })?;
-                    let path = full.strip_prefix(&self.root).unwrap_or(&full);
-                    if known(path) {
-                        continue;
-                    }
-                    match metadata(&full)? {
-                        Some(metadata) if metadata.is_dir() => self.find_in(path, known, &mut found)?,
-                        Some(metadata) if metadata.is_file() && self.accepts(&full)? => {
-                            found.push(stored(path.to_owned(), &metadata));
-                        }
-                        _ => {}
-                    }
+    /// Returns the deepest directory that contains all files, relative to the root.
+    pub(crate) fn base(&self) -> PathBuf {
+        let mut parts = self.parts();
+        parts.pop();
+        parts.into_iter().take_while(is_plain).collect()
+    }
+
+    /// Returns the path under which the system finds a file or directory.
+    pub(crate) fn full(&self, path: &Path) -> PathBuf {
+        Some(self.root.join(path)).filter(|full| !full.as_os_str().is_empty()).unwrap_or_else(|| ".".into())
+    }
+
+    /// Lists the files that `wants` returns true for. What vanishes meanwhile is left out.
+    pub(crate) fn walk(&self, wants: &mut dyn FnMut(&Path) -> Result<bool>, hides_files: bool) -> Result<Listing> {
+        let mut walk = Walk { files: self, wants, hides_files, above: Vec::new(), listing: Listing::default() };
+        match self.check() {
+            Err(error) if matches!(self.place, Place::Directory) => {
+                walk.listing.unreadable.push((PathBuf::new(), error));
+            }
+            _ => walk.enter(Path::new(""), &self.steps()?)?,
+        }
+        let mut listing = walk.listing;
+        // `logs/**/a*` can match a file both directly and through its directory.
+        listing.files.sort_unstable_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
+        listing.files.dedup_by(|a, b| a.path == b.path);
+        Ok(listing)
+    }
+
+    /// Lists the files of one directory that `wants` returns true for, whether they match or not.
+    pub(crate) fn files_in(&self, directory: &Path, wants: impl Fn(&Path) -> bool) -> Vec<StoredFile> {
+        let entries = fs::read_dir(self.full(directory)).into_iter().flatten().map_while(io::Result::ok);
+        let paths = entries.map(|entry| directory.join(entry.file_name()));
+        paths.filter(|path| wants(path)).filter_map(|path| self.file(path)).collect()
+    }
+
+    /// Looks up one file, whether it matches or not.
+    pub(crate) fn file(&self, path: PathBuf) -> Option<StoredFile> {
+        fs::metadata(self.full(&path)).ok().filter(fs::Metadata::is_file).map(|metadata| stored(path, &metadata))
+    }
+
+    /// Returns the parts of the pattern below the root.
+    fn parts(&self) -> Vec<Component<'_>> {
+        let Place::Glob(pattern) = &self.place else { return Vec::new() };
+        let below = Path::new(pattern).components().skip(self.root.components().count());
+        below.filter(|part| *part != Component::CurDir).collect()
+    }
+
+    fn steps(&self) -> Result<Vec<Step>> {
+        let Place::Glob(pattern) = &self.place else { return Ok(vec![Step::Files]) };
+        let refused = |error| Error::configuration(format!("`{pattern}` is not a pattern of paths: {error}"));
+        let wildcard = |part: &str| Pattern::new(part).map(Step::Wildcard).map_err(refused);
+        let step = |part: Component<'_>| match &*part.as_os_str().to_string_lossy() {
+            "**" => Ok(Step::AnyDirectories),
+            name if is_plain(&part) => Ok(Step::Name(name.into())),
+            other => wildcard(other),
+        };
+        let mut steps = self.parts().into_iter().map(step).collect::<Result<Vec<_>>>()?;
+        // These endings match only directories.
+        if matches!(steps.last(), Some(Step::AnyDirectories)) {
+            steps.extend([wildcard("*")?, Step::Files]);
+        } else if pattern.ends_with('/') {
+            steps.push(Step::Files);
+        } else if let [.., Step::AnyDirectories, last] = &mut steps[..]
+            && pattern.ends_with("/*")
+        {
+            // The same files, without a second pass through each directory.
+            *last = Step::Files;
+        }
+        Ok(steps)
+    }
+}
+
+struct Walk<'a> {
+    files: &'a LocalFiles,
+    wants: &'a mut dyn FnMut(&Path) -> Result<bool>,
+    hides_files: bool,
+    /// Device and inode of the directories that `**` has entered on the way here.
+    above: Vec<(u64, u64)>,
+    listing: Listing,
+}
+
+impl Walk<'_> {
+    /// Finds the files that the steps lead to from a directory.
+    fn enter(&mut self, directory: &Path, steps: &[Step]) -> Result<()> {
+        let Some((step, rest)) = steps.split_first() else { return self.enter(directory, &[Step::Files]) };
+        if rest.is_empty() {
+            self.listing.directories.push(directory.to_owned());
+        }
+        match step {
+            Step::Name(name) => {
+                let path = directory.join(name);
+                if rest.is_empty() && !self.files.full(&path).is_dir() {
+                    self.add(path)
+                } else {
+                    self.enter(&path, rest)
                 }
             }
+            Step::Files => self.entries(directory).into_iter().try_for_each(|(path, is_directory)| {
+                let (name, is_plain) = (name_of(&path), matches!(self.files.place, Place::Directory));
+                let is_hidden = if is_plain { name.as_encoded_bytes().starts_with(b".") } else { is_hidden(name) };
+                match is_directory {
+                    true if self.above.is_empty() => {
+                        self.listing.ignore(&path, "it is a subdirectory: use a pattern with `**/*` to read its files");
+                    }
+                    true => {}
+                    false if is_hidden && self.hides_files => self.listing.hide(&path),
+                    false => self.add(path)?,
+                }
+                Ok(())
+            }),
+            Step::Wildcard(pattern) => self.entries(directory).into_iter().try_for_each(|(path, is_directory)| {
+                let is_hidden = is_hidden(name_of(&path)) && !pattern.as_str().starts_with(['.', '_']);
+                if !pattern.matches(&name_of(&path).to_string_lossy()) || !(is_directory || rest.is_empty()) {
+                    return Ok(());
+                }
+                if is_hidden && (is_directory || self.hides_files) {
+                    self.listing.hide(&path);
+                    return Ok(());
+                }
+                if is_directory { self.enter(&path, rest) } else { self.add(path) }
+            }),
+            Step::AnyDirectories => self.descend(directory, steps),
         }
-        // `logs/**/*` matches a file both directly and through its directory.
-        found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        found.dedup_by(|a, b| a.path == b.path);
-        Ok(found)
     }
 
-    /// Finds the files of a directory below the root.
-    fn find_in(
-        &self,
-        directory: &Path,
-        known: &mut dyn FnMut(&Path) -> bool,
-        found: &mut Vec<StoredFile>,
-    ) -> Result<()> {
-        let place = self.root.join(directory);
-        let failed = |error| input_failed("list", &place, error);
-        for entry in fs::read_dir(&place).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            let path = directory.join(entry.file_name());
-            if known(&path) {
-                continue;
-            }
-            let full = entry.path();
-            if self.accepts(&full)?
-                && let Some(metadata) = metadata(&full)?
-                && metadata.is_file()
-            {
-                found.push(stored(path, &metadata));
+    /// Takes the steps after `**` from a directory and from all below it.
+    fn descend(&mut self, directory: &Path, steps: &[Step]) -> Result<()> {
+        let metadata = match self.above.len() {
+            DEPTH_LIMIT => Err(io::Error::other(format!("it is more than {DEPTH_LIMIT} directories deep"))),
+            _ => fs::metadata(self.files.full(directory)),
+        };
+        let id = self.unless_failed("list", directory, metadata).map(|metadata| (metadata.dev(), metadata.ino()));
+        // A link can lead back to a directory above it.
+        let Some(id) = id.filter(|id| !self.above.contains(id)) else { return Ok(()) };
+        self.above.push(id);
+        self.enter(directory, &steps[1..])?;
+        for (path, _) in self.entries(directory).into_iter().filter(|(_, is_directory)| *is_directory) {
+            if is_hidden(name_of(&path)) { self.listing.hide(&path) } else { self.descend(&path, steps)? }
+        }
+        self.above.pop();
+        Ok(())
+    }
+
+    /// Returns the paths in a directory, and whether each leads to a directory.
+    fn entries(&mut self, directory: &Path) -> Vec<(PathBuf, bool)> {
+        let describe = |entry: fs::DirEntry| {
+            let is_directory = |kind: fs::FileType| kind.is_dir() || (kind.is_symlink() && entry.path().is_dir());
+            (directory.join(entry.file_name()), entry.file_type().is_ok_and(is_directory))
+        };
+        let entries = fs::read_dir(self.files.full(directory));
+        let entries = entries.and_then(|entries| entries.map(|entry| entry.map(describe)).collect());
+        self.unless_failed("list", directory, entries).unwrap_or_default()
+    }
+
+    fn add(&mut self, path: PathBuf) -> Result<()> {
+        if !is_unfinished(&path) && (self.wants)(&path)? {
+            match self.unless_failed("look at", &path, fs::metadata(self.files.full(&path))) {
+                Some(metadata) if metadata.is_file() => self.listing.files.push(stored(path, &metadata)),
+                Some(_) => self.listing.ignore(&path, "it is not a regular file"),
+                None => {}
             }
         }
         Ok(())
     }
 
-    fn accepts(&self, path: &Path) -> Result<bool> {
-        Ok(!is_unfinished(path) && accepts(&self.filter, path)?)
+    /// Notes an error, unless it says that the path leads nowhere.
+    fn unless_failed<R>(&mut self, what: &str, path: &Path, result: io::Result<R>) -> Option<R> {
+        let note = |error: io::Error| {
+            if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
+                self.listing.unreadable.push((path.to_owned(), input_failed(what, &self.files.full(path), error)));
+            }
+        };
+        result.map_err(note).ok()
     }
 }
 
-/// Calls the program's filter with the full path of a file.
-pub(crate) fn accepts(filter: &Filter, path: &Path) -> Result<bool> {
-    guard::call(At::FileFilter, || filter(path))
-        .map_err(|error| error.context(format!("the filter of files, at {}", path.display())))
-}
-
-fn matches(pattern: &str) -> Result<glob::Paths> {
-    glob::glob(pattern).map_err(|error| Error::configuration(format!("`{pattern}` is not a pattern of paths: {error}")))
-}
-
-/// Returns the metadata of a path, following links; `None` if the file is gone.
-fn metadata(path: &Path) -> Result<Option<fs::Metadata>> {
-    match fs::metadata(path) {
-        Ok(metadata) => Ok(Some(metadata)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(input_failed("look at", path, error)),
-    }
+fn name_of(path: &Path) -> &OsStr {
+    path.file_name().unwrap_or_default()
 }

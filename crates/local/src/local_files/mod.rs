@@ -2,12 +2,14 @@
 //!
 //! - `listing` finds files in a directory, or those that match a pattern
 //! - `uncached` keeps files out of the page cache
+//! - `writers` tells how files arrive, and whether they are still open
 //! - `writing` makes a new file visible when it is complete
 
 mod listing;
 #[cfg(test)]
 mod tests;
 mod uncached;
+mod writers;
 mod writing;
 
 use std::fmt;
@@ -16,19 +18,16 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use self::listing::Place;
-pub(crate) use self::listing::accepts;
+pub(crate) use self::listing::{Listing, is_hidden};
 use self::uncached::Uncached;
+pub(crate) use self::writers::{Arrivals, Writers};
 use self::writing::NewFile;
 use millpond_connector::error::Result;
 use millpond_connector::files::{FileReader, FileStore, FileVersion, FileWriter, StoredFile};
 use millpond_wal::durable::{delete, input_failed};
-
-/// Returns whether to list the file at a path.
-pub(crate) type Filter = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
 
 /// The files of a directory, or those that match a pattern.
 ///
@@ -51,7 +50,6 @@ pub(crate) type Filter = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
 pub struct LocalFiles {
     place: Place,
     root: PathBuf,
-    filter: Filter,
     /// Nobody reads the directory before it is complete, so files are written under their own names.
     is_staging: bool,
     is_uncached: bool,
@@ -71,7 +69,8 @@ impl LocalFiles {
 
     /// Returns the files that match a pattern with `*`, `?`, `[a-z]` and `**`, and the files in matching directories.
     /// Their paths are relative to the last directory before the first wildcard, so that it can be mounted elsewhere. If
-    /// the pattern is relative, they are relative to the working directory.
+    /// the pattern is relative, they are relative to the working directory. Wildcards do not enter directories whose
+    /// name begins with `.` or `_`.
     pub fn glob(pattern: impl Into<String>) -> Self {
         let pattern = pattern.into();
         let root = listing::directory_of(&pattern);
@@ -96,12 +95,7 @@ impl LocalFiles {
     }
 
     fn new(place: Place, root: PathBuf) -> Self {
-        LocalFiles { place, root, filter: Arc::new(|_| true), is_staging: false, is_uncached: false }
-    }
-
-    /// Lists only the files that `filter` returns true for. It is called with their full paths.
-    pub(crate) fn filter(self, filter: Filter) -> Self {
-        LocalFiles { filter, ..self }
+        LocalFiles { place, root, is_staging: false, is_uncached: false }
     }
 }
 
@@ -111,7 +105,7 @@ impl FileStore for LocalFiles {
     }
 
     fn list(&self, known: &mut dyn FnMut(&Path) -> bool) -> Result<Vec<StoredFile>> {
-        self.find(known)
+        self.walk(&mut |path| Ok(!known(path)), false)?.complete()
     }
 
     fn open(&self, path: &Path, range: Range<u64>) -> Result<Option<Box<dyn FileReader>>> {

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millpond::source::{
-    MalformedRecord, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceEvent, SourceEvents, SourceOutput, SourceStart,
+    MalformedRecord, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceEvent, SourceEvents, SourceOutput,
+    SourceStart,
 };
 use millpond::{BatchTime, Result};
 use millpond_connector::clock::{Clock, SystemClock};
@@ -142,7 +143,10 @@ pub fn an_idle_source_keeps_its_positions<H: SourceHarness>(harness: H) {
         let idle = world.plan(&mut source);
         assert_eq!(idle.records, 0);
         let keeps_others = idle.positions.first().is_some_and(PartitionPosition::is_changes_only);
-assert!(keeps_others || names(&idle) == names(&newest), "an idle batch must contain the positions of all partitions");
+        assert!(
+            keeps_others || names(&idle) == names(&newest),
+            "an idle batch must contain the positions of all partitions"
+        );
         assert!(read(&mut source, &idle).concat().is_empty());
         drop(source);
         source = world.started();

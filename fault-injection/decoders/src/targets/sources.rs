@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use crate::check;
 use crate::check::{comes_back, stable, watched, within};
 use crate::fields::Fields;
-use crate::file_source::plan::{self, Range};
-use crate::file_source::progress::{Progress, describe};
+use crate::file_source::ledger::{Ledger, describe};
+use crate::file_source::plan::{self, Part, Piece};
+use crate::file_source::released;
 use crate::queue::plan::{self as queue_plan, Taken};
 use crate::receiver;
 use crate::receiver::decode::{DecodeBlocks, Decoder};
@@ -26,40 +27,48 @@ pub(super) fn files(input: &[u8]) {
     let Some((&which, bytes)) = input.split_first() else { return };
     // Paths of version 1 are absolute, and become relative to this directory.
     let root = Path::new("/in");
-    let decode = |bytes: &[u8]| plan::decode(bytes, root);
+    let again =
+        |bytes: &[u8]| -> Result<_> { Ok(Ledger::decode(&positions(bytes)?, root)?.positions(usize::MAX, usize::MAX)) };
     match which % 4 {
-        0 => stable(bytes, decode, |ranges| plan::encode(ranges)),
+        0 => {
+            let _ = watched(bytes, |bytes| released::plan::decode(bytes, root));
+            stable(bytes, plan::decode, |parts| plan::encode(parts));
+        }
         1 => {
-            let ranges = Fields(bytes).list(|fields| {
-                fields.list(|fields| Range {
+            let parts = Fields(bytes).list(|fields| {
+                fields.list(|fields| Part {
                     path: PathBuf::from(fields.text()),
+                    identity: fields.u64(),
                     size: fields.u64(),
-                    mtime_ns: fields.u64(),
-                    from: fields.u64(),
-                    to: fields.u64(),
-                    records: fields.u64(),
+                    is_compressed: fields.u8() % 2 == 1,
+                    pieces: fields.list(|fields| Piece {
+                        from: Default::default(),
+                        len: fields.u64(),
+                        records: fields.u64(),
+                        hash: fields.u64(),
+                        exceeded_limit: fields.option(|fields| fields.u64()),
+                    }),
                     content: fields.option(|fields| fields.bytes().into()),
+                    damage: fields.option(|fields| fields.text()),
                 })
             });
-            comes_back(&ranges, decode, |ranges| plan::encode(ranges));
+            comes_back(&parts, plan::decode, |parts| plan::encode(parts));
         }
         2 => {
-            let decode = |bytes: &[u8]| Progress::from_positions(&positions(bytes)?, root);
-            stable(bytes, decode, |progress| encoded(&progress.positions()));
+            stable(bytes, again, |positions| encoded(positions));
             for position in watched(bytes, positions).unwrap_or_default() {
                 let _ = describe(&position);
             }
         }
         _ => {
-            // A single position, of the window or of a file.
+            // A single position, of the head or of a file.
             let partition = if bytes.first() == Some(&0) { "." } else { "/in/a.txt" };
             let position = PartitionPosition {
                 partition: partition.into(),
                 position: bytes.get(1..).unwrap_or_default().to_vec(),
             };
             let _ = describe(&position);
-            let decode = |bytes: &[u8]| Progress::from_positions(&positions(bytes)?, root);
-            stable(&encoded(&[position]), decode, |progress| encoded(&progress.positions()));
+            stable(&encoded(&[position]), again, |positions| encoded(positions));
         }
     }
 }

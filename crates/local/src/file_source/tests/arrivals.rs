@@ -80,20 +80,19 @@ fn the_first_file_of_all_is_read_though_it_is_old_and_came_while_the_service_was
 }
 
 #[test]
-fn a_file_that_grows_long_after_it_was_read_is_reported_and_not_read_again() {
+fn k11_a_file_is_taken_iff_its_mtime_is_after_the_start_and_not_after_the_batch() {
     let folder = Folder::new();
-    folder.put("a", "one\n", 1_500);
-    let (mut source, errors) = watched(FileSource::directory(folder.path()), manual_clock());
-    assert_eq!(batch(&mut source, 2_000), ["one"]);
-    // The file is out of the window and forgotten.
-    for time in [200_000, 400_000] {
-        assert_eq!(batch(&mut source, time), [""; 0]);
+    for (name, mtime_ms) in [("at-start", 100_000), ("after", 100_001), ("at-batch", 101_000), ("future", 101_001)] {
+        folder.put(name, format!("{name}\n"), mtime_ms);
     }
-    folder.put("a", "one\ntwo\n", 400_500);
-    let told = (401..).map(|second| (batch(&mut source, second * 1000), errors.try_recv()));
-    let (read, told) = told.take(1000).find(|(read, told)| !read.is_empty() || told.is_ok()).expect("noticed");
-    assert_eq!(read, [""; 0]);
-    assert!(told.unwrap().contains("changed after it had been taken"));
+    let mut positions = None;
+    for (time_ms, names) in [(101_000, &["after", "at-batch"][..]), (102_000, &["future"]), (103_000, &[])] {
+        let mut source = started_with(FileSource::directory(folder.path()), positions, |start| {
+            (start.clock, start.first_start) = (manual_clock(), BatchTime::from_ms(100_000));
+        });
+        assert_eq!(batch(&mut source, time_ms), names);
+        positions = Some(plan(&mut source, time_ms).positions);
+    }
 }
 
 #[test]
@@ -162,7 +161,7 @@ fn a_panic_in_the_filter_is_an_error_of_the_program_that_says_so() {
 }
 
 #[test]
-fn files_that_were_read_long_ago_are_not_looked_at_for_every_batch() {
+fn the_filter_is_not_asked_about_a_file_for_every_batch() {
     let folder = Folder::new();
     (0..20).for_each(|n| drop(folder.put(&format!("f{n}"), "line\n", 500)));
     let asked = Arc::new(AtomicUsize::new(0));

@@ -1,7 +1,8 @@
-//! Compressed files: read whole, once, and named if they are damaged.
+//! Compressed files: read once, within the limits of a batch, and named if they are damaged.
 
 use std::io::Write;
 
+use super::site::Site;
 use super::*;
 
 fn compressed(text: &str) -> Vec<u8> {
@@ -22,17 +23,42 @@ fn a_compressed_file_is_read_as_its_text_with_and_without_content_in_the_log() {
         let path = folder.put("a.gz", compressed(&lines.join("\n")), 500);
         folder.put("b.txt", "plain\n", 600);
         folder.put("c.GZ", compressed(""), 700);
-        let directory = FileSource::directory(folder.path()).log_content_bytes(content_bytes).batch_limit_bytes(1000);
+        let directory =
+            FileSource::directory(folder.path()).log_content_bytes(content_bytes).batch_limit_bytes(500_000);
         let mut source = started(directory, None);
         let first = plan(&mut source, 1000);
-        assert_eq!(read(&mut source, &first).records, lines, "whole, although it is larger than the limit");
-        assert_eq!(batch(&mut source, 2000), ["plain"]);
-        if content_bytes == 0 {
-            std::fs::write(path, compressed("something else\n")).unwrap();
-            let error = collect(&mut source, &first).unwrap_err();
-            assert!(error.to_string().contains("a.gz has changed"), "{error}");
+        let batches = [1000, 2000, 3000].map(|time_ms| batch(&mut source, time_ms));
+        assert!(batches.iter().all(|batch| batch.concat().len() < 500_000), "the limit counts text");
+        assert_eq!(batches.concat(), [&lines[..], &["plain".to_owned()]].concat());
+        assert_eq!(batch(&mut source, 2000), batches[1], "a replay from the middle");
+        std::fs::write(path, compressed("something else\n")).unwrap();
+        match collect(&mut source, &first) {
+            Ok(replayed) => assert!(content_bytes > 0 && replayed.records == batches[0]),
+            Err(error) => assert!(content_bytes == 0 && error.to_string().contains("a.gz has changed"), "{error}"),
         }
     }
+}
+
+#[test]
+fn a_compressed_file_that_is_copied_in_slowly_waits_until_it_is_complete() {
+    let (mut site, file) = (Site::directory(), compressed("one\ntwo"));
+    for part in [&file[..1], &file[1..file.len() - 2]] {
+        site.append("orders", part);
+        assert_eq!(site.tick(), "");
+    }
+    site.append("orders", &file[file.len() - 2..]);
+    assert_eq!(site.tick(), "one two");
+}
+
+#[test]
+fn a_log_that_is_compressed_in_place_is_not_read_again() {
+    let mut site = Site::directory();
+    site.append("app.log.1", "one\n");
+    assert_eq!(site.tick(), "one");
+    site.sh("gzip --keep app.log.1");
+    assert_eq!(site.tick(), "");
+    site.sh("rm app.log.1");
+    assert_eq!((site.settle(), site.incidents()), (String::new(), 0));
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn origin(path: &Path, offset: u64) -> String {
     format!("{}, byte {offset}", path.display())
 }
 
-pub(super) fn malformed(path: &Path, offset: u64, bytes: &[u8], reason: String) -> MalformedRecord {
+pub(crate) fn malformed(path: &Path, offset: u64, bytes: &[u8], reason: String) -> MalformedRecord {
     MalformedRecord {
         origin: origin(path, offset),
         reason,

@@ -1,0 +1,127 @@
+//! Admits the files that continue no entry.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+
+use super::{Candidate, Recognition, State};
+use crate::file_source::entry::{Entry, Reach, Rest};
+use crate::file_source::probe::Likeness;
+use crate::file_source::report::Concern;
+use crate::file_source::rotation;
+use millpond_connector::files::StoredFile;
+
+impl Recognition<'_> {
+    /// Gives the other files entries of their own, unless they may still turn out to be known.
+    pub(super) fn admit(&mut self, candidates: Vec<Candidate>, displaced: &HashMap<PathBuf, StoredFile>) {
+        let unread = self.missing_by(|entry| self.identity(&entry.file).filter(|_| !entry.is_begun()));
+        let mut paths = HashSet::new();
+        for candidate in candidates {
+            let file = &candidate.file;
+            if self.is_link(&candidate) {
+                self.around.report.pass_over(
+                    &file.path,
+                    Concern::Hint,
+                    "it is a link to a file that is read under another name",
+                );
+                continue;
+            }
+            let own = self.identity(file).and_then(|id| unread.get(&id).copied());
+            let originals = rotation::originals(&file.path);
+            if !candidate.is_listed
+                && own.is_none()
+                && !originals.iter().any(|path| is_generation(file, displaced.get(path)))
+            {
+                continue;
+            }
+            if self.waits(&candidate, &originals) {
+                own.into_iter().for_each(|own| self.found(own));
+            } else if let Some(own) = own {
+                let entry = &self.entries[own];
+                if file.size < entry.file.size && entry.rest != Rest::Nothing && file.path == entry.file.path {
+                    self.around
+                        .report
+                        .incident(&file.path, "was truncated before it was read: lines that are in no copy are lost");
+                }
+                self.adopt(own, &candidate, false);
+            } else {
+                if !unread.is_empty() {
+                    paths.extend(originals);
+                }
+                self.add(candidate);
+            }
+        }
+        for number in 0..self.entries.len() {
+            let entry = &self.entries[number];
+            let lives_on = || {
+                let successor = self.paths.get(&entry.file.path).map(|other| &self.entries[*other].file);
+                self.identity(&entry.file).is_some_and(|id| self.identities.contains(&id))
+                    || paths.contains(&entry.file.path)
+                    || successor.is_some_and(|file| file.version() == entry.file.version())
+            };
+            if self.cause(number).is_some() && !entry.is_begun() && lives_on() {
+                self.states[number] = State::Needless;
+            }
+        }
+    }
+
+    /// Returns whether it is too early to call a file new.
+    fn waits(&mut self, candidate: &Candidate, originals: &[PathBuf]) -> bool {
+        let file = &candidate.file;
+        // The baseline judges only the first listing, so that must leave no file undecided.
+        if file.size == 0 || self.around.writing.is_very_first || self.around.probe.place.local.is_none() {
+            return false;
+        }
+        let former = candidate.may_become.filter(|(number, likeness)| {
+            let is_missing = self.cause(*number).is_some();
+            let writing = &mut self.around.writing;
+            is_missing
+                && if *likeness == Likeness::Begins { !writing.arrived_whole(file) } else { writing.is_open(file) }
+        });
+        if former.is_none() && !originals.iter().any(|path| self.resembles(file, path)) {
+            return false;
+        }
+        // Only a file that resembles a known one may prolong its wait by growing.
+        let prolongs = former.is_none_or(|(_, likeness)| likeness == Likeness::Begins);
+        let since = self.waited.get(&file.path).filter(|(size, _)| *size == file.size || !prolongs);
+        let since_ms = since.map_or_else(|| self.around.writing.changed_ms(file), |(_, since_ms)| *since_ms);
+        if self.around.writing.is_quiet_since(since_ms) {
+            return false;
+        }
+        self.around.undecided.insert(file.path.clone(), (file.size, since_ms));
+        self.around.report.pass_over(
+            &file.path,
+            Concern::Waiting,
+            "it may be a copy of a file that was read, and waits until it is quiet",
+        );
+        former.into_iter().for_each(|(number, _)| self.entries[number].live.changed_ms = self.around.writing.now_ms);
+        true
+    }
+
+    /// Returns whether a file may begin like the known one at `path`.
+    fn resembles(&self, file: &StoredFile, path: &Path) -> bool {
+        let Some(original) = self.paths.get(path).map(|number| &self.entries[*number]) else { return false };
+        let probe = self.around.probe;
+        let (Ok(copy), Ok(current)) = (probe.opening(file), probe.opening(&original.file)) else { return true };
+        let is_marked = original.is_begun() && copy.has_head_of(&original.mark);
+        (is_marked && !probe.place.is_unchanged(&original.file)) || current.bytes.starts_with(&copy.bytes)
+    }
+
+    fn add(&mut self, Candidate { file, is_listed, .. }: Candidate) {
+        let (is_whole, changed_ms) = (self.around.writing.arrived_whole(&file), self.around.writing.changed_ms(&file));
+        let mut entry =
+            Entry { is_whole, reach: if is_listed { Reach::Listed } else { Reach::Stray }, ..Entry::new(file) };
+        // No listing would show a stray file to the next process.
+        (entry.live.changed_ms, entry.live.is_dirty) = (changed_ms, !is_listed);
+        self.entries.push(entry);
+        self.states.push(State::Found);
+        self.found(self.entries.len() - 1);
+    }
+}
+
+/// Returns whether a file is a generation of a log that was begun and rotated away since `log` was seen.
+fn is_generation(file: &StoredFile, log: Option<&StoredFile>) -> bool {
+    log.is_some_and(|log| {
+        let has_suffix = file.path.as_os_str().as_encoded_bytes().starts_with(log.path.as_os_str().as_encoded_bytes());
+        has_suffix && file.mtime_ns >= log.mtime_ns && file.created_ns.is_none_or(|ns| ns >= log.arrived_ns)
+    })
+}

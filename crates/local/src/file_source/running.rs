@@ -1,0 +1,386 @@
+//! A file source after its start: it keeps the ledger up to date, and makes plans.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::absent::{self, Forgotten};
+use super::baseline::{Age, Baseline, just_after};
+use super::cut::Limits;
+use super::entry::{Entry, Reach, Rest};
+use super::finished::Writing;
+use super::ledger::{self, Ledger};
+use super::looks::{Look, Looks, MANY_FILES, PAUSE_LIMIT, is_manual};
+use super::mark::Mark;
+use super::place::Place;
+use super::plan::{self, Part};
+use super::probe::{Obstacle, Probe};
+use super::recognize::{Surroundings, Undecided, recognize};
+use super::report::{Concern, Report};
+use super::settings::Settings;
+use super::take::{Partitions, Taking};
+use super::text::Parked;
+use crate::formats::Format;
+use crate::local_files::Arrivals;
+use millpond_connector::clock::Clock;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::files::check_local_path;
+use millpond_connector::source::{Plan, PlanRequest, PlannedBatches, SourceStart, SourceStatus};
+use millpond_connector::time::BatchTime;
+
+/// Fraction of a log entry that parts, content and positions may each take. It also has the plans of other sources.
+const PART_OF_ENTRY: usize = 8;
+/// The same limit in a cluster, whose plans are records of Kafka.
+const CLUSTER_PART_BYTES: usize = 256 << 10;
+/// A file whose mtime is further ahead of the clock than this gets a warning.
+const AHEAD_MS: u64 = 5000;
+
+pub(super) struct Running {
+    place: Place,
+    format: Format,
+    settings: Settings,
+    clock: Arc<dyn Clock>,
+    first_start: BatchTime,
+    /// When this process has started the source, on the engine's clock and on the system's.
+    started_ms: (u64, u64),
+    part_bytes: usize,
+    looks: Looks,
+    arrivals: Arrivals,
+    ledger: Ledger,
+    forgotten: Forgotten,
+    undecided: Undecided,
+    /// The entries that have more to read, in the order in which they are taken.
+    queue: VecDeque<usize>,
+    /// The paths of entries that no listing shows.
+    strays: Vec<PathBuf>,
+    /// The batch of the last listing, and the length of the queue after it.
+    listed: Option<(BatchTime, usize)>,
+    /// The last batch has left records to a later one.
+    has_backlog: bool,
+    pub(super) parked: Parked,
+    pub(super) planned: PlannedBatches,
+    pub(super) report: Report,
+    pub(super) is_receiving: bool,
+}
+
+impl Running {
+    pub(super) fn start(place: Place, format: Format, settings: Settings, start: SourceStart) -> Result<Self> {
+        let mut arrivals = Arrivals::default();
+        // Other stores are checked by the first listing, on its own thread, because they may be slow.
+        if let Some(files) = &place.local {
+            check_local_path(files.as_given(), "the input of a file source")?;
+            files.check()?;
+            arrivals.update(files, &[files.base()]);
+        }
+        let mut ledger = Ledger::decode(&start.positions.unwrap_or_default(), place.store.root())?;
+        ledger.head.shares_names |= place.local.is_none();
+        let by_name = settings.task.clone().filter(|task| ledger.head.shares_names && task.count > 1);
+        if by_name.is_some() && place.local.is_some() {
+            tracing::warn!(
+                source = start.name,
+                "an earlier release has divided these files among the tasks by name, so a file that is renamed can count twice"
+            );
+        }
+        let largest = if settings.task.is_some() { CLUSTER_PART_BYTES } else { usize::MAX };
+        Ok(Running {
+            looks: Looks::start(&start.name, place.clone(), by_name)?,
+            report: Report::new(start.events, place.store.root()),
+            part_bytes: largest.min(start.blocks.block_limit_bytes() / PART_OF_ENTRY),
+            started_ms: (start.clock.now_ms(), start.clock.wall_ms()),
+            has_backlog: ledger.entries.iter().any(|entry| is_due(entry) && entry.rest == Rest::Backlog),
+            strays: strays(&ledger),
+            first_start: start.first_start,
+            clock: start.clock,
+            place,
+            format,
+            settings,
+            arrivals,
+            ledger,
+            forgotten: Forgotten::default(),
+            undecided: Undecided::default(),
+            queue: VecDeque::new(),
+            listed: None,
+            parked: Parked::default(),
+            planned: PlannedBatches::default(),
+            is_receiving: true,
+        })
+    }
+
+    pub(super) fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
+        if let Some(plan) = self.planned.again(request.time)? {
+            return Ok(plan);
+        }
+        let mut partitions = Vec::new();
+        if self.is_receiving {
+            let has_listed = self.refresh(request)?;
+            partitions = self.take(request);
+            self.report.end_batch(has_listed);
+            self.ledger.head.planned = Some(request.time);
+        }
+        if self.ledger.store_others(self.part_bytes) && self.listed.is_some() {
+            self.ledger.head.baseline = None;
+        }
+        let plan = Plan {
+            records: partitions.iter().flatten().map(Part::records).sum(),
+            read: if partitions.is_empty() { Vec::new() } else { plan::encode(&partitions) },
+            positions: self.ledger.positions(self.settings.listed_files, self.part_bytes),
+            ..Plan::default()
+        };
+        self.planned.keep(request.time, &plan);
+        Ok(plan)
+    }
+
+    /// Returns the time of the oldest file that the batch may take, or the earliest possible time if the last batch has
+    /// left records. The time of a file that is much older than the last batch says nothing about its arrival.
+    pub(super) fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        if !self.is_receiving {
+            return Ok(None);
+        }
+        self.refresh(request)?;
+        let oldest = self.ledger.head.planned.map(|planned| planned + request.interval - self.settings.remember);
+        let plausible = oldest.unwrap_or_default().as_ms()..=self.until_ms(request);
+        let entries = self.queue.iter().map(|number| &self.ledger.entries[*number]);
+        let times = entries.filter(|entry| entry.rest != Rest::Unfinished).map(|entry| entry.live.due_ns / 1_000_000);
+        let since_ms = if self.has_backlog { Some(0) } else { times.filter(|ms| plausible.contains(ms)).min() };
+        Ok(since_ms.map(BatchTime::from_ms))
+    }
+
+    pub(super) fn has_pending(&self) -> bool {
+        self.is_receiving && self.has_backlog
+    }
+
+    pub(super) fn status(&self) -> SourceStatus {
+        let backlog = self.queue.iter().filter(|_| self.has_backlog).map(|number| &self.ledger.entries[*number]);
+        let oldest_ms =
+            backlog.filter(|entry| entry.rest != Rest::Unfinished).map(|entry| entry.live.due_ns / 1_000_000).min();
+        let waiting_ms = oldest_ms.map_or(0, |oldest_ms| self.clock.wall_ms().saturating_sub(oldest_ms));
+        SourceStatus { waiting_ms, lost_records: self.report.losses.records(), ..SourceStatus::default() }
+    }
+
+    /// Returns the newest mtime that a batch takes. The system's clock is ahead after the machine was suspended.
+    fn until_ms(&self, request: &PlanRequest) -> u64 {
+        // Read in this order, so that a manual clock that advances in between does not seem to be ahead.
+        let wall_ms = self.clock.wall_ms();
+        request.time.as_ms().saturating_add(wall_ms.saturating_sub(self.clock.now_ms()))
+    }
+
+    /// Lists the files if it is time to, and returns whether it did.
+    fn refresh(&mut self, request: &PlanRequest) -> Result<bool> {
+        if self.ledger.head.planned.is_none() && self.listed.is_none() {
+            self.ledger.head.baseline = Some(self.first_baseline(request));
+        }
+        // Each listing costs time for every file, so a long queue is worked off first.
+        let is_busy =
+            |(time, queued)| self.queue.len() > MANY_FILES.max(queued / 4) && request.time < time + PAUSE_LIMIT;
+        if self.has_backlog && self.listed.is_some_and(is_busy) {
+            return Ok(false);
+        }
+        match self.looks.next(&self.strays, request.interval, &*self.clock) {
+            Ok(Some(look)) => self.update(look)?,
+            Ok(None) => return Ok(false),
+            Err(error) if is_outage(&self.place, &error) => {
+                self.report.events.error(error);
+                return Ok(false);
+            }
+            Err(error) => return Err(error),
+        }
+        let entries = &self.ledger.entries;
+        let mut queue: Vec<usize> = (0..entries.len()).filter(|number| is_due(&entries[*number])).collect();
+        // A file that was begun is finished first, unless it may grow forever.
+        let rank = |entry: &Entry| (!(entry.is_whole && entry.rest == Rest::Backlog), entry.live.due_ns);
+        queue.sort_by_cached_key(|number| (rank(&entries[*number]), &entries[*number].file.path));
+        self.listed = Some((request.time, queue.len()));
+        (self.queue, self.strays) = (queue.into(), strays(&self.ledger));
+        Ok(true)
+    }
+
+    fn first_baseline(&self, request: &PlanRequest) -> Baseline {
+        if self.settings.existing {
+            return Baseline::default();
+        }
+        let low = just_after(self.first_start.max(request.time - self.settings.remember));
+        let started = (!is_manual(&*self.clock)).then(|| just_after(BatchTime::from_ms(self.started_ms.1)));
+        Baseline { low, newest: started.unwrap_or_default(), ..Baseline::default() }
+    }
+
+    fn update(&mut self, look: Look) -> Result<()> {
+        let (now_ms, is_first) = (self.clock.now_ms(), self.listed.is_none());
+        self.report_listing(&look);
+        self.place.local.iter().for_each(|files| self.arrivals.update(files, &look.listing.directories));
+        let head = &mut self.ledger.head;
+        let former_home = std::mem::replace(&mut head.home, look.home.unwrap_or_default());
+        let moved_ms = if former_home != head.home { now_ms } else { head.moved_ms };
+        let writing = Writing {
+            first_wall_ms: (is_first && !is_manual(&*self.clock)).then(|| self.clock.wall_ms()),
+            is_very_first: is_first && head.baseline.is_some(),
+            ..Writing::new(&self.place, &self.arrivals, self.settings.quiet, now_ms)
+        };
+        if is_first {
+            self.ledger.entries.iter_mut().for_each(|entry| entry.live.changed_ms = writing.changed_ms(&entry.file));
+        }
+        self.forgotten.recall(&self.place, &look.listing.files, &mut self.ledger);
+        let (probe, known) = (Probe { place: &self.place, format: &self.format }, self.ledger.entries.len());
+        let around = Surroundings {
+            probe,
+            writing,
+            report: &mut self.report,
+            undecided: &mut self.undecided,
+            started_ms: self.started_ms.0,
+            moved_ms: [self.ledger.head.moved_ms, moved_ms],
+        };
+        recognize(&mut self.ledger.entries, look, around);
+        if self.ledger.entries.iter().any(|entry| entry.absence.is_some_and(|absence| absence.since_ms == moved_ms)) {
+            self.ledger.head.moved_ms = moved_ms;
+        }
+        if is_first {
+            self.skip_old_files(known);
+        }
+        for entry in &mut self.ledger.entries {
+            absent::judge(entry, (&self.place, &self.settings), &self.undecided, now_ms, &mut self.report)?;
+        }
+        self.forgotten.take_from(&mut self.ledger, &self.place, &self.settings, now_ms);
+        Ok(())
+    }
+
+    fn report_listing(&mut self, Look { listing, home, .. }: &Look) {
+        let concern = if listing.files.is_empty() && self.listed.is_none() { Concern::Warning } else { Concern::Hint };
+        for (path, reason) in &listing.ignored {
+            let is_hidden = path.iter().any(crate::local_files::is_hidden);
+            self.report.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);
+        }
+        listing.unreadable.iter().for_each(|(path, error)| self.report.pass_over(path, Concern::Warning, error));
+        match self.place.local.as_ref().filter(|_| listing.files.is_empty() && listing.unreadable.is_empty()) {
+            Some(files) if home.is_none() => {
+                let reason = format!(
+                    "it does not exist, so the {} has no files. Create it, or correct the pattern",
+                    files.describe()
+                );
+                self.report.pass_over(&files.base(), Concern::Warning, reason);
+            }
+            Some(files) if self.ledger.entries.is_empty() => {
+                self.report.pass_over(&files.base(), Concern::Hint, format!("the {} has no files", files.describe()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Skips what the new entries have so far, if the baseline calls them old.
+    fn skip_old_files(&mut self, known: usize) {
+        let Some(baseline) = &self.ledger.head.baseline else { return };
+        let (probe, clock) =
+            (Probe { place: &self.place, format: &self.format }, BatchTime::from_ms(self.clock.wall_ms()));
+        let mut skipped = 0;
+        for entry in self.ledger.entries[known..].iter_mut().filter(|entry| entry.file.size > 0) {
+            let file = &entry.file;
+            match baseline.judge(file, clock, clock - self.settings.remember) {
+                Age::New => continue,
+                Age::Old => skipped += 1,
+                Age::Unknown => self.report.incident(
+                    &file.path,
+                    "is older than the remember window, and may have been read before the upgrade. It is not read; if it is new, copy it to another name",
+                ),
+            }
+            let sampled = || Some((probe.samples(file, file.size).ok()?, probe.opening(file).ok()?.is_compressed));
+            let sampled = self.place.local.as_ref().and_then(|_| sampled());
+            (entry.mark, entry.is_compressed) = sampled.unwrap_or((Mark::without_sums(file.size), false));
+            (entry.rest, entry.live.is_dirty) = (Rest::Nothing, true);
+        }
+        if skipped > 0 && !baseline.was_read {
+            let base = self.place.local.as_ref().map(|files| files.base()).unwrap_or_default();
+            self.report.remember(
+                &base,
+                &format!("had {skipped} files before the first start, which only `existing_files` reads"),
+            );
+        }
+    }
+
+    /// Takes files up to the limits, and returns the partitions.
+    fn take(&mut self, request: &PlanRequest) -> Vec<Vec<Part>> {
+        let (until_ms, settings) = (self.until_ms(request), &self.settings);
+        let mut taking = Taking {
+            probe: Probe { place: &self.place, format: &self.format },
+            writing: Writing::new(&self.place, &self.arrivals, settings.quiet, self.clock.now_ms()),
+            parked: &self.parked,
+            task: settings.task.as_ref().filter(|task| task.count > 1 && !self.ledger.head.shares_names),
+            limits: Limits {
+                bytes: settings.batch_bytes,
+                records: request.max_records.unwrap_or(u64::MAX),
+                plan_bytes: self.part_bytes,
+                partition_bytes: settings.partition_bytes,
+                is_empty: true,
+            },
+            content_bytes: settings.content_bytes.min(self.part_bytes),
+            partitions: Partitions::default(),
+        };
+        let mut left = Vec::new();
+        self.has_backlog = false;
+        while !self.has_backlog
+            && let Some(number) = self.queue.pop_front()
+        {
+            let (is_full, has_room) = (self.ledger.is_full(), self.ledger.changed_bytes() < self.part_bytes);
+            let (entry, report) = (&mut self.ledger.entries[number], &mut self.report);
+            let due_ms = if entry.is_begun() || settings.future { 0 } else { entry.live.due_ns / 1_000_000 };
+            if due_ms > until_ms {
+                if due_ms > self.clock.wall_ms().saturating_add(AHEAD_MS) {
+                    let reason = format!(
+                        "it waits for its mtime, {}. Touch it, or turn on `future_files`",
+                        BatchTime::from_ms(due_ms)
+                    );
+                    report.pass_over(&entry.file.path, Concern::Warning, reason);
+                }
+            } else if is_full && entry.live.name.is_none() {
+                let reason = format!(
+                    "the record of files has reached {} MiB. Delete files that were read",
+                    ledger::LIMIT_BYTES >> 20
+                );
+                report.pass_over(&entry.file.path, Concern::Warning, reason);
+            } else if entry.rest != Rest::Unfinished || taking.writing.is_finished(entry) {
+                match (has_room && !taking.limits.are_reached()).then(|| taking.take(entry)) {
+                    None => self.has_backlog = true,
+                    Some(Ok(has_left_out)) => {
+                        if has_left_out {
+                            let what = "continues a last line that was already read as a record, and the rest of that line is lost";
+                            report.loss(&entry.file.path, &format!("{what}. Write whole lines, or raise `quiet_time`"));
+                        }
+                        self.has_backlog = entry.rest == Rest::Backlog;
+                        self.ledger.store(number);
+                    }
+                    Some(Err(Obstacle::Changed)) => {}
+                    Some(Err(Obstacle::Failed(error))) if is_outage(&self.place, &error) => {
+                        report.events.error(error);
+                        self.has_backlog = true;
+                    }
+                    Some(Err(Obstacle::Failed(error))) => report.pass_over(&entry.file.path, Concern::Warning, error),
+                }
+            }
+            let entry = &self.ledger.entries[number];
+            if entry.rest == Rest::Unfinished {
+                report.pass_over(
+                    &entry.file.path,
+                    Concern::Waiting,
+                    "its end is incomplete, and waits until the file is closed and quiet",
+                );
+            }
+            left.extend((entry.rest != Rest::Nothing).then_some(number));
+        }
+        left.into_iter().rev().for_each(|number| self.queue.push_front(number));
+        if taking.limits.is_empty && !self.has_backlog {
+            self.parked.close();
+        }
+        taking.partitions.done
+    }
+}
+
+fn is_due(entry: &Entry) -> bool {
+    entry.rest != Rest::Nothing && entry.absence.is_none() && entry.reach != Reach::Excluded
+}
+
+fn strays(ledger: &Ledger) -> Vec<PathBuf> {
+    let strays = ledger.entries.iter().filter(|entry| entry.reach != Reach::Listed && entry.absence.is_none());
+    strays.map(|entry| entry.file.path.clone()).collect()
+}
+
+/// Returns whether a remote store is unavailable. Batches then continue without its files.
+fn is_outage(place: &Place, error: &Error) -> bool {
+    place.local.is_none() && error.kind() == ErrorKind::Retry
+}

@@ -1,0 +1,40 @@
+//! The settings of a file source, except its decoder.
+
+use std::time::Duration;
+
+use millpond_connector::cluster::Task;
+use millpond_connector::source::{DataLoss, OnMalformed};
+
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    pub(super) on_malformed: OnMalformed,
+    pub(super) on_lost: DataLoss,
+    pub(super) existing: bool,
+    pub(super) future: bool,
+    pub(super) remember: Duration,
+    pub(super) quiet: Duration,
+    pub(super) batch_bytes: u64,
+    pub(super) partition_bytes: u64,
+    pub(super) listed_files: usize,
+    pub(super) content_bytes: usize,
+    /// Whose files are read in a cluster.
+    pub(super) task: Option<Task>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Settings {
+            on_malformed: OnMalformed::Stop,
+            on_lost: DataLoss::Stop,
+            existing: false,
+            future: false,
+            remember: Duration::from_secs(60),
+            quiet: Duration::from_secs(10),
+            batch_bytes: 64 << 20,
+            partition_bytes: 4 << 20,
+            listed_files: 100,
+            content_bytes: 256 << 10,
+            task: None,
+        }
+    }
+}
