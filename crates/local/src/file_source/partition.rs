@@ -131,14 +131,14 @@ impl<T: Send> FilePartition<T> {
     fn other_paths(&self, part: &Part, looks_again: bool) -> Result<Vec<PathBuf>> {
         let place = &self.reading.place;
         let (Some(files), Some(directory)) = (&place.local, part.path.parent()) else { return Ok(Vec::new()) };
-        let (mut index, mut found) = (self.index.lock().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut directories = vec![directory.to_owned()];
         if index.listings == 0 || (looks_again && index.listings < LISTINGS_LIMIT) {
-            found = files.walk(&mut |_| Ok(true), false)?.files;
+            directories.extend(files.walk(&mut |_| Ok(false), false)?.directories);
             *index = Index { listings: index.listings + 1, ..Index::default() };
         }
-        if index.directories.insert(directory.to_owned()) {
-            found.extend(files.files_in(directory, |_| true));
-        }
+        directories.retain(|directory| index.directories.insert(directory.clone()));
+        let mut found: Vec<_> = directories.iter().flat_map(|directory| files.files_in(directory, |_| true)).collect();
         found.sort_unstable_by_key(|file| Reverse(file.arrived_ns));
         let room = NEWEST_TRIED - index.newest.len();
         index.newest.extend(found.iter().take(room).map(|file| file.path.clone()));
@@ -153,7 +153,7 @@ impl<T: Send> FilePartition<T> {
     }
 }
 
-/// The files of the source, and all files of some directories.
+/// All files in the source's directories, whether they match or not.
 #[derive(Default)]
 struct Index {
     newest: Vec<PathBuf>,

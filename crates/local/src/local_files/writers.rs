@@ -38,12 +38,18 @@ pub(crate) struct Arrivals {
     watched: HashMap<i32, PathBuf>,
     /// What the last two updates have learned, the newer first. A listing may be older than the last update.
     were_moved: [HashMap<PathBuf, bool>; 2],
+    deleted: HashSet<PathBuf>,
 }
 
 impl Arrivals {
     /// Returns whether a file that has just appeared was moved or linked to its path, if that is known.
     pub(crate) fn was_moved(&self, path: &Path) -> Option<bool> {
         self.were_moved.iter().find_map(|files| files.get(path).copied())
+    }
+
+    /// Returns whether a file at this path was deleted between the last two updates.
+    pub(crate) fn was_deleted(&self, path: &Path) -> bool {
+        self.deleted.contains(path)
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -61,6 +67,7 @@ impl Arrivals {
         self.events = self.events.take().or_else(|| inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok());
         let Some(events) = &self.events else { return };
         self.were_moved[1] = std::mem::take(&mut self.were_moved[0]);
+        self.deleted.clear();
         let mut buffer = [std::mem::MaybeUninit::uninit(); 8192];
         let mut reader = inotify::Reader::new(events, &mut buffer);
         for count in 1..=EVENTS_LIMIT {
@@ -69,10 +76,14 @@ impl Arrivals {
                 self.were_moved = Default::default();
             } else if let (Some(directory), Some(name)) = (self.watched.get(&event.wd()), event.file_name()) {
                 let path = directory.join(std::ffi::OsStr::from_bytes(name.to_bytes()));
-                self.were_moved[0].insert(path, !event.events().contains(ReadFlags::MODIFY));
+                if event.events().contains(ReadFlags::DELETE) {
+                    self.deleted.insert(path);
+                } else {
+                    self.were_moved[0].insert(path, !event.events().contains(ReadFlags::MODIFY));
+                }
             }
         }
-        let flags = WatchFlags::CREATE | WatchFlags::MOVED_TO | WatchFlags::MODIFY;
+        let flags = WatchFlags::CREATE | WatchFlags::MOVED_TO | WatchFlags::MODIFY | WatchFlags::DELETE;
         let watch = |path: &PathBuf| Some((inotify::add_watch(events, files.full(path), flags).ok()?, path.clone()));
         let watched = directories.iter().take(DIRECTORIES_LIMIT).filter_map(watch).collect();
         for former in std::mem::replace(&mut self.watched, watched).into_keys() {

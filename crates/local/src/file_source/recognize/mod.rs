@@ -74,7 +74,9 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
         if this.states[number] == State::Found {
             this.found(number);
         } else if absence.is_none() && changed.contains(&*file.path) {
-            this.states[number] = State::Missing(Cause::Replaced);
+            if !this.around.writing.arrivals.was_deleted(&file.path) {
+                this.states[number] = State::Missing(Cause::Replaced);
+            }
             displaced.insert(file.path.clone(), file.clone());
         }
     }
@@ -174,11 +176,13 @@ impl Recognition<'_> {
     /// Returns the files beside those that are missing, except the known ones.
     fn neighbours<'c>(&self, known: impl Iterator<Item = &'c Candidate>) -> Vec<Candidate> {
         let sought = self.missing().filter(|(number, entry)| is_sought(self.states[*number], entry));
-        let directories: BTreeSet<&Path> = sought.filter_map(|(_, entry)| entry.file.path.parent()).collect();
+        let mut directories: BTreeSet<&Path> = sought.filter_map(|(_, entry)| entry.file.path.parent()).collect();
         let Some(files) = self.around.probe.place.local.as_ref().filter(|_| !directories.is_empty()) else {
             return Vec::new();
         };
         let known: HashSet<&Path> = known.map(|candidate| &*candidate.file.path).collect();
+        // The directory may have been renamed too.
+        directories.extend(known.iter().filter_map(|path| path.parent()));
         let is_unknown = |path: &Path| !known.contains(path) && !self.paths.contains_key(path);
         let mut found: Vec<_> =
             directories.into_iter().flat_map(|directory| files.files_in(directory, is_unknown)).collect();

@@ -122,6 +122,7 @@ impl Recognition<'_> {
 fn is_generation(file: &StoredFile, log: Option<&StoredFile>) -> bool {
     log.is_some_and(|log| {
         let has_suffix = file.path.as_os_str().as_encoded_bytes().starts_with(log.path.as_os_str().as_encoded_bytes());
-        has_suffix && file.mtime_ns >= log.mtime_ns && file.created_ns.is_none_or(|ns| ns >= log.arrived_ns)
+        let is_young = file.mtime_ns >= log.mtime_ns && file.created_ns.is_none_or(|ns| ns >= log.arrived_ns);
+        has_suffix && (is_young || file.id == log.id)
     })
 }

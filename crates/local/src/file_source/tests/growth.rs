@@ -78,7 +78,7 @@ fn a_file_that_differs_only_in_its_middle_is_another_file() {
 #[test]
 fn equal_content_counts_under_another_name_and_after_a_deletion() {
     let mut site = Site::directory();
-    for step in ["echo x > a", "cp -p a b", "cp a a.1", "cp -p b c; rm b"] {
+    for step in ["echo x > a", "cp -p a b", "cp a a.1", "cp a .a; touch -d @5 .a; rm a; mv .a a", "cp -p b c; rm b"] {
         site.sh(step);
         assert_eq!(site.settle(), "x", "{step}");
     }
