@@ -1,5 +1,6 @@
 //! Who may read the console. Every request passes these rules first, also those for mounted pages.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::http::{Request, Response};
@@ -22,10 +23,16 @@ const COOKIE: &str = "millpond_token";
 ///
 /// let access = Access::new().host("pond.internal").token("correct horse");
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Access {
     hosts: Vec<String>,
     token: Option<String>,
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").field("hosts", &self.hosts).field("has_token", &self.token.is_some()).finish()
+    }
 }
 
 impl Access {
@@ -41,13 +48,20 @@ impl Access {
     }
 
     /// Requires a token: as `Authorization: Bearer TOKEN`, or once as `?token=TOKEN`, which sets a cookie.
+    ///
+    /// White space around it does not count. An empty token admits no request, and a server does not start with it.
     pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+        self.token = Some(token.into().trim().to_owned());
         self
     }
 
     /// Returns why a server must not listen on `address`, if so. Other machines need a token.
     pub(crate) fn refuses_address(&self, address: SocketAddr) -> Option<String> {
+        if self.token.as_deref() == Some("") {
+            return Some(
+                "its token is empty. Set console_token or MILLPOND_CONSOLE_TOKEN to a secret, or remove both".into(),
+            );
+        }
         (self.token.is_none() && !address.ip().is_loopback()).then(|| {
             format!(
                 "the console would be open to other machines on {address}. Set a token with console_token, or listen on 127.0.0.1"
@@ -67,15 +81,14 @@ impl Access {
             return Err(Response::text(403, "a page of another origin may only read"));
         }
         let Some(token) = &self.token else { return Ok(()) };
-        if let Some(given) = parameter(request.query(), "token")
-            && same(given, token)
-        {
-            let cookie = format!("{COOKIE}={given}; Path=/; HttpOnly; SameSite=Strict");
+        if parameter(request.query(), "token").is_some_and(|given| is_token(given, token)) {
+            let cookie = format!("{COOKIE}={}; Path=/; HttpOnly; SameSite=Strict", percent_encoded(token));
             let redirect = Response::text(303, "").with_header("Location", request.path());
             return Err(redirect.with_header("Set-Cookie", cookie));
         }
-        let bearer = request.header("authorization").and_then(|value| value.strip_prefix("Bearer "));
-        match bearer.or_else(|| cookie(request)).is_some_and(|given| same(given, token)) {
+        let bearer = request.header("authorization").and_then(|value| value.split_once(' '));
+        let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, given)| given.trim());
+        match bearer.or_else(|| cookie(request)).is_some_and(|given| is_token(given, token)) {
             true => Ok(()),
             false => Err(Response::text(401, "a token is needed: open the address with ?token=... at its end")
                 .with_header("WWW-Authenticate", "Bearer")),
@@ -108,9 +121,34 @@ fn cookie(request: &Request) -> Option<&str> {
     cookies.into_iter().find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='))
 }
 
+/// Accepts the token as it is, as a browser encodes it, and as a form does.
+fn is_token(given: &str, token: &str) -> bool {
+    let forms = [given.into(), percent_decoded(given), percent_decoded(&given.replace('+', " "))];
+    !token.is_empty() && forms.iter().any(|form| same(form, token.as_bytes()))
+}
+
+fn percent_encoded(text: &str) -> String {
+    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encoded).collect()
+}
+
+fn percent_decoded(text: &str) -> Vec<u8> {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let escape = part.split_at_checked(2).and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
+        let (byte, rest) = escape.unwrap_or((b'%', part));
+        bytes.push(byte);
+        bytes.extend(rest.bytes());
+    }
+    bytes
+}
+
 /// Compares in a time that does not tell how much of a guess is right.
-fn same(given: &str, expected: &str) -> bool {
-    let (given, expected) = (given.as_bytes(), expected.as_bytes());
+fn same(given: &[u8], expected: &[u8]) -> bool {
     let differences = given.iter().zip(expected).fold(0, |differences, (a, b)| differences | (a ^ b));
     std::hint::black_box(differences) == 0 && given.len() == expected.len()
 }
@@ -164,6 +202,37 @@ mod tests {
         assert!(cookie.ends_with("; HttpOnly; SameSite=Strict"), "{cookie}");
         let kept = cookie.split(';').next().unwrap();
         assert_eq!(status(&access, get("localhost").with_header("Cookie", format!("a=b; {kept}"))), 200);
+    }
+
+    #[test]
+    fn an_empty_token_opens_nothing() {
+        for access in ["", " \n"].map(|token| Access::new().token(token)) {
+            assert_eq!(status(&access, Request::get("/?token=").with_header("Host", "localhost")), 401);
+            assert_eq!(status(&access, get("localhost").with_header("Cookie", "millpond_token=")), 401);
+            assert_eq!(status(&access, get("localhost").with_header("Authorization", "Bearer ")), 401);
+            assert!(access.refuses_address("0.0.0.0:4040".parse().unwrap()).is_some_and(|why| why.contains("empty")));
+        }
+    }
+
+    #[test]
+    fn a_token_is_trimmed_decoded_and_never_printed() {
+        for (token, in_address) in [
+            ("sesame\r\n", "sesame"),
+            ("correct horse", "correct%20horse"),
+            ("correct horse", "correct+horse"),
+            ("a+b/c=", "a%2Bb%2fc%3D"),
+            ("a+b/c=", "a+b/c="),
+            ("50%41", "50%41"),
+            ("ü;1%", "%C3%BC;1%"),
+        ] {
+            let access = Access::new().token(token);
+            let asked = Request::get(format!("/?token={in_address}")).with_header("Host", "localhost");
+            let redirect = access.check(&asked).unwrap_err();
+            let cookie = redirect.header("set-cookie").expect(in_address).split(';').next().unwrap();
+            assert_eq!(status(&access, get("localhost").with_header("Cookie", cookie)), 200, "{token}");
+            assert_eq!(status(&access, get("localhost").with_header("Authorization", format!("bearer {token}"))), 200);
+            assert!(!format!("{access:?}").contains(token.trim()));
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! A small HTTP server on the standard library: one thread per connection, a limit on everything.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -9,7 +10,8 @@ use std::time::{Duration, Instant};
 use crate::console::Console;
 use crate::http::{Request, Response};
 
-const MAX_CONNECTIONS: usize = 16;
+/// Maximum number of connections whose request is incomplete. One more displaces the oldest.
+const MAX_UNREAD: usize = 64;
 const MAX_HEAD_BYTES: usize = 8 << 10;
 const MAX_BODY_BYTES: usize = 1 << 20;
 /// Time in which a request must have arrived.
@@ -37,7 +39,58 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     stop: bool,
-    connections: usize,
+    /// The connections whose request is incomplete, oldest first.
+    unread: VecDeque<Arc<TcpStream>>,
+    /// Number of connections that are being answered, for each [`Purpose`].
+    answering: [usize; 3],
+}
+
+/// What a connection is for. Each purpose has its own limit, so that none can crowd out another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Monitoring,
+    Events,
+    Other,
+}
+
+impl Purpose {
+    /// Returns what a request can count as, the best first.
+    fn of(request: &Request) -> &'static [Purpose] {
+        match request.path() {
+            "/livez" | "/readyz" | "/metrics" => &[Purpose::Monitoring],
+            // A page that gets only one event asks again.
+            "/events" => &[Purpose::Events, Purpose::Other],
+            _ => &[Purpose::Other],
+        }
+    }
+
+    fn limit(self) -> usize {
+        if self == Purpose::Monitoring { 64 } else { 16 }
+    }
+}
+
+impl State {
+    /// Adds a connection, and returns the one that it displaces.
+    fn open(&mut self, stream: Arc<TcpStream>) -> Option<Arc<TcpStream>> {
+        self.unread.push_back(stream);
+        if self.unread.len() > MAX_UNREAD { self.unread.pop_front() } else { None }
+    }
+
+    /// Counts a connection whose request has arrived. Returns `None` if there is no room.
+    fn admit(&mut self, stream: &Arc<TcpStream>, request: &Request) -> Option<Purpose> {
+        self.remove(stream, None);
+        let purpose =
+            *Purpose::of(request).iter().find(|purpose| self.answering[**purpose as usize] < purpose.limit())?;
+        self.answering[purpose as usize] += 1;
+        Some(purpose)
+    }
+
+    fn remove(&mut self, stream: &Arc<TcpStream>, purpose: Option<Purpose>) {
+        match purpose {
+            Some(purpose) => self.answering[purpose as usize] -= 1,
+            None => self.unread.retain(|other| !Arc::ptr_eq(other, stream)),
+        }
+    }
 }
 
 impl Shared {
@@ -57,7 +110,7 @@ impl Console {
     /// Starts a server at `address`. With port 0 the system chooses one; see [`Server::address`].
     ///
     /// # Errors
-    /// Fails if the port is taken, or if other machines could connect and no token is set.
+    /// Fails if the port is taken, if the token is empty, or if other machines could connect and no token is set.
     pub fn serve(self, address: SocketAddr) -> io::Result<Server> {
         if let Some(why) = self.access().refuses_address(address) {
             return Err(io::Error::new(ErrorKind::InvalidInput, why));
@@ -102,16 +155,16 @@ fn accept(listener: &TcpListener, console: &Arc<Console>, shared: &Arc<Shared>) 
             return;
         }
         // Fails if the process is out of file descriptors, among others: do not spin.
-        let Ok(stream) = stream else {
+        let Ok(stream) = stream.map(Arc::new) else {
             shared.pause();
             continue;
         };
-        if shared.change(|state| state.connections >= MAX_CONNECTIONS) {
-            let _ = write(&stream, &Response::text(503, "too many open pages"));
-            continue;
+        if let Some(oldest) = shared.change(|state| state.open(Arc::clone(&stream))) {
+            // Only ends the wait. A request that has arrived is still read and answered.
+            let _ = oldest.shutdown(Shutdown::Read);
         }
-        shared.change(|state| state.connections += 1);
-        let connection = Connection { stream, console: Arc::clone(console), shared: Arc::clone(shared) };
+        let mut connection =
+            Connection { stream, purpose: None, console: Arc::clone(console), shared: Arc::clone(shared) };
         let thread = std::thread::Builder::new().name("console page".into()).stack_size(STACK_BYTES);
         // A client that has gone away is no error. If there are no more threads, the connection is dropped.
         let _ = thread.spawn(move || connection.serve().ok());
@@ -119,19 +172,20 @@ fn accept(listener: &TcpListener, console: &Arc<Console>, shared: &Arc<Shared>) 
 }
 
 struct Connection {
-    stream: TcpStream,
+    stream: Arc<TcpStream>,
+    purpose: Option<Purpose>,
     console: Arc<Console>,
     shared: Arc<Shared>,
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.shared.change(|state| state.connections -= 1);
+        self.shared.change(|state| state.remove(&self.stream, self.purpose));
     }
 }
 
 impl Connection {
-    fn serve(&self) -> io::Result<()> {
+    fn serve(&mut self) -> io::Result<()> {
         self.stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
         let request = match read(&self.stream) {
             Ok(request) => request,
@@ -140,12 +194,16 @@ impl Connection {
             }
             Err(error) => return Err(error),
         };
+        self.purpose = self.shared.change(|state| state.admit(&self.stream, &request));
+        if self.purpose.is_none() {
+            return write(&self.stream, &Response::text(503, "too many requests at once"));
+        }
         let response = self.console.respond(&request);
-        let goes_on = request.path() == "/events" && response.status == 200;
+        let goes_on = self.purpose == Some(Purpose::Events) && response.status == 200;
         if !goes_on {
             return write(&self.stream, &response);
         }
-        let mut out = &self.stream;
+        let mut out = &*self.stream;
         write_head(out, &response, None)?;
         out.write_all(&response.body)?;
         while self.shared.pause() {

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use millpond_console::{Access, Application, Console, Response, Server, Status};
@@ -96,12 +96,37 @@ fn requests_that_are_too_long_or_no_requests_are_refused() {
 }
 
 #[test]
-fn only_so_many_pages_are_open_at_a_time() {
+fn probes_answer_however_many_pages_and_silent_connections_are_open() {
     let server = server();
-    let mut pages: Vec<TcpStream> = (0..16).map(|_| connect(server.address())).collect();
+    let mut pages: Vec<TcpStream> = (0..20).map(|_| connect(server.address())).collect();
     for page in &mut pages {
         page.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
         read_until(page, "\n\n");
     }
-    assert!(ask(server.address(), "").starts_with("HTTP/1.1 503 "));
+    // Pages beyond the limit get one event for each request.
+    pages[16].read_to_end(&mut Vec::new()).unwrap();
+    let _silent: Vec<TcpStream> = (0..100).map(|_| connect(server.address())).collect();
+    for (path, part) in [("/livez", " 200 "), ("/readyz", "Starting."), ("/metrics", " 200 "), ("/status", "counting")]
+    {
+        let answer = ask(server.address(), &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"));
+        assert!(answer.contains(part), "{path}: {answer}");
+    }
+}
+
+#[test]
+fn slow_pages_have_a_limit_that_probes_do_not_share() {
+    let console = Console::new(Arc::new(Counting), Access::new());
+    let (barrier, request) = (Arc::new(Barrier::new(17)), "GET /slow HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let inside = barrier.clone();
+    console.mount("/slow", move |_| {
+        inside.wait();
+        inside.wait();
+        Response::text(200, "")
+    });
+    let server = console.serve("127.0.0.1:0".parse().unwrap()).unwrap();
+    (0..16).for_each(|_| connect(server.address()).write_all(request.as_bytes()).unwrap());
+    barrier.wait();
+    assert!(ask(server.address(), request).contains(" 503 "));
+    assert!(ask(server.address(), &request.replace("slow", "livez")).contains(" 200 "));
+    barrier.wait();
 }

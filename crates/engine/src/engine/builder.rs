@@ -424,7 +424,7 @@ impl<C> Builder<C> {
     }
 
     /// Requires a token to read the console: as `Authorization: Bearer TOKEN`, or once as `?token=TOKEN` in the address. The
-    /// environment variable `MILLPOND_CONSOLE_TOKEN` overrides it.
+    /// environment variable `MILLPOND_CONSOLE_TOKEN` overrides it, unless it is empty. An empty token is refused.
     ///
     /// ```
     /// # use millpond::StreamingContext;
@@ -432,7 +432,7 @@ impl<C> Builder<C> {
     /// ```
     #[cfg(feature = "console")]
     pub fn console_token(mut self, token: &str) -> Self {
-        self.console.access = self.console.access.token(token);
+        self.console.token = Some(token.to_owned());
         self
     }
 

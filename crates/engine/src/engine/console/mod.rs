@@ -5,7 +5,7 @@ mod watched;
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use millpond_console::{Access, Console, Request, Response, Server};
 
@@ -29,6 +29,7 @@ type Mount = Arc<dyn Fn(&Request) -> Response + Send + Sync>;
 pub(crate) struct ConsoleSettings {
     pub(super) address: Option<String>,
     pub(super) access: Access,
+    pub(super) token: Option<String>,
     pub(super) mounts: Vec<(String, Mount)>,
     /// Titles and paths.
     links: Vec<(String, String)>,
@@ -65,9 +66,24 @@ impl ConsoleSettings {
         Ok(())
     }
 
+    /// Returns the token of the environment, or that of the program. An empty variable does not replace the program's token,
+    /// and does not count as unset either: it was meant to protect the console.
+    fn token(&self) -> Option<String> {
+        match std::env::var_os(TOKEN_VARIABLE).map(|token| token.to_string_lossy().into_owned()) {
+            Some(token) if token.trim().is_empty() && self.token.is_some() => {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    tracing::warn!("{TOKEN_VARIABLE} is empty, so the console needs the token of console_token")
+                });
+                self.token.clone()
+            }
+            variable => variable.or_else(|| self.token.clone()),
+        }
+    }
+
     /// Creates a console with the program's rules of access and its pages.
     pub(super) fn console(&self, new: impl FnOnce(Access) -> Console) -> Console {
-        let mut console = new(std::env::var(TOKEN_VARIABLE).into_iter().fold(self.access.clone(), Access::token));
+        let mut console = new(self.token().into_iter().fold(self.access.clone(), Access::token));
         for (path, handler) in self.mounts.clone() {
             console.mount(&path, move |request| handler(request));
         }
