@@ -4,6 +4,7 @@ use crate::client::HasCode;
 use crate::settings::is_secret;
 use millpond_connector::{Error, ErrorKind};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use rdkafka::types::RDKafkaConfRes;
 
 /// Returns how to handle an error code of librdkafka or a broker.
 pub(crate) fn kind_of(code: Option<Code>) -> ErrorKind {
@@ -60,6 +61,13 @@ pub(crate) fn refused_setting(of: &str, error: KafkaError) -> Error {
     };
     let what = format!("{of}: the settings of the Kafka client are refused{hint}");
     match &error {
+        // An unknown name does not tell whether its value is a secret.
+        KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, key, _) => Error::configuration(format!(
+            "{what}: there is no setting `{key}`. Use the names of librdkafka, such as `sasl.password`"
+        )),
+        KafkaError::ClientConfig(_, _, key, _) if key == "sasl.jaas.config" => {
+            Error::configuration(format!("{what}: only Java has `{key}`. Set `sasl.username` and `sasl.password`"))
+        }
         // librdkafka's reason quotes the value.
         KafkaError::ClientConfig(_, _, key, _) if is_secret(key) => {
             Error::new(ErrorKind::Configuration, format!("{what}: the value of `{key}` is not valid"))
@@ -73,4 +81,22 @@ fn needs_tls(why: &str) -> bool {
         && ["not available at build time", "not built with", "requires OpenSSL", "No provider for SASL"]
             .iter()
             .any(|part| why.contains(part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_setting_is_named_without_its_value() {
+        for (key, reason) in [
+            ("sasl_plain_password", "no setting"),
+            ("sasl.pasword", "no setting"),
+            ("sasl.jaas.config", "only Java has"),
+        ] {
+            let refused = rdkafka::ClientConfig::new().set(key, "sesame").create_native_config().err().expect(key);
+            let error = refused_setting("source", refused).to_string();
+            assert!(error.contains(&format!("{reason} `{key}`")) && !error.contains("sesame"), "{error}");
+        }
+    }
 }

@@ -15,7 +15,7 @@ const SECRET: &[&str] = &["password", "passphrase", "secret", ".pem", "jaas", "o
 
 /// Whether a property's value must not appear in logs and errors.
 pub(crate) fn is_secret(key: &str) -> bool {
-    SECRET.iter().any(|part| key.contains(part))
+    SECRET.iter().any(|part| key.to_ascii_lowercase().contains(part))
 }
 
 impl fmt::Debug for Settings {

@@ -14,7 +14,7 @@ use millpond_connector::{Error, ErrorKind, Result};
 use object_store::path::Path as Key;
 use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 
-use crate::location::Location;
+use crate::location::{Location, without_secrets};
 use crate::requests::Requests;
 
 /// Maximum size of an object, which is written with a single request.
@@ -58,7 +58,7 @@ struct Opened {
 impl ObjectFiles {
     /// Names the objects below a prefix. Does not connect.
     pub fn at(url: impl Into<String>) -> Self {
-        let url = url.into();
+        let url = without_secrets(url.into());
         ObjectFiles {
             root: url.trim_end_matches('/').into(),
             folder: PathBuf::new(),

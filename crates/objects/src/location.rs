@@ -25,6 +25,31 @@ fn split(url: &str) -> Option<(&str, &str, &str)> {
     (!place.is_empty()).then_some((scheme, place, path))
 }
 
+/// Stands for a secret in a URL.
+const HIDDEN: &str = "(hidden secret)";
+
+/// Hides a login, and a query with a key or a signature. [`Location::open`] refuses a URL that had one.
+pub(crate) fn without_secrets(url: String) -> String {
+    let Some((scheme, rest)) = url.split_once(":/").filter(|(scheme, _)| *scheme != "file") else { return url };
+    let rest = rest.trim_start_matches('/');
+    // A secret may contain slashes, and so end this part early.
+    let place = rest.split('/').next().unwrap_or_default();
+    let has_port = scheme == "hdfs"
+        && !place.contains('@')
+        && place.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok());
+    let has_password = !has_port && place.split('@').next().is_some_and(|login| login.contains(':'));
+    let is_secret = |query: &str| {
+        ["sig=", "signature=", "secret", "key=", "token="].iter().any(|name| query.to_lowercase().contains(name))
+    };
+    match (rest.rsplit_once('@'), rest.split_once('?')) {
+        (Some((_, address)), _) if has_password => {
+            format!("{scheme}://{HIDDEN}@{}", address.split('?').next().unwrap_or_default())
+        }
+        (_, Some((address, query))) if is_secret(query) => format!("{scheme}://{address}?{HIDDEN}"),
+        _ => url,
+    }
+}
+
 /// Returns an absolute path without `..`, which a key cannot have. The end of the path need not exist.
 #[cfg(feature = "tables")]
 fn resolve(path: &std::path::Path) -> std::io::Result<std::path::PathBuf> {
@@ -43,8 +68,15 @@ impl Location {
     )]
     pub(crate) fn open(url: &str, settings: &[(String, String)]) -> Result<Self> {
         let wrong = |what: &str| Error::new(ErrorKind::Configuration, format!("{url}: {what}"));
+        if url.contains(HIDDEN) {
+            return Err(wrong(
+                "a URL must not contain credentials. Put them into the environment, or into settings such as `aws_access_key_id`, \
+                 `aws_secret_access_key` and `azure_storage_sas_key`",
+            ));
+        }
         #[cfg(feature = "tables")]
         if let Some(path) = url.strip_prefix("file://") {
+            millpond_connector::files::check_local_path(path.as_ref(), "the path after file://")?;
             let path = resolve(path.as_ref()).map_err(|error| wrong("cannot use the path").with_source(error))?;
             let prefix = Path::from_absolute_path(path).map_err(|error| failed(url, error.into()))?;
             let store = object_store::local::LocalFileSystem::new().with_fsync(true);
@@ -126,6 +158,27 @@ fn with_limits(settings: &[(String, String)]) -> impl Iterator<Item = (&str, Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_in_a_url_is_refused_and_never_shown() {
+        for url in [
+            "s3a://id:sesame@shop/in",
+            "s3://id:12/sesame@x@shop",
+            "s3a:/id:sesame@shop",
+            "hdfs://ada:sesame@name:8020",
+            "az://shop/in?sv=1&sig=sesame",
+        ] {
+            let error = Location::open(&without_secrets(url.into()), &[]).err().expect(url);
+            let files = crate::ObjectFiles::at(url);
+            let shown = format!("{error} {files:?} {:?}", millpond_connector::files::FileStore::root(&files));
+            assert!(shown.contains("must not contain credentials") && !shown.contains("sesame"), "{shown}");
+        }
+        for url in
+            ["abfss://shop@account.example/a:b@c", "s3://shop/a:b@c?", "hdfs://name:8020/ada@home", "file:///a:b@c"]
+        {
+            assert_eq!(without_secrets(url.into()), url);
+        }
+    }
 
     #[test]
     fn a_url_names_a_bucket_and_a_prefix() {

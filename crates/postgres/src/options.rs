@@ -60,6 +60,12 @@ impl Options {
             )
         };
         let mut config: Config = self.connection.parse().map_err(invalid)?;
+        if has_stray_at(&self.connection, &config) {
+            return Err(Error::configuration(format!(
+                "the connection string of table {} is invalid: in a URL, write an `@` of the password as %40",
+                self.table
+            )));
+        }
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             config.host("localhost");
         }
@@ -82,6 +88,22 @@ impl Options {
     }
 }
 
+/// Returns whether the parser has ended the login of a URL at an `@` of the password. The rest of the password would be printed, and
+/// looked up as a host.
+fn has_stray_at(connection: &str, config: &Config) -> bool {
+    let Some(url) = ["postgres://", "postgresql://"].iter().find_map(|scheme| connection.strip_prefix(scheme)) else {
+        return false;
+    };
+    let Some((login, rest)) = url.split_once('@') else { return false };
+    let is_in_host = |host: &Host| matches!(host, Host::Tcp(name) if name.contains('@'));
+    // The name of a database may have an `@`, but no port or path after it.
+    let has_second_address =
+        rest.split('?').next().and_then(|rest| rest.split_once('@')).is_some_and(|(_, end)| end.contains([':', '/']));
+    config.get_hosts().iter().any(is_in_host)
+        || has_second_address
+        || login.contains('?') && login.contains("password=")
+}
+
 /// Returns the first setting in which two sinks on one database differ. They share a connection, so only the addresses of the
 /// server may.
 pub(crate) fn difference(ours: &Options, other: &Options) -> Result<Option<&'static str>> {
@@ -99,6 +121,9 @@ pub(crate) fn difference(ours: &Options, other: &Options) -> Result<Option<&'sta
 
 /// Describes database and server, without secrets.
 pub(crate) fn place(config: &Config) -> String {
+    if config.get_dbname().is_some_and(|name| name.contains('@')) {
+        return "a database with `@` in its name (in a password, write it as %40)".into();
+    }
     let hosts = config.get_hosts().iter().map(|host| match host {
         Host::Tcp(name) => name.clone(),
         #[cfg(unix)]
@@ -108,4 +133,33 @@ pub(crate) fn place(config: &Config) -> String {
     let hosts: Vec<String> = if config.get_hosts().is_empty() { addresses.collect() } else { hosts.collect() };
     let database = config.get_dbname().or(config.get_user()).unwrap_or("of the user");
     format!("database {database} at {}", hosts.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_password_is_taken_for_the_host() {
+        let place = |url: &str| {
+            Options::new(url, "t").config("").map(|config| place(&config)).map_err(|error| error.to_string())
+        };
+        for url in [
+            "postgres://u:p@sesame@db/shop",
+            "postgresql://u:p@sesame@db",
+            "postgres://u:p@sesame/x@db/shop",
+            "postgres://db/shop?password=p@sesame",
+        ] {
+            let error = place(url).unwrap_err();
+            assert!(error.contains("%40") && !error.contains("sesame"), "{error}");
+        }
+        assert!(!place("postgres://u:p@sesame/x@db").unwrap().contains("sesame"));
+        for url in [
+            "postgres://u:p%40sesame@db/shop",
+            "postgres://u@db/shop?password=p@s/e",
+            "host=db dbname=shop password=p@s@e/",
+        ] {
+            assert_eq!(place(url).unwrap(), "database shop at db");
+        }
+    }
 }

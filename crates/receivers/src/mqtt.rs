@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use millpond_connector::source::OwnedRecord;
 use millpond_local::{Receiver, ReceiverHandle, ReceiverSource};
+use percent_encoding::percent_decode_str;
 use rumqttc::{
-    Client, Connection, Event, MqttOptions, Outgoing, Packet, Publish, QoS, SubscribeFilter, SubscribeReasonCode,
-    TlsConfiguration, Transport,
+    Client, Connection, ConnectionError, Event, MqttOptions, Outgoing, Packet, Publish, QoS, SubscribeFilter,
+    SubscribeReasonCode, TlsConfiguration, Transport,
 };
 
 /// How often an idle connection looks whether it should stop.
@@ -46,7 +47,8 @@ impl MqttSource {
     /// Creates a source of the messages of these topics, which may contain the wildcards `+` and `#`. Does not connect.
     ///
     /// The URL is `mqtt://user:password@host:port`, or `mqtts://` for TLS. The broker recognizes the application by
-    /// `client_id`, so it must stay the same, and no other client may have it.
+    /// `client_id`, so it must stay the same, and no other client may have it. User and password are percent-decoded; if the
+    /// broker refuses them, they are tried as they are written.
     pub fn subscribe<T: Into<String>>(
         url: impl Into<String>,
         client_id: impl Into<String>,
@@ -105,8 +107,8 @@ impl Receiver for MqttReceiver {
         };
         let topics = self.options.topics.clone();
         self.thread = handle.spawn("mqtt", move |handle| {
-            let (client, connection) = Client::new(options, usize::from(u16::MAX) + topics.len());
-            receive(&client, connection, &topics, handle)
+            let (client, connection, has_session) = log_in(options, usize::from(u16::MAX) + topics.len())?;
+            receive(&client, connection, has_session, &topics, handle)
         });
     }
 
@@ -117,34 +119,53 @@ impl Receiver for MqttReceiver {
     }
 }
 
+fn lost(error: ConnectionError) -> String {
+    format!("the connection is lost: {error}")
+}
+
+/// Connects with the percent-decoded login, or else with the literal one, which earlier releases sent.
+fn log_in(options: MqttOptions, capacity: usize) -> Result<(Client, Connection, bool), String> {
+    let mut decoded = options.clone();
+    if let Some(login) = options.credentials() {
+        let [user, password] =
+            [&login.username, &login.password].map(|text| percent_decode_str(text).decode_utf8_lossy());
+        decoded.set_credentials(user, password);
+    }
+    let differs = decoded.credentials() != options.credentials();
+    connect(decoded, capacity).or_else(|error| if differs { connect(options, capacity) } else { Err(error) })
+}
+
+/// Also returns whether the broker has kept the session.
+fn connect(options: MqttOptions, capacity: usize) -> Result<(Client, Connection, bool), String> {
+    let (client, mut connection) = Client::new(options, capacity);
+    // Connecting has a limit of its own, and would begin anew after a shorter one.
+    loop {
+        if let Event::Incoming(Packet::ConnAck(answer)) =
+            connection.recv().map_err(|_| "the client has ended")?.map_err(lost)?
+        {
+            return Ok((client, connection, answer.session_present));
+        }
+    }
+}
+
 fn receive(
     client: &Client,
     mut connection: Connection,
+    has_session: bool,
     topics: &[String],
     handle: &ReceiverHandle<OwnedRecord>,
 ) -> Result<(), String> {
-    let lost = |error| format!("the connection is lost: {error}");
     // What the broker knows from an earlier process. To subscribe again would repeat retained messages.
     let (wanted, known) = (topics.join("\n"), handle.last_position());
     let is_known = known.as_deref() == Some(wanted.as_bytes());
-    // Connecting has a limit of its own, and would begin anew after a shorter one.
-    loop {
-        match connection.recv().map_err(|_| "the client has ended")?.map_err(lost)? {
-            Event::Incoming(Packet::ConnAck(answer)) if answer.session_present && is_known => break,
-            Event::Incoming(Packet::ConnAck(answer)) => {
-                if known.is_some() && !answer.session_present {
-                    handle.report_error(
-                        "the broker has lost the session: messages since the last connection may be missing",
-                    );
-                }
-                // Until the broker has answered, the next connection must subscribe again.
-                handle.forget_position().map_err(|error| error.to_string())?;
-                let filters = topics.iter().map(|topic| SubscribeFilter::new(topic.clone(), QoS::AtLeastOnce));
-                client.try_subscribe_many(filters).map_err(|error| error.to_string())?;
-                break;
-            }
-            _ => {}
+    if !(has_session && is_known) {
+        if known.is_some() && !has_session {
+            handle.report_error("the broker has lost the session: messages since the last connection may be missing");
         }
+        // Until the broker has answered, the next connection must subscribe again.
+        handle.forget_position().map_err(|error| error.to_string())?;
+        let filters = topics.iter().map(|topic| SubscribeFilter::new(topic.clone(), QoS::AtLeastOnce));
+        client.try_subscribe_many(filters).map_err(|error| error.to_string())?;
     }
     let (mut messages, mut under_way): (Vec<Publish>, u64) = (Vec::new(), 0);
     while !handle.is_stopped() {
@@ -197,7 +218,27 @@ fn store(client: &Client, messages: &mut Vec<Publish>, handle: &ReceiverHandle<O
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+
     use super::*;
+
+    #[test]
+    fn a_password_is_decoded_and_else_taken_literally() {
+        let broker = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("mqtt://ada:p%40ss@{}", broker.local_addr().unwrap());
+        let options = MqttSource::subscribe(url, "pond", ["a"]).options().unwrap();
+        let client = std::thread::spawn(move || log_in(options, 1).map(drop));
+        // The return codes for "not authorized" and "accepted".
+        for (password, code) in [("p@ss", 5), ("p%40ss", 0)] {
+            let (mut stream, mut head) = (broker.accept().unwrap().0, [0; 2]);
+            stream.read_exact(&mut head).unwrap();
+            let mut login = vec![0; head[1].into()];
+            stream.read_exact(&mut login).unwrap();
+            assert!(login.ends_with(password.as_bytes()), "{}", login.escape_ascii());
+            stream.write_all(&[0x20, 2, 0, code]).unwrap();
+        }
+        assert_eq!(client.join().unwrap(), Ok(()));
+    }
 
     #[test]
     fn a_url_names_broker_and_login() {

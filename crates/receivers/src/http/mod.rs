@@ -84,6 +84,10 @@ impl HttpSource {
     fn source(self) -> ReceiverSource<HttpReceiver> {
         // What follows a question mark, and a login, may be a secret.
         let url = self.url.split('?').next().unwrap_or_default();
+        // What looks like a port may be a password up to its question mark.
+        let after_colon = url.split('/').nth(2).and_then(|place| place.rsplit(['@', ']']).next()?.split_once(':'));
+        let is_cut = after_colon.is_some_and(|(_, port)| !port.bytes().all(|byte| byte.is_ascii_digit()));
+        let url = if is_cut { "an invalid URL" } else { url };
         let identity = url.rsplit_once('@').map_or(url, |(_, address)| address).to_owned();
         let receiver = HttpReceiver { options: self, failures: Arc::default() };
         ReceiverSource::raw(receiver).of_kind("http").identity(identity)
