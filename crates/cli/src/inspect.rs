@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use millpond::inspect::{CommittedFrom, InspectedSink, InspectedSource, Inspection, Position, inspect};
 use millpond::{BatchTime, Error, ErrorKind, Result};
+use millpond_connector::printable;
 
 use crate::human::{count, counted, date_and_time, size};
-use crate::output::print;
+use crate::output::{print, print_exactly};
 
 /// Maximum number of partitions listed per source.
 const LISTED_PARTITIONS: usize = 8;
@@ -25,7 +26,11 @@ pub(crate) fn run(place: &Path, json: bool, settings: &[String]) -> Result<ExitC
 
 fn show<T: serde::Serialize>(found: &T, json: bool, text: fn(&T) -> String) -> Result<()> {
     let cannot = |error| Error::new(ErrorKind::Program, "cannot format the result as JSON").with_source(error);
-    print(&if json { serde_json::to_string_pretty(found).map_err(cannot)? + "\n" } else { text(found) })
+    if json {
+        print_exactly(&(serde_json::to_string_pretty(found).map_err(cannot)? + "\n"))
+    } else {
+        print(&text(found))
+    }
 }
 
 #[cfg(feature = "kafka")]
@@ -48,7 +53,7 @@ struct Lines(String);
 
 impl Lines {
     fn add(&mut self, label: &str, text: impl AsRef<str>) {
-        self.0 += &format!("{label:<12} {}\n", text.as_ref());
+        self.0 += &format!("{label:<12} {}\n", printable::line(text.as_ref()));
     }
 }
 

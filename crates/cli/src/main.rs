@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         Command::DemoWorker(options) => demo::work(options),
     };
     done.unwrap_or_else(|error| {
-        eprintln!("Error: {error}");
+        eprintln!("Error: {}", millpond_connector::printable::lines(&error));
         ExitCode::FAILURE
     })
 }

@@ -3,9 +3,15 @@
 use std::io::{ErrorKind, Write};
 
 use millpond::{Error, Result};
+use millpond_connector::printable;
 
-/// Prints a text.
+/// Prints a text. Escapes control characters, which may come from the names of files.
 pub(crate) fn print(text: &str) -> Result<()> {
+    print_exactly(&printable::lines(text))
+}
+
+/// Prints JSON, or commands for the terminal.
+pub(crate) fn print_exactly(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     check(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
 }

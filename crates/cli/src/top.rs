@@ -13,7 +13,7 @@ use millpond_console::{PassedOverFiles, Role, Status, Summary};
 use serde::Deserialize;
 
 use crate::human::{count, counted, duration, size};
-use crate::output::print;
+use crate::output::print_exactly;
 
 /// Moves to the upper left corner, and clears the rest of the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
@@ -44,12 +44,16 @@ struct Shown {
 }
 
 pub(crate) fn run(options: Options) -> Result<ExitCode> {
-    let address = address(&options.target)?;
+    let (target, token) = match options.target.split_once("?token=") {
+        Some((target, token)) => (target, Some(token)),
+        None => (&*options.target, options.token.as_deref().map(str::trim)),
+    };
+    let address = address(target)?;
     let live = !options.once && stdout().is_terminal();
     loop {
-        let shown = ask(&address, options.token.as_deref())?;
+        let shown = ask(&address, token)?;
         let clear = if live { CLEAR } else { "" };
-        print(&format!("{clear}{}", screen(&shown)))?;
+        print_exactly(&format!("{clear}{}", printable::lines(screen(&shown))))?;
         if !live {
             return Ok(ExitCode::SUCCESS);
         }
@@ -109,7 +113,7 @@ fn screen(shown: &Shown) -> String {
         "{}\n{}\n\n{} records/s, results {} old, 99 % of batches within {}{}\n\
          a crash would cost {} again, about {}\n\n",
         status.application,
-        summary.verdict.sentence,
+        printable::line(&summary.verdict.sentence),
         count(summary.records_per_second.round() as u64),
         ms(summary.result_age_ms),
         ms(summary.delays.p99_ms),

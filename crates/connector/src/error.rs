@@ -139,7 +139,7 @@ impl fmt::Display for Error {
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // `fn main() -> Result<()>` prints errors with `Debug`, so `Debug` must be readable for operators.
-        write!(f, "{self} ({:?})", self.inner.kind)
+        write!(f, "{} ({:?})", crate::printable::lines(self), self.inner.kind)
     }
 }
 

@@ -273,7 +273,8 @@ fn shared_directory(path: PathBuf) -> Result<Arc<dyn FileStore>> {
         let what = format!("cannot create the directory {} for checkpoints", path.display());
         Error::configuration(what).with_source(error)
     };
-    std::fs::create_dir_all(&path).map_err(cannot)?;
+    millpond_connector::files::check_local_path(&path, "the place for checkpoints")?;
+    millpond_wal::durable::create_private(&path).map_err(cannot)?;
     Ok(Arc::new(LocalFiles::directory(Path::new(&path)).uncached()))
 }
 
@@ -284,5 +285,9 @@ fn objects(url: &str) -> Result<Arc<dyn FileStore>> {
 
 #[cfg(not(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs")))]
 fn objects(url: &str) -> Result<Arc<dyn FileStore>> {
-    Err(Error::configuration(format!("{url}: build with the feature `s3`, `gcs`, `azure` or `hdfs`")))
+    // The rest may have a secret.
+    let scheme = url.split(':').next().unwrap_or_default();
+    Err(Error::configuration(format!(
+        "checkpoints at {scheme}://: build with the feature `s3`, `gcs`, `azure` or `hdfs`"
+    )))
 }

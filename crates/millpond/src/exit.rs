@@ -29,7 +29,7 @@ use millpond_connector::{ErrorKind, Result};
 /// With `RestartPreventExitStatus=70 78`, systemd does not restart a service in circles.
 pub fn exit_code(result: Result<()>) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("Error: {error}");
+    eprintln!("Error: {}", millpond_connector::printable::lines(&error));
     ExitCode::from(code(error.kind()))
 }
 

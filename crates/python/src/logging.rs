@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
+use millpond_connector::printable;
 use pyo3::prelude::*;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::Interest;
@@ -51,8 +52,9 @@ impl<S: Subscriber> Layer<S> for ToPython {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let (level, queue, mut text) = (number(*event.metadata().level()), &QUEUE.0, Text::default());
         event.record(&mut text);
+        let text = printable::lines(text.message + &text.fields);
         let has_room = level >= WARNING || queue.len() < QUEUE_RECORDS / 2;
-        if !has_room || queue.try_send((level, event.metadata().target(), text.message + &text.fields)).is_err() {
+        if !has_room || queue.try_send((level, event.metadata().target(), text)).is_err() {
             DROPPED.fetch_add(1, Ordering::Relaxed);
         }
     }

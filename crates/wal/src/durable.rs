@@ -22,6 +22,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use millpond_connector::{Error, ErrorKind, Result};
@@ -69,6 +70,22 @@ pub fn create_directory(path: &Path) -> Result<()> {
         Err(_) if !path.is_dir() => Err(failed("use", path, io::ErrorKind::NotADirectory.into())),
         _ => sync_directory(parent),
     }
+}
+
+/// The mode of directories with records or state: only their owner can enter them.
+pub const PRIVATE: u32 = 0o700;
+
+/// Creates a directory with the mode [`PRIVATE`]. One that exists keeps its mode. Missing parents get the usual one, because
+/// they may also hold output for others. Does not sync.
+///
+/// ```
+/// # let directory = tempfile::tempdir()?;
+/// millpond_wal::durable::create_private(&directory.path().join("state"))?;
+/// # Ok::<(), std::io::Error>(())
+/// ```
+pub fn create_private(path: &Path) -> io::Result<()> {
+    path.parent().filter(|parent| !parent.exists()).map_or(Ok(()), fs::create_dir_all)?;
+    fs::DirBuilder::new().recursive(true).mode(PRIVATE).create(path)
 }
 
 /// Makes the name of a path and of all its parent directories durable, because an earlier process may have died before

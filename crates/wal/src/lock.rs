@@ -6,11 +6,12 @@
 //!
 //! Child processes created by `fork` do not inherit the lock.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::durable::create_private;
 use crate::error::{Error, ErrorKind, Result};
 use crate::flock::LockedFile;
 
@@ -39,13 +40,13 @@ pub struct DirectoryLock {
 }
 
 impl DirectoryLock {
-    /// Locks the directory, creating it if it is missing. Never blocks.
+    /// Locks the directory, creating it for its owner alone if it is missing. Never blocks.
     ///
     /// # Errors
     /// - [`InUse`](ErrorKind::InUse): the directory is locked. The message names the process and when it took the lock.
     /// - [`Io`](ErrorKind::Io): the directory or the file cannot be created, opened or locked.
     pub fn acquire(directory: &Path) -> Result<Self> {
-        fs::create_dir_all(directory).map_err(|error| Error::io("create the directory", directory, error))?;
+        create_private(directory).map_err(|error| Error::io("create the directory", directory, error))?;
         let path = directory.join(NAME);
         let in_use = || {
             let holder = holder(&path);

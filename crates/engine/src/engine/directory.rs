@@ -11,6 +11,8 @@
 //! note           the committed batch, for users; nothing depends on it
 //! ```
 
+use std::fs::{Permissions, set_permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -30,7 +32,7 @@ use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
-use millpond_wal::durable::{delete, sync_above};
+use millpond_wal::durable::{PRIVATE, create_private, delete, failed, sync_above};
 
 /// Default number of shuffle partitions: enough for the cores of a large machine, few enough for small batches.
 const PARTITIONS: usize = 16;
@@ -82,7 +84,7 @@ impl Directory {
         let storage = settings.cluster.as_ref();
         let predecessor = settings.resources.predecessor.as_deref().zip(storage);
         let joined = storage.map(|storage| cluster::bring_up_to_date(&path, storage, settings)).transpose()?;
-        let snapshots = Arc::new(LocalSnapshotStore::open(&path.join("checkpoints"))?);
+        let snapshots = Arc::new(open_checkpoints(&path)?);
         let options = StoreOptions {
             memory_limit_bytes: settings.limits.state,
             block_cache_bytes: settings.limits.block_cache,
@@ -188,6 +190,8 @@ impl Directory {
         let manifest = Manifest::decode(snapshot.meta())?;
         let store = StateStore::open(&self.path.join("live"), Some(&snapshot), self.options.clone());
         let store = store.map_err(|error| self.does_not_open(&snapshot, error))?;
+        // Fails on file systems without modes.
+        let _ = set_permissions(self.path.join("live"), Permissions::from_mode(PRIVATE));
         Ok((store, manifest, snapshot))
     }
 
@@ -286,6 +290,13 @@ pub(super) fn path_of(settings: &Settings) -> Result<PathBuf> {
             "no directory set: the log and the checkpoints need one. Call .directory(path) on the builder",
         )
     })
+}
+
+/// Opens the checkpoints of a directory. New ones are private, even if the directory is not.
+pub(super) fn open_checkpoints(directory: &Path) -> Result<LocalSnapshotStore> {
+    let path = directory.join(CHECKPOINTS);
+    create_private(&path).map_err(|error| failed("make the directory", &path, error))?;
+    Ok(LocalSnapshotStore::open(&path)?)
 }
 
 /// Returns the number of partitions, which is fixed at creation (H13). `what` starts the error message if the settings

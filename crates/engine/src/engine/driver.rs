@@ -25,6 +25,7 @@ use super::samples::Samples;
 use super::settings::Settings;
 use super::turns::Turn;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::printable;
 use millpond_connector::time::BatchTime;
 
 /// Whether the context continues, and if not, the error that stops it.
@@ -278,7 +279,7 @@ impl Driver {
         if error.kind() == ErrorKind::TakenOver || self.settings.resources.control.has_other_owner() {
             tracing::info!(%error, "the task moves to another process");
         } else {
-            tracing::error!(%error, hopeless, "a batch or a part of the context failed");
+            tracing::error!(error = %printable::lines(&error), hopeless, "a batch or a part of the context failed");
         }
         self.reporting.failed(error);
         Event::Failed(Failure { batch, attempts, hopeless })

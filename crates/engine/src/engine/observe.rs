@@ -12,6 +12,7 @@ use crate::rate::{Backpressure, RateController};
 use crate::stream::AnySource;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchPlan;
+use millpond_connector::printable;
 use millpond_connector::source::SourceEvent;
 use millpond_connector::time::BatchTime;
 
@@ -275,7 +276,7 @@ impl SourceWatch {
             SourceEvent::Stopped => self.stopped(),
             SourceEvent::Unreadable(partitions) => self.metrics.unreadable(&self.name, partitions),
             SourceEvent::Error(error) => {
-                tracing::warn!(source = %self.name, %error, "a source reports an error");
+                tracing::warn!(source = %self.name, error = %printable::line(&error), "a source reports an error");
                 self.metrics.source_error(&self.name);
                 self.bus.send(Event::ReceiverError(self.info(Some(error.to_string()))));
             }

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use millpond_state::{LocalSnapshotStore, Snapshot};
 
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_wal::durable::{check_outside_applications, sync_above};
+use millpond_connector::files::check_local_path;
+use millpond_wal::durable::{check_outside_applications, create_private, sync_above};
 
 /// File that distinguishes a savepoint from an application's directory.
 pub(crate) const MARKER: &str = "SAVEPOINT";
@@ -22,12 +23,13 @@ const CHECKPOINTS: &str = "checkpoints";
 
 /// Creates an empty savepoint in a directory that does not exist or is empty.
 pub(crate) fn create(path: &Path) -> Result<LocalSnapshotStore> {
+    check_local_path(path, "the path of a savepoint")?;
     check_outside_applications(path)?;
     let shown = path.display();
     let cannot =
         |error| Error::new(ErrorKind::Retry, format!("cannot write a savepoint to {shown}")).with_source(error);
     match fs::read_dir(path) {
-        Err(error) if error.kind() == IoKind::NotFound => fs::create_dir_all(path).map_err(cannot)?,
+        Err(error) if error.kind() == IoKind::NotFound => create_private(path).map_err(cannot)?,
         Err(error) => return Err(cannot(error)),
         Ok(mut entries) => {
             if let Some(entry) = entries.next() {
@@ -44,7 +46,7 @@ pub(crate) fn create(path: &Path) -> Result<LocalSnapshotStore> {
         .and_then(|()| fs::File::open(path)?.sync_all())
         .map_err(cannot)?;
     sync_above(path)?;
-    Ok(LocalSnapshotStore::open(&path.join(CHECKPOINTS))?)
+    super::directory::open_checkpoints(path)
 }
 
 /// Opens the checkpoint of a savepoint without changing anything.

@@ -13,11 +13,15 @@ use crate::exec::Speculation;
 use crate::rate::Backpressure;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::files::check_local_path;
 use millpond_connector::time::BatchTime;
 
 /// Number of state shards, and thereby the maximum number of partitions. Not configurable, because no other value would
 /// be better.
 pub(crate) use millpond_connector::cluster::SHARDS;
+
+/// A smaller limit is a mistake of the unit. Tests use a few KiB to push all state to the disk.
+const LEAST_MEMORY_BYTES: u64 = 2 << 10;
 
 /// The settings that a builder collects.
 #[derive(Clone, Debug)]
@@ -199,7 +203,13 @@ impl Settings {
         if let Some(bytes) = self.fixed_parts.input {
             check(bytes >= 1 << 20, format!("waiting_limit_bytes is {bytes}, it must be at least 1 MiB"))?;
         }
-        check(self.memory != Some(0), "memory is 0 bytes".into())
+        if let Some(bytes) = self.memory.filter(|bytes| *bytes < 1 << 20) {
+            let advice =
+                "The unit is bytes: for 512 MiB, write memory(mebibytes(512)), or memory_bytes=512 * 2**20 in Python";
+            check(bytes >= LEAST_MEMORY_BYTES, format!("memory is {bytes} bytes, which is too little. {advice}"))?;
+            tracing::warn!("memory is only {bytes} bytes, so hardly any state stays in memory. {advice}");
+        }
+        self.directory.as_ref().map_or(Ok(()), |path| check_local_path(path, "the setting `directory`"))
     }
 
     /// Refuses a start at `now_ms` if more than `max_missed_batches` were missed since the newest plan.

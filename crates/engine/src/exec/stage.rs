@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::reports::TaskReports;
 use super::task::{Failed, Task};
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::printable;
 use millpond_connector::time::BatchTime;
 
 /// A set of independent tasks.
@@ -79,7 +80,7 @@ pub(super) fn try_task(
                 ErrorKind::Stopped | ErrorKind::Configuration | ErrorKind::Restore | ErrorKind::Restart
             );
         if attempt < max_attempts && !hopeless && stage.can_retry() {
-            tracing::warn!(%error, attempt, "a task failed and is tried again");
+            tracing::warn!(error = %printable::lines(&error), attempt, "a task failed and is tried again");
             reports.retried();
             continue;
         }

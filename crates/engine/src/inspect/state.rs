@@ -1,5 +1,7 @@
 //! Reads the state in the newest checkpoint of an application's directory, without the program's types.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use millpond_state::{OperatorRecord, StateReader, Structure};
@@ -11,6 +13,7 @@ use crate::stream::{ReadState, ScanStored, TABLE, TIMED, WINDOW};
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
+use millpond_wal::durable::PRIVATE;
 
 pub use millpond_state::StoredValue;
 
@@ -249,7 +252,8 @@ impl SavedState {
 pub fn read_state(directory: &Path) -> Result<SavedState> {
     let place = Place::find(directory)?;
     // Only needed for opening. A command that is interrupted later leaves nothing behind.
-    let scratch = tempfile::Builder::new().prefix("millpond-state-").tempdir();
+    let scratch =
+        tempfile::Builder::new().prefix("millpond-state-").permissions(Permissions::from_mode(PRIVATE)).tempdir();
     let scratch = scratch
         .map_err(|error| Error::new(ErrorKind::Retry, "cannot create a temporary directory").with_source(error))?;
     let (snapshot, reader) = place

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_wal::durable::{create_directory, delete};
+use millpond_connector::files::check_local_path;
+use millpond_wal::durable::{create_private, delete, failed};
 
 /// Default for the number of bytes that [`StorageLevel::MemoryAndDisk`](super::StorageLevel) keeps in memory, by
 /// estimated encoded size.
@@ -56,11 +57,12 @@ impl Storage {
 
 /// Creates a directory with a unique name.
 fn make(base: &Path) -> Result<PathBuf> {
+    check_local_path(base, "spill_directory")?;
     let mut id = [0; 8];
     getrandom::fill(&mut id)
         .map_err(|error| Error::new(ErrorKind::Retry, format!("the system gives no random bytes: {error}")))?;
     let directory = base.join(format!("millpond-spill-{:016x}", u64::from_le_bytes(id)));
-    create_directory(&directory)?;
+    create_private(&directory).map_err(|error| failed("make the directory", &directory, error))?;
     Ok(directory)
 }
 

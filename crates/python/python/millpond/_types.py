@@ -23,12 +23,15 @@ UNIONS = (typing.Union, types.UnionType)
 _QUALIFIERS = ("Final", "Required", "NotRequired", "ReadOnly")
 
 
-def milliseconds(duration: Duration | None) -> int | None:
+def milliseconds(duration: Duration | None, name: str = "a duration") -> int | None:
+    """`name` is that of the argument, for errors."""
     if duration is None:
         return None
+    if not isinstance(duration, timedelta | typing.SupportsFloat):
+        raise TypeError(f"{name} must be a number of seconds or a timedelta, but it is {duration!r}")
     exact = 1000 * (duration.total_seconds() if isinstance(duration, timedelta) else duration)
-    if exact < 0 or abs(exact - round(exact)) > 1e-3:
-        raise ValueError(f"a duration must be whole milliseconds and not negative, but it is {duration!r} (numbers are seconds)")
+    if not 0 <= exact < 2**64 or abs(exact - round(exact)) > 1e-3:
+        raise ValueError(f"{name} must be whole milliseconds and not negative, but it is {duration!r} (numbers are seconds)")
     return round(exact)
 
 

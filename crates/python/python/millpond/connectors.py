@@ -105,7 +105,7 @@ class FileSink(Sink):
             "format": checked_format(format),
             "own_json": own_json,
             "escape": escape,
-            "object_interval": milliseconds(object_interval),
+            "object_interval": milliseconds(object_interval, "object_interval"),
             "settings": as_texts(settings),
         }
 
@@ -141,5 +141,5 @@ class PostgresSink(Sink):
             "columns": as_list(columns),
             "optional_columns": as_list(optional_columns),
             "root_certificate": root_certificate and os.fspath(root_certificate),
-            "server_timeout": milliseconds(server_timeout),
+            "server_timeout": milliseconds(server_timeout, "server_timeout"),
         }

@@ -6,14 +6,14 @@ import signal
 import sys
 import threading
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any, Literal, TypeVar, overload
 
 from millpond import _codec, _millpond, _parse, _process, _states
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
-from millpond.connectors import Path, Source
+from millpond.connectors import Path, Source, as_list
 from millpond.errors import ConfigurationError
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord
@@ -37,6 +37,8 @@ class StreamingContext:
         The longest time between two checkpoints. Default: 10 seconds, and 1 in a notebook, whose live tables read them.
     `console`
         An address such as `127.0.0.1:4040` for the live page, metrics and probes. Other than loopback, it needs `console_token`.
+    `console_host`
+        One or more names under which the console answers, in addition to `localhost` and IP addresses.
     `cluster`
         Shares the application with other processes.
     `memory_bytes`
@@ -64,6 +66,7 @@ class StreamingContext:
         checkpoint_interval: Duration | None = None,
         console: str | None = None,
         console_token: str | None = None,
+        console_host: str | Sequence[str] | None = None,
         cluster: Cluster | None = None,
         memory_bytes: int | None = None,
         threads: int | None = None,
@@ -78,7 +81,7 @@ class StreamingContext:
     ) -> None:
         if state_backend not in (None, "rocksdb", "memory"):
             raise ValueError(f"state_backend must be 'rocksdb' or 'memory', but it is {state_backend!r}")
-        interval_ms = milliseconds(batch_interval)
+        interval_ms = milliseconds(batch_interval, "batch_interval")
         if checkpoint_interval is None and interval_ms and _is_notebook():
             checkpoint_interval = math.ceil(1000 / interval_ms) * interval_ms / 1000
         self._plan = Plan(is_shared=cluster is not None)
@@ -86,9 +89,10 @@ class StreamingContext:
             "application": application,
             "directory": os.fspath(directory),
             "batch_interval": interval_ms,
-            "checkpoint_interval": milliseconds(checkpoint_interval),
+            "checkpoint_interval": milliseconds(checkpoint_interval, "checkpoint_interval"),
             "console": console,
             "console_token": console_token,
+            "console_host": as_list(console_host) or [],
             "cluster": cluster and cluster._arguments,
             "memory_bytes": memory_bytes,
             "threads": threads,
@@ -96,8 +100,8 @@ class StreamingContext:
             "state_backend": state_backend,
             "task_attempts": task_attempts,
             "recovery_attempts": recovery_attempts,
-            "graceful_stop_timeout": milliseconds(graceful_stop_timeout),
-            "align_sources": milliseconds(align_sources),
+            "graceful_stop_timeout": milliseconds(graceful_stop_timeout, "graceful_stop_timeout"),
+            "align_sources": milliseconds(align_sources, "align_sources"),
             "log_segment_bytes": log_segment_bytes,
             "retained_checkpoints": retained_checkpoints,
             "removed": [],

@@ -99,7 +99,7 @@ class Running:
     def await_termination(self, timeout: Duration | None = None) -> bool:
         """Waits until the application stops, and raises its error. Returns False after `timeout`. Ctrl-C ends only the wait."""
         _process.check_not_forked()
-        timeout_ms = milliseconds(timeout)
+        timeout_ms = milliseconds(timeout, "timeout")
         if timeout_ms is not None and not wait([self._ended], timeout_ms / 1000).done:
             return False
         _process.result_of(self._ended)
@@ -107,7 +107,7 @@ class Running:
 
     def await_committed(self, time_ms: int, timeout: Duration = 60) -> None:
         """Waits until all sinks have committed the batch of this time. Raises an `Error` after `timeout`."""
-        _process.interruptibly(lambda: self._native.await_committed(time_ms, milliseconds(timeout) or 0))
+        _process.interruptibly(lambda: self._native.await_committed(time_ms, milliseconds(timeout, "timeout") or 0))
 
     def _run_until(self, should_stop: Callable[[], bool], ready: Callable[["Running"], object] | None) -> None:
         is_ready = None if ready is None else _process.in_background(lambda: self._native.await_ready(_DAY_MS))

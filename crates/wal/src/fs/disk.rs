@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ impl FileSystem for DiskFileSystem {
         if !parent.is_dir() {
             self.create_directory(parent)?;
         }
-        match fs::create_dir(path) {
+        match fs::DirBuilder::new().mode(crate::durable::PRIVATE).create(path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
             _ => self.sync_directory(parent),
         }

@@ -21,7 +21,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::FileStore;
 use millpond_connector::time::BatchTime;
 use millpond_state::{LocalSnapshotStore, Manifest, SnapshotFile, SnapshotStore};
-use millpond_wal::durable::{delete, failed};
+use millpond_wal::durable::{create_private, delete, failed};
 
 use crate::engine::aside::at_low_priority;
 use crate::engine::workers::on_threads;
@@ -237,7 +237,7 @@ impl Stored {
 /// Makes an empty directory.
 pub(super) fn make_empty(path: &Path) -> Result<()> {
     delete(path)?;
-    std::fs::create_dir_all(path).map_err(|error| failed("create", path, error))
+    create_private(path).map_err(|error| failed("create", path, error))
 }
 
 /// Copies the content of a file, and compares it with the manifest. `from` is for messages.

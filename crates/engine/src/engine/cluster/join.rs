@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use super::checkpoints::{Checkpoints, Need, Stored, batch_of};
 use super::control::Goal;
 use super::record::{TaskHistory, TaskRecord};
-use crate::engine::directory::{CHANGED, RESTORING, TRANSFER, look_for_strangers};
+use crate::engine::directory::{CHANGED, RESTORING, TRANSFER, look_for_strangers, open_checkpoints};
 use crate::engine::manifest::Manifest;
 use crate::engine::plans::LogState;
 use crate::engine::rules::check_plans;
@@ -32,7 +32,7 @@ struct Local {
 impl Local {
     /// Returns `None` if there is no checkpoint.
     fn read(path: &Path, log: &dyn BatchLog) -> Result<Option<Local>> {
-        let snapshots = Arc::new(LocalSnapshotStore::open(&path.join("checkpoints"))?);
+        let snapshots = Arc::new(open_checkpoints(path)?);
         let Some(snapshot) = Snapshot::newest(snapshots)?.snapshot else { return Ok(None) };
         let manifest = Manifest::decode(snapshot.meta())?;
         let mut state = LogState::default();
@@ -111,7 +111,7 @@ pub(crate) fn bring_up_to_date(path: &Path, storage: &TaskStorage, settings: &Se
     mark_as_copy(path)?;
     // A copy owes no upload, and its checkpoint may be older than the newest when it takes over.
     delete(&path.join(CHANGED))?;
-    let fetching = Fetching { path, storage, snapshots: LocalSnapshotStore::open(&path.join("checkpoints"))? };
+    let fetching = Fetching { path, storage, snapshots: open_checkpoints(path)? };
     let mut fetches = 0;
     // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
     let stored = loop {

@@ -16,6 +16,7 @@ use crate::engine::status::ContextState;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
+use millpond_connector::printable;
 use millpond_wal::DirectoryLock;
 use millpond_wal::durable::{delete, rename};
 
@@ -90,7 +91,9 @@ pub(super) fn run(
         (ErrorKind::Stopped | ErrorKind::Retry, Goal::HandOver) if shared.lock().stop.is_none() => {
             tracing::warn!(task, %error, "a task did not stop gracefully; its next owner recovers");
         }
-        (ErrorKind::Retry, Goal::Own) => tracing::error!(task, %error, "a task has failed, and starts again"),
+        (ErrorKind::Retry, Goal::Own) => {
+            tracing::error!(task, error = %printable::lines(&error), "a task has failed, and starts again")
+        }
         (ErrorKind::Restore, Goal::Own) if has_followed => {
             tracing::warn!(task, %error, "a follower could not continue its task, which starts again from its checkpoint");
             mark_as_copy(&tasks.directory(task))?;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::chunks::Put;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::files::check_local_path;
 use millpond_wal::durable::{create_directory, delete, failed, rename, sync_directory, sync_file};
 
 /// Size of the write buffer.
@@ -38,6 +39,7 @@ impl Staging {
     /// # Errors
     /// Fails if the target exists or the directory cannot be created.
     pub(super) fn begin(target: &Path, parts: usize) -> Result<Staging> {
+        check_local_path(target, "the directory to save to")?;
         let Some(name) = target.file_name() else {
             return Err(Error::configuration(format!("{} cannot be a directory to save to", target.display())));
         };
