@@ -1,5 +1,6 @@
 //! Sinks outside of Kafka, as the owners of a task call them one after the other. Each owner has another disk.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use millpond::ErrorKind;
@@ -57,8 +58,12 @@ impl<S: Sink + EncodedSink<u64, ValueOnly, Sink = S>> Owner<S> {
     }
 
     fn prepare(&mut self, batch_ms: u64, value: u64) {
-        let (batch, mut records) = (BatchTime::from_ms(batch_ms), Records::new());
+        let mut records = Records::new();
         self.encoder.encode(&value, &mut records).unwrap();
+        self.prepare_records(BatchTime::from_ms(batch_ms), records);
+    }
+
+    fn prepare_records(&mut self, batch: BatchTime, records: Records) {
         self.sink.begin(batch, &[]).unwrap();
         self.sink.write(batch, records).unwrap();
         self.sink
@@ -132,6 +137,34 @@ fn cl11_objects_have_what_a_lost_machine_committed_and_nothing_of_an_earlier_own
         assert_eq!(lines(&files), ["1", "2", "3", "4", "5"]);
         let left = files.list(&mut |path| !path.starts_with("_millpond/task-0")).unwrap();
         assert_eq!(left.len(), 4, "three fences and the last commit: {left:?}");
+    }
+}
+
+#[test]
+fn csv_objects_have_one_header_also_if_the_next_process_writes_them() {
+    for task in [None, task(0)] {
+        let (files, machine) = (s3(), TempDir::new().unwrap());
+        for (epoch, names) in [(1, &["a\nb", "a\nb", "c", "a\nb"][..]), (2, &["c"])] {
+            let mut owner = Owner::new(ObjectSink::csv(files.clone()).separator(b';'), task.clone(), epoch);
+            owner.start.directory = machine.path().join("out");
+            owner.recover().unwrap();
+            for (name, value) in names.iter().zip(epoch * 10..) {
+                let mut records = Records::new();
+                owner.encoder.encode(&BTreeMap::from([(name, value)]), &mut records).unwrap();
+                owner.prepare_records(BatchTime::from_ms(value), records);
+                owner.sink.commit().unwrap();
+            }
+            if epoch == 2 {
+                owner.sink.close();
+            }
+        }
+        let mut objects = Vec::new();
+        for file in files.list(&mut |path| path.starts_with("_millpond")).unwrap() {
+            assert_eq!(file.path.to_str().unwrap().split_once('.').unwrap().1, "csv");
+            objects.push(std::io::read_to_string(files.open(&file.path, 0..file.size).unwrap().unwrap()).unwrap());
+        }
+        objects.sort();
+        assert_eq!(objects, ["\"a\nb\"\n10\n11\n", "\"a\nb\";c\n;12\n13;\n", "c\n20\n"], "{task:?}");
     }
 }
 

@@ -20,9 +20,9 @@ mod socket;
 #[cfg(test)]
 mod testing;
 
+pub use file_sink::{CsvCells, FileSink, committed_in};
 #[doc(hidden)]
-pub use file_sink::FileFormat;
-pub use file_sink::{FileSink, committed_in};
+pub use file_sink::{CsvOptions, FileFormat, csv_header};
 pub use file_source::{FileSource, TextFiles};
 #[doc(hidden)]
 pub use formats::{Cell, Column, DecodeRow, Row};

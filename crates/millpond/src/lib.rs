@@ -75,7 +75,7 @@ pub mod source {
 /// The file sink, and the traits for writing your own sink.
 pub mod sink {
     pub use millpond_connector::sink::*;
-    pub use millpond_local::FileSink;
+    pub use millpond_local::{CsvCells, FileSink};
 }
 
 /// Event time: watermarks, windows over the times of records, and late records.

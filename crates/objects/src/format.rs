@@ -1,6 +1,8 @@
 //! What objects contain: the output as it is on the local disk, or Parquet made from it, alone or in a table.
 
 use std::fmt;
+use std::fs::File;
+use std::io::BufReader;
 use std::ops::RangeInclusive;
 use std::path::Path;
 #[cfg(feature = "parquet")]
@@ -11,7 +13,8 @@ use millpond_connector::files::{FileStore, FileWriter};
 use millpond_connector::sink::{Cursor, Records, SinkStart};
 #[cfg(feature = "parquet")]
 use millpond_connector::{Error, ErrorKind};
-use millpond_local::FileFormat;
+use millpond_local::{CsvOptions, FileFormat, csv_header};
+use millpond_wal::durable::failed;
 
 use crate::files::ObjectFiles;
 use crate::outbox::Outbox;
@@ -54,7 +57,9 @@ pub(crate) struct Stage<'a> {
 #[derive(Clone, Debug)]
 pub(crate) enum Format {
     Text,
+    EscapedText,
     Json,
+    Csv(CsvOptions),
     /// With the description of the columns, or why there is none.
     #[cfg(feature = "parquet")]
     Parquet(Result<Arc<[u8]>, Arc<Error>>),
@@ -74,7 +79,8 @@ impl Format {
     /// Returns the name for messages.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Format::Text => "text",
+            Format::Text | Format::EscapedText => "text",
+            Format::Csv(_) => "CSV",
             Format::Json => "JSON",
             #[cfg(feature = "parquet")]
             Format::Parquet(_) => "Parquet",
@@ -86,7 +92,8 @@ impl Format {
     /// Returns the end of an object's name.
     pub(crate) fn extension(&self) -> &'static str {
         match self {
-            Format::Text => "txt",
+            Format::Text | Format::EscapedText => "txt",
+            Format::Csv(_) => "csv",
             Format::Json => "ndjson",
             #[cfg(feature = "parquet")]
             Format::Parquet(_) => "parquet",
@@ -98,10 +105,12 @@ impl Format {
     /// Returns how output is written to the local disk.
     ///
     /// # Errors
-    /// If the records have no columns.
+    /// If the records have no columns, or an option is invalid.
     pub(crate) fn staged(&self) -> Result<FileFormat> {
         match self {
-            Format::Text => Ok(FileFormat::Text),
+            Format::Text => Ok(FileFormat::Text { has_warned: false }),
+            Format::EscapedText => Ok(FileFormat::EscapedText),
+            Format::Csv(options) => options.check().map(|()| FileFormat::csv(options.clone())),
             Format::Json => Ok(FileFormat::Json),
             #[cfg(feature = "tables")]
             Format::Table(table) => table.description().map(FileFormat::Framed),
@@ -122,10 +131,10 @@ impl Format {
             Format::Parquet(_) => crate::parquet::columns_of(file),
             #[cfg(feature = "tables")]
             Format::Table(_) => crate::parquet::columns_of(file),
-            _ => {
-                let _ = file;
-                Ok(Vec::new())
+            Format::Csv(_) => {
+                File::open(file).map(BufReader::new).and_then(csv_header).map_err(|error| failed("read", file, error))
             }
+            _ => Ok(Vec::new()),
         }
     }
 
@@ -142,8 +151,11 @@ impl Format {
                 let mut bytes = 0;
                 for file in files {
                     let file = file?;
-                    object.write(&file)?;
-                    bytes += file.len() as u64;
+                    // The files have the same header, which the object needs once.
+                    let is_repeated = bytes > 0 && matches!(self, Format::Csv(_));
+                    let start = if is_repeated { csv_header(&*file).map_or(0, |header| header.len()) } else { 0 };
+                    object.write(&file[start..])?;
+                    bytes += (file.len() - start) as u64;
                 }
                 Ok(Size::Bytes(bytes))
             }

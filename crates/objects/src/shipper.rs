@@ -275,7 +275,7 @@ impl Work {
 
 /// Turns `batch-1715000414000/part-00000` into `1715000414000-00000`, which sorts by time.
 fn name_of(file: &Path) -> String {
-    file.to_string_lossy().trim_start_matches("batch-").replace("/part-", "-")
+    file.to_string_lossy().trim_start_matches("batch-").trim_end_matches(".csv").replace("/part-", "-")
 }
 
 /// Returns the time of the batch that a file belongs to.

@@ -12,7 +12,7 @@ use millpond_connector::sink::{
     Cursor, Encode, EncodedSink, Guarantee, Json, Records, Sink, SinkStart, SourcePositions, Text,
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
-use millpond_local::FileSink;
+use millpond_local::{CsvCells, CsvOptions, FileSink};
 #[cfg(feature = "parquet")]
 use serde::de::DeserializeOwned;
 
@@ -96,10 +96,52 @@ impl ObjectSink {
         ObjectSink::new(ObjectFiles::at(table.name()), Text, Format::Table(table))
     }
 
-    /// Writes text: one line per record. A pair becomes key, tab, value. Nothing is escaped. `files` is a URL, or
-    /// [`ObjectFiles`] with settings.
+    /// Writes text, like [`FileSink::text`]. `files` is a URL, or [`ObjectFiles`] with settings.
     pub fn text(files: impl Into<ObjectFiles>) -> Self {
         ObjectSink::new(files.into(), Text, Format::Text)
+    }
+
+    /// Escapes line breaks, tabs and backslashes, like [`FileSink::escape`].
+    ///
+    /// ```
+    /// let comments = millpond::objects::ObjectSink::text("s3://shop/comments").escape();
+    /// ```
+    pub fn escape(self) -> Self {
+        ObjectSink { format: Format::EscapedText, ..self }
+    }
+}
+
+impl ObjectSink<CsvCells> {
+    /// Writes CSV, like [`FileSink::csv`]. Each object has one header.
+    ///
+    /// ```
+    /// use millpond::objects::ObjectSink;
+    /// let counts = ObjectSink::csv("s3://shop/counts").columns(["word", "total"]).separator(b';').exact();
+    /// ```
+    pub fn csv(files: impl Into<ObjectFiles>) -> Self {
+        ObjectSink::new(files.into(), CsvCells, Format::Csv(CsvOptions::default()))
+    }
+
+    /// Sets the ASCII character between two cells. Default: a comma.
+    pub fn separator(self, separator: u8) -> Self {
+        self.with(|options| options.separator = separator)
+    }
+
+    /// Sets the header of all objects, like [`FileSink::columns`].
+    pub fn columns<N: Into<String>>(self, names: impl IntoIterator<Item = N>) -> Self {
+        self.with(|options| options.columns = names.into_iter().map(Into::into).collect())
+    }
+
+    /// Does not guard texts that look like formulas; see [`FileSink::exact`].
+    pub fn exact(self) -> Self {
+        self.with(|options| options.is_exact = true)
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut CsvOptions)) -> Self {
+        if let Format::Csv(options) = &mut self.format {
+            change(options);
+        }
+        self
     }
 }
 
@@ -261,7 +303,7 @@ where
                         Some(table) => table.files()?.below(&format!("_millpond/{application}/{}", start.name)),
                         None => self.files.clone(),
                     };
-                    self.commits.insert(Commits::new(&files, self.format.clone(), self.schedule, task))
+                    self.commits.insert(Commits::new(&files, self.format.clone(), self.schedule, task)?)
                 }
             };
             let cursor = commits.read_cursor()?;

@@ -58,7 +58,8 @@ fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     builder = settings.set(builder, "retained_checkpoints", Builder::retained_checkpoints)?;
     builder = settings.set(builder, "console", |builder, address: String| builder.console(&address))?;
     builder = settings.set(builder, "console_token", |builder, token: String| builder.console_token(&token))?;
-    builder = settings.get::<Vec<String>>("console_host")?.iter().fold(builder, |builder, name| builder.console_host(name));
+    builder =
+        settings.get::<Vec<String>>("console_host")?.iter().fold(builder, |builder, name| builder.console_host(name));
     builder = settings.set::<_, String>(builder, "savepoint", Builder::from_savepoint)?;
     builder = settings.set(builder, "state_backend", |builder, backend: String| {
         builder.state_backend(if backend == "memory" { StateBackend::Memory } else { StateBackend::RocksDb })

@@ -1,13 +1,12 @@
 //! The sinks that Python can name, and how records become their keys and values.
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond::datum::Token;
 use millpond::kafka::KafkaSink;
 use millpond::objects::ObjectSink;
 use millpond::postgres::{PostgresSink, Rows};
-use millpond::sink::{Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
+use millpond::sink::{CsvCells, Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
 use millpond::{BatchTime, Datum, Error, Result};
 
 use crate::arguments::{Arguments, unknown};
@@ -22,19 +21,15 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         "text" => Format::Text,
         "json" if node.flag("has_key")? => Format::KeyedJson,
         "json" => Format::Json,
+        "csv" => Format::Csv,
         _ => Format::Rows,
     };
     let publisher = Publisher::new(match format {
-        Format::Rows => "ROWS",
+        Format::Csv | Format::Rows => "ROWS",
         _ if sink.flag("own_json")? => "OWN_JSON",
         _ => "FIELDS",
     });
-    let line_breaks = match (sink.text("kind")?.as_str(), format) {
-        ("files", Format::Text) if sink.flag("escape")? => LineBreaks::Escape,
-        ("files", Format::Text) => LineBreaks::Warn { sink: name.clone(), has_warned: AtomicBool::new(false) },
-        _ => LineBreaks::Keep,
-    };
-    let encoder = Encoder { format, publisher, line_breaks, batch_header: sink.optional("batch_header")?, is_test };
+    let encoder = Encoder { format, publisher, batch_header: sink.optional("batch_header")?, is_test };
     let sink = connect(&sink, format)?;
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
@@ -68,9 +63,26 @@ impl IntoSink for AnySink {
 fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
     Ok(AnySink(match sink.text("kind")?.as_str() {
         "files" => match (object_files(sink)?, format) {
-            (None, Format::Text) => FileSink::text(sink.text("path")?).into_sink(),
+            (None, Format::Text) => {
+                sink.set_flag(FileSink::text(sink.text("path")?), "escape", FileSink::escape)?.into_sink()
+            }
+            (None, Format::Csv) => {
+                let csv =
+                    FileSink::csv(sink.text("path")?)
+                        .separator(sink.get("separator")?)
+                        .columns(sink.get::<Vec<String>>("columns")?);
+                sink.set_flag(csv, "exact", FileSink::exact)?.into_sink()
+            }
             (None, _) => FileSink::json(sink.text("path")?).into_sink(),
-            (Some(files), Format::Text) => objects(ObjectSink::text(files), sink)?.into_sink(),
+            (Some(files), Format::Text) => {
+                objects(sink.set_flag(ObjectSink::text(files), "escape", ObjectSink::escape)?, sink)?.into_sink()
+            }
+            (Some(files), Format::Csv) => {
+                let csv = ObjectSink::csv(files)
+                    .separator(sink.get("separator")?)
+                    .columns(sink.get::<Vec<String>>("columns")?);
+                objects(sink.set_flag(csv, "exact", ObjectSink::exact)?, sink)?.into_sink()
+            }
             (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
         },
         "kafka" => {
@@ -102,50 +114,13 @@ enum Format {
     Json,
     /// Each record is a pair, whose value becomes JSON.
     KeyedJson,
+    Csv,
     Rows,
-}
-
-/// What happens to a text that would be more than one line of a file.
-enum LineBreaks {
-    Keep,
-    Warn { sink: String, has_warned: AtomicBool },
-    Escape,
-}
-
-impl LineBreaks {
-    #[inline]
-    fn apply<'a>(&self, text: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
-        match self {
-            LineBreaks::Escape => return text.iter().flat_map(escaped).copied().collect(),
-            LineBreaks::Warn { sink, has_warned }
-                if text.contains(&b'\n') && !has_warned.swap(true, Ordering::Relaxed) =>
-            {
-                tracing::warn!(
-                    target: "millpond",
-                    "sink `{sink}` writes a record with a line break as several lines. For one line, pass escape=True or \
-                     format=\"json\" to FileSink"
-                );
-            }
-            _ => {}
-        }
-        text
-    }
-}
-
-fn escaped(byte: &u8) -> &[u8] {
-    match byte {
-        b'\\' => br"\\",
-        b'\n' => br"\n",
-        b'\r' => br"\r",
-        b'\t' => br"\t",
-        _ => std::slice::from_ref(byte),
-    }
 }
 
 struct Encoder {
     format: Format,
     publisher: Publisher,
-    line_breaks: LineBreaks,
     batch_header: Option<String>,
     /// A test reads records as Python has made them, but still sees if they cannot be encoded.
     is_test: bool,
@@ -179,9 +154,9 @@ impl Encoder {
             (Format::KeyedJson, Some((key, value))) if value.is_null() => (text(key)?, None),
             (Format::KeyedJson, Some((key, value))) => (text(key)?, Some(to_json(value)?.into())),
             (Format::Json | Format::KeyedJson, _) => (None, Some(to_json(record)?.into())),
+            (Format::Csv, _) => return CsvCells.encode(record, out),
             (Format::Rows, _) => return Rows.encode(record, out),
         };
-        let [key, value] = [key, value].map(|text| text.map(|text| self.line_breaks.apply(text)));
         let written = key.iter().fold(out.record(), RecordWriter::key);
         let written = value.iter().fold(written, RecordWriter::value);
         match self.batch_header.as_ref().zip(batch) {

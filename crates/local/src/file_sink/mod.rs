@@ -16,9 +16,13 @@
 //! out/_millpond/batch-1715000414500/     staged output
 //! ```
 
+mod csv_cells;
+mod csv_table;
 mod cursor_file;
+mod format;
 #[cfg(test)]
 mod formats_tests;
+mod options;
 mod staged;
 #[cfg(test)]
 mod tests;
@@ -28,19 +32,23 @@ use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use millpond_wal::DirectoryLock;
+
+pub use self::csv_cells::CsvCells;
+pub use self::csv_table::{CsvOptions, csv_header};
+pub use self::format::FileFormat;
 
 use self::cursor_file::{BATCH, Committed};
 use self::staged::{Staged, discard};
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::files::check_local_path;
 use millpond_connector::sink::{
-    Cursor, Encode, EncodedSink, Guarantee, Json, Records, Sink, SinkStart, SourcePositions, Text,
+    Cursor, Encode, EncodedSink, Guarantee, Records, Sink, SinkStart, SourcePositions, Text,
 };
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{
-    check_outside_applications, create_directory, delete, failed, rename, sync_above, sync_directory,
+    check_outside_applications, create_directory, create_private, delete, failed, rename, sync_above, sync_directory,
 };
 
 /// Directory for the sink's own files, inside the output directory.
@@ -89,18 +97,6 @@ pub struct FileSink<E = Text> {
     is_staging: bool,
 }
 
-/// How records are written to files.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FileFormat {
-    /// A line per record: key, tab, value.
-    Text,
-    /// A line per record, without its key.
-    Json,
-    /// Each value after its length, a `u32` in little endian. Every file begins with this one.
-    Framed(Arc<[u8]>),
-}
-
 /// Output for the next commit.
 #[derive(Debug, Default)]
 enum Output {
@@ -112,20 +108,6 @@ enum Output {
     Failed(Staged),
     /// The output of these batches is ready to commit.
     Prepared(Vec<BatchTime>),
-}
-
-impl FileSink {
-    /// Writes text: one line per record. A pair becomes key, tab, value. Nothing is escaped.
-    pub fn text(directory: impl AsRef<Path>) -> Self {
-        FileSink::new(directory.as_ref(), FileFormat::Text, Text)
-    }
-}
-
-impl FileSink<Json> {
-    /// Writes newline-delimited JSON: one line per record.
-    pub fn json(directory: impl AsRef<Path>) -> Self {
-        FileSink::new(directory.as_ref(), FileFormat::Json, Json)
-    }
 }
 
 impl<E: Send + 'static> FileSink<E> {
@@ -211,10 +193,10 @@ impl<E: Send + 'static> FileSink<E> {
     }
 
     /// Runs `work` on the staged output. If it fails, the batch cannot continue.
-    fn staged(&mut self, call: &str, work: impl FnOnce(&mut Staged) -> Result<()>) -> Result<()> {
+    fn staged(&mut self, call: &str, work: impl FnOnce(&mut Staged, &mut FileFormat) -> Result<()>) -> Result<()> {
         match std::mem::take(&mut self.output) {
             Output::Open(mut staged) => {
-                let outcome = work(&mut staged);
+                let outcome = work(&mut staged, &mut self.format);
                 self.output = if outcome.is_ok() { Output::Open(staged) } else { Output::Failed(staged) };
                 outcome
             }
@@ -284,7 +266,8 @@ impl<E: Send + 'static> Sink for FileSink<E> {
 
     fn describe(&self) -> String {
         let format = match &self.format {
-            FileFormat::Text => "text",
+            FileFormat::Text { .. } | FileFormat::EscapedText => "text",
+            FileFormat::Csv(_) => "CSV",
             FileFormat::Json => "JSON",
             FileFormat::Framed(_) => "binary",
         };
@@ -292,7 +275,11 @@ impl<E: Send + 'static> Sink for FileSink<E> {
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
+        if let FileFormat::Csv(table) = &self.format {
+            table.options.check()?;
+        }
         if !self.is_staging {
+            check_local_path(&self.directory, "the directory of a file sink")?;
             check_outside_applications(&self.directory)?;
         }
         let committed = match fs::metadata(&self.directory) {
@@ -311,6 +298,9 @@ impl<E: Send + 'static> Sink for FileSink<E> {
 
     fn fence(&mut self, _start: &SinkStart) -> Result<Option<Cursor>> {
         self.output = Output::None;
+        if self.is_staging {
+            create_private(&self.directory).map_err(|error| failed("make the directory", &self.directory, error))?;
+        }
         create_directory(&self.directory)?;
         let own = self.own();
         create_directory(&own)?;
@@ -354,12 +344,11 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         if records.is_empty() && matches!(self.output, Output::Open(_)) {
             return Ok(());
         }
-        let format = self.format.clone();
-        self.staged("write", |staged| staged.write(batch, &records, &format))
+        self.staged("write", |staged, format| staged.write(batch, &records, format))
     }
 
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
-        self.staged("prepare", Staged::finish)?;
+        self.staged("prepare", |staged, _| staged.finish())?;
         let own = self.own();
         let staged = match &self.output {
             Output::Open(staged) => staged.batches().to_vec(),

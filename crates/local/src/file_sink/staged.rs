@@ -9,7 +9,7 @@ use super::{FileFormat, name_of};
 use crate::local_files::LocalFiles;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::{FileStore, FileWriter, Finished};
-use millpond_connector::sink::{RecordView, Records};
+use millpond_connector::sink::Records;
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{delete, failed};
 
@@ -33,7 +33,7 @@ impl Staged {
     }
 
     /// Writes output of `batch`, which must not be earlier than the last batch.
-    pub(super) fn write(&mut self, batch: BatchTime, records: &Records, format: &FileFormat) -> Result<()> {
+    pub(super) fn write(&mut self, batch: BatchTime, records: &Records, format: &mut FileFormat) -> Result<()> {
         let last = self.batches.last().copied();
         if last > Some(batch) {
             let message = format!("output of batch {batch} comes after that of batch {}", last.unwrap_or_default());
@@ -43,17 +43,18 @@ impl Staged {
             self.finish()?;
             // Added before the directory is created, so that `discard` cleans up after a failure.
             self.batches.push(batch);
-            self.last = Some(StagedBatch::create(self.own.join(name_of(batch)), self.part_limit_bytes)?);
+            self.last = Some(StagedBatch::create(self.own.join(name_of(batch)), self.part_limit_bytes, format)?);
         }
-        match &mut self.last {
-            Some(staged) => staged.write(records, format),
-            None => Ok(()),
+        let Some(staged) = &mut self.last else { return Ok(()) };
+        if format.admit(records, self.own.parent().unwrap_or(&self.own))? {
+            staged.end_part()?;
         }
+        staged.write(records, format)
     }
 
     /// Syncs everything except the names of the staging directories. No more output may follow.
     pub(super) fn finish(&mut self) -> Result<()> {
-        self.last.take().map_or(Ok(()), StagedBatch::finish)
+        self.last.take().map_or(Ok(()), |mut staged| staged.end_part())
     }
 
     /// Returns the batches with output.
@@ -80,6 +81,7 @@ struct StagedBatch {
     part: Option<(Box<dyn FileWriter>, PathBuf)>,
     part_bytes: u64,
     parts: usize,
+    extension: &'static str,
 }
 
 impl fmt::Debug for StagedBatch {
@@ -90,18 +92,19 @@ impl fmt::Debug for StagedBatch {
 
 impl StagedBatch {
     /// Creates an empty staging directory, deleting any leftover one.
-    fn create(directory: PathBuf, part_limit_bytes: u64) -> Result<Self> {
+    fn create(directory: PathBuf, part_limit_bytes: u64, format: &FileFormat) -> Result<Self> {
         delete(&directory)?;
         fs::create_dir(&directory).map_err(|error| failed("make the directory", &directory, error))?;
         let buffer = Vec::with_capacity(BUFFER + BUFFER / 4);
         let files = LocalFiles::staging(&directory);
-        Ok(StagedBatch { files, part_limit_bytes, buffer, part: None, part_bytes: 0, parts: 0 })
+        let extension = if matches!(format, FileFormat::Csv(_)) { ".csv" } else { "" };
+        Ok(StagedBatch { files, part_limit_bytes, buffer, part: None, part_bytes: 0, parts: 0, extension })
     }
 
     /// Writes the output of a task.
-    fn write(&mut self, records: &Records, format: &FileFormat) -> Result<()> {
+    fn write(&mut self, records: &Records, format: &mut FileFormat) -> Result<()> {
         for record in records.iter() {
-            format.append(record, self.part.is_none() && self.buffer.is_empty(), &mut self.buffer);
+            format.append(record, self.part.is_none() && self.buffer.is_empty(), &mut self.buffer)?;
             if self.buffer.len() >= BUFFER {
                 self.flush()?;
                 if self.part_bytes >= self.part_limit_bytes {
@@ -112,12 +115,6 @@ impl StagedBatch {
         Ok(())
     }
 
-    /// Syncs everything except the name of the staging directory.
-    fn finish(mut self) -> Result<()> {
-        self.flush()?;
-        self.end_part()
-    }
-
     fn flush(&mut self) -> Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -125,7 +122,7 @@ impl StagedBatch {
         let (writer, _) = match &mut self.part {
             Some(part) => part,
             None => {
-                let path = PathBuf::from(format!("part-{:05}", self.parts));
+                let path = PathBuf::from(format!("part-{:05}{}", self.parts, self.extension));
                 let writer = self.files.create(&path)?;
                 self.parts += 1;
                 self.part_bytes = 0;
@@ -138,7 +135,9 @@ impl StagedBatch {
         Ok(())
     }
 
+    /// Syncs what was written so far. More output begins a new part.
     fn end_part(&mut self) -> Result<()> {
+        self.flush()?;
         let Some((writer, path)) = self.part.take() else { return Ok(()) };
         match writer.finish()? {
             Finished::Created => Ok(()),
@@ -146,28 +145,5 @@ impl StagedBatch {
                 Err(failed("create", &self.files.root().join(path), io::ErrorKind::AlreadyExists.into()))
             }
         }
-    }
-}
-
-impl FileFormat {
-    /// Appends a record to the content of a file. `is_first` says that the file is empty so far.
-    #[doc(hidden)]
-    #[inline]
-    pub fn append(&self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) {
-        let value = record.value().unwrap_or_default();
-        if let FileFormat::Framed(first) = self {
-            for value in is_first.then_some(&**first).into_iter().chain([value]) {
-                // Values are shorter than 4 GiB.
-                out.extend_from_slice(&(value.len() as u32).to_le_bytes());
-                out.extend_from_slice(value);
-            }
-            return;
-        }
-        if let (FileFormat::Text, Some(key)) = (self, record.key()) {
-            out.extend_from_slice(key);
-            out.push(b'\t');
-        }
-        out.extend_from_slice(value);
-        out.push(b'\n');
     }
 }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use millpond_connector::files::{FileStore, Finished};
 use millpond_connector::sink::{Cursor, Records, SinkStart};
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
+use millpond_local::FileFormat;
 
 use self::entry::{Entry, Part, VERSION};
 use crate::files::ObjectFiles;
@@ -44,6 +45,8 @@ struct Target {
 
 pub(crate) struct Commits {
     target: Target,
+    /// The format of the parts.
+    content: FileFormat,
     schedule: Schedule,
     /// The last entry of this process. `None` before a fence, and after a write whose outcome is unknown.
     newest: Option<Entry>,
@@ -66,10 +69,21 @@ struct Staged {
 }
 
 impl Commits {
-    pub(crate) fn new(files: &ObjectFiles, format: Format, schedule: Schedule, task: u32) -> Self {
+    pub(crate) fn new(files: &ObjectFiles, format: Format, schedule: Schedule, task: u32) -> Result<Self> {
+        let content = format.staged()?;
         let target = Target { files: files.clone(), log: files.below(&format!("_millpond/task-{task}")), format, task };
         let staged = Staged::default();
-        Commits { target, schedule, newest: None, staged, next_part: 0, garbage: Vec::new(), upkeep: None, since: None }
+        Ok(Commits {
+            target,
+            content,
+            schedule,
+            newest: None,
+            staged,
+            next_part: 0,
+            garbage: Vec::new(),
+            upkeep: None,
+            since: None,
+        })
     }
 
     /// Returns the number of the newest entry, and all paths.
@@ -169,12 +183,16 @@ impl Commits {
     }
 
     pub(crate) fn write(&mut self, batch: BatchTime, records: &Records) -> Result<()> {
-        let format = self.target.format.staged()?;
+        if self.content.admit(records, self.target.files.root())? {
+            self.end_part()?;
+            // The gap tells every owner of the task that the next part has another header.
+            self.next_part += 1;
+        }
         for record in records.iter() {
             let Staged { buffer, batches_ms, .. } = &mut self.staged;
             let is_first = buffer.is_empty();
             *batches_ms = (if is_first { batch.as_ms() } else { batches_ms.0 }, batch.as_ms());
-            format.append(record, is_first, buffer);
+            self.content.append(record, is_first, buffer)?;
             if buffer.len() as u64 >= PART_BYTES.min(self.schedule.object_limit_bytes) {
                 self.end_part()?;
             }
@@ -208,6 +226,8 @@ impl Commits {
     }
 
     pub(crate) fn abort(&mut self) {
+        // A write that has failed may have changed the header.
+        self.next_part += 1;
         self.garbage.extend(std::mem::take(&mut self.staged).parts.iter().map(Part::path));
     }
 
@@ -277,14 +297,17 @@ impl Commits {
     /// Returns how many parts fit into one object. Those of another process may have other columns.
     fn next_shipment(&self, parts: &[Part]) -> usize {
         let mut bytes = 0;
-        let fits = |part: &&Part| {
+        let fits = |(part, index): &(&Part, u64)| {
             bytes += part.bytes;
             // A table gets whole commits.
             let must_follow = part.index > 0 && self.target.format.table().is_some();
+            let has_same_header =
+                !matches!(self.target.format, Format::Csv(_)) || part.sequence == parts[0].sequence + index;
             part.fence == parts[0].fence
+                && has_same_header
                 && (must_follow || bytes == part.bytes || bytes <= self.schedule.object_limit_bytes)
         };
-        parts.iter().take_while(fits).count()
+        parts.iter().zip(0..).take_while(fits).count()
     }
 
     /// Returns the entry whose upkeep has ended, if there is one.

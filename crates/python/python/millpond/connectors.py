@@ -80,29 +80,46 @@ class SocketSource(Source):
 
 
 class FileSink(Sink):
-    """One line for each record. A tab separates a key from its value.
+    """Files of text, JSON or CSV. In the format `text`, a tab separates a key from its value.
 
     In a local directory, each batch with output becomes a directory `batch-TIME`, which appears all at once. At a URL such as
     `s3://bucket/prefix`, the output of `object_interval` becomes one object; the default is a minute.
 
     With `own_json`, classes of pydantic and msgspec write their own JSON. With `escape`, the format `text` writes line breaks, tabs and
     backslashes as a Python literal does. Otherwise a text with a line break becomes several lines, with a warning.
+
+    The format `csv` has a header, and a column for each field, key of a dict or part of a tuple. `columns` sets the header. A text that
+    a spreadsheet would run as a formula gets an apostrophe in front, unless you pass `exact`.
     """
 
     def __init__(
         self,
         path: Path,
         *,
-        format: Format = "text",
+        format: Literal["text", "json", "csv"] = "text",
         object_interval: Duration | None = None,
         settings: Settings | None = None,
         own_json: bool = False,
         escape: bool = False,
+        separator: str = ",",
+        columns: Sequence[str] | None = None,
+        exact: bool = False,
     ) -> None:
+        if format not in ("text", "json", "csv"):
+            raise ValueError(f"format must be 'text', 'json' or 'csv', but it is {format!r}")
+        if format != "csv" and (separator != "," or columns or exact):
+            raise ValueError("separator, columns and exact need format='csv'")
+        if format == "csv" and (own_json or escape):
+            raise ValueError("own_json and escape do not apply to format='csv'")
+        if len(separator) != 1 or not separator.isascii():
+            raise ValueError(f"separator must be one ASCII character, but it is {separator!r}")
         self._arguments = {
             "kind": "files",
             "path": os.fspath(path),
-            "format": checked_format(format),
+            "format": format,
+            "separator": ord(separator),
+            "columns": as_list(columns) or [],
+            "exact": exact,
             "own_json": own_json,
             "escape": escape,
             "object_interval": milliseconds(object_interval, "object_interval"),

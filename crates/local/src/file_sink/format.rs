@@ -1,0 +1,104 @@
+//! How encoded records become the content of a file or an object.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::csv_table::{CsvOptions, CsvTable};
+use millpond_connector::error::Result;
+use millpond_connector::sink::{RecordView, Records};
+
+/// How records are written to files.
+#[derive(Debug)]
+pub enum FileFormat {
+    /// A line per record: key, tab, value.
+    Text {
+        /// A separator inside a record was reported.
+        has_warned: bool,
+    },
+    /// The same, with escaped separators and backslashes.
+    EscapedText,
+    /// A line per record, without its key.
+    Json,
+    /// A header, and a row per record.
+    Csv(Box<CsvTable>),
+    /// Each value after its length, a `u32` in little endian. Every file begins with this one.
+    Framed(Arc<[u8]>),
+}
+
+impl FileFormat {
+    /// Returns the format of CSV files.
+    #[doc(hidden)]
+    pub fn csv(options: CsvOptions) -> Self {
+        FileFormat::Csv(Box::new(CsvTable::new(options)))
+    }
+
+    /// Looks at records before they are appended to a file in `place`. Returns whether they must begin a new file.
+    #[doc(hidden)]
+    pub fn admit(&mut self, records: &Records, place: &Path) -> Result<bool> {
+        match self {
+            FileFormat::Csv(table) => return table.admit(records),
+            FileFormat::Text { has_warned } if !*has_warned && records.iter().any(has_separator) => {
+                *has_warned = true;
+                tracing::warn!(
+                    "a record for {} contains a line break or a tab, so readers see several records or fields. Call escape() on \
+                     the sink (in Python, pass escape=True), or write JSON or CSV",
+                    place.display()
+                );
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+
+    /// Appends an admitted record to the content of a file. `is_first` says that the file is empty so far.
+    #[doc(hidden)]
+    #[inline]
+    pub fn append(&mut self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) -> Result<()> {
+        let value = record.value().unwrap_or_default();
+        match self {
+            FileFormat::Text { .. } => line(record.key(), value, out, Vec::extend_from_slice),
+            FileFormat::EscapedText => {
+                line(record.key(), value, out, |out, text| out.extend(text.iter().flat_map(escaped)))
+            }
+            FileFormat::Json => line(None, value, out, Vec::extend_from_slice),
+            FileFormat::Csv(table) => table.append(record, is_first, out)?,
+            FileFormat::Framed(first) => {
+                for value in is_first.then_some(&**first).into_iter().chain([value]) {
+                    // Values are shorter than 4 GiB.
+                    out.extend_from_slice(&(value.len() as u32).to_le_bytes());
+                    out.extend_from_slice(value);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[inline]
+fn line(key: Option<&[u8]>, value: &[u8], out: &mut Vec<u8>, append: impl Fn(&mut Vec<u8>, &[u8])) {
+    if let Some(key) = key {
+        append(out, key);
+        out.push(b'\t');
+    }
+    append(out, value);
+    out.push(b'\n');
+}
+
+/// A tab separates only in a pair.
+fn has_separator(record: RecordView<'_>) -> bool {
+    let value = record.value().unwrap_or_default();
+    match record.key() {
+        Some(key) => [key, value].iter().any(|text| memchr::memchr3(b'\n', b'\r', b'\t', text).is_some()),
+        None => memchr::memchr2(b'\n', b'\r', value).is_some(),
+    }
+}
+
+fn escaped(byte: &u8) -> &[u8] {
+    match byte {
+        b'\\' => br"\\",
+        b'\n' => br"\n",
+        b'\r' => br"\r",
+        b'\t' => br"\t",
+        _ => std::slice::from_ref(byte),
+    }
+}

@@ -1,0 +1,71 @@
+//! The formats that a [`FileSink`] can have, and their options.
+
+use std::path::Path;
+
+use super::{CsvCells, CsvOptions, FileFormat, FileSink};
+use millpond_connector::sink::{Json, Text};
+
+impl FileSink {
+    /// Writes text: one line per record. A pair becomes key, tab, value. Without [`escape`](Self::escape), line breaks and tabs
+    /// in a record are written as they are, and the sink logs a warning.
+    pub fn text(directory: impl AsRef<Path>) -> Self {
+        FileSink::new(directory.as_ref(), FileFormat::Text { has_warned: false }, Text)
+    }
+
+    /// Writes line breaks, tabs and backslashes in a record as `\n`, `\r`, `\t` and `\\`.
+    ///
+    /// ```
+    /// let comments = millpond::sink::FileSink::text("/var/lib/comments").escape();
+    /// ```
+    pub fn escape(self) -> Self {
+        FileSink { format: FileFormat::EscapedText, ..self }
+    }
+}
+
+impl FileSink<Json> {
+    /// Writes newline-delimited JSON: one line per record.
+    pub fn json(directory: impl AsRef<Path>) -> Self {
+        FileSink::new(directory.as_ref(), FileFormat::Json, Json)
+    }
+}
+
+impl FileSink<CsvCells> {
+    /// Writes CSV files `part-00000.csv` and so on, each with a header.
+    ///
+    /// Fields of a struct, keys of a map and elements of a tuple are columns. A field with parts of its own becomes JSON. A missing
+    /// field is an empty cell, and a new one begins a file with one more column, up to 1,000.
+    ///
+    /// ```
+    /// use millpond::sink::FileSink;
+    /// let orders = FileSink::csv("/var/lib/orders");
+    /// let counts = FileSink::csv("/var/lib/counts").columns(["word", "total"]).separator(b';').exact();
+    /// ```
+    pub fn csv(directory: impl AsRef<Path>) -> Self {
+        FileSink::new(directory.as_ref(), FileFormat::csv(CsvOptions::default()), CsvCells)
+    }
+
+    /// Sets the ASCII character between two cells. Default: a comma.
+    pub fn separator(self, separator: u8) -> Self {
+        self.with(|options| options.separator = separator)
+    }
+
+    /// Sets the header of all files. Fields go to their column by name, and elements of tuples by position. A value without
+    /// a column is an error. Default: the names of fields, `_1`, `_2` ... for tuples, and `value` for a single value.
+    pub fn columns<N: Into<String>>(self, names: impl IntoIterator<Item = N>) -> Self {
+        self.with(|options| options.columns = names.into_iter().map(Into::into).collect())
+    }
+
+    /// Writes every text as it is. By default, a text that begins with `=`, `+`, `-`, `@`, a tab or a carriage return gets an
+    /// apostrophe in front, so that a spreadsheet does not run it as a formula. Negative numbers never do.
+    pub fn exact(self) -> Self {
+        self.with(|options| options.is_exact = true)
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut CsvOptions)) -> Self {
+        if let FileFormat::Csv(mut table) = self.format {
+            change(&mut table.options);
+            self.format = FileFormat::csv(table.options);
+        }
+        self
+    }
+}
