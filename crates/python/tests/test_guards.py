@@ -64,9 +64,10 @@ def test_a_near_miss_is_refused_by_name(settings, error, text):
 
 @pytest.mark.parametrize(("role", "connector"), [("source", mp.FileSource), ("sink", mp.FileSink)])
 def test_a_secret_in_a_url_is_refused_and_not_stored(role, connector):
-    # Without the guard, the unknown setting would end the start before any request.
-    with pytest.raises(mp.ConfigurationError, match="must not contain credentials") as raised:
-        start(**{role: connector("s3a://id:sesame@shop/orders", settings={"unknown": 1})})
+    # Without the guard, the unknown setting would stop it before any request.
+    files = connector("s3a://id:sesame@shop/orders", settings={"unknown": 1})
+    with pytest.raises(mp.ConfigurationError, match="must not contain credentials") as raised, start(**{role: files}) as running:
+        running.await_termination(30)
     assert "sesame" not in str(raised.value)
     assert not [path for path in Path("pond").rglob("*") if path.is_file() and b"sesame" in path.read_bytes()]
 

@@ -18,6 +18,8 @@
 
 mod csv_cells;
 mod csv_table;
+#[cfg(test)]
+mod csv_tests;
 mod cursor_file;
 mod format;
 #[cfg(test)]

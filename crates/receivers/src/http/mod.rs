@@ -300,4 +300,12 @@ mod tests {
         let Err(error) = Position::decode(Some(b"x7".to_vec())) else { panic!("it was accepted") };
         assert!(error.to_string().contains("was written by a newer Millpond"), "{error}");
     }
+
+    #[test]
+    fn the_identity_has_no_part_of_a_password() {
+        let identity = |url| millpond_connector::source::Source::identity(&HttpSource::get(url).source());
+        assert_eq!(identity("http://ada:sesame?1@host/events"), "an invalid URL");
+        assert_eq!(identity("http://ada:sesame@host:80/events?key=sesame"), "host:80/events");
+        assert_eq!(identity("http://[::1]/events"), "http://[::1]/events");
+    }
 }

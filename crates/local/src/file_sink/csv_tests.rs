@@ -1,0 +1,46 @@
+//! The reader of the CSV source reads what the CSV sink writes.
+
+use millpond_connector::sink::{Encode, Records};
+use serde::{Deserialize, Serialize};
+
+use crate::file_records::FileRecords;
+use crate::{Csv, CsvCells, CsvOptions, FileFormat};
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Size {
+    Small,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Order {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cents: Option<i64>,
+    note: String,
+    weight: f64,
+    is_paid: bool,
+    size: Size,
+}
+
+#[test]
+fn the_source_of_a_type_reads_what_the_sink_wrote_for_it() {
+    let orders = [(None, "007", 1e-9), (Some(i64::MIN), "=a,\"b\";\r\n\tü ", -1.125), (Some(0), "", 0.1 + 0.2)];
+    let orders = orders.map(|(cents, note, weight)| Order {
+        cents,
+        note: note.into(),
+        weight,
+        is_paid: true,
+        size: Size::Small,
+    });
+    let (mut records, file) = (Records::new(), tempfile::NamedTempFile::new().unwrap());
+    orders.iter().for_each(|order| CsvCells.encode(order, &mut records).unwrap());
+    // After semicolons and tabs, 1.125 could be a whole number.
+    let with_point = || Csv::new().decimal_mark(crate::DecimalMark::Point);
+    for (separator, csv) in [(b',', Csv::new()), (b';', with_point()), (b'\t', with_point())] {
+        let (mut format, mut text) =
+            (FileFormat::csv(CsvOptions { separator, is_exact: true, columns: Vec::new() }), Vec::new());
+        format.admit(&records, file.path()).unwrap();
+        records.iter().for_each(|record| format.append(record, text.is_empty(), &mut text).unwrap());
+        std::fs::write(&file, text).unwrap();
+        assert_eq!(FileRecords::<Order>::csv(file.path(), csv).unwrap().next_chunk(10).unwrap().unwrap(), orders);
+    }
+}
