@@ -171,6 +171,22 @@ mod tests {
     }
 
     #[test]
+    fn k8_fixed_lengths() {
+        let fixed = |size, limits| {
+            let (format, mut cut) =
+                (Format { framing: crate::formats::Framing::FixedLength(4), ..Format::lines() }, Cut::at_start(limits));
+            cut.advance(&format, io::repeat(0).take(size), || true).unwrap();
+            cut.pieces.iter().map(|piece| (piece.len, piece.records)).collect::<Vec<_>>()
+        };
+        assert_eq!(fixed(12, Limits::NONE), [(12, 3)]);
+        assert_eq!(fixed(14, Limits::NONE), [(14, 4)]);
+        assert_eq!(fixed(12, Limits { bytes: 9, ..Limits::NONE }), [(8, 2)]);
+        assert_eq!(fixed(12, Limits { bytes: 1, ..Limits::NONE }), [(4, 1)]);
+        assert_eq!(fixed(12, Limits { records: 1, ..Limits::NONE }), [(4, 1)]);
+        assert_eq!(fixed(8, Limits { partition_bytes: 1, ..Limits::NONE }).len(), 2);
+    }
+
+    #[test]
     fn every_cut_of_a_long_text_holds_together() {
         let text: String = (0..3000).map(|n| "x".repeat(n % 400) + "\n").collect();
         for partition_bytes in [1, 1000, 100_000, 1 << 20] {
