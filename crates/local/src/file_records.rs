@@ -9,7 +9,7 @@ use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{Chunks, Decode, MalformedRecord, OnMalformed, SourceOutput};
 use serde::de::DeserializeOwned;
 
-use crate::formats::{Compression, Csv, Cursor, DecodePiece, DecodeRow, Format, JsonShape, Piece, Typed};
+use crate::formats::{Compression, Csv, Cursor, DecodePiece, DecodeRow, Format, Piece, Typed};
 
 /// Minimum number of bytes per read.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -43,7 +43,7 @@ impl<T: Send + 'static> FileRecords<T> {
     /// Splits the file as for records of the type `S`.
     pub fn json<S: DeserializeOwned>(path: &Path, decoder: impl Decode<Item = T>) -> Result<Self> {
         let mut format = Format::lines();
-        format.expect_json_of(JsonShape::of::<S>());
+        format.expect_json::<S>();
         Self::open(path, format, Box::new(decoder))
     }
 

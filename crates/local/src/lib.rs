@@ -7,7 +7,6 @@ mod deprecated;
 pub mod file_records;
 mod file_sink;
 mod file_source;
-#[allow(dead_code)] // Until the file source uses it.
 mod formats;
 #[cfg(test)]
 #[path = "../../../tests/formats_page.rs"]

@@ -15,6 +15,7 @@ mod baseline;
 mod cut;
 mod entry;
 mod finished;
+mod formats;
 mod ledger;
 mod looks;
 mod mark;
@@ -135,9 +136,9 @@ impl FileSource<String> {
         }
     }
 
-    /// Decodes each line as JSON.
+    /// Decodes JSON: one value per line, indented values, or the elements of an array.
     pub fn json<T: DeserializeOwned + Send + 'static>(mut self) -> FileSource<T> {
-        self.format.expect_json();
+        self.format.expect_json::<T>();
         self.with_decoder(Json::default())
     }
 }

@@ -38,12 +38,13 @@ type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
 #[derive(Clone, Debug)]
 pub struct TextFiles {
     path: PathBuf,
+    pub(super) format: Format,
 }
 
 impl TextFiles {
     /// Reads the file at `path`, the files of that directory, or the files that match it as a pattern.
     pub fn new(path: impl AsRef<Path>) -> Self {
-        TextFiles { path: path.as_ref().to_owned() }
+        TextFiles { path: path.as_ref().to_owned(), format: Format::lines() }
     }
 }
 
@@ -51,7 +52,7 @@ impl BatchSource for TextFiles {
     type Item = String;
 
     fn open(self) -> Result<BatchInput<String>> {
-        let (partitions, files) = whole_files(&self.path, Format::lines(), Arc::new(Utf8))?;
+        let (partitions, files) = whole_files(&self.path, self.format, Arc::new(Utf8))?;
         let content = move || {
             let hash = content_hash(&files)?;
             Ok(format!("text of {} files, content {hash:016x}", files.len()))

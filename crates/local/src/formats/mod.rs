@@ -30,6 +30,8 @@ pub(crate) use self::piece::{DecodePiece, Piece, Rows};
 
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
+
 /// How a file is split into records. A record of more than `limit_bytes` is malformed.
 #[derive(Clone, Debug)]
 pub(crate) enum Framing {
@@ -73,13 +75,13 @@ impl Format {
         }
     }
 
-    /// Splits text into JSON values of any type.
-    pub(crate) fn expect_json(&mut self) {
-        self.expect_json_of(JsonShape::Any);
+    /// Splits text into JSON values of a type.
+    pub(crate) fn expect_json<T: DeserializeOwned>(&mut self) {
+        self.expect_json_of(JsonShape::of::<T>());
     }
 
-    /// Splits text into JSON values, unless its records have a fixed length.
-    pub(crate) fn expect_json_of(&mut self, shape: JsonShape) {
+    /// Does nothing to records of fixed length.
+    fn expect_json_of(&mut self, shape: JsonShape) {
         if !matches!(self.framing, Framing::FixedLength(_)) {
             self.framing = Framing::Json { limit_bytes: self.limit_bytes(), shape };
         }

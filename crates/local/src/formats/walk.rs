@@ -71,8 +71,7 @@ impl Format {
         if cursor.stage == Stage::Start && !bytes.is_empty() && !matches!(self.framing, Framing::FixedLength(_)) {
             let head = &bytes[..bytes.len().min(HEAD_BYTES)];
             let end = Search::Line.end(head, None).or((is_complete || head.len() == HEAD_BYTES).then_some(head.len()));
-            // An offset alone is a place that an older release has reached.
-            match end.map(|end| self.encoding.recognize(if cursor.offset == 0 { &head[..end] } else { &[] })) {
+            match end.map(|end| self.encoding.recognize(&head[..end])) {
                 Some(Ok((units, mark))) => (cursor.units, cursor.stage, skipped) = (units, Stage::Top, mark),
                 Some(Err(reason)) => refusal = Some(reason),
                 None => {}

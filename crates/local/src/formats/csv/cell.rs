@@ -22,6 +22,8 @@ pub(super) struct Notation {
 pub(super) enum Wanted {
     Text,
     Decimal,
+    /// A decimal that would round what exceeds 96 bits or 28 places.
+    FixedPoint,
     Date,
     /// Serde keeps the value for a flattened field or an untagged enum.
     Unknown,

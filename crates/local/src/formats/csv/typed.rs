@@ -128,7 +128,8 @@ impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::SeqAccess<'de> for Cells<'a, I> 
 fn wanted(expected: &dyn Expected) -> Wanted {
     match &*expected.to_string().to_lowercase() {
         "any value" => Wanted::Unknown,
-        text if text.contains("fixed-point") || text.contains("formatted decimal") => Wanted::Decimal,
+        text if text.contains("fixed-point") => Wanted::FixedPoint,
+        text if text.contains("formatted decimal") => Wanted::Decimal,
         "a formatted date string" | "a date string" | "a datetime string" | "a timestamp string" | "a `date`" => {
             Wanted::Date
         }
@@ -168,6 +169,7 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
         match cell.column.wanted.get_or_init(|| wanted(&visitor)) {
             Wanted::Text => visitor.visit_str(cell.text),
             Wanted::Decimal => visitor.visit_str(&cell.number().map_err(Error::custom)?),
+            Wanted::FixedPoint => visitor.visit_str(unrounded(&cell.number().map_err(Error::custom)?)?),
             Wanted::Date => visitor.visit_str(&cell.date().map_err(Error::custom)?),
             Wanted::Unknown => guess(cell, visitor),
         }
@@ -204,6 +206,15 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
     forward_to_deserialize_any! {
         char str string bytes byte_buf unit_struct seq tuple tuple_struct map struct identifier ignored_any
     }
+}
+
+fn unrounded(number: &str) -> Result<&str> {
+    let (whole, fraction) =
+        number.split(['e', 'E']).next().and_then(|digits| digits.split_once('.')).unwrap_or_default();
+    let fraction = fraction.trim_end_matches('0');
+    let digits = whole.chars().chain(fraction.chars()).filter_map(|digit| digit.to_digit(10));
+    let size = digits.fold(0_u128, |size, digit| size.saturating_mul(10).saturating_add(digit.into()));
+    (fraction.len() <= 28 && size < 1 << 96).then_some(number).ok_or_else(|| Error::custom("its type would round it"))
 }
 
 /// Passes a cell as a number if that loses neither leading zeros nor digits.

@@ -3,6 +3,7 @@
 #[cfg(all(feature = "gzip", feature = "zstd"))]
 mod compressed;
 mod rows;
+mod sources;
 mod splits;
 
 use std::collections::BTreeMap;

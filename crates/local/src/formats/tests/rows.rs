@@ -102,6 +102,7 @@ fn ambiguous_numbers_need_a_decimal_mark() {
     for text in [" 1234.5 ", "1,234.5", "1.2345E+03"] {
         assert_eq!(good(cell::<f64>(&Csv::new(), text)), [1234.5]);
     }
+    but_one(cell::<Decimal>(&point, "10.0000000000000000000000000001"), "would round it");
     but_one(cell::<f64>(&comma, "12.5"), "is not that of `decimal_mark`");
     assert_eq!(good(cell::<Decimal>(&point, "1.000000000000000001"))[0].to_string(), "1.000000000000000001");
 }
