@@ -1,9 +1,10 @@
 #![doc = include_str!("../README.md")]
 
-// Layers, from the lowest: `engine` sets up DataFusion, `records` converts, and `query` runs a plan for each batch. `tables` and
-// `traits` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
+// Layers, from the lowest: `engine` sets up DataFusion, `records` converts, `files` reads, and `query` runs a plan for each batch.
+// `tables` and `traits` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
 mod console;
 mod engine;
+mod files;
 mod query;
 mod records;
 mod state;

@@ -1,7 +1,7 @@
 //! [`Tables`]: streams, data sets and files under the names that a query uses.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use datafusion::DATAFUSION_VERSION;
@@ -9,13 +9,16 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::catalog::TableProvider;
 use datafusion::common::TableReference;
 use datafusion::datasource::MemTable;
-use datafusion::prelude::{CsvReadOptions, DataFrame, JsonReadOptions, ParquetReadOptions, SessionContext};
+use datafusion::prelude::{DataFrame, SessionContext};
+use millpond::source::{Csv, Json};
 use millpond::{BatchTime, DStream, Error, Rdd, Result};
+use millpond_local::file_records::FileRecords;
 use millpond_state::hash;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::engine::{self, Table, checks, failed, refused};
+use crate::files::{self, Provider};
 use crate::query::{Query, label};
 use crate::records::{self, Mapping};
 
@@ -40,13 +43,6 @@ pub struct Tables<'g> {
     streams: Vec<(Table, DStream<'g, (usize, RecordBatch)>)>,
     data_sets: Vec<(String, Arc<dyn TableProvider>)>,
     memory_limit_bytes: u64,
-}
-
-#[derive(Clone, Copy)]
-enum FileFormat {
-    Csv,
-    Json,
-    Parquet,
 }
 
 impl Default for Tables<'_> {
@@ -107,20 +103,68 @@ impl<'g> Tables<'g> {
         Ok(self)
     }
 
-    /// Adds a CSV file with a header line, or all `*.csv` files of a directory. The first 1,000 rows determine the types.
+    /// Adds a CSV file with a header, or all `*.csv` files of a directory, whose columns may have any order. All rows
+    /// determine the types. A column with leading zeros is text.
     ///
     /// # Errors
     /// [`Configuration`](millpond::ErrorKind::Configuration) if there is no such file, or if it has another format.
     pub fn csv(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        self.files(name, path.as_ref(), FileFormat::Csv)
+        self.csv_with(name, path, Csv::new())
     }
 
-    /// Adds a file with a JSON object per line, or all `*.json` files of a directory. The first 1,000 rows determine the types.
+    /// Like [`csv`](Self::csv), with settings for files that are ambiguous.
+    ///
+    /// ```no_run
+    /// use millpond::source::{Csv, DecimalMark};
+    ///
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Card {
+    ///     number: String,
+    /// }
+    ///
+    /// let tables = millpond_sql::Tables::new()
+    ///     .csv_with("rates", "rates.csv", Csv::new().decimal_mark(DecimalMark::Comma))?
+    ///     .csv_as::<Card>("cards", "cards.csv", Csv::new())?
+    ///     .json_as::<Card>("stolen", "stolen.json")?;
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Like [`csv`](Self::csv).
+    pub fn csv_with(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self> {
+        self.files(name, path.as_ref(), "csv", |found| files::csv::table(found, csv))
+    }
+
+    /// Like [`csv_with`](Self::csv_with), with the fields of `T` as the columns.
+    ///
+    /// # Errors
+    /// Like [`csv`](Self::csv) and [`stream`](Self::stream). A row that is no `T` fails the query.
+    pub fn csv_as<T>(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self>
+    where
+        T: Serialize + DeserializeOwned + Send + 'static,
+    {
+        let open = move |file: &Path| FileRecords::<T>::csv(file, csv.clone());
+        self.files(name, path.as_ref(), "csv", |found| files::typed(found, open))
+    }
+
+    /// Adds a file with JSON objects or an array of them, or all `*.json` files of a directory. All rows determine the types.
     ///
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn json(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        self.files(name, path.as_ref(), FileFormat::Json)
+        self.files(name, path.as_ref(), "json", files::json::table)
+    }
+
+    /// Like [`json`](Self::json), with the fields of `T` as the columns.
+    ///
+    /// # Errors
+    /// Like [`csv_as`](Self::csv_as).
+    pub fn json_as<T>(self, name: &str, path: impl AsRef<Path>) -> Result<Self>
+    where
+        T: Serialize + DeserializeOwned + Send + 'static,
+    {
+        let open = |file: &Path| FileRecords::json::<T>(file, Json::<T>::default());
+        self.files(name, path.as_ref(), "json", |found| files::typed(found, open))
     }
 
     /// Adds a Parquet file, or all `*.parquet` files of a directory.
@@ -128,29 +172,23 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn parquet(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        self.files(name, path.as_ref(), FileFormat::Parquet)
+        let session = self.session()?;
+        self.files(name, path.as_ref(), "parquet", |found| files::parquet(&session, found))
     }
 
-    fn files(mut self, name: &str, path: &Path, format: FileFormat) -> Result<Self> {
+    fn files(
+        mut self,
+        name: &str,
+        path: &Path,
+        extension: &str,
+        read: impl FnOnce(Vec<PathBuf>) -> Result<Provider>,
+    ) -> Result<Self> {
         let at = |error: Error| error.context(format!("table `{name}` from {}", path.display()));
-        let found = path.metadata().map_err(|error| at(Error::configuration(error.to_string())))?;
-        let ending = |ending| if found.is_dir() { ending } else { "" };
-        let (session, path) = (self.session()?, path.to_string_lossy().into_owned());
-        let rows = engine::plan(async {
-            match format {
-                FileFormat::Csv => session.read_csv(path, CsvReadOptions::new().file_extension(ending(".csv"))).await,
-                FileFormat::Json => {
-                    session.read_json(path, JsonReadOptions::default().file_extension(ending(".json"))).await
-                }
-                FileFormat::Parquet => {
-                    session.read_parquet(path, ParquetReadOptions::new().file_extension(ending(".parquet"))).await
-                }
-            }
-        });
-        let table = rows.map_err(refused).map_err(at)?.into_view();
-        if table.schema().fields().is_empty() {
+        let found = files::find(path, extension).map_err(|error| at(Error::configuration(error.to_string())))?;
+        let table = (!found.is_empty()).then(|| read(found)).transpose().map_err(at)?;
+        let Some(table) = table.filter(|table| !table.schema().fields().is_empty()) else {
             return Err(at(Error::configuration("there is no file of this format with any column")));
-        }
+        };
         self.data_sets.push((name.into(), table));
         Ok(self)
     }

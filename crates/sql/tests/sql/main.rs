@@ -7,6 +7,7 @@
 mod chaos;
 mod cluster;
 mod data_sets;
+mod files;
 mod programs;
 mod rules;
 mod state;

@@ -1,0 +1,62 @@
+//! Tables of JSON objects, whose types follow from all rows.
+
+use std::iter;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use datafusion::arrow::json::ReaderBuilder;
+use datafusion::arrow::json::reader::infer_json_schema_from_iterator;
+use millpond::source::{DecodeWith, RecordRef, Utf8};
+use millpond::{BoxError, Result};
+use millpond_local::file_records::FileRecords;
+use serde_json::{Map, Value};
+
+use super::{Provider, place, unfit};
+use crate::engine::CHUNK_ROWS;
+
+type Object = Map<String, Value>;
+
+pub(crate) fn table(files: Vec<PathBuf>) -> Result<Provider> {
+    let (mut failure, mut last_place) = (None, String::new());
+    let chunks = files.iter().flat_map(|path| {
+        let mut file = FileRecords::json::<Object>(path, DecodeWith::new(sample));
+        iter::from_fn(move || file.as_mut().map_err(unfit).and_then(|file| file.next_chunk(CHUNK_ROWS)).transpose())
+    });
+    let samples = chunks.map_while(|chunk| chunk.map_err(|error| failure = Some(error)).ok()).flatten();
+    let schema = infer_json_schema_from_iterator(samples.map(|(place, value)| {
+        last_place = place;
+        Ok(value)
+    }));
+    failure.map_or(Ok(()), Err)?;
+    let schema = Arc::new(schema.map_err(|error| unfit(error).context(last_place))?);
+    let open = |path: &Path| FileRecords::json::<Object>(path, Utf8);
+    super::table(schema.clone(), files, open, move |rows, _| {
+        let (builder, text) = (ReaderBuilder::new(schema.clone()), rows.concat());
+        let reader = builder.with_batch_size(CHUNK_ROWS).with_coerce_primitive(true).build(text.as_bytes());
+        reader.and_then(Iterator::collect).map_err(unfit)
+    })
+}
+
+/// Returns the place of a record, and a value with its types.
+fn sample(record: &RecordRef<'_>) -> Result<(String, Value), BoxError> {
+    let text = record.text()?;
+    let mut value = Value::Object(serde_json::from_str(text)?);
+    keep_digits(&mut value, text);
+    Ok((place(record), value))
+}
+
+/// Makes a text of each integer that `bigint` cannot hold, because a double would round it.
+fn keep_digits(value: &mut Value, text: &str) {
+    match value {
+        Value::Array(parts) => parts.iter_mut().for_each(|part| keep_digits(part, text)),
+        Value::Object(parts) => parts.values_mut().for_each(|part| keep_digits(part, text)),
+        Value::Number(number) if !number.is_i64() => {
+            let size = number.as_f64().unwrap_or_default().abs();
+            let mut integers = text.split(|one: char| !one.is_ascii_digit());
+            if size >= i64::MAX as f64 && integers.any(|digits| digits.parse() == Ok(size)) {
+                *value = Value::String(String::new());
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,99 @@
+//! Tables of CSV and JSON keep their values.
+
+use std::path::Path;
+
+use millpond::BatchContext;
+use millpond::source::{Csv, DateOrder, DecimalMark};
+use millpond_sql::datafusion::prelude::{CsvReadOptions, JsonReadOptions, SessionConfig, SessionContext};
+use millpond_sql::{Tables, ToRdd};
+use serde::de::DeserializeOwned;
+use tempfile::TempDir;
+
+use crate::{Order, assert_contains, orders};
+
+fn folder(files: &[(&str, &str)]) -> TempDir {
+    let folder = tempfile::Builder::new().prefix("rates [1]").tempdir().unwrap();
+    files.iter().for_each(|(name, text)| std::fs::write(folder.path().join(name), text).unwrap());
+    folder
+}
+
+fn rows<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+    tables: millpond::Result<Tables<'_>>,
+    sql: &str,
+) -> Vec<T> {
+    tables.unwrap().dataframe(sql).unwrap().to_rdd::<T>(&BatchContext::new()).unwrap().collect().unwrap()
+}
+
+#[test]
+fn each_csv_file_is_read_by_its_own_header() {
+    let files = folder(&[
+        ("1.csv", "card,cents\n0042,1\n"),
+        ("2 [1].csv", "\u{feff}My cards;;\r\n\r\nCents;Card;\r\n2;42;\r\n"),
+        ("3.CSV", "card\tcents\r7\t3"),
+        ("4.csv", ""),
+    ]);
+    let wanted = orders(&[("0042", 1), ("42", 2), ("7", 3)]);
+    assert_eq!(rows::<Order>(Tables::new().csv("t", &files), "select * from t"), wanted);
+    std::fs::write(files.path().join("5.csv"), "card,cents,note\n").unwrap();
+    assert_contains(Tables::new().csv("t", &files).unwrap_err(), "5.csv has the columns card, cents, note");
+    assert_eq!(rows::<Order>(Tables::new().csv_as::<Order>("t", &files, Csv::new()), "select * from t"), wanted);
+}
+
+#[test]
+fn the_last_row_counts_for_the_types() {
+    let csv = format!("a,b\n{}1.9,89014103211118510721\n", "1,\n".repeat(1100));
+    let json = format!("[{}{{\"a\":1.9,\"b\":89014103211118510721}}]", "{\"a\":1},".repeat(1100));
+    let files = folder(&[("late.csv", &csv), ("late.json", &json)]);
+    for tables in [Tables::new().csv("t", &files), Tables::new().json("t", &files)] {
+        assert_eq!(
+            rows::<(f64, String)>(tables, "select a, b from t where a > 1"),
+            [(1.9, "89014103211118510721".into())]
+        );
+    }
+}
+
+#[test]
+fn an_error_names_the_file_the_line_and_the_setting() {
+    let files = folder(&[
+        ("a.csv", "price;day\n1;3/4/2026\n1.234,5;5/6/2026\n"),
+        ("a.json", "{\"card\":\"a\",\"cents\":1}\n\n{oops\n"),
+    ]);
+    assert_contains(Tables::new().csv("t", &files).unwrap_err(), "a.csv, line 3: column `price` has `1.234,5`");
+    assert_contains(Tables::new().json("t", &files).unwrap_err(), "a.json, line 3");
+    let typed = Tables::new().json_as::<Order>("t", &files).unwrap().dataframe("select * from t").unwrap();
+    assert_contains(typed.to_rdd::<Order>(&BatchContext::new()).unwrap_err(), "a.json, line 3");
+    let tables = Tables::new().csv_with(
+        "t",
+        &files,
+        Csv::new().decimal_mark(DecimalMark::Comma).date_order(DateOrder::DayFirst),
+    );
+    assert_eq!(rows::<(f64, i32)>(tables, "select price, date_part('month', day) from t"), [(1.0, 4), (1234.5, 6)]);
+}
+
+/// Earlier releases used the readers of DataFusion, and their checkpoints have a hash of each chunk.
+#[test]
+fn clean_files_have_the_types_and_chunks_that_datafusion_gives_them() -> Result<(), millpond::BoxError> {
+    let files = tempfile::tempdir()?;
+    let row = "-1,0.5,TRUE,2026-03-04,2026-03-04 10:00:00,2026-03-04T10:00:00.1234+01:00,\"1,250\",,+49,3/4/2026\n";
+    for (name, count) in [("1", 8200), ("2", 1)] {
+        std::fs::write(
+            files.path().join(format!("{name}.csv")),
+            format!("z,b,c,d,e,f,g,h,i,j\n{}", row.repeat(count)),
+        )?;
+        std::fs::write(files.path().join(format!("{name}.json")), "{\"z\":[1],\"b\":{\"c\":0.5}}\n".repeat(count))?;
+    }
+    let (path, tables) = (files.path().to_str().unwrap(), Tables::new().csv("c", &files)?.json("j", &files)?);
+    tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+        let session = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
+        let csv = session.read_csv(path, CsvReadOptions::new()).await?;
+        assert_eq!(tables.dataframe("select * from c")?.collect().await?, csv.clone().collect().await?);
+        let json = session.read_json(path, JsonReadOptions::default()).await?;
+        assert_eq!(tables.dataframe("select * from j")?.collect().await?, json.collect().await?);
+
+        let plain = format!("{path}/a.parquet");
+        csv.select_columns(&["z"])?.write_parquet(&plain, Default::default(), None).await?;
+        std::fs::copy(plain, Path::new(path).join("b [1].PARQUET"))?;
+        assert_eq!(rows::<i64>(Tables::new().parquet("p", path), "select sum(z) from p"), [-2 * 8201]);
+        Ok(())
+    })
+}
