@@ -7,8 +7,8 @@ use clap::{Parser, Subcommand};
 use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
-    Failure, batchwise, checkpoint, event_close, event_count, kafka_latency, kafka_throughput, keyed_count, kill,
-    moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
+    Failure, batchwise, checkpoint, csv_rows, event_close, event_count, kafka_latency, kafka_throughput, keyed_count,
+    kill, moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -48,6 +48,8 @@ enum Workload {
     Stateless(batchwise::Options),
     /// Count the words in lines of text, batch by batch.
     WordCount(batchwise::Options),
+    /// Read a CSV file into structs, and compare with a plain loop over the `csv` crate.
+    Csv(csv_rows::Options),
     /// Join two streams batch by batch.
     Join(batchwise::Options),
     /// Append to the log, and compare with a plain loop of write and fdatasync.
@@ -103,6 +105,7 @@ impl Arguments {
                 Workload::Checkpoint(options) => checkpoint::run(options, directory.path())?,
                 Workload::Stateless(options) => batchwise::stateless(options, directory.path())?,
                 Workload::WordCount(options) => batchwise::word_count(options, directory.path())?,
+                Workload::Csv(options) => csv_rows::run(options, directory.path())?,
                 Workload::Join(options) => batchwise::join(options, directory.path())?,
                 Workload::Wal(options) => wal::run(options, directory.path())?,
                 Workload::KafkaCount(options) => kafka_throughput::run(Kind::Count, options, directory.path())?,

@@ -8,6 +8,7 @@ mod batchwise;
 mod checkpoint;
 mod cli;
 mod cluster;
+mod csv_rows;
 mod disk;
 mod event_close;
 mod event_count;
