@@ -6,6 +6,8 @@ use millpond::datum::Token;
 use millpond::source::RecordRef;
 use millpond::{BoxError, Datum};
 use millpond_connector::rules::Rules;
+use millpond_connector::source::parsed_later;
+use pyo3::prelude::*;
 
 use crate::graph::compose;
 
@@ -14,8 +16,10 @@ const MALFORMED: Token<'_> = Token::Record("millpond.errors:_Malformed\0value\0r
 /// Every integer with at most this many digits fits into 64 bits.
 const SAFE_DIGITS: usize = 18;
 
+pub(crate) type Decode = fn(&RecordRef<'_>) -> Result<Datum, BoxError>;
+
 /// With `AS_TEXT`, every document goes on as text: the type has a `Decimal`, or a class that parses itself.
-pub(crate) fn read<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
+fn parse<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
     let json = record.value().ok_or("the record has no value")?;
     let parsed = serde_json::from_slice(json);
     let has_long_number = || json.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS);
@@ -27,12 +31,43 @@ pub(crate) fn read<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum,
     Ok(compose(DOCUMENT, &[record.text()?.into()]))
 }
 
-/// The parser in Python raises an exception for a malformed record, so that `split_errors` covers it.
+pub(crate) fn read<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
+    Ok(with_origin(&parse::<AS_TEXT>(record)?, record))
+}
+
 pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
-    Ok(read::<AS_TEXT>(record).unwrap_or_else(|error| {
-        let value = record.text().map_or_else(|_| record.value().map_or(Token::Null, Token::Bytes), Token::Text);
-        compose(MALFORMED, &[value.into(), error.to_string().as_str().into()])
-    }))
+    let value = parse::<AS_TEXT>(record).unwrap_or_else(|error| {
+        let is_foreign = record.line().is_some() && record.text().is_err();
+        marked(
+            record,
+            &format!("{error}{}", if is_foreign { ". If the file is not UTF-8, set `encoding`" } else { "" }),
+        )
+    });
+    Ok(with_origin(&value, record))
+}
+
+/// The parser in Python raises an exception for a malformed record, so that `split_errors` covers it.
+pub(crate) fn marked(record: &RecordRef<'_>, reason: &str) -> Datum {
+    let value = record.text().map_or_else(|_| record.value().map_or(Token::Null, Token::Bytes), Token::Text);
+    compose(MALFORMED, &[value.into(), reason.into()])
+}
+
+/// Every value has its origin, because only Python finds out whether it fits its type.
+pub(crate) fn with_origin(value: &Datum, record: &RecordRef<'_>) -> Datum {
+    let origin = match (record.topic(), record.line(), record.offset()) {
+        (path, Some(line), byte) => format!("{path}, line {line}, byte {byte}"),
+        ("", ..) => "received from a socket".to_owned(),
+        // The name of a topic has neither.
+        (name, _, offset) if name.contains(['/', ' ']) => format!("{name}, offset {offset}"),
+        (topic, _, offset) => format!("topic {topic}, partition {}, offset {offset}", record.partition()),
+    };
+    Datum::pair(value, &origin.as_str().into())
+}
+
+/// Counts a record that the parser in Python has refused.
+#[pyfunction]
+pub(crate) fn note_malformed(origin: &str) {
+    parsed_later::note_malformed(origin);
 }
 
 fn with_short_numbers(json: &[u8]) -> Vec<u8> {

@@ -5,7 +5,7 @@
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
 //! - calling Python: `gil`, `function`, `reducer`, `rules`
-//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `sinks`
+//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `files`, `sinks`
 //! - running it: `context`, `running`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
@@ -17,6 +17,7 @@ mod convert;
 mod details;
 mod documents;
 mod events;
+mod files;
 mod function;
 mod gil;
 mod graph;
@@ -47,6 +48,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(context::start, module)?)?;
     module.add_function(wrap_pyfunction!(convert::decode, module)?)?;
     module.add_function(wrap_pyfunction!(convert::encode, module)?)?;
+    module.add_function(wrap_pyfunction!(documents::note_malformed, module)?)?;
     module.add_function(wrap_pyfunction!(gil::close, module)?)?;
     module.add_function(wrap_pyfunction!(gil::skip_destructors_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;

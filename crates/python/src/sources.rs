@@ -5,15 +5,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use millpond::datum::Token;
 use millpond::kafka::{KafkaSource, KafkaTopic, StartingOffsets};
 use millpond::objects::ObjectFiles;
-use millpond::source::{self, FileSource, Pusher, QueueSource, RecordRef, SocketSource};
-use millpond::{BoxError, Datum, Error, Graph, Result};
+use millpond::source::{self, Pusher, QueueSource, RecordRef, SocketSource};
+use millpond::{Datum, Error, Graph, Result};
 use pyo3::prelude::*;
 use pyo3_arrow::PyRecordBatch;
 
 use crate::arguments::{Arguments, unknown};
 use crate::columns::Rows;
 use crate::convert::Encoder;
-use crate::documents;
+use crate::documents::{self, Decode};
+use crate::files;
 use crate::function::{detached, raised};
 use crate::graph::{Records, Stream, compose};
 use crate::keys::{self, KeyType};
@@ -24,8 +25,6 @@ const KAFKA_RECORD: Token<'_> =
 const PIECE_RECORDS: usize = 1024;
 /// Number of tasks that read a batch of a queue.
 const QUEUE_PARTITIONS: usize = 8;
-
-type Decode = fn(&RecordRef<'_>) -> Result<Datum, BoxError>;
 
 pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
     let (name, source) = (node.text("name")?, node.part("source")?.ok_or_else(|| unknown("source"))?);
@@ -43,7 +42,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
     };
     let through = source.part("through")?.map(|topic| relay(&topic)).transpose()?;
     Ok(Stream::Records(match source.text("kind")?.as_str() {
-        "files" => graph.source(&name, files(&source)?.decode(decode)),
+        "files" => graph.source(&name, files::source(node, &source, decode)?),
         "kafka" => graph.source(&name, kafka(&source)?.decode(decode)),
         "socket" => {
             let socket = SocketSource::connect(source.text("address")?).decode(decode);
@@ -79,15 +78,6 @@ fn kafka_record(record: &RecordRef<'_>) -> Datum {
 pub(crate) fn object_files(connector: &Arguments<'_>) -> Result<Option<ObjectFiles>> {
     let path = connector.text("path")?;
     path.contains("://").then(|| connector.set_settings(ObjectFiles::at(path), ObjectFiles::setting)).transpose()
-}
-
-fn files(source: &Arguments<'_>) -> Result<FileSource> {
-    let files = match object_files(source)? {
-        Some(objects) => FileSource::store(objects),
-        None if source.flag("is_pattern")? => FileSource::glob(source.text("path")?),
-        None => FileSource::directory(source.text("path")?),
-    };
-    source.set_flag(files.existing_files(source.flag("existing_files")?), "skip_malformed", FileSource::skip_malformed)
 }
 
 fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {

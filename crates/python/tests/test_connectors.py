@@ -52,6 +52,7 @@ def test_the_payments_example_survives_a_kill_and_sets_bad_records_aside(brokers
         program.end(signal.SIGKILL)
     assert cards.read() == [(b"a", b'{"spent":%d,"last":"2026-12-25T10:00:00+00:00"}' % spent) for spent in (5, 10)]
     assert [json.loads(value)["record"] for _, value in bad.read()] == [{"card": "b"}] * 2
+    assert json.loads(bad.read()[1][1])["error"].endswith("(topic payments, partition 1, offset 1)")
 
 
 def test_whole_records_are_read_and_keys_tombstones_and_event_times_are_written(brokers, tmp_path):

@@ -9,6 +9,8 @@ mod chunks;
 mod decode;
 mod output;
 #[doc(hidden)]
+pub mod parsed_later;
+#[doc(hidden)]
 pub mod partitioned;
 mod planned;
 mod record;

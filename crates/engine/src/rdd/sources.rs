@@ -6,7 +6,7 @@ use super::{Compute, Out, Rdd, RddEnv};
 use crate::exec::{Stage, Task};
 use millpond_connector::error::Result;
 use millpond_connector::source::chunk_len;
-use millpond_connector::source::{MalformedRecord, SourceOutput, SourcePartition};
+use millpond_connector::source::{MalformedRecord, SourceOutput, SourcePartition, parsed_later};
 
 /// The planned input of one source in a batch.
 pub(crate) struct SourceRdd<T> {
@@ -67,7 +67,11 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
         task.enter(&self.label);
         let refused = self.refused.as_ref().map(|_| Vec::new());
         let mut output = Output { out, task, label: &self.label, refused, skipped: 0 };
-        self.partitions[partition].compute(&mut output)?;
+        let (outcome, noted) = parsed_later::counting(|| self.partitions[partition].compute(&mut output));
+        outcome?;
+        if let Some((count, first)) = noted {
+            task.malformed(&self.label, count, &first);
+        }
         if let Some([first, ..]) = output.refused.as_deref() {
             let count = output.refused.as_ref().map_or(0, Vec::len);
             task.malformed(&self.label, count as u64, &first.origin);

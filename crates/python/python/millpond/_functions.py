@@ -68,6 +68,19 @@ def _flat_map(function: Function, records: list[Any]) -> list[Any]:
     return results
 
 
+def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
+    """A source sends each value with the place where it was read."""
+    results = []
+    for value, origin in records:
+        try:
+            results.append(function(value))
+        except Exception as error:
+            _millpond.note_malformed(origin)
+            if not skips or isinstance(error, MemoryError):
+                raise _RecordFailed(value, origin) from error
+    return results
+
+
 class Step(NamedTuple):
     """A function of one record."""
 
@@ -92,6 +105,8 @@ class Step(NamedTuple):
         function = self.function
         if self.kind == "map_values" and has_keys:
             return lambda records: _map(lambda pair: _with_value(pair, function), records)
+        if self.kind in ("parse", "parse_or_skip"):
+            return functools.partial(_parse, function, skips=self.kind == "parse_or_skip")
         loop = {"filter": _filter, "flat_map": _flat_map}.get(self.kind, _map)
         return lambda records: loop(function, records)
 
@@ -127,7 +142,8 @@ def fuse_catching(steps: Sequence[Step]) -> OfList:
             # These say nothing about the record, and a replay would not raise them.
             if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError):
                 raise
-            results.append(_encodable(_failed(failure.record, failure.__cause__)))
+            origin = None if _millpond.has_first_rules() else failure.origin
+            results.append(_encodable(_failed(failure.record, failure.__cause__, origin)))
             return
         for part in parts:
             descend(part, depth + 1, results)

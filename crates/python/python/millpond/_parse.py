@@ -48,7 +48,7 @@ _LISTS: dict[Any, type] = {
     **dict.fromkeys([abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable, abc.Reversible, abc.Container], list),
     **dict.fromkeys([abc.Set, abc.MutableSet], set),
 }
-_MAPS = (dict, abc.Mapping, abc.MutableMapping, Counter, OrderedDict, defaultdict)
+MAPS = (dict, abc.Mapping, abc.MutableMapping, Counter, OrderedDict, defaultdict)
 
 
 def _plain(value: Any) -> Any:
@@ -77,6 +77,10 @@ class Parser:
         self._of_text: Parse | None = None
         self._of_value = self._parser(annotation, "the record")
         self._loads: Parse = _libraries.loads if self.needs_text else json.loads
+
+    def arguments(self) -> dict[str, Any]:
+        """Returns what the native module must know about the type."""
+        return {"as_text": self.needs_text, "shape": _shape(self._annotation)}
 
     def parse(self, value: Any) -> Any:
         if type(value) is _Document:
@@ -114,7 +118,7 @@ class Parser:
             return lambda value: members[value] if type(value) is str and value in members else origin(value)
         if origin in _LISTS:
             return self._list(annotation, where)
-        if origin in _MAPS:
+        if origin in MAPS:
             return self._map(annotation, where)
         if _types.is_typed_dict(origin):
             return self._typed_dict(annotation, where)
@@ -280,6 +284,24 @@ class Parser:
             raise TypeError(f"{where} fits none of its types: {'; '.join(errors)}")
 
         return parse
+
+
+def _shape(annotation: Any) -> str:
+    """Decides whether an array in a file is one record or many."""
+    annotation = _types.unwrapped(annotation)
+    cls = typing.get_origin(annotation) or annotation
+    if cls is Annotated:
+        return _shape(typing.get_args(annotation)[0])
+    if cls in _types.UNIONS:
+        shapes = {_shape(one) for one in _types.without_none(annotation)}
+        return shapes.pop() if len(shapes) == 1 else "any"
+    if cls in _LISTS or cls in (bytes, bytearray):
+        return "list"
+    if getattr(cls, "__pydantic_root_model__", False) or getattr(getattr(cls, "__struct_config__", None), "array_like", False):
+        return "any"
+    if cls in MAPS or _types.is_record(cls) or _types.is_typed_dict(cls):
+        return "object"
+    return "scalar" if cls in _SCALARS else "any"
 
 
 def _names_in_json(annotation: Any) -> set[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from millpond._types import Duration, milliseconds
@@ -43,25 +43,92 @@ def checked_format(format: Format) -> Format:
 
 
 class FileSource(Source):
-    """The lines of the files that appear in a directory. Write a file elsewhere, and rename it into the directory.
+    """The lines, JSON values or CSV rows of the files that appear or grow in a directory. They may be compressed with gzip or zstd.
 
-    `path` is a directory, a pattern with `*`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An object store takes
-    its credentials from the environment, or from `settings`. With `existing_files`, the first start also reads the files that are
-    there. With `skip_malformed`, lines that are no UTF-8 or no JSON are counted and dropped; otherwise they are errors.
+    `path` is a directory, a pattern with `*`, `?` or `[a-z]`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An object
+    store takes its credentials from the environment, or from `settings`. With `existing_files`, the first start also reads the files
+    that are there. With `future_files`, a file whose modification time is ahead does not wait. `filter` gets the path of each file, and
+    returns whether to read it. A last line without a line end is read once its file has not changed for `quiet_time`, by default 10
+    seconds. With `on_lost_file="skip"`, a file that is gone when a batch needs it again is reported instead of stopping the application.
+
+    `encoding` is that of files without a byte order mark. With `skip_malformed`, lines that are no text or no JSON, and rows that do
+    not fit their type, are counted and dropped; otherwise they are errors.
+
+    With `format="csv"`, columns fill the fields of their names, in any order and case. The `separator` and the `header_line` are
+    recognized unless you set them. `columns` names the columns of files without a header. `decimal_mark` and `date_order` say how to
+    read `1,250` and `03/04/2026`. The book's page of settings explains the limits.
     """
 
     def __init__(
-        self, path: Path, *, existing_files: bool = False, skip_malformed: bool = False, settings: Settings | None = None
+        self,
+        path: Path,
+        *,
+        existing_files: bool = False,
+        skip_malformed: bool = False,
+        settings: Settings | None = None,
+        encoding: str = "utf-8",
+        format: Literal["csv"] | None = None,
+        separator: str | None = None,
+        header_line: int | None = None,
+        columns: Sequence[str] | None = None,
+        decimal_mark: Literal["point", "comma"] | None = None,
+        date_order: Literal["day_first", "month_first"] | None = None,
+        filter: Callable[[str], object] | None = None,
+        future_files: bool = False,
+        quiet_time: Duration | None = None,
+        on_lost_file: Literal["stop", "skip"] = "stop",
+        remember_window: Duration | None = None,
+        remembered_files_limit: int | None = None,
+        batch_limit_bytes: int | None = None,
+        partition_bytes: int | None = None,
+        line_limit_bytes: int | None = None,
+        log_content_bytes: int | None = None,
     ) -> None:
-        path = os.fspath(path)
+        if separator is not None and (len(separator) != 1 or not separator.isascii() or separator in '"\r\n'):
+            raise ValueError(f"separator must be one ASCII character other than a quote or a line end, but it is {separator!r}")
+        if filter is not None and not callable(filter):
+            raise TypeError(f"filter must be a function of a path, but it is {filter!r}")
+        of_csv = {
+            "separator": separator,
+            "header_line": _positive("header_line", header_line),
+            "columns": as_list(columns),
+            "decimal_mark": _one_of("decimal_mark", decimal_mark, "point", "comma", None),
+            "date_order": _one_of("date_order", date_order, "day_first", "month_first", None),
+        }
+        if format is None and (given := [name for name, value in of_csv.items() if value is not None]):
+            raise ValueError(f"{given[0]} is a setting of CSV. Pass format='csv' too")
         self._arguments = {
             "kind": "files",
-            "path": path,
-            "is_pattern": "*" in path,
+            "path": os.fspath(path),
             "existing_files": existing_files,
             "skip_malformed": skip_malformed,
             "settings": as_texts(settings),
+            "encoding": encoding,
+            "format": _one_of("format", format, "csv", None),
+            **of_csv,
+            "filter": None if filter is None else lambda path: bool(filter(path)),
+            "future_files": future_files,
+            "quiet_time": milliseconds(quiet_time),
+            "skip_lost_files": _one_of("on_lost_file", on_lost_file, "stop", "skip") == "skip",
+            "remember_window": milliseconds(remember_window),
+            "remembered_files_limit": _positive("remembered_files_limit", remembered_files_limit),
+            "batch_limit_bytes": _positive("batch_limit_bytes", batch_limit_bytes),
+            "partition_bytes": _positive("partition_bytes", partition_bytes),
+            "line_limit_bytes": _positive("line_limit_bytes", line_limit_bytes),
+            "log_content_bytes": log_content_bytes,
         }
+
+
+def _one_of(name: str, value: str | None, *choices: str | None) -> str | None:
+    if value not in choices:
+        raise ValueError(f"{name} must be {' or '.join(map(repr, choices))}, but it is {value!r}")
+    return value
+
+
+def _positive(name: str, value: int | None) -> int | None:
+    if value is not None and (not isinstance(value, int) or value < 1):
+        raise ValueError(f"{name} must be an int of at least 1, but it is {value!r}")
+    return value
 
 
 class SocketSource(Source):

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _parse, _process, _states
+from millpond import _codec, _millpond, _parse, _process, _rows, _states
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
@@ -122,23 +122,25 @@ class StreamingContext:
 
         `record_type` says what each line or Kafka value becomes: `str`, `bytes`, or a whole `KafkaRecord`. Any other type is read from
         JSON: `dict`, `object` for any value, a class with annotations, or a type of `typing`. Annotations are checked, and one that
-        cannot be causes a warning. A `Channel` and a `Queue` return what was pushed.
+        cannot be causes a warning. A `Channel` and a `Queue` return what was pushed. A row of CSV becomes a class with
+        annotations, a tuple, or a `dict` of texts.
         """
         if not isinstance(source, Source):
             raise TypeError(f"source needs a name and a source such as FileSource, but it got {source!r}")
         is_pushed = isinstance(source, Channel | Queue)
         if isinstance(source, Channel) and any(node.arguments.get("source") is source._arguments for node in self._plan.nodes):
             raise ConfigurationError(_ONE_SOURCE)
-        format = "datum" if is_pushed else _FORMATS.get(record_type, "json")
+        format = "datum" if is_pushed else source._arguments.get("format") or _FORMATS.get(record_type, "json")
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         stream: DStream[Any] = DStream(self._plan, node)
-        if format != "json":
+        if format not in ("json", "csv"):
             return stream
-        parser = _parse.Parser(record_type)
+        parser = (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
         for warning in parser.warnings:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
-        node.arguments["as_text"] = parser.needs_text
-        return stream.map(parser.parse)
+        node.arguments |= parser.arguments()
+        skips = format == "csv" and source._arguments["skip_malformed"]
+        return DStream(self._plan, stream._step("parse_or_skip" if skips else "parse", parser.parse))
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""

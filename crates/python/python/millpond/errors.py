@@ -54,13 +54,13 @@ class Failed(NamedTuple):
     record: Any
     """What the function was called with, or its `repr` if it cannot be encoded."""
     error: str
-    """The class and the message of the exception."""
+    """The class and the message of the exception. If a source has refused the record, where it was read follows in brackets."""
     traceback: str
     """The file, the function and the source line of each call. It has no directories, line numbers and calls in the standard library."""
 
 
 class _Malformed(NamedTuple):
-    """What a source that reads JSON returns for something else."""
+    """What a source that reads JSON or CSV returns for something else."""
 
     value: str | bytes | None
     reason: str
@@ -75,7 +75,8 @@ class _Document(NamedTuple):
 class _RecordFailed(Exception):
     """Tells which record has caused the exception that is its `__cause__`."""
 
-    def __init__(self, record: object) -> None:
+    def __init__(self, record: object, origin: str | None = None) -> None:
+        self.origin = origin
         self.record = record.value if isinstance(record, _Malformed) else record
         if isinstance(record, _Document):
             self.record = record.text
@@ -100,7 +101,8 @@ _TRANSLATIONS = [
     (r"update_touched_by_key", "update_active_by_key"),
     (r"stores .*? declared as ", "stores "),
     (r"wants .*? declared as ", "wants "),
-    (r"or read them as a second stream \(split_malformed\)", "or read the source as bytes"),
+    (r"Correct the decoder, skip .*?\(`split_malformed`\)", "To drop such records, pass skip_malformed=True to the source"),
+    (r"on_lost_file\(DataLoss::Skip\)", 'on_lost_file="skip"'),
 ]
 # The newest exceptions of functions, each with the text that the engine knows it by.
 _explained: deque[tuple[str, BaseException]] = deque(maxlen=32)
@@ -123,12 +125,13 @@ def _headline(error: BaseException) -> str:
 
 def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> str:
     """Returns the text of the engine's error for an exception. Arguments without a name are not the user's."""
-    way_out = "Correct the program, then start it again"
+    way_out, origin = "Correct the program, then start it again", None
     if isinstance(error, _RecordFailed) and error.__cause__ is not None:
         if error.can_be_split:
             way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
-        arguments, error = [("record", error.record)], error.__cause__
+        arguments, origin, error = [("record", error.record)], error.origin, error.__cause__
     lines = [_headline(error), *(f"  {name}: {_short.repr(value)[:400]}" for name, value in arguments if name)]
+    lines += [f"  origin: {origin}"] if origin else []
     frames = traceback.extract_tb(_users_frames(error))
     # The first frame is the function that the pipeline was given. Later ones may be in libraries.
     lines += [f'  File "{frame.filename}", line {frame.lineno}, in {frame.name}: {frame.line}' for frame in frames[:1]]
@@ -141,12 +144,13 @@ def _is_standard(file: str) -> bool:
     return file.startswith((sysconfig.get_path("stdlib"), _PACKAGE, "<")) and "site-packages" not in file.removeprefix(_PACKAGE)
 
 
-def _failed(record: object, error: Exception) -> Failed:
+def _failed(record: object, error: Exception, origin: str | None) -> Failed:
     """A replay must give the same output, also after an edit elsewhere in the file or an upgrade of Python."""
     frames = [at for at in traceback.extract_tb(_users_frames(error)) if not _is_standard(at.filename)]
     places = [f'  File "{os.path.basename(at.filename)}", in {at.name}\n    {at.line}' for at in frames]
     headline = re.sub(r" at 0x[0-9a-f]+", "", _headline(error)).encode(errors="backslashreplace").decode()
-    return Failed(record, headline, "\n".join(["Traceback (most recent call last):", *places, headline]))
+    placed = f"{headline} ({origin})" if origin and "fed by the test" not in origin else headline
+    return Failed(record, placed, "\n".join(["Traceback (most recent call last):", *places, headline]))
 
 
 def _of_engine(kind: str, message: str) -> Error:

@@ -108,11 +108,11 @@ class DStream(Stream, Generic[T]):
         """Returns this stream, and a second one with the records whose function has raised an exception.
 
         It covers the unbroken run of `map`, `flat_map`, `filter`, `key_by` and `map_values` that ends here, back to where a stream has
-        two readers, and the parsing of JSON by the source. Without it, an exception stops the application.
+        two readers, and the parsing of JSON or CSV by the source. Without it, an exception stops the application.
         """
         if self._node.step is None:
             raise TypeError(
-                "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source of JSON. "
+                "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source of JSON or CSV. "
                 "The function of another operator has to catch its exceptions itself"
             )
         both = self._then("functions")

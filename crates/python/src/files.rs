@@ -1,0 +1,149 @@
+//! The file source with its options, and rows of CSV for the parser in `millpond._rows`.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use millpond::datum::Token;
+use millpond::source::{Csv, DataLoss, DateOrder, DecimalMark, FileSource, RecordRef};
+use millpond::{Datum, Result};
+use millpond_local::{Cell, DecodeRow, Row};
+use pyo3::prelude::*;
+
+use crate::arguments::Arguments;
+use crate::documents::{self, Decode};
+use crate::function::{Function, or_fail};
+use crate::graph::{compose, list};
+use crate::sources::object_files;
+
+pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
+    let files = with_options(source)?;
+    Ok(match node.text("format")?.as_str() {
+        "csv" => {
+            let rows = Rows { fields: node.get("fields")?, parts: node.get("parts")?, is_list: node.flag("is_list")? };
+            files.csv_rows(csv(source)?, rows)
+        }
+        // The type only says whether an array is a record.
+        "json" => match node.text("shape")?.as_str() {
+            "object" => files.json::<HashMap<String, ()>>().decode(decode),
+            "list" => files.json::<Vec<()>>().decode(decode),
+            "scalar" => files.json::<()>().decode(decode),
+            _ => files.json::<serde::de::IgnoredAny>().decode(decode),
+        },
+        _ => files.decode(decode),
+    })
+}
+
+fn with_options(source: &Arguments<'_>) -> Result<FileSource> {
+    let path = source.text("path")?;
+    let mut files = match object_files(source)? {
+        Some(objects) => FileSource::store(objects),
+        None if path.contains('*') || (path.contains(['?', '[']) && !Path::new(&path).is_dir()) => {
+            FileSource::glob(path)
+        }
+        None => FileSource::directory(path),
+    };
+    files = files.encoding(source.text("encoding")?.parse()?).existing_files(source.flag("existing_files")?);
+    files = source.set(files, "future_files", FileSource::future_files)?;
+    files = source.set_flag(files, "skip_malformed", FileSource::skip_malformed)?;
+    files = source.set_flag(files, "skip_lost_files", |files| files.on_lost_file(DataLoss::Skip))?;
+    files = source.set_duration(files, "quiet_time", FileSource::quiet_time)?;
+    files = source.set_duration(files, "remember_window", FileSource::remember_window)?;
+    files = source.set(files, "remembered_files_limit", FileSource::remembered_files_limit)?;
+    files = source.set(files, "batch_limit_bytes", FileSource::batch_limit_bytes)?;
+    files = source.set(files, "partition_bytes", FileSource::partition_bytes)?;
+    files = source.set(files, "line_limit_bytes", FileSource::line_limit_bytes)?;
+    files = source.set(files, "log_content_bytes", FileSource::log_content_bytes)?;
+    source.set(files, "filter", |files, accepts: Bound<'_, PyAny>| {
+        let accepts = Function::new(accepts.unbind());
+        files.filter(move |path| {
+            let path = Datum::from(&*path.to_string_lossy());
+            or_fail(accepts.of_values(["path"], [&path])) == Token::Bool(true).into()
+        })
+    })
+}
+
+fn csv(source: &Arguments<'_>) -> Result<Csv> {
+    let mut csv = source.set(Csv::new(), "separator", |csv, separator: char| csv.separator(separator as u8))?;
+    csv = source.set(csv, "decimal_mark", |csv, mark: String| {
+        csv.decimal_mark(if mark == "comma" { DecimalMark::Comma } else { DecimalMark::Point })
+    })?;
+    csv = source.set(csv, "date_order", |csv, order: String| {
+        csv.date_order(if order == "day_first" { DateOrder::DayFirst } else { DateOrder::MonthFirst })
+    })?;
+    csv = source.set(csv, "header_line", Csv::header_line)?;
+    source.set(csv, "columns", |csv, names: Vec<String>| csv.columns(names))
+}
+
+/// `millpond._rows.Field`.
+#[derive(FromPyObject)]
+struct Field {
+    name: String,
+    kind: String,
+    takes_none: bool,
+    has_default: bool,
+}
+
+impl Field {
+    /// Returns `None` for the field's default.
+    fn read(&self, cell: Cell<'_>) -> Result<Option<Datum>, &'static str> {
+        Ok(Some(match self.kind.as_str() {
+            _ if self.takes_none && cell.is_blank() => Token::Null.into(),
+            "text" => cell.text.into(),
+            _ if cell.is_blank() => return if self.has_default { Ok(None) } else { Err("it is empty") },
+            "int" => match cell.text.parse::<i64>() {
+                Ok(number) => number.into(),
+                Err(_) => cell.integer()?.as_str().into(),
+            },
+            "float" => Token::Float(cell.number()?.parse().map_err(|_| "it is no number")?).into(),
+            "bool" => Token::Bool(cell.boolean()?).into(),
+            "number" => Datum::from(&*cell.number()?),
+            "date" => Datum::from(&*cell.date()?),
+            _ => cell.text.into(),
+        }))
+    }
+}
+
+struct Rows {
+    fields: Vec<Field>,
+    /// For a type without fields, by position. The last one also reads all further columns.
+    parts: Vec<Field>,
+    is_list: bool,
+}
+
+impl Rows {
+    fn read(&self, row: Row<'_>) -> Result<Datum, String> {
+        let mut values = Vec::with_capacity(2 * row.columns.len());
+        let mut missing = self.fields.iter().filter(|field| !field.has_default).count();
+        for (place, cell) in row.cells().enumerate() {
+            let named = cell.column.field.map(|field| &self.fields[field]);
+            missing -= usize::from(named.is_some_and(|field| !field.has_default));
+            if let Some(field) = named.or(self.parts.get(place)).or(self.parts.last())
+                && let Some(value) = field.read(cell).map_err(|why| cell.refuse(why))?
+            {
+                values.extend((!self.is_list).then(|| cell.column.name.as_str().into()));
+                values.push(value);
+            }
+        }
+        let is_missing =
+            |field: &&Field| !field.has_default && row.columns.iter().all(|column| column.name != field.name);
+        if missing > 0
+            && let Some(field) = self.fields.iter().find(is_missing)
+        {
+            return Err(row.lacks(&field.name));
+        }
+        Ok(if self.is_list { list(&values) } else { compose(Token::Map(values.len() / 2), &values) })
+    }
+}
+
+impl DecodeRow for Rows {
+    type Item = Datum;
+
+    fn fields(&self) -> Vec<String> {
+        self.fields.iter().map(|field| field.name.clone()).collect()
+    }
+
+    fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Datum, String> {
+        let value = row.and_then(|row| self.read(row)).unwrap_or_else(|reason| documents::marked(record, &reason));
+        Ok(documents::with_origin(&value, record))
+    }
+}
