@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use memchr::{memchr, memchr_iter, memchr2_iter, memrchr};
+use memchr::{memchr, memchr_iter, memchr2_iter, memchr3, memrchr};
 use millpond_connector::error::Result;
 
 use super::csv::{Layout, Top};
@@ -172,7 +172,11 @@ impl<'a> Walk<'a> {
                 }
             };
             let text = self.text;
-            let record = self.take(Search::ROW)?;
+            let record = match memchr3(b'"', b'\n', b'\r', self.window()) {
+                // A row without quotes has no line ends to count.
+                Some(end) if text[end] != b'"' => self.take_until(Some(end), Search::Line)?,
+                _ => self.take(Search::ROW)?,
+            };
             if record.fault.is_some() || !is_blank(&text[..record.bytes.len().div_ceil(self.width)], Some(dialect)) {
                 return Some(record);
             }
