@@ -101,15 +101,14 @@ pub const KINDS: &[Kind] = &[
     kind("pond", ("LOCK", ""), Newest, At::Middle, [GoesOn; 3]),
     kind("pond", ("note", ""), Newest, At::Middle, [GoesOn; 3]),
     kind("pond", ("starts", ""), Newest, At::Middle, [GoesOn; 3]),
-    // The log: damage below the synced position is detected. The newest segment contains one group that is not yet
-    // known to be synced, so it may look like a torn end.
+    // The log: damage below the synced position is detected. A cut in the newest segment is only logged (N3).
     kind("pond/log", ("", ".log"), Before, At::Byte(16), [Refused(".log"), Refused(".log"), GAP]),
     kind("pond/log", ("", ".log"), Before, At::Byte(HEADER_BYTES + 40), [Refused(".log"), Refused(".log"), GAP]),
     kind("pond/log", ("", ".log"), Before, At::End, [GoesOn, GoesOn, GAP]),
     kind("pond/log", ("", ".log"), Newest, At::Byte(16), [Refused(".log"), Refused(".log"), LOST]),
-    kind("pond/log", ("", ".log"), Newest, At::Byte(HEADER_BYTES + 40), [GoesOn, GoesOn, LOST]),
+    kind("pond/log", ("", ".log"), Newest, At::Byte(HEADER_BYTES + 40), [Refused(".log"), GoesOn, LOST]),
     kind("pond/log", ("", ".log"), Newest, At::End, [GoesOn, GoesOn, LOST]),
-    // The marker of the newest segment is empty, and is created again if it is missing.
+    // The marker of the newest segment proves nothing if it is damaged, and is created again if it is missing.
     kind("pond/log", ("", ".log.newest"), Newest, At::Middle, [GoesOn; 3]),
     // Checkpoints: if the newest one is damaged, the previous one is used, and the log still has its batches.
     kind("pond/checkpoints", ("FORMAT", ""), Newest, At::Middle, [Refused("checkpoints"); 3]),

@@ -4,12 +4,15 @@
 //! segment number and the frame's offset, so that a leftover frame in a recycled file, or a misplaced one, is never
 //! mistaken for a valid frame.
 
+use crate::position::Position;
+
 /// Offset of the first frame in a segment. The header has its own page, so that later writes never touch it.
 pub(crate) const DATA_START: u64 = 4096;
 /// Alignment of frames in bytes.
 pub(crate) const ALIGNMENT: u64 = 8;
 pub(crate) const FRAME_HEADER_BYTES: usize = 32;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
+pub(crate) const SYNCED_END_BYTES: usize = 24;
 pub(crate) const MAGIC: [u8; 8] = *b"MPONDLOG";
 pub(crate) const VERSION: u32 = 1;
 /// Maximum sequence number, which prevents overflows when counting from the first one in a segment.
@@ -123,6 +126,22 @@ impl FrameHeader {
         // Sequence numbers are never 0, so preallocated zeros are never a frame, whatever their checksum.
         (bytes[13..16] == [0; 3] && header.sequence != 0).then_some(header)
     }
+}
+
+/// Returns the content of the marker of the newest segment.
+pub(crate) fn encode_synced_end(end: Position) -> [u8; SYNCED_END_BYTES] {
+    let mut bytes = [0; SYNCED_END_BYTES];
+    bytes[0..4].copy_from_slice(&VERSION.to_le_bytes());
+    bytes[4..12].copy_from_slice(&end.segment.to_le_bytes());
+    bytes[12..20].copy_from_slice(&end.offset.to_le_bytes());
+    let checksum = crc32fast::hash(&bytes[..20]);
+    bytes[20..].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+pub(crate) fn decode_synced_end(bytes: &[u8; SYNCED_END_BYTES]) -> Option<Position> {
+    let end = Position { segment: u64_at(bytes, 4), offset: u64_at(bytes, 12) };
+    (encode_synced_end(end) == *bytes).then_some(end)
 }
 
 fn header_checksum(bytes: &[u8; FRAME_HEADER_BYTES], segment: u64, offset: u64) -> u32 {

@@ -1,8 +1,8 @@
 //! Reads the log from its oldest segment to its valid end, for both opening and scanning.
 //!
 //! For all segments except the newest, the next segment's header records where the valid frames end. In the newest
-//! segment, the first bad frame ends the log, unless a later frame proves that it had been synced. In that case the log
-//! is corrupt.
+//! segment, the first bad frame ends the log, unless a later frame or the marker proves that it had been synced. In that
+//! case the log is corrupt.
 
 use std::fmt;
 use std::io;
@@ -15,6 +15,7 @@ use crate::format::{BadHeader, DATA_START, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::fs::{Access, FileHandle, FileSystem, read_full};
 use crate::position::{Frame, Position, SegmentInfo};
 use crate::reader::{Next, SegmentReader};
+use crate::segment_marker;
 
 /// A place where durable data is corrupt or missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,16 +62,22 @@ pub(crate) struct Link {
     pub(crate) path: PathBuf,
     pub(crate) header: SegmentHeader,
     pub(crate) file_bytes: u64,
+    /// Offset up to which the marker says that it was synced, or 0.
+    synced_end: u64,
 }
 
 impl Chain {
     /// Reads the headers of segments, given in order. The log is known to have reached segment `marked`.
     pub(crate) fn read(fs: &dyn FileSystem, directory: &Path, segments: &[u64], marked: Option<u64>) -> Result<Self> {
         let mut chain = Self { links: Vec::with_capacity(segments.len()), damage: None };
+        // Before the segments, which may be growing.
+        let synced = marked.and_then(|marked| segment_marker::synced_end(fs, directory, marked));
         for &segment in segments {
             let path = directory::path(directory, segment, Role::Segment);
             let link = match read_link(fs, &path, segment)? {
-                Read::Link(link) => link,
+                Read::Link(link) => {
+                    Link { synced_end: synced.filter(|end| end.segment == segment).map_or(0, |end| end.offset), ..link }
+                }
                 // Released after the directory was listed, together with all older ones.
                 Read::Gone => {
                     chain.links.clear();
@@ -161,7 +168,9 @@ fn read_link(fs: &dyn FileSystem, path: &Path, segment: u64) -> Result<Read> {
     }
     let file_bytes = file.length().map_err(read_error)?;
     Ok(match SegmentHeader::decode(&bytes) {
-        Ok(header) if header.segment == segment => Read::Link(Link { path: path.to_owned(), header, file_bytes }),
+        Ok(header) if header.segment == segment => {
+            Read::Link(Link { path: path.to_owned(), header, file_bytes, synced_end: 0 })
+        }
         Ok(header) => Read::Bad(format!("the header says that this is segment {}", header.segment)),
         Err(BadHeader::NotASegment) => Read::Bad("the file does not begin as a segment of a log does".into()),
         Err(BadHeader::Checksum) => Read::Bad("the checksum of the segment's header does not match".into()),
@@ -276,6 +285,9 @@ impl Walk {
             if let Some(next) = next {
                 break Some(format!("{bad}; segment {} says that frames reach to offset {limit}", next.segment));
             }
+            if reader.offset() < link.synced_end && link.synced_end <= link.file_bytes {
+                break Some(format!("{bad}; the log was synced up to offset {}", link.synced_end));
+            }
             if let Some(proof) = proof {
                 break Some(format!("{bad}; the frame at offset {proof} was written after this place was synced"));
             }
@@ -286,6 +298,11 @@ impl Walk {
             // In a live log, the writer may have passed this offset between the two reads, so read it again.
             reader.refresh();
         };
+        // A file that was cut short still opens (N3).
+        if next.is_none() && link.file_bytes < link.synced_end {
+            let (path, from, to) = (link.path.display(), reader.offset(), link.synced_end);
+            tracing::error!("{path} was cut short: the acknowledged writes from offset {from} to {to} are lost");
+        }
         self.next_sequence = reader.sequence();
         self.segments.push(SegmentInfo {
             segment,

@@ -120,6 +120,7 @@ impl Writer {
 
         let position = Position { segment: current.segment, offset: current.end };
         current.end += bytes;
+        self.newest.note_synced(position + bytes);
         self.next_sequence += frames.len() as u64;
         self.shelf.grow(current.end, current.allocated);
         Ok(position)

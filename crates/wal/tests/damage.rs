@@ -63,6 +63,33 @@ fn n12_a_flipped_byte_in_the_middle_is_reported_with_segment_and_offset() {
 }
 
 #[test]
+fn n12_damage_to_the_last_group_is_reported() {
+    let damages: [fn(&mut [u8]); 3] = [|rest| rest[0] ^= 1, |rest| rest[40] ^= 1, |rest| rest.fill(0)];
+    for damage in damages {
+        let fs = FaultFileSystem::new();
+        let last = ten_frames(&fs)[9].offset;
+        let mut bytes = fs.contents(&segment_path(1));
+        damage(&mut bytes[last as usize..]);
+        fs.set_contents(&segment_path(1), &bytes);
+        assert!(open_error(&fs).to_string().contains(&format!("segment 1 offset {last}")));
+        assert_eq!(scan(&fs, DIRECTORY.as_ref(), &mut |_| Ok(())).unwrap().corruption.unwrap().offset, last);
+        let keep = LogOptions { on_corruption: OnCorruption::KeepBefore, ..small() };
+        drop(open_on(Arc::new(fs.clone()), Path::new(DIRECTORY), keep).unwrap());
+        assert_eq!(payloads(&open(&fs).unwrap().1), expected(9));
+    }
+}
+
+#[test]
+fn a_damaged_marker_proves_nothing() {
+    for offset in 0..24 {
+        let fs = FaultFileSystem::new();
+        ten_frames(&fs);
+        flip(&fs, &segment_path(1).with_extension("log.newest"), offset);
+        assert_eq!(payloads(&open(&fs).unwrap().1), expected(10));
+    }
+}
+
+#[test]
 fn n12_a_flipped_byte_in_an_older_segment_is_reported() {
     let fs = FaultFileSystem::new();
     let positions = ten_frames(&fs);

@@ -61,6 +61,7 @@ fn h19_a_good_frame_behind_a_bad_one_is_legal_above_what_is_known_to_be_synced()
     let group = [payload(1, 1000), payload(2, 1000), payload(3, 1000)];
     let positions = log.append_all(&[(1, &group[0]), (1, &group[1]), (1, &group[2])]).unwrap();
     drop(log);
+    common::forget_synced_end(&fs);
     // Of the last group the page of the first frame was lost, those of the others were not.
     flip(&fs, &segment_path(1), positions[0].offset + 500);
     let (log, seen) = open(&fs).unwrap();
@@ -79,6 +80,7 @@ fn h19_a_bad_frame_below_what_is_known_to_be_synced_is_damage_however_long_the_g
     let positions = log.append_all(&[(1, &group[0]), (1, &group[1]), (1, &group[2])]).unwrap();
     log.append(1, b"a later group proves it").unwrap();
     drop(log);
+    common::forget_synced_end(&fs);
     flip(&fs, &segment_path(1), positions[0].offset + 500);
     let error = open_error(&fs);
     assert!(error.to_string().contains(&format!("segment 1 offset {}", positions[0].offset)), "{error}");
@@ -333,16 +335,15 @@ fn h20_a_full_disk_is_a_clean_error_with_path_and_size_and_appends_go_on_when_th
 fn h20_a_disk_that_is_full_when_a_segment_begins_leaves_no_trace() {
     let fs = FaultFileSystem::new();
     let (log, _) = open(&fs).unwrap();
-    let options = small();
-    let mut written = Vec::new();
+    let (with_marker_bytes, mut written) = (small().segment_bytes + 24, Vec::new());
     while log.segments().len() < 2 {
-        fs.set_capacity(Some(options.segment_bytes));
+        fs.set_capacity(Some(with_marker_bytes));
         let bytes = payload(written.len(), 3000);
         match log.append(1, &bytes) {
             Ok(_) => written.push(bytes),
             Err(error) => {
                 assert_eq!(error.kind(), ErrorKind::StorageFull);
-                assert_eq!(fs.used_bytes(), options.segment_bytes);
+                assert_eq!(fs.used_bytes(), with_marker_bytes);
                 fs.set_capacity(None);
                 log.append(1, &bytes).unwrap();
                 written.push(bytes);

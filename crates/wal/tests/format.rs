@@ -132,6 +132,9 @@ fn the_code_writes_what_the_page_says() {
     log.append_all(&[(1, b"one"), (2, b"a group")]).unwrap();
     let group = [frame((1, 4168), 1, 3, 4168, b"one"), frame((1, 4208), 2, 4, 4168, b"a group")].concat();
     assert_eq!(fs.contents(&segment_path(1))[4168..4168 + group.len()], group);
+    let mut marker = [&1_u32.to_le_bytes()[..], &1_u64.to_le_bytes(), &4248_u64.to_le_bytes()].concat();
+    marker.extend(crc32(&marker).to_le_bytes());
+    assert_eq!(fs.contents(&segment_path(1).with_extension("log.newest")), marker);
 }
 
 #[test]

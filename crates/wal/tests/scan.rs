@@ -138,6 +138,7 @@ fn a_frame_that_was_written_between_two_looks_is_no_damage_and_one_that_stays_aw
     let fs = FaultFileSystem::new();
     let (log, _) = open(&fs).unwrap();
     let positions: Vec<_> = (0..5).map(|index| log.append(1, &payload(index, 100)).unwrap()).collect();
+    common::forget_synced_end(&fs);
     let start = positions[2].offset as usize;
     for (seen_from, damaged) in [(1, false), (2, false), (u64::MAX, true)] {
         let late = Late { fs: fs.clone(), range: start..start + 136, looks: Arc::default(), seen_from };

@@ -96,3 +96,8 @@ pub(crate) fn ten_frames(fs: &FaultFileSystem) -> Vec<Position> {
 pub(crate) fn expected(count: usize) -> Vec<Vec<u8>> {
     (0..count).map(|index| payload(index, 100)).collect()
 }
+
+/// Empties the marker of the first segment, as if none of its writes had happened yet.
+pub(crate) fn forget_synced_end(fs: &FaultFileSystem) {
+    fs.set_contents(&segment_path(1).with_extension("log.newest"), b"");
+}

@@ -222,6 +222,10 @@ impl Machine {
                         prop_assert!(last.position < Some(position));
                     }
                     entry.position = Some(position);
+                    // The machine can stop between the sync and the write to the marker.
+                    if self.fs.stopped() {
+                        continue;
+                    }
                     let read = self.log().read(position).map_err(|error| TestCaseError::fail(error.to_string()))?;
                     prop_assert_eq!(read, (entry.kind, entry.payload.clone()));
                 }
