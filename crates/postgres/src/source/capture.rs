@@ -40,7 +40,9 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
         layout: None,
         generated: Vec::new(),
         is_layout_noted: false,
+        rewritten_before: None,
     };
+    capture.check_membership()?;
     let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
     while !handle.is_stopped() {
         wire.fill()?;
@@ -50,6 +52,9 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
                 b'c' | b'C' => return Err(retry("the server has ended the replication")),
                 _ => {}
             }
+        }
+        if capture.rewritten_before.is_some_and(|end| capture.group.position.lsn >= end) {
+            return capture.gap("was rewritten, as by SET UNLOGGED, which takes it out of its publication");
         }
         let Transaction { is_open, commit, time_ms, .. } = capture.transaction;
         let is_time = acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;
@@ -95,6 +100,8 @@ struct Transaction {
     bytes: u64,
     is_divided: bool,
     is_mark: bool,
+    /// Number of its changes up to its last `TRUNCATE`.
+    truncated_at: Option<u64>,
 }
 
 struct Capture<'a> {
@@ -110,6 +117,8 @@ struct Capture<'a> {
     generated: Vec<usize>,
     /// Whether they were compared with those of the newest record, and of the current range.
     is_layout_noted: bool,
+    /// The table has a new file and only new rows. That is a gap, unless the log has a `TRUNCATE` before this position.
+    rewritten_before: Option<Lsn>,
 }
 
 impl Capture<'_> {
@@ -127,6 +136,7 @@ impl Capture<'_> {
             Message::Commit { end } => {
                 (position.lsn, self.transaction.is_open) = (end, false);
                 position.partial.take_if(|(commit, _)| *commit < end);
+                self.accept_truncated_file()?;
                 if self.transaction.is_mark {
                     self.reach_mark()?;
                 } else if self.group.is_due() {
@@ -138,7 +148,10 @@ impl Capture<'_> {
                 old.iter_mut().chain(&mut new).for_each(|values| remove_at(values, &self.generated));
                 self.change(|capture| capture.row(is_update, old, new))?;
             }
-            Message::Truncate(tables) if tables.contains(&self.table.id) => self.change(Self::truncate)?,
+            Message::Truncate(tables) if tables.contains(&self.table.id) => {
+                self.change(Self::truncate)?;
+                self.transaction.truncated_at = Some(self.transaction.changes);
+            }
             Message::Mark(content) => self.transaction.is_mark |= self.group.copy.is_mark(content),
             _ => {}
         }
@@ -175,13 +188,14 @@ impl Capture<'_> {
         if self.layout.is_some() {
             return Ok(());
         }
-        // This part of the log stays unusable even if the table is corrected, so the next connection has to see a gap.
+        self.gap("has a change without its primary key in the log")
+    }
+
+    /// Ends the connection. This part of the log stays unusable even if the table is corrected, so the next one has to see a gap.
+    fn gap(&self, cause: &str) -> Result<()> {
         let position = Position { table: String::new(), ..self.group.stored.clone() };
         self.handle.store_batch_with_position(&[], &position.encode(position.partial.is_some())?)?;
-        Err(retry(format!(
-            "the log has a change of table {} without its primary key",
-            self.server.source.options.table
-        )))
+        Err(retry(format!("table {} {cause}", self.server.source.options.table)))
     }
 
     /// Reports a change of the schema before the first record with these columns.
@@ -280,8 +294,38 @@ impl Capture<'_> {
         self.group.position.copied.as_ref().map_or(Ok(()), |copied| self.group.copy.read_range(copied))
     }
 
+    /// Accepts the table's new file if the transaction has truncated it, unless the file began with rows that the log lacks.
+    fn accept_truncated_file(&mut self) -> Result<()> {
+        let Transaction { truncated_at: Some(truncated_at), changes, xid, .. } = self.transaction else {
+            return Ok(());
+        };
+        let Some(seen) = &mut self.group.position.membership else { return Ok(()) };
+        self.server.wait_until_visible(&[xid])?;
+        if let Some(now) = self.server.membership(self.table)?
+            && (changes > truncated_at || !self.server.began_with_rows(self.table)?)
+        {
+            (seen.file, seen.xid, self.rewritten_before) = (now.file, now.xid, None);
+        }
+        Ok(())
+    }
+
+    fn check_membership(&mut self) -> Result<()> {
+        let now = self.server.membership(self.table)?;
+        match (&self.group.position.membership, &now) {
+            (Some(seen), Some(now)) if seen.entries != now.entries => {
+                return self.gap("has left its publication, and has returned");
+            }
+            _ if self.rewritten_before.is_some() => {}
+            (Some(seen), Some(now)) if seen.file != now.file && !self.server.has_rows_from(self.table, seen)? => {
+                self.rewritten_before = Some(self.server.end_of_log()?);
+            }
+            _ => self.group.position.membership = now,
+        }
+        Ok(())
+    }
+
     /// Looks for what the log does not show.
-    fn check(&self) -> Result<()> {
+    fn check(&mut self) -> Result<()> {
         if self.server.table(self.handle)?.identity != self.table.identity {
             return Err(retry(format!("the definition of table {} has changed", self.server.source.options.table)));
         }
@@ -292,6 +336,6 @@ impl Capture<'_> {
                 self.server.slot, self.group.stored.lsn
             ));
         }
-        Ok(())
+        self.check_membership()
     }
 }

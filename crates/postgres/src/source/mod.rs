@@ -2,6 +2,7 @@
 //!
 //! - `wire` is a replication connection, `login` opens it, and `pgoutput` parses its messages
 //! - `catalog` describes and checks the table, `publication` publishes it, and `slot` decides where reading continues
+//! - `membership` notices that the table was out of its publication
 //! - `capture` turns messages into records, and `group` stores them with their `position`
 //! - `copy` reads the rows that existed before the slot
 //! - `record` is the stored form of a change, `change` the decoded one, and `text` converts its values
@@ -13,6 +14,7 @@ mod copy;
 mod group;
 mod interval;
 mod login;
+mod membership;
 mod pgoutput;
 mod position;
 mod publication;

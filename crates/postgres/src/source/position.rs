@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::pgoutput::malformed;
 use super::record::Column;
 
-const VERSION: u8 = 1;
+/// A position without a membership has version 1.
+const VERSION: u8 = 2;
 
 /// A position in Postgres's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ pub(super) struct Position {
     pub(super) system: String,
     pub(super) timeline: u32,
     pub(super) slot: String,
-    /// The [`identity`](super::catalog::Table::identity) of the table. Empty if the log has a change without the primary key.
+    /// The [`identity`](super::catalog::Table::identity) of the table. Empty if the log lacks changes, or the primary key of one.
     pub(super) table: String,
     /// All transactions that committed before it are stored. Zero while the slot is being created.
     pub(super) lsn: Lsn,
@@ -47,26 +48,42 @@ pub(super) struct Position {
     pub(super) copied: Option<Vec<String>>,
     /// The columns of the newest record.
     pub(super) columns: Vec<Column>,
+    /// Follows the other fields.
+    #[serde(skip)]
+    pub(super) membership: Option<Membership>,
+}
+
+/// How the table was last seen in a publication that does not name it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Membership {
+    /// The versions of the catalog entries that lead from the publication to the table.
+    pub(super) entries: Vec<String>,
+    /// The table's `relfilenode`.
+    pub(super) file: u32,
+    /// The oldest transaction that could still change them.
+    pub(super) xid: String,
 }
 
 impl Position {
     /// `is_unfinished` keeps the group in one batch with the next.
     pub(super) fn encode(&self, is_unfinished: bool) -> Result<Vec<u8>> {
-        let mut bytes = vec![VERSION, is_unfinished.into()];
+        let mut bytes = vec![if self.membership.is_some() { VERSION } else { 1 }, is_unfinished.into()];
         codec::encode(self, &mut bytes)?;
+        self.membership.iter().try_for_each(|membership| codec::encode(membership, &mut bytes))?;
         Ok(bytes)
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Position> {
         let mut bytes = Reader::new("the position of a Postgres source", bytes);
         match bytes.fixed()? {
-            [VERSION, _] => codec::decode(bytes.rest()),
+            [1, _] => codec::decode(bytes.rest()),
+            [VERSION, _] => codec::decode(bytes.rest()).map(|(rest, seen)| Position { membership: Some(seen), ..rest }),
             [other, _] => Err(bytes.unknown("version", other)),
         }
     }
 
     pub(super) fn is_unfinished(bytes: &[u8]) -> bool {
-        bytes.starts_with(&[VERSION, 1])
+        matches!(bytes, [1..=VERSION, 1, ..])
     }
 }
 
@@ -75,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_1_keeps_its_bytes() {
+    fn each_version_keeps_its_bytes() {
         let position = Position {
             system: "s".into(),
             timeline: 2,
@@ -86,11 +103,18 @@ mod tests {
             generation: 6,
             copied: Some(vec!["k".into()]),
             columns: vec![Column { name: "id".into(), type_id: 20, modifier: -1 }],
+            membership: None,
         };
         let bytes = b"\x01\x01\x01s\x02\x01l\x01t\x03\x01\x04\x05\x06\x01\x01\x01k\x01\x02id\x14\x01";
         assert_eq!(position.encode(true).unwrap(), bytes);
         assert_eq!(Position::decode(bytes).unwrap(), position);
         assert!((0..bytes.len()).all(|length| Position::decode(&bytes[..length]).is_err()));
+
+        let membership = Some(Membership { entries: vec!["e".into()], file: 7, xid: "8".into() });
+        let (position, bytes) =
+            (Position { membership, ..position }, [b"\x02", &bytes[1..], b"\x01\x01e\x07\x018"].concat());
+        assert_eq!(position.encode(true).unwrap(), bytes);
+        assert_eq!(Position::decode(&bytes).unwrap(), position);
     }
 
     #[test]

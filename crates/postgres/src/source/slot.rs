@@ -122,7 +122,8 @@ fn cause_of_gap(
         )),
         Some(_) if system.end < newest => Some("the server was restored to an earlier state".into()),
         Some(_) if position.table != table.identity => Some(
-            "the table, its primary key, its skipped columns, its replica identity or its publication was replaced"
+            "the table, its primary key, its skipped columns, its replica identity or its publication was replaced, or the \
+             table may have been out of the publication for a while"
                 .into(),
         ),
         Some(_) => None,
@@ -155,6 +156,7 @@ fn begin_copy(server: &Server<'_>, table: &Table, handle: &Handle, position: &mu
     }
     (position.lsn, position.partial, position.copied) = (Lsn(0), None, Some(Vec::new()));
     position.table.clone_from(&table.identity);
+    position.membership = server.membership(table)?;
     handle.store_batch_with_position(announcement.as_slice(), &position.encode(false)?)?;
     position.lsn = server.replace_slot()?;
     handle.store_batch_with_position(&[], &position.encode(false)?)

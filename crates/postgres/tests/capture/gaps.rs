@@ -127,6 +127,63 @@ fn a_replaced_table_a_change_without_the_key_and_a_paused_publication_are_gaps()
 }
 
 #[test]
+fn a_table_that_leaves_its_publication_and_returns_has_a_gap() {
+    const SCHEMA: &str = "TABLES IN SCHEMA public";
+    const ATTACH: &str = "ALTER TABLE parent ATTACH PARTITION orders DEFAULT";
+    for (tables, leave, come_back) in [
+        (SCHEMA, "ALTER TABLE orders SET SCHEMA away", "ALTER TABLE orders SET SCHEMA public"),
+        (SCHEMA, "ALTER PUBLICATION wide SET TABLE other", "ALTER PUBLICATION wide SET TABLES IN SCHEMA public"),
+        ("TABLE away.parent", "ALTER TABLE parent DETACH PARTITION orders", ATTACH),
+        (SCHEMA, "TRUNCATE orders; ALTER TABLE orders SET UNLOGGED", "ALTER TABLE orders SET LOGGED"),
+        (
+            "ALL TABLES",
+            "ALTER TABLE orders SET UNLOGGED",
+            "ALTER TABLE orders SET LOGGED; COMMIT; CLUSTER orders USING orders_pkey",
+        ),
+    ] {
+        let shop = Shop::with(ROWS);
+        let sql = |sql: String| shop.sql(&format!("SET search_path = away, public; {sql}"));
+        sql(format!(
+            "CREATE SCHEMA away; CREATE TABLE other (); CREATE TABLE parent (LIKE orders) PARTITION BY LIST (id); {ATTACH};
+             CREATE PUBLICATION wide FOR {tables}"
+        ));
+        let source = || shop.source().publication("wide");
+        shop.stop(shop.copied(source()));
+        sql(format!("{leave}; COMMIT; {UNSEEN}; COMMIT; {come_back}"));
+        assert_says(&shop.refusal(source().on_data_loss(DataLoss::Stop)), "out of the publication for a while");
+        let running = shop.start(source());
+        shop.await_change(&running, "copied 21");
+        shop.stop(running);
+        shop.of_slot("pg_drop_replication_slot(slot_name)");
+    }
+}
+
+#[test]
+fn maintenance_of_a_table_in_a_publication_of_its_schema_is_no_gap() {
+    let shop = Shop::with(&format!("{ROWS}; CREATE PUBLICATION wide FOR TABLES IN SCHEMA public"));
+    let source = || shop.source().publication("wide").on_data_loss(DataLoss::Stop);
+    shop.stop(shop.copied(source()));
+    let others =
+        "CREATE SCHEMA more; ALTER PUBLICATION wide ADD TABLES IN SCHEMA more; GRANT SELECT ON orders TO PUBLIC";
+    for (id, sql) in (30..).zip([
+        "VACUUM FULL orders",
+        "TRUNCATE orders",
+        &format!("BEGIN; SAVEPOINT s; TRUNCATE orders; {ROWS}; COMMIT"),
+        others,
+    ]) {
+        shop.sql(sql);
+        let running = shop.start(source());
+        // The second change follows all that the source has checked at its start.
+        for id in [id, id + 10] {
+            shop.sql(&format!("INSERT INTO orders VALUES ({id})"));
+            shop.await_change(&running, &format!("insert {id}"));
+        }
+        shop.stop(running);
+    }
+    assert_eq!(*shop.errors.0.lock().unwrap(), [""; 0]);
+}
+
+#[test]
 fn a_slot_with_another_reader_is_refused() {
     let shop = Shop::with(ROWS);
     shop.stop(shop.copied(shop.source()));
