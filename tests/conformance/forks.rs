@@ -2,6 +2,7 @@
 
 use std::ffi::c_int;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -15,11 +16,41 @@ const CHILD: &str = "MILLPOND_FORKS";
 unsafe extern "C" {
     fn fork() -> c_int;
     fn waitpid(process: c_int, status: *mut c_int, options: c_int) -> c_int;
+    safe fn alarm(seconds: u32) -> u32;
     fn _exit(status: c_int) -> !;
 }
 
 fn said<T>(outcome: Result<T>) -> String {
     outcome.map_or_else(|error| error.to_string(), |_| "nothing".into())
+}
+
+/// Forks while another thread makes the same calls, and so often holds their locks.
+fn fork_during(calls: impl Fn() + Sync) {
+    let is_done = AtomicBool::new(false);
+    let succeeds = |_| {
+        let mut status = -1;
+        // SAFETY: the new process only makes the calls under test, and no other code waits for it.
+        unsafe {
+            let child = fork();
+            if child == 0 {
+                alarm(LIMIT.as_secs() as u32);
+                calls();
+                _exit(0);
+            }
+            waitpid(child, &raw mut status, 0);
+        }
+        status == 0
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                calls();
+            }
+        });
+        let have_ended = (0..10).all(succeeds);
+        is_done.store(true, Ordering::Relaxed);
+        assert!(have_ended, "a call hangs in the child");
+    });
 }
 
 /// Runs in a separate process, which forks another one.
@@ -40,6 +71,11 @@ fn fork_under_a_running_context() {
     let data = BatchContext::builder().threads(2).open().expect("threads");
     let numbers = data.parallelize(vec![1, 2, 3, 4], 2);
     assert_eq!(numbers.count().expect("counted"), 4);
+    let words = crate::tasks::WordCount::new();
+    let cluster = words.start("machine");
+    fork_during(|| _ = (running.context_state(), running.progress(), running.batches().counts()));
+    fork_during(|| _ = running.prometheus());
+    fork_during(|| _ = (cluster.status(), cluster.prometheus()));
     // SAFETY: the new process only makes the calls under test, and exits without unwinding.
     let child = unsafe { fork() };
     if child == 0 {
@@ -56,6 +92,8 @@ fn fork_under_a_running_context() {
             ("stop", said(running.stop())),
             ("stop_gracefully", said(running.stop_gracefully())),
             ("start", said(not_started.start())),
+            ("await_tasks", said(cluster.await_tasks(9, LIMIT))),
+            ("stop of a cluster", said(cluster.stop())),
             ("count", said(numbers.count())),
         ];
         calls.iter().for_each(|(call, said)| println!("child: {call}: {said}"));
@@ -65,6 +103,7 @@ fn fork_under_a_running_context() {
     // SAFETY: no other code waits for this process, and the status may be null.
     let ended = unsafe { waitpid(child, std::ptr::null_mut(), 0) };
     assert_eq!(ended, child);
+    cluster.stop().expect("stopped");
     pusher.push_blocking(7).expect("pushed");
     bench.tick(&running);
     running.stop_gracefully().expect("stopped");
@@ -84,7 +123,7 @@ fn calls_in_a_forked_process_are_refused_and_the_context_of_its_parent_goes_on()
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && text.contains("parent: goes on"), "{text}{errors}");
     let calls: Vec<&str> = text.lines().filter_map(|line| line.split_once("child: ").map(|(_, call)| call)).collect();
-    assert_eq!(calls.len(), 8, "{text}{errors}");
+    assert_eq!(calls.len(), 10, "{text}{errors}");
     for call in calls {
         assert!(call.contains("this process was forked"), "{call}");
     }

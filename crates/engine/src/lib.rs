@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod engine;
 mod exec;
+mod fork;
 pub mod inspect;
 pub mod listen;
 mod metrics;

@@ -4,7 +4,7 @@
 //! aborts the process ("pthread lock: Invalid argument"). `atexit` handlers run before that.
 
 use std::ffi::c_int;
-use std::sync::{Mutex, Once, PoisonError, Weak};
+use std::sync::{LazyLock, Once, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
@@ -12,13 +12,14 @@ use crossbeam_channel::Sender;
 use super::mailbox::Message;
 use super::running::Running;
 use super::status::{ContextState, Status};
+use crate::fork::ForkMutex;
 use millpond_connector::guard;
 use millpond_wal::Process;
 
 /// Maximum time to wait for all contexts at exit. One of them may be waiting for the thread that called `exit`.
 const LIMIT: Duration = Duration::from_secs(2);
 
-static RUNNING: Mutex<Vec<Stoppable>> = Mutex::new(Vec::new());
+static RUNNING: LazyLock<ForkMutex<Vec<Stoppable>>> = LazyLock::new(ForkMutex::default);
 
 struct Stoppable {
     status: Weak<Status>,
@@ -36,7 +37,7 @@ unsafe extern "C" {
 /// Registers the context to be stopped at exit. Call this after its state is open: handlers run in reverse order of
 /// registration, and this one must run before RocksDB's.
 pub(super) fn stop_at_exit(running: &Running) {
-    let mut all = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = RUNNING.lock();
     all.retain(|one| one.status.upgrade().is_some_and(|status| status.read().state != ContextState::Stopped));
     let (status, outbox) = (std::sync::Arc::downgrade(&running.status), running.outbox.clone());
     all.push(Stoppable { status, outbox, process: running.process });
@@ -51,7 +52,7 @@ pub(super) fn stop_at_exit(running: &Running) {
 extern "C" fn stop_all() {
     // A panic must not cross into C.
     let _ = guard::caught(|| {
-        let mut all = std::mem::take(&mut *RUNNING.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut all = std::mem::take(&mut *RUNNING.lock());
         all.retain(|one| one.process.is_this());
         let deadline = Instant::now() + LIMIT;
         all.iter().for_each(|one| drop(one.outbox.send(Message::StopNow)));

@@ -23,7 +23,8 @@ use millpond_wal::Process;
 /// A handle to a running context. Clones refer to the same context, and dropping them does not stop it.
 ///
 /// When the process returns from `main` or calls `exit`, running contexts are stopped as by [`stop`](Running::stop),
-/// within 2 s. In a forked child process, the methods that return a `Result` fail.
+/// within 2 s. In a forked child process, the methods that return a `Result` fail. The others return what they
+/// would have at the fork, or initial values if those were being changed.
 #[derive(Clone)]
 pub struct Running {
     pub(super) status: Arc<Status>,

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::committer::AtWork;
 use super::history::Entry;
 use super::samples::Behind;
+use crate::fork::ForkMutex;
 use crate::listen::CheckpointInfo;
 use crate::metrics::OperatorState;
 use millpond_connector::error::{Error, ErrorKind};
@@ -96,14 +97,14 @@ pub(crate) struct StatusSnapshot {
 
 /// The shared status, with a condition variable for changes.
 pub(crate) struct Status {
-    shown: Mutex<StatusSnapshot>,
+    shown: ForkMutex<StatusSnapshot>,
     changed: Condvar,
     /// Dropped when the context has stopped.
     companion: Mutex<Option<Box<dyn Send>>>,
 }
 
-impl Status {
-    pub(crate) fn new() -> Self {
+impl Default for StatusSnapshot {
+    fn default() -> Self {
         let zero = BatchTime::default();
         let progress = Progress {
             snapshot: zero,
@@ -117,7 +118,7 @@ impl Status {
             recovery_ms: 0,
             crash_cost_ms: 0,
         };
-        let shown = StatusSnapshot {
+        StatusSnapshot {
             state: ContextState::Initialized,
             ready: false,
             progress,
@@ -137,12 +138,17 @@ impl Status {
             sink_at_work: AtWork::default(),
             batch_us: Vec::new(),
             checkpoint_us: Vec::new(),
-        };
-        Status { shown: Mutex::new(shown), changed: Condvar::new(), companion: Mutex::default() }
+        }
+    }
+}
+
+impl Status {
+    pub(crate) fn new() -> Self {
+        Status { shown: ForkMutex::default(), changed: Condvar::new(), companion: Mutex::default() }
     }
 
     pub(crate) fn read(&self) -> MutexGuard<'_, StatusSnapshot> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shown.lock()
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut StatusSnapshot)) {

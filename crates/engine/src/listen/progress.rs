@@ -1,9 +1,10 @@
 //! Keeps recent batches of a context in memory, up to a limit.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use super::{BatchInfo, OutputOperationInfo, StreamingListener};
+use crate::fork::ForkMutex;
 use millpond_connector::time::BatchTime;
 
 /// Default number of completed batches to keep.
@@ -17,7 +18,7 @@ const AHEAD: usize = 10;
 /// another one with a different limit.
 #[derive(Clone, Debug)]
 pub struct ProgressTracker {
-    kept: Arc<Mutex<History>>,
+    kept: Arc<ForkMutex<History>>,
 }
 
 /// Counters of a tracker since its creation.
@@ -54,7 +55,7 @@ impl BatchCounts {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct History {
     retained: usize,
     counts: BatchCounts,
@@ -82,15 +83,8 @@ impl ProgressTracker {
     /// let builder = StreamingContext::builder("word-count").listener(tracker.clone());
     /// ```
     pub fn with_limit(completed_batches: usize) -> Self {
-        let kept = History {
-            retained: completed_batches,
-            counts: BatchCounts::default(),
-            waiting: BTreeMap::new(),
-            running: BTreeMap::new(),
-            completed: VecDeque::new(),
-            operations: BTreeMap::new(),
-        };
-        ProgressTracker { kept: Arc::new(Mutex::new(kept)) }
+        let kept = History { retained: completed_batches, ..History::default() };
+        ProgressTracker { kept: Arc::new(ForkMutex::new(kept)) }
     }
 
     /// Returns the counters.
@@ -203,7 +197,7 @@ impl ProgressTracker {
     }
 
     fn lock(&self) -> MutexGuard<'_, History> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 

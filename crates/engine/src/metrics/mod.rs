@@ -12,10 +12,12 @@ mod prometheus;
 
 pub(crate) use prometheus::merge_pages;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 pub(crate) use events::{Gauges, OperatorState};
 use families::{Family, Kind};
+
+use crate::fork::ForkMutex;
 
 /// Upper bounds of the buckets of all histograms, in seconds.
 const BUCKETS: [f64; 13] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
@@ -23,7 +25,7 @@ const BUCKETS: [f64; 13] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 /// The metrics of one context.
 pub(crate) struct Metrics {
     application: Arc<str>,
-    series: Mutex<BTreeMap<&'static str, Series>>,
+    series: ForkMutex<BTreeMap<&'static str, Series>>,
 }
 
 /// The series of a metric, by the value of its own label; empty for a metric without one.
@@ -51,7 +53,7 @@ impl Metrics {
     pub(crate) fn new(application: &str) -> Self {
         #[cfg(feature = "metrics")]
         facade::describe(families::ALL);
-        let metrics = Metrics { application: application.into(), series: Mutex::default() };
+        let metrics = Metrics { application: application.into(), series: ForkMutex::default() };
         families::ALL.iter().filter(|family| family.label.is_none()).for_each(|family| metrics.register(family, ""));
         metrics
     }
@@ -121,7 +123,7 @@ impl Metrics {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Series>> {
-        self.series.lock().unwrap_or_else(PoisonError::into_inner)
+        self.series.lock()
     }
 }
 

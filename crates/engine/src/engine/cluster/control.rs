@@ -1,9 +1,10 @@
 //! What a process wants of one of its tasks, and how far the task has come.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, MutexGuard};
 use std::time::Duration;
 
 use super::heartbeat::{Attempt, Role};
+use crate::fork::ForkMutex;
 use millpond_connector::cluster::MemberLog;
 
 /// What to do with a task. While the task has a thread, its goal only moves down this list.
@@ -43,7 +44,7 @@ impl Goal {
 /// Shared by the process and one task. The default is for a context that runs alone.
 #[derive(Default)]
 pub(crate) struct Control {
-    state: Mutex<ControlState>,
+    state: ForkMutex<ControlState>,
     changed: Condvar,
     pub(super) process: Option<Arc<ProcessLinks>>,
 }
@@ -70,12 +71,12 @@ pub(super) struct ProcessLinks {
 
 impl Control {
     pub(super) fn new(goal: Goal, process: Arc<ProcessLinks>) -> Self {
-        let state = Mutex::new(ControlState { goal, ..ControlState::default() });
+        let state = ForkMutex::new(ControlState { goal, ..ControlState::default() });
         Control { state, changed: Condvar::new(), process: Some(process) }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, ControlState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn goal(&self) -> Goal {

@@ -176,6 +176,7 @@ impl Builder<InCluster> {
             resources.predecessor = Some(Arc::new(Predecessor::new(&application, before)));
         }
         let mut tasks = Tasks {
+            process: millpond_wal::Process::this(),
             policy: Policy::default(),
             readable: Vec::new(),
             homes: BTreeMap::new(),
@@ -244,6 +245,7 @@ impl ClusterContext {
     /// Fails if the directory is in use, if the group cannot be reached, if the application has another number of tasks, or if the clock
     /// of this machine differs from that of the brokers by more than 10 seconds.
     pub fn start(self) -> Result<RunningCluster> {
+        self.tasks.process.check()?;
         let process = Process::join(self.tasks)?;
         let running = RunningCluster(process.shared());
         #[cfg(feature = "console")]
@@ -297,6 +299,7 @@ impl ClusterContext {
 
 /// What the tasks of this process are made from.
 pub(super) struct Tasks {
+    pub(super) process: millpond_wal::Process,
     pub(super) settings: Settings,
     pub(super) storage: ClusterStorage,
     pub(super) clock: Arc<dyn Clock>,

@@ -1,7 +1,7 @@
 //! A handle to the tasks that this process runs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::control::{Control, Goal, ProcessLinks};
@@ -12,6 +12,7 @@ use super::status::ClusterStatus;
 use crate::engine::mailbox::Message;
 use crate::engine::running::Running;
 use crate::engine::supervisor;
+use crate::fork::ForkMutex;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// A handle to the share that this process has of an application in a cluster. Clones refer to the same process.
@@ -22,7 +23,7 @@ pub struct RunningCluster(pub(super) Arc<Shared>);
 pub(super) struct Shared {
     pub(super) tasks: Arc<Tasks>,
     pub(super) links: Arc<ProcessLinks>,
-    state: Mutex<State>,
+    state: ForkMutex<State>,
     changed: Condvar,
 }
 
@@ -83,12 +84,12 @@ pub(super) enum Stop {
 
 impl Shared {
     pub(super) fn new(tasks: Arc<Tasks>, links: ProcessLinks, roster: Roster) -> Self {
-        let state = Mutex::new(State { roster, ..State::default() });
+        let state = ForkMutex::new(State { roster, ..State::default() });
         Shared { tasks, links: Arc::new(links), state, changed: Condvar::new() }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
@@ -165,6 +166,9 @@ impl RunningCluster {
     /// # }
     /// ```
     pub fn unpark(&self, task: u32) {
+        if let Err(error) = self.0.tasks.process.check() {
+            return tracing::error!(task, %error, "the task stays parked");
+        }
         self.0.links.log.append(&format!("{ATTEMPT}{task}"), None, Duration::from_secs(5));
     }
 
@@ -180,6 +184,7 @@ impl RunningCluster {
     /// # Errors
     /// Returns the error that stopped the process, or [`Retry`](ErrorKind::Retry) after `timeout`.
     pub fn await_tasks(&self, count: usize, timeout: Duration) -> Result<()> {
+        self.0.tasks.process.check()?;
         let state = self.wait(Some(timeout), |state| state.tasks().len() >= count || state.outcome.is_some());
         if state.tasks().len() >= count {
             return Ok(());
@@ -212,6 +217,7 @@ impl RunningCluster {
     /// # Errors
     /// Returns the error that stopped a task, and with it this process.
     pub fn await_termination(&self) -> Result<()> {
+        self.0.tasks.process.check()?;
         self.wait(None, |state| state.outcome.is_some()).outcome().unwrap_or(Ok(()))
     }
 

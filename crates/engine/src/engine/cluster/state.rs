@@ -141,6 +141,7 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     }
 
     fn find(&self, task: u32) -> Result<Found<K, V>> {
+        self.running.0.tasks.process.check()?;
         let state = self.running.0.lock();
         if let Some(running) = state.slots.get(&task).and_then(|slot| slot.owned()) {
             return running.state(&self.operator).map(Found::Here);

@@ -334,8 +334,9 @@ impl<K: Key, V: Value> LiveState<K, V> {
         Scan::new(self.operator.clone(), self.reads.clone(), self.links.directory.clone())
     }
 
-    /// Refuses a function of the pipeline. The answer would wait for its batch, and a replay would get another answer.
+    /// Refuses a forked process, and a function of the pipeline: the answer would wait for its batch, and a replay would get another.
     fn check_caller(&self) -> Result<()> {
+        self.links.process.check()?;
         match guard::here() {
             None | Some(Place::Listener | Place::Waker) => Ok(()),
             Some(place) => Err(Error::configuration(format!(
@@ -372,7 +373,6 @@ impl<K: Key, V: Value> LiveState<K, V> {
     }
 
     fn send(&self, keys: Vec<KeyBytes>) -> Result<Arc<Reply<Answer<V>>>> {
-        self.links.process.check()?;
         let asked = Asked::new(&self.operator, &self.reads, keys, self.timeout, &self.links.queue)?;
         let reply = asked.reply();
         // If the driver is gone, dropping the question answers it.
