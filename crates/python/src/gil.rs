@@ -63,7 +63,38 @@ pub(crate) fn attach<R>(f: impl FnOnce(Python<'_>) -> Result<R>) -> Result<R> {
         return closed();
     }
     KEPT.with(|_| ());
-    Python::try_attach(f).unwrap_or_else(closed)
+    parked_at_exit(|| Python::try_attach(f)).unwrap_or_else(closed)
+}
+
+/// Has room for glibc's `struct _pthread_cleanup_buffer`.
+type CleanupBuffer = [usize; 4];
+
+/// Runs Python code that may outlast the interpreter.
+///
+/// Before 3.14, an interpreter that is shutting down calls `pthread_exit` in each thread that asks for the GIL. That unwinds the
+/// stack, which aborts the process at a frame of Rust. This thread sleeps until the process ends instead, as in later versions.
+pub(crate) fn parked_at_exit<R>(f: impl FnOnce() -> R) -> R {
+    extern "C" fn park(_: *mut c_void) {
+        loop {
+            std::thread::sleep(std::time::Duration::MAX);
+        }
+    }
+    struct Handler(*mut CleanupBuffer);
+    impl Drop for Handler {
+        fn drop(&mut self) {
+            // SAFETY: this is the newest handler of the thread, and its buffer is from a `Box`.
+            unsafe {
+                _pthread_cleanup_pop(self.0, 0);
+                drop(Box::from_raw(self.0));
+            }
+        }
+    }
+    // glibc runs a handler when unwinding has passed its buffer, and at once if that is not on the stack. So no frame drops a
+    // Python object without the GIL.
+    let handler = Handler(Box::into_raw(Box::default()));
+    // SAFETY: the buffer lives until `handler` removes it, on this thread.
+    unsafe { _pthread_cleanup_push(handler.0, park, std::ptr::null_mut()) };
+    f()
 }
 
 /// Lets other threads attach while its value is dropped.
@@ -107,6 +138,8 @@ pub(crate) fn close(py: Python<'_>) {
 unsafe extern "C" {
     safe fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;
     safe fn _exit(status: c_int) -> !;
+    fn _pthread_cleanup_push(buffer: *mut CleanupBuffer, handler: extern "C" fn(*mut c_void), argument: *mut c_void);
+    fn _pthread_cleanup_pop(buffer: *mut CleanupBuffer, execute: c_int);
 }
 
 /// Lets the process end with its status once Python has finished, but before the destructors of C++ libraries. Those of RocksDB

@@ -54,6 +54,24 @@ app.start(), hangs.wait(), sys.exit(7)
     assert start(APP.replace("0.05", "0.05, graceful_stop_timeout=0.1") + hang).wait() == 7
 
 
+@pytest.mark.parametrize("step", ["time.sleep(0.001)", "pass"])
+def test_the_interpreter_exits_with_its_own_status_although_a_function_is_busy(start, step):
+    busy = f"""
+import threading
+is_busy = threading.Event()
+def busy(_):
+    is_busy.set()
+    while True: {step}
+class Slow:
+    def __del__(self, sleep=time.sleep): sleep(0.1)
+# The function asks for the GIL while the interpreter deletes this.
+sys.slow = Slow()
+words.map(busy).print()
+app.start(), is_busy.wait(), sys.exit(7)
+"""
+    assert start(APP.replace("0.05", "0.05, graceful_stop_timeout=0.1") + busy).wait() == 7
+
+
 def test_a_program_ends_with_the_users_line(start):
     program = start(APP + "def parse(word):\n    return int(word)\nwords.map(parse).print()\n" + RUN)
     assert program.wait() == 1
