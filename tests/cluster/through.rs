@@ -9,7 +9,7 @@ use millpond::receivers::{FlumeSource, HttpSource, KinesisSource, MqttSource};
 use millpond::source::{Relay, SocketSource, channel};
 use millpond_chaos::{FlumeAgent, KinesisServer, MosquittoBroker, Outgoing, Producer};
 
-use crate::support::{TwoTasks, brokers, topic, values};
+use crate::support::{TwoTasks, brokers, set_partitions, topic, values};
 
 #[test]
 fn records_that_a_process_without_tasks_has_pushed_count_once_and_in_order() {
@@ -29,6 +29,25 @@ fn records_that_a_process_without_tasks_has_pushed_count_once_and_in_order() {
     assert_eq!(values(output, 3), ["1", "2", "3"]);
     pusher.push_blocking(4).unwrap();
     assert_eq!(values(output, 4), ["1", "2", "3", "4"]);
+    running.stop().unwrap();
+}
+
+#[test]
+fn h26_an_id_counts_once_whichever_process_pushes_it_and_after_the_loss_of_a_machine() {
+    let (app, input, output) = (TwoTasks::new(), topic(4), topic(1));
+    let process = |numbers: std::ops::Range<u64>| {
+        let (pusher, source) = channel::<u64>();
+        let source = source.id_retention(minutes(60)).through(KafkaTopic::on(brokers(), input));
+        numbers.for_each(|number| pusher.push_with_id_blocking(&number.to_string(), number).unwrap());
+        move |graph: &Graph<'_>| graph.source("numbers", source.clone()).sink("out", KafkaSink::to(brokers(), output))
+    };
+    drop(process(0..2));
+    let running = app.start(process(0..3));
+    assert_eq!(values(output, 3), ["0", "1", "2"]);
+    running.stop().unwrap();
+    set_partitions(input, 7);
+    let running = app.start(process(0..5));
+    assert_eq!(values(output, 5), ["0", "1", "2", "3", "4"]);
     running.stop().unwrap();
 }
 

@@ -1,4 +1,4 @@
-//! Pushes with unknown outcome (hard case H26): repeated with the same sequence number, they count once.
+//! Pushes with unknown outcome (hard case H26): repeated with the same sequence number or id, they count once.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -6,8 +6,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures_core::Stream;
+use millpond::event::Watermarks;
 use millpond::source::{Pusher, channel};
-use millpond::{ErrorKind, Running};
+use millpond::{BatchTime, ErrorKind, Running, seconds};
 
 use crate::support::*;
 
@@ -96,6 +97,96 @@ fn h26_futures_of_one_producer_and_a_dropped_one_count_once() {
     bench.tick(&running);
     running.stop().expect("stopped");
     assert_eq!(last(&bench, 1), counted(&[("coffee", 100)]));
+}
+
+#[test]
+fn h26_of_handlers_that_share_a_counter_exactly_those_with_ok_count() {
+    let bench = Bench::new();
+    let (running, pusher) = start(&bench);
+    let handler = |first: u64| {
+        (first..200).step_by(4).filter(|number| pusher.push_once_blocking("api", *number, "a".into()).is_ok()).count()
+    };
+    let racing: usize = std::thread::scope(|scope| {
+        [1, 2, 3]
+            .map(|first| scope.spawn(move || handler(first)))
+            .map(|thread| thread.join().expect("no panic"))
+            .iter()
+            .sum()
+    });
+    assert_eq!(handler(0), 0, "all its numbers were passed over");
+    bench.tick(&running);
+    running.stop().expect("stopped");
+    assert_eq!(last(&bench, 1), counted(&[("a", racing as i64)]));
+}
+
+/// Starts a pipeline that remembers ids for a minute, with the operators that must follow a source directly.
+fn start_with_ids(bench: &Bench) -> (Running, Pusher<u64>) {
+    let (pusher, numbers) = channel();
+    let running = bench.start(|graph| {
+        let (numbers, _) = graph.source("in", numbers.id_retention(seconds(60))).split_malformed();
+        let events = numbers.event_time("time", |_| 0_u64, Watermarks::ascending().wait_for_idle());
+        events.into_stream().sink("out", bench.collection.sink());
+        Ok(())
+    });
+    (running, pusher)
+}
+
+#[test]
+fn h26_the_first_push_of_an_id_counts_in_its_place_also_over_restarts() {
+    let bench = Bench::new();
+    for life in 0..3 {
+        let (running, pusher) = start_with_ids(&bench);
+        let handler =
+            || (0..20 * (life + 1)).for_each(|n| pusher.push_with_id(&n.to_string(), n).wait().expect("pushed"));
+        std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(handler))));
+        pusher.push_with_id_blocking("0", 777).and(pusher.push_blocking(99)).expect("pushed");
+        bench.tick(&running);
+        if life == 0 { running.stop() } else { running.stop_gracefully() }.expect("stopped");
+    }
+    let expected = [0..20, 20..40, 40..60].map(|new| new.chain([99]).collect::<Vec<u64>>());
+    assert_eq!(bench.outputs::<u64>("out", 3), expected);
+}
+
+#[test]
+fn an_id_is_deleted_after_its_retention_and_downtime_does_not_let_a_repetition_through() {
+    let bench = Bench::new();
+    let (running, pusher) = start_with_ids(&bench);
+    pusher.push_with_id_blocking("a", 1).and(pusher.push_with_id_blocking("b", 2)).expect("pushed");
+    bench.tick(&running);
+    pusher.push_with_id_blocking("a", 3).and(running.stop()).expect("pushed");
+    bench.clock.advance(seconds(99));
+    let (running, pusher) = start_with_ids(&bench);
+    running.await_committed(BatchTime::from_ms(100_000), LIMIT).expect("it catches up");
+    pusher.push_with_id_blocking("a", 4).and(pusher.push_with_id_blocking("a", 5)).expect("pushed");
+    bench.tick(&running);
+    let ids = running.state::<String, u64>("in.ids").and_then(|ids| ids.get_many(["a", "b"]));
+    assert_eq!(*ids.expect("read"), [Some(161_000), None]);
+    running.stop().expect("stopped");
+    assert_eq!(bench.outputs::<u64>("out", 101).concat(), [1, 2, 4]);
+}
+
+#[test]
+fn an_id_that_cannot_be_remembered_is_refused() {
+    let benches = [Bench::new(), Bench::new()];
+    let ((first, forgetful), (second, pusher)) = (start(&benches[0]), start_with_ids(&benches[1]));
+    let error = forgetful.push_with_id_blocking("a", String::new()).expect_err("no retention");
+    assert!(error.to_string().contains("Set id_retention"), "{error}");
+    let accepted = [0, 255, 256].map(|bytes| pusher.push_with_id_blocking(&"x".repeat(bytes), 1).is_ok());
+    assert_eq!(accepted, [false, true, false]);
+    first.stop().and(second.stop()).expect("stopped");
+}
+
+#[test]
+fn m4_pushes_from_before_a_restart_are_in_the_first_missed_batch_and_later_ones_are_not() {
+    let bench = Bench::new();
+    let (running, pusher) = start(&bench);
+    bench.tick(&running);
+    pusher.push_blocking("old".into()).and(running.stop()).expect("pushed");
+    bench.clock.advance(seconds(4));
+    let (running, pusher) = start(&bench);
+    pusher.push_blocking("new".into()).expect("pushed");
+    running.await_committed(BatchTime::from_ms(5000), LIMIT).and(running.stop()).expect("it catches up");
+    assert_eq!(last(&bench, 2), counted(&[("old", 1)]));
 }
 
 /// Returns its records, and is pending once after every third one.

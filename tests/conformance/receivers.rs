@@ -266,11 +266,12 @@ fn m4_after_a_restart_the_planned_blocks_are_in_their_batch_and_the_others_in_th
     (5..10).for_each(|n| handle.store_batch_with_position(&[n], &[n as u8]).expect("it is durable"));
     running.stop().expect("it stops");
 
+    bench.clock.advance(Duration::from_secs(5));
     let (source, handles) = idle();
     let running = start(&bench, LIMIT, source);
     let handle = handles.recv_timeout(LIMIT).expect("it is started");
     assert_eq!(handle.last_position(), Some(vec![9]));
-    bench.tick(&running);
+    running.stop_gracefully().expect("it stops");
     let batches: Vec<Vec<i64>> = bench.outputs("out", 2);
     assert_eq!(batches, [vec![0, 1, 2, 3, 4], vec![5, 6, 7, 8, 9]]);
 }

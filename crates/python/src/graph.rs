@@ -70,7 +70,10 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
         for node in nodes {
             let node = Arguments(node.bind(py).clone());
             let stream = match node.text("operator")?.as_str() {
-                "source" => Some(sources::add(graph, &node)?),
+                "source" => Some(match crate::channel::add(graph, &node)? {
+                    Some(pushed) => Stream::Records(pushed),
+                    None => sources::add(graph, &node)?,
+                }),
                 // It follows its operator directly.
                 "late" => late.take().map(Stream::Records),
                 "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,

@@ -5,12 +5,13 @@
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
 //! - calling Python: `gil`, `function`, `reducer`, `rules`
-//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `files`, `sinks`
+//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `files`, `channel`, `sinks`
 //! - running it: `context`, `running`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
 
 mod arguments;
+mod channel;
 mod columns;
 mod context;
 mod convert;
@@ -41,7 +42,8 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     millpond::json::declare_exact_doubles();
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<running::Running>()?;
-    module.add_class::<sources::Channel>()?;
+    module.add_class::<channel::Channel>()?;
+    module.add_class::<channel::Push>()?;
     module.add_class::<sources::Queue>()?;
     module.add_class::<state::State>()?;
     module.add_class::<testing::Rig>()?;

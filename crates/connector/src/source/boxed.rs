@@ -23,6 +23,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn replay(&self) -> Replay {
         (**self).replay()
     }
+    fn deduplicates_for(&self) -> Option<Duration> {
+        (**self).deduplicates_for()
+    }
     fn division(&self) -> Division {
         (**self).division()
     }

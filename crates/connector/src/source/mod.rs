@@ -21,7 +21,7 @@ pub use crate::chunk::{chunk, chunk_len};
 pub use crate::plan::{BlockId, PartitionPosition, Plan, PlanRequest};
 pub use chunks::{Chunks, OnMalformed, without_record};
 pub use decode::{Decode, DecodeWith, Json, Raw, Utf8};
-pub use output::{FedRecord, MalformedRecord, SourceOutput};
+pub use output::{FedRecord, MalformedRecord, RecordId, SourceOutput};
 pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
@@ -89,6 +89,12 @@ pub trait Source: Send + 'static {
 
     /// Returns what the source can do after a crash.
     fn replay(&self) -> Replay;
+
+    /// Returns for how long the engine remembers the [`ids`](SourcePartition::ids) of records, to drop repetitions. In a cluster, only
+    /// the first task may get records with ids. Default: `None`, and ids are not asked for.
+    fn deduplicates_for(&self) -> Option<Duration> {
+        None
+    }
 
     /// Limits the source to the share of a task. Called before all other methods, if the application has several tasks, each with
     /// its own copy of this source. Every record must belong to exactly one of them.
@@ -425,6 +431,25 @@ pub trait SourcePartition<T>: Send + Sync {
     /// # Errors
     /// Any error of `out`, returned immediately. `out` also fails at a malformed record if the policy is to stop.
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()>;
+
+    /// Returns the ids of the records that have one, in order. See [`Source::deduplicates_for`]. Default: none.
+    ///
+    /// # Errors
+    /// The records cannot be read.
+    fn ids(&self) -> Result<Vec<RecordId>> {
+        Ok(Vec::new())
+    }
+
+    /// Like [`compute`](SourcePartition::compute), without repetitions. `repeated` has a flag for each of the [`ids`](SourcePartition::ids).
+    ///
+    /// # Errors
+    /// Like `compute`. The default fails if there are ids.
+    fn compute_without(&self, repeated: &[bool], out: &mut dyn SourceOutput<T>) -> Result<()> {
+        match repeated {
+            [] => self.compute(out),
+            _ => Err(Error::new(ErrorKind::Program, "a source partition that has ids must implement compute_without")),
+        }
+    }
 
     /// Returns the number of records, including malformed ones.
     fn records(&self) -> u64;

@@ -51,6 +51,15 @@ pub struct MalformedRecord {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
+/// What a record shares with its repetitions, and when this one came.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordId {
+    /// The id that its sender has chosen.
+    pub id: String,
+    /// When it was received, in ms since the Unix epoch. A replay must return the same time.
+    pub received_ms: u64,
+}
+
 /// A record that a test feeds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FedRecord {

@@ -1,7 +1,7 @@
 //! [`Relay`]: a log on a server that keeps what a source receives, instead of the local disk.
 
 use super::{OwnedRecord, Source};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// A log through which received records reach the tasks of a cluster. `KafkaTopic` implements it.
 ///
@@ -21,6 +21,14 @@ pub trait Relay: Send + Sync + 'static {
 
     /// Returns one of any number of writers. It stores no positions, and can be used again after an error. Does not connect.
     fn shared_writer(&self) -> Box<dyn RelayWriter>;
+
+    /// Like [`shared_writer`](Relay::shared_writer), but the first task of a cluster reads all that such writers append, in one order.
+    ///
+    /// # Errors
+    /// The log has no such writers, which is the default.
+    fn first_task_writer(&self) -> Result<Box<dyn RelayWriter>> {
+        Err(Error::configuration("id_retention needs a relay that implements first_task_writer, such as KafkaTopic"))
+    }
 
     /// Fences the earlier writers of an application. Returns a writer that stores values and positions atomically, and the newest
     /// positions, which are empty at first.

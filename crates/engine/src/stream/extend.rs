@@ -102,7 +102,7 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source_for_every_task<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
-        self.add_stream(name, source).in_scope(Scope::Own)
+        self.add_stream(name, source, Scope::Own).in_scope(Scope::Own)
     }
 
     /// Returns the store for the checkpoints of a cluster, or `None` without a cluster. An operator can keep files there that

@@ -132,7 +132,7 @@ impl<'g> Graph<'g> {
         let (inbox, memo) = (Arc::new(inbox), self.next_memo());
         self.add_operator(inbox.clone());
         self.with_parts(|parts| parts.inboxes.push(inbox.clone()));
-        let mut received = self.add_stream(name, source);
+        let mut received = self.add_stream(name, source, super::Scope::Gathered);
         let (node, label, upstream) = (received.node(), received.label.clone(), received.as_upstream());
         let mut stream = DStream::new(self.clone(), label, upstream, move |run| {
             let (inherited, parent) = (run.once(memo, || inbox.take().map(Arc::new))?, node.rdd(run)?);

@@ -19,6 +19,7 @@ mod narrow;
 mod output;
 mod parts;
 mod remember;
+mod repeated;
 mod run;
 mod save;
 mod scope;

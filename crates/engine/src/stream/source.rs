@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::event::InputPart;
+use super::repeated::Repeated;
 use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
 use crate::rdd::{Rdd, SourceRdd};
@@ -20,7 +21,7 @@ use millpond_connector::time::BatchTime;
 pub(crate) type Input = Arc<dyn Any + Send + Sync>;
 
 /// The concrete type behind an [`Input`].
-type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
+pub(super) type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
 
 /// The [`Input`] of a batch whose plan has nothing to read from the source, not even which partitions it has.
 pub(super) struct NoInput;
@@ -238,21 +239,24 @@ impl<'g> Graph<'g> {
         {
             self.fail(format!("source `{name}`: {error}"));
         }
-        self.add_stream(name, source)
+        self.add_stream(name, source, Scope::Gathered)
     }
 
-    /// Like [`source`](Self::source), for one that has the share of this task already.
-    pub(super) fn add_stream<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
+    /// Like [`source`](Self::source), for one that has the share of this task already. `ids` says which tasks get its
+    /// records with ids.
+    pub(super) fn add_stream<S: Source>(&self, name: &str, source: S, ids: Scope) -> DStream<'g, S::Item> {
         let name = self.name_source(name, source.kind(), &source.identity());
         let division = source.division();
+        let repeated = source.deduplicates_for().map(|retention| Repeated::new(self, &name, retention, ids));
         let (number, refused) = self.add_source(Box::new(Typed::new(name.clone(), source)));
         let label = name.clone();
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
             let input = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {
                 Error::new(ErrorKind::Restart, format!("source `{label}` was given input of another type"))
             })?;
+            let partitions = repeated.as_ref().map_or_else(|| Ok(input.to_vec()), |ids| ids.remove(run, input))?;
             let refused = refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
-            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions: input.to_vec(), refused }))
+            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions, refused }))
         });
         stream.source = Some(FromSource { number, division, parts: input_parts::<S::Item> });
         if division == Division::Keys {

@@ -60,7 +60,11 @@ impl Relay for KafkaTopic {
     }
 
     fn shared_writer(&self) -> Box<dyn RelayWriter> {
-        Box::new(SharedWriter::new(self.clone()))
+        Box::new(SharedWriter::new(self.clone(), None))
+    }
+
+    fn first_task_writer(&self) -> Result<Box<dyn RelayWriter>> {
+        Ok(Box::new(SharedWriter::new(self.clone(), Some(0))))
     }
 
     fn exclusive_writer(&self, application: &str) -> Result<(Box<dyn RelayWriter>, Vec<u8>)> {

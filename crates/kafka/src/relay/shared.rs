@@ -19,13 +19,15 @@ pub(super) struct SharedWriter {
     topic: KafkaTopic,
     /// The key of all records, which keeps them in one partition.
     key: [u8; 8],
+    /// Without it, the key chooses the partition.
+    partition: Option<i32>,
     /// Replaced after an error.
     producer: Option<Connected<BaseProducer<Reports>>>,
 }
 
 impl SharedWriter {
-    pub(super) fn new(topic: KafkaTopic) -> Self {
-        SharedWriter { topic, key: random_id(), producer: None }
+    pub(super) fn new(topic: KafkaTopic, partition: Option<i32>) -> Self {
+        SharedWriter { topic, key: random_id(), partition, producer: None }
     }
 
     fn connect(&self) -> Result<Connected<BaseProducer<Reports>>> {
@@ -44,10 +46,9 @@ impl SharedWriter {
             producer.poll(Duration::ZERO);
             if Instant::now() < deadline { Ok(()) } else { Err(Code::MessageTimedOut) }
         };
+        let record = || BaseRecord { partition: self.partition, ..BaseRecord::to(&self.topic.name).key(&self.key[..]) };
         for value in values {
-            while let Err((error, _)) =
-                producer.send(BaseRecord::to(&self.topic.name).key(&self.key[..]).payload(value))
-            {
+            while let Err((error, _)) = producer.send(record().payload(value)) {
                 match error.rdkafka_error_code() {
                     Some(Code::QueueFull) => wait()?,
                     code => return Err(code.unwrap_or(Code::Unknown)),

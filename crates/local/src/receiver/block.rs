@@ -1,6 +1,6 @@
 //! What passes between producers, the intake and the logger.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::encode::Content;
@@ -26,26 +26,36 @@ pub(crate) struct Run<'a> {
     pub(crate) records: u64,
     /// A partition and its position after these records. An empty position forgets the partition.
     pub(crate) position: Option<(&'a str, &'a [u8])>,
-    /// Producer and sequence number of a push that must count once.
-    pub(crate) number: Option<(&'a str, u64)>,
+    pub(crate) once: Option<Once<'a>>,
+}
+
+/// What tells a push from its repetitions.
+#[derive(Clone, Copy)]
+pub(crate) enum Once<'a> {
+    /// A producer and its sequence number.
+    Number(&'a str, u64),
+    Id(&'a str),
 }
 
 impl<'a> Run<'a> {
     /// Returns one encoded record.
-    pub(crate) fn pushed(record: &'a Vec<u8>, number: Option<(&'a str, u64)>) -> Self {
-        Run { content: record, records: 1, position: None, number }
+    pub(crate) fn pushed(record: &'a dyn Content, once: Option<Once<'a>>) -> Self {
+        Run { content: record, records: 1, position: None, once }
     }
 }
 
 /// A block that is not in the log yet.
+#[derive(Default)]
 pub(super) struct Block {
     pub(super) number: u64,
     pub(super) payload: Vec<u8>,
     pub(super) records: u64,
     /// The last position of each partition in this block.
     pub(super) positions: BTreeMap<String, Vec<u8>>,
-    /// The last sequence number of each producer in this block.
-    pub(super) numbers: BTreeMap<String, u64>,
+    /// The producers that have sequence numbers in this block.
+    pub(super) producers: BTreeSet<String>,
+    /// The encoded ids of its records.
+    pub(super) ids: Vec<u8>,
     /// Set if a producer waits for the block and handles its failure. Otherwise a failed block is kept and retried.
     pub(super) ticket: Option<Arc<Ticket>>,
     /// When the block interval ends.
@@ -53,12 +63,14 @@ pub(super) struct Block {
 }
 
 impl Block {
+    pub(super) fn bytes(&self) -> usize {
+        self.payload.len() + self.ids.len()
+    }
+
     /// Returns the encoded positions of its partitions or producers.
     pub(super) fn position(&self) -> Vec<u8> {
-        let numbers: Vec<_> = self.numbers.iter().map(|(producer, number)| (producer, number.to_le_bytes())).collect();
-        let numbers = numbers.iter().map(|(producer, number)| (producer.as_str(), &number[..]));
         let positions = self.positions.iter().map(|(partition, position)| (&**partition, &**position));
-        positions::encode(&positions.chain(numbers).collect::<Vec<_>>())
+        positions::encode(&positions.collect::<Vec<_>>())
     }
 }
 

@@ -5,13 +5,14 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::block::Run;
+use super::block::{Once, Run};
 use super::claims::Claim;
 use super::decode::Decoder;
 use super::encode::Encoder;
@@ -36,7 +37,7 @@ pub fn channel<T: Serialize + DeserializeOwned + Send + 'static>() -> (Pusher<T>
     let encoder = Encoder::values();
     let intake = Intake::new(Limits::default(), encoder.layout(), Producers::Many);
     let decoder = Decoder::new(Values::new(), OnMalformed::Stop);
-    (Pusher { intake: Arc::clone(&intake), encoder }, ChannelSource { intake, decoder })
+    (Pusher { intake: Arc::clone(&intake), encoder }, ChannelSource { intake, decoder, id_retention: None })
 }
 
 /// Pushes records into a running pipeline. Can be cloned, and used from any thread and any async runtime.
@@ -44,7 +45,8 @@ pub fn channel<T: Serialize + DeserializeOwned + Send + 'static>() -> (Pusher<T>
 /// After a push returns `Ok`, its record is in the log and counts exactly once, whatever fails later. After an error of
 /// kind [`Retry`](millpond_connector::ErrorKind::Retry) the record is not in the log. If the process dies or the future is dropped
 /// before the push completes, the record may or may not be in the log, and pushing it again may count it twice. To
-/// avoid that, give each push a sequence number with [`push_once`](Pusher::push_once).
+/// avoid that, give each push an id with [`push_with_id`](Pusher::push_with_id), or a sequence number with
+/// [`push_once`](Pusher::push_once).
 ///
 /// ```
 /// use millpond::prelude::*;
@@ -87,11 +89,12 @@ impl<T> Pusher<T> {
     /// push whose outcome is unknown, after an error or a restart of the producer.
     ///
     /// `producer` is a name of 1 to 200 bytes that stays the same across restarts. There can be at most 10,000
-    /// producers. The sequence numbers of a producer must increase. A push whose number is not above the last logged
-    /// one completes immediately. The log and the checkpoints store the last number of each producer.
+    /// producers. The sequence numbers of a producer must increase, and may have gaps. A push whose number is in the log
+    /// completes immediately. One whose number was passed over fails, so concurrent handlers that share a counter need
+    /// [`push_with_id`](Pusher::push_with_id).
     ///
     /// Several pushes of a producer can be in flight, and their futures can be polled in any order: they reach the log
-    /// in sequence order. If one fails, the later ones in flight fail too. Retry them in order, starting with the
+    /// in sequence order. If the log rejects one, the later ones in flight fail too. Retry them in order, starting with the
     /// lowest number.
     ///
     /// ```
@@ -104,17 +107,44 @@ impl<T> Pusher<T> {
     ///
     /// # Errors
     /// Like [`push`](Pusher::push), and [`Configuration`](millpond_connector::ErrorKind::Configuration) for an invalid producer name
-    /// or too many producers.
+    /// or too many producers. [`Program`](millpond_connector::ErrorKind::Program) for a number that was passed over.
     pub fn push_once(&self, producer: &str, sequence: u64, record: T) -> Push<T> {
-        self.begin(record, Some((producer.to_owned(), sequence)))
+        self.begin(record, Some(Once::Number(producer, sequence)))
     }
 
-    fn begin(&self, record: T, number: Option<(String, u64)>) -> Push<T> {
+    /// Like [`push`](Pusher::push), but of all pushes with the same id, only the first in the log counts. Pushes can come in any
+    /// order, and from any process of a cluster. An id has 1 to 255 bytes.
+    ///
+    /// The source needs an [`id_retention`](ChannelSource::id_retention). A repetition is logged and returns `Ok` too; its batch drops it.
+    ///
+    /// ```
+    /// # use millpond::{minutes, source::channel};
+    /// # async fn f(idempotency_key: &str) -> millpond::Result<()> {
+    /// let (pusher, orders) = channel::<String>();
+    /// let orders = orders.id_retention(minutes(60));
+    /// // Once the context runs:
+    /// pusher.push_with_id(idempotency_key, "a coffee".to_owned()).await?;
+    /// pusher.push_with_id_blocking("order-18", "a tea".to_owned())?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Like [`push`](Pusher::push), and [`Configuration`](millpond_connector::ErrorKind::Configuration) for an invalid id or a source
+    /// without a retention.
+    pub fn push_with_id(&self, id: &str, record: T) -> Push<T> {
+        self.begin(record, Some(Once::Id(id)))
+    }
+
+    fn begin(&self, record: T, once: Option<Once<'_>>) -> Push<T> {
         let mut bytes = Vec::new();
         let encoded = self.encoder.append(&record, &mut bytes);
-        let step = encoded.and_then(|()| match number {
-            None => Ok(Step::Encoded(bytes)),
-            Some((producer, number)) => self.intake.claim(producer, number, bytes).map(Step::Numbered),
+        let step = encoded.and_then(|()| match once {
+            None => Ok(Step::Encoded(bytes, None)),
+            Some(Once::Id(id)) => Ok(Step::Encoded(bytes, Some(id.to_owned()))),
+            Some(Once::Number(producer, number)) => {
+                self.intake.claim(producer.to_owned(), number, bytes).map(Step::Numbered)
+            }
         });
         let step = step.unwrap_or_else(Step::Failed);
         Push { intake: Arc::clone(&self.intake), step, record: PhantomData }
@@ -157,12 +187,20 @@ impl<T> Pusher<T> {
     /// # Errors
     /// The same as [`push_once`](Pusher::push_once).
     pub fn push_once_blocking(&self, producer: &str, sequence: u64, record: T) -> Result<()> {
-        self.store(&record, Some((producer, sequence)))
+        self.push_once(producer, sequence, record).wait()
     }
 
-    fn store(&self, record: &T, number: Option<(&str, u64)>) -> Result<()> {
+    /// Like [`push_with_id`](Pusher::push_with_id), but blocks until the record is durable.
+    ///
+    /// # Errors
+    /// The same as [`push_with_id`](Pusher::push_with_id).
+    pub fn push_with_id_blocking(&self, id: &str, record: T) -> Result<()> {
+        self.store(&record, Some(Once::Id(id)))
+    }
+
+    fn store(&self, record: &T, once: Option<Once<'_>>) -> Result<()> {
         self.encoder.with_content(std::slice::from_ref(record), |content| {
-            self.intake.store_durably(Run { content, records: 1, position: None, number })
+            self.intake.store_durably(Run::pushed(content, once))
         })?;
         fail::fail_point!(super::failpoints::SOURCE_ACKNOWLEDGED);
         Ok(())
@@ -192,7 +230,8 @@ pub struct Push<T> {
 }
 
 enum Step {
-    Encoded(Vec<u8>),
+    /// The record and its id.
+    Encoded(Vec<u8>, Option<String>),
     /// Has its place in the sequence order of its producer.
     Numbered(Arc<Claim>),
     Logged(Arc<Ticket>),
@@ -201,9 +240,37 @@ enum Step {
 }
 
 impl<T> Push<T> {
+    /// Blocks until the push is complete, for a thread without an async runtime.
+    ///
+    /// ```
+    /// # fn f(pusher: millpond::source::Pusher<u64>) -> millpond::Result<()> {
+    /// // The push has its place in the order from here on, whenever the thread runs.
+    /// let push = pusher.push_once("till-7", 1, 250);
+    /// std::thread::spawn(|| push.wait()).join().unwrap()
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of the future.
+    pub fn wait(mut self) -> Result<()> {
+        struct Unpark(Thread);
+        impl Wake for Unpark {
+            fn wake(self: Arc<Self>) {
+                self.0.unpark();
+            }
+        }
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        loop {
+            match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
+                Poll::Ready(outcome) => return outcome,
+                Poll::Pending => thread::park(),
+            }
+        }
+    }
+
     /// Whether the record is in a block, or the push is complete.
     pub(super) fn is_taken(&self) -> bool {
-        !matches!(self.step, Step::Encoded(_))
+        !matches!(self.step, Step::Encoded(..))
     }
 }
 
@@ -214,15 +281,17 @@ impl<T> Future for Push<T> {
         self.intake.check_process()?;
         loop {
             match std::mem::replace(&mut self.step, Step::Done) {
-                Step::Encoded(bytes) => match self.intake.poll_add(Run::pushed(&bytes, None), context) {
-                    Poll::Ready(Ok(Some(ticket))) => self.step = Step::Logged(ticket),
-                    Poll::Ready(Ok(None)) => return Poll::Ready(Ok(())),
-                    Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                    Poll::Pending => {
-                        self.step = Step::Encoded(bytes);
-                        return Poll::Pending;
+                Step::Encoded(bytes, id) => {
+                    match self.intake.poll_add(Run::pushed(&bytes, id.as_deref().map(Once::Id)), context) {
+                        Poll::Ready(Ok(Some(ticket))) => self.step = Step::Logged(ticket),
+                        Poll::Ready(Ok(None)) => return Poll::Ready(Ok(())),
+                        Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                        Poll::Pending => {
+                            self.step = Step::Encoded(bytes, id);
+                            return Poll::Pending;
+                        }
                     }
-                },
+                }
                 Step::Numbered(claim) => match self.intake.poll_claim(&claim, context) {
                     Poll::Ready(Ok(Some(ticket))) => self.step = Step::Logged(ticket),
                     Poll::Ready(Ok(None)) => return Poll::Ready(Ok(())),
@@ -266,6 +335,18 @@ impl<T> fmt::Debug for Push<T> {
 pub struct ChannelSource<T> {
     pub(super) intake: Arc<Intake>,
     pub(super) decoder: Decoder<T>,
+    pub(super) id_retention: Option<Duration>,
+}
+
+impl<T> ChannelSource<T> {
+    /// Remembers each id of [`push_with_id`](Pusher::push_with_id) for at least this long after its first push. Call it before
+    /// `through`. The ids are keyed state with the name of the source and `.ids`.
+    #[must_use]
+    pub fn id_retention(mut self, retention: Duration) -> Self {
+        self.intake.lock().takes_ids = true;
+        self.id_retention = Some(retention);
+        self
+    }
 }
 
 impl<T: Send + 'static> Source for ChannelSource<T> {
@@ -283,6 +364,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
         Replay::FromLog
     }
 
+    fn deduplicates_for(&self) -> Option<Duration> {
+        self.id_retention
+    }
+
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         self.decoder.prefetch(prefetch);
     }
@@ -294,6 +379,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
 
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.intake.plan(request)
+    }
+
+    fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
+        Ok(self.intake.lock().pending_since())
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {

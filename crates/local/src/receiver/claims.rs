@@ -1,6 +1,6 @@
 //! Numbered pushes that are not in a block yet.
 //!
-//! A sequence number in the log implies that all lower ones of the same producer were logged. Numbered pushes therefore
+//! Once a sequence number is in the log, no lower one of the same producer can follow it. Numbered pushes therefore
 //! enter blocks in sequence order, whichever future is polled first, and fail together.
 
 use std::collections::{BTreeMap, HashMap};
@@ -88,7 +88,7 @@ impl Claims {
     }
 
     /// Drops the claim of an abandoned push. Its record is kept while a higher number is waiting, because logging that
-    /// number implies that this record was logged.
+    /// number would pass over it.
     pub(super) fn give_up(&mut self, claim: &Arc<Claim>) {
         let Some(of_producer) = self.waiting.get_mut(&claim.producer) else { return };
         while let Some(last) = of_producer.last_entry() {

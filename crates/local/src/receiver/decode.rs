@@ -68,24 +68,23 @@ impl<T> Decoder<T> {
     }
 
     /// Decodes a block into `out`. Returns the number of its records.
-    pub(crate) fn decode(
-        &self,
-        source: &str,
-        block: BlockId,
-        payload: &[u8],
-        out: &mut dyn SourceOutput<T>,
-    ) -> Result<u64> {
+    pub(crate) fn decode(&self, payload: &Payload<'_>, out: &mut dyn SourceOutput<T>) -> Result<u64> {
         let mut chunks = Chunks::new(out, self.on_malformed);
-        self.decode.block(&Payload::open(source, block, payload)?, &self.former, &mut chunks)?;
-        chunks.finish()
+        self.decode.block(payload, &self.former, &mut chunks)?;
+        Ok(chunks.finish()? + payload.repeated.len() as u64)
     }
 
-    /// Decodes the records of a relay.
-    pub(crate) fn decode_relayed(&self, records: &[OwnedRecord], out: &mut dyn SourceOutput<T>) -> Result<()> {
+    /// Decodes the records of a relay. `repeated` is that of [`Payload::without`].
+    pub(crate) fn decode_relayed(
+        &self,
+        records: &[OwnedRecord],
+        repeated: &mut &[bool],
+        out: &mut dyn SourceOutput<T>,
+    ) -> Result<()> {
         let mut chunks = Chunks::new(out, self.on_malformed);
         for record in records {
             match Payload::relayed(record)? {
-                Some(payload) => self.decode.block(&payload, &self.former, &mut chunks)?,
+                Some(payload) => self.decode.block(&payload.without(repeated)?, &self.former, &mut chunks)?,
                 None => chunks.reject(|| {
                     let OwnedRecord { key, value, headers, .. } = record.clone();
                     let reason = "another producer has written it to the topic of .through(..)".into();
@@ -131,7 +130,7 @@ mod tests {
         on_malformed: OnMalformed,
     ) -> Result<Collected<T>> {
         let mut out = Collected::new(false);
-        Decoder::new(decoder, on_malformed).decode("s", BlockId([0; 16]), payload, &mut out)?;
+        Decoder::new(decoder, on_malformed).decode(&Payload::open("s", BlockId([0; 16]), payload)?, &mut out)?;
         Ok(out)
     }
 
@@ -141,7 +140,7 @@ mod tests {
             let (record, mut out) =
                 (OwnedRecord { value: Some(value.into()), ..OwnedRecord::default() }, Collected::new(false));
             Decoder::<u64>::new(Values::new(), OnMalformed::Skip)
-                .decode_relayed(&[record], &mut out)
+                .decode_relayed(&[record], &mut &[][..], &mut out)
                 .map(|()| out.skipped)
         };
         assert_eq!(skipped(&[2, 1, 1, 0, 0, 0, 5]).unwrap(), 0);
@@ -163,13 +162,27 @@ mod tests {
     fn values_have_their_shape_in_the_log_and_in_a_topic_and_another_type_is_never_skipped() {
         let block = payload(Encoder::values(), &[10_u64]);
         assert_eq!(block, b"\x02\x04\x03\0\0\0u64\x01\0\0\0\x0A");
-        let relayed = Encoder::<u64>::values().layout().split(&block).unwrap();
+        let relayed = Encoder::<u64>::values().layout().split(&block, &[]).unwrap();
         assert_eq!(relayed, [b"\x02\x05\x0E\0\0\0\xFF\xC1mshap\x01\0\x03u64\x0A"]);
         for bytes in [&block, &relayed[0]] {
             assert_eq!(decode::<u64>(Values::new(), bytes, OnMalformed::Stop).unwrap().records, [10]);
             let error = decode::<i64>(Values::new(), bytes, OnMalformed::Skip).unwrap_err().to_string();
             assert!(error.contains("written as u64, the code now wants i64"), "{error}");
         }
+    }
+
+    #[test]
+    fn ids_precede_their_block_and_stay_with_their_records_in_a_topic() {
+        let (block, ids) =
+            (payload(Encoder::values(), &[7_u64, 8]), b"\x01\0\0\0\0\0\0\0\x01\0\0\0a\x09\0\0\0\0\0\0\0");
+        let logged = super::super::payload::with_ids(ids, block.clone());
+        assert_eq!(logged, [&b"\x02\x06\x2C\0\0\0\x15\0\0\0"[..], ids, &block].concat());
+        let relayed = Encoder::<u64>::values().layout().split(&block, ids).unwrap();
+        let open = |bytes| Payload::open("s", BlockId([0; 16]), bytes);
+        let repeated = [&logged, &relayed[0], &relayed[1]]
+            .map(|bytes| open(bytes).unwrap().without(&mut &[true][..]).unwrap().repeated);
+        assert_eq!(repeated, [vec![1], vec![], vec![0]]);
+        assert!((0..logged.len()).all(|length| open(&logged[..length]).is_err()));
     }
 
     #[test]
@@ -226,7 +239,9 @@ mod tests {
         assert_eq!((skipped.records, skipped.skipped), (vec!["good".to_owned()], 3));
 
         let mut out = Collected::new(true);
-        Decoder::new(Utf8, OnMalformed::Stop).decode("s", BlockId([0; 16]), &lines, &mut out).unwrap();
+        Decoder::new(Utf8, OnMalformed::Stop)
+            .decode(&Payload::open("s", BlockId([0; 16]), &lines).unwrap(), &mut out)
+            .unwrap();
         let origins: Vec<&str> = out.refused.iter().map(|refused| &*refused.origin).collect();
         assert_eq!(origins[1], "source `s`, topic lamps/3, partition 0, offset 7, block 0, record 1");
         assert_eq!(out.refused[1].value.as_deref(), Some(&b"b\xFFd"[..]));

@@ -73,7 +73,7 @@ impl<T> ReceiverHandle<T> {
     /// was not stored.
     pub fn store(&self, record: T) -> Result<()> {
         self.encoder.with_content(std::slice::from_ref(&record), |content| {
-            self.intake.store(Run { content, records: 1, position: None, number: None })
+            self.intake.store(Run { content, records: 1, position: None, once: None })
         })
     }
 
@@ -97,7 +97,7 @@ impl<T> ReceiverHandle<T> {
     fn store_durably(&self, records: &[T], position: Option<&[u8]>) -> Result<()> {
         let position = position.map(|position| (&*self.partition, position));
         self.encoder.with_content(records, |content| {
-            self.intake.store_durably(Run { content, records: records.len() as u64, position, number: None })
+            self.intake.store_durably(Run { content, records: records.len() as u64, position, once: None })
         })?;
         fail::fail_point!(super::failpoints::SOURCE_ACKNOWLEDGED);
         Ok(())
@@ -106,7 +106,7 @@ impl<T> ReceiverHandle<T> {
     /// Stores raw values without waiting for the log.
     pub(crate) fn store_values(&self, values: RawValues<'_>) -> Result<()> {
         let records = values.0.len() as u64;
-        self.intake.store(Run { content: &values, records, position: None, number: None })
+        self.intake.store(Run { content: &values, records, position: None, once: None })
     }
 
     /// Returns a handle for one partition of the external system, for example a shard or a topic. Each partition has

@@ -96,12 +96,7 @@ impl Intake {
             match state.add(run, reliable)? {
                 Added::Yes(ticket) => return Ok(ticket),
                 Added::Wait(until_ms) => state = self.wait(state, until_ms),
-                Added::After(ticket) => {
-                    drop(state);
-                    // If a lower number is lost, this one must not be logged. The producer pushes both again.
-                    ticket.wait()?;
-                    state = self.lock();
-                }
+                Added::After(_) => state = self.wait(state, None),
             }
         }
     }
@@ -205,6 +200,10 @@ impl Intake {
 
     /// Drops everything that is not in the log, like a crash, and fails its waiters.
     pub(crate) fn abandon(&self) {
+        // A forked process drops its copy of the source.
+        if !self.process.is_this() {
+            return;
+        }
         let mut state = self.lock();
         self.begin_shutdown();
         let tickets = state.abandon();

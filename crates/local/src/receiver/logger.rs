@@ -5,6 +5,7 @@ use std::thread;
 
 use super::block::{Block, IntakeContext};
 use super::intake::Intake;
+use super::payload::with_ids;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, SourceStart};
 
@@ -25,6 +26,7 @@ pub(super) fn start(intake: &Arc<Intake>, start: &SourceStart) -> Result<()> {
 
 /// Submits a block to the log once the budget has room for it.
 fn log(intake: &Arc<Intake>, mut block: Block, outside: &IntakeContext) {
+    block.payload = with_ids(&std::mem::take(&mut block.ids), block.payload);
     let bytes = block.payload.len() as u64;
     if let Err(error) = take_budget(intake, bytes, outside) {
         return rejected(intake, block, error, outside);

@@ -3,14 +3,14 @@
 //! A program implements [`Receiver`] and stores records through its handle, or pushes records itself (`channel`).
 //!
 //! - `encode` copies records into blocks, and `decode` decodes them when the batch is computed
-//! - `payload` is the format of a block, and `records` that of a raw record in it
+//! - `payload` is the format of a block, `records` that of a raw record in it, and `ids` that of its ids
 //! - `intake` lets producers and the engine use the `state`, which owns the blocks until a batch takes them
 //! - `logger` writes blocks to the log
 //! - `through` writes them to a topic instead, and reads them from there
 //! - `tracker` assigns logged blocks to batches
 //! - `plan` encodes what a batch takes
 //! - `partition` reads the records of a batch
-//! - `positions` are what receivers continue from, and `sequences` those of producers that push
+//! - `positions` are what receivers continue from, and `sequences` and `numbers` those of producers that push
 //! - `rate` limits the intake rate
 //! - `ticket` waits for a block to be durable
 //! - `lifecycle` starts and stops the receiver
@@ -22,10 +22,12 @@ mod decode;
 mod encode;
 mod former_types;
 mod handle;
+mod ids;
 mod intake;
 mod lifecycle;
 mod limits;
 mod logger;
+mod numbers;
 mod partition;
 mod payload;
 mod plan;
@@ -432,6 +434,10 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
 
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.intake.plan(request)
+    }
+
+    fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
+        Ok(self.intake.lock().pending_since())
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {

@@ -1,13 +1,15 @@
 //! Reads planned blocks, from memory if possible and otherwise from the log.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::decode::Decoder;
 use super::intake::Intake;
+use super::payload::Payload;
 use super::plan::partitions;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BlockLog;
-use millpond_connector::source::{BlockId, FedRecord, Plan, SourceOutput, SourcePartition};
+use millpond_connector::source::{BlockId, FedRecord, Plan, RecordId, SourceOutput, SourcePartition};
 
 /// Returns the partitions of a plan.
 pub(crate) fn read<T: Send + 'static>(
@@ -38,13 +40,30 @@ struct Block {
     payload: Option<Arc<[u8]>>,
 }
 
+impl Block {
+    fn bytes(&self, log: &BlockLog) -> Result<Cow<'_, [u8]>> {
+        self.payload.as_deref().map_or_else(|| Ok(log.read(self.id)?.payload.into()), |payload| Ok(payload.into()))
+    }
+}
+
 impl<T: Send> SourcePartition<T> for BlocksPartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
-        for Block { id, records, payload } in &self.blocks {
-            let decoded = match payload {
-                Some(payload) => self.decoder.decode(&self.source, *id, payload, out)?,
-                None => self.decoder.decode(&self.source, *id, &self.log.read(*id)?.payload, out)?,
-            };
+        self.compute_without(&[], out)
+    }
+
+    fn ids(&self) -> Result<Vec<RecordId>> {
+        let mut ids = Vec::new();
+        for block in &self.blocks {
+            ids.extend(Payload::open(&self.source, block.id, &block.bytes(&self.log)?)?.ids()?);
+        }
+        Ok(ids)
+    }
+
+    fn compute_without(&self, mut repeated: &[bool], out: &mut dyn SourceOutput<T>) -> Result<()> {
+        for block @ Block { id, records, .. } in &self.blocks {
+            let bytes = block.bytes(&self.log)?;
+            let decoded =
+                self.decoder.decode(&Payload::open(&self.source, *id, &bytes)?.without(&mut repeated)?, out)?;
             if decoded != *records {
                 return Err(Error::new(
                     ErrorKind::Restore,

@@ -4,14 +4,17 @@
 //! Layout (docs/formats.md, "Plans and positions of sources"): version, codec, the shape of values, then for each record its length and its
 //! bytes. The length takes four bytes; its highest bit marks a record that was truncated because it was too long.
 
+use super::ids;
 use super::records::{Details, Stored};
 use millpond_connector::codec::{Shape, Shaped};
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::source::{BlockId, Chunks, Decode, MalformedRecord, OwnedRecord, RecordRef};
+use millpond_connector::source::{BlockId, Chunks, Decode, MalformedRecord, OwnedRecord, RecordId, RecordRef};
 
 /// The version of new blocks. The positions of a block of version 1 have another format.
 const VERSION: u8 = 2;
 const HEADER: usize = 2;
+/// In the place of the codec: the only record has ids, and then the block that they belong to.
+const WITH_IDS: u8 = 6;
 /// Marks a truncated record.
 const CUT: u32 = 1 << 31;
 
@@ -52,14 +55,29 @@ impl Layout {
     }
 
     /// Divides a block that this process has built into blocks of one record each.
-    pub(crate) fn split(self, payload: &[u8]) -> Result<Vec<Vec<u8>>> {
+    pub(crate) fn split(self, payload: &[u8], ids: &[u8]) -> Result<Vec<Vec<u8>>> {
         let block = |record: &[u8]| {
             let Layout::Values(shape) = self else { return Ok([&payload[..HEADER], record].concat()) };
             let mut block = vec![VERSION, Codec::ShapedValue as u8];
             append(false, &mut block, |out| Shaped::write(None, shape, &record[4..], out)).map(|()| block)
         };
-        each_record(&payload[HEADER + self.shape_bytes()..]).map(block).collect()
+        let mut blocks = each_record(&payload[HEADER + self.shape_bytes()..]).map(block).collect::<Result<Vec<_>>>()?;
+        for (index, RecordId { id, received_ms }) in ids::decode(ids)? {
+            let (block, mut own) = (&mut blocks[index as usize], Vec::new());
+            ids::append(&mut own, 0, &id, received_ms);
+            *block = with_ids(&own, std::mem::take(block));
+        }
+        Ok(blocks)
     }
+}
+
+/// Puts encoded ids before a block, if there are any.
+pub(crate) fn with_ids(ids: &[u8], block: Vec<u8>) -> Vec<u8> {
+    if ids.is_empty() {
+        return block;
+    }
+    let [whole, of_ids] = [4 + ids.len() + block.len(), ids.len()].map(|bytes| (bytes as u32).to_le_bytes());
+    [&[VERSION, WITH_IDS][..], &whole, &of_ids, ids, &block].concat()
 }
 
 /// A block to decode.
@@ -70,6 +88,9 @@ pub(crate) struct Payload<'a> {
     /// The text of the shape of its values; empty if none is recorded.
     pub(crate) shape: &'a str,
     records: &'a [u8],
+    ids: &'a [u8],
+    /// Ascending indexes of the records that are not decoded.
+    pub(crate) repeated: Vec<u64>,
     /// The record of a relay whose value it is.
     relayed: Option<&'a OwnedRecord>,
 }
@@ -85,6 +106,13 @@ pub(crate) fn version(source: &str, payload: &[u8]) -> Result<u8> {
 
 impl<'a> Payload<'a> {
     pub(crate) fn open(source: &'a str, block: BlockId, payload: &'a [u8]) -> Result<Self> {
+        let (ids, payload) = match payload {
+            [VERSION, WITH_IDS, rest @ ..] => {
+                let parts = first_record(rest).and_then(|(whole, _)| first_record(&whole[4..]));
+                parts.map(|(ids, block)| (&ids[4..], block)).ok_or_else(|| broken(source, "it is cut"))?
+            }
+            _ => (&[][..], payload),
+        };
         version(source, payload)?;
         let codec = match payload.get(1) {
             Some(1) => Codec::Values,
@@ -106,7 +134,20 @@ impl<'a> Payload<'a> {
             Codec::ShapedValue => (Shaped::open(first()?.0)?.shape, records),
             _ => ("", records),
         };
-        Ok(Payload { source, block, codec, shape, records, relayed: None })
+        Ok(Payload { source, block, codec, shape, records, ids, repeated: Vec::new(), relayed: None })
+    }
+
+    pub(crate) fn ids(&self) -> Result<impl Iterator<Item = RecordId> + use<>> {
+        Ok(ids::decode(self.ids)?.into_iter().map(|(_, id)| id))
+    }
+
+    /// Takes a flag for each id from the front of `repeated`, and leaves out the records whose flag is set.
+    pub(crate) fn without(mut self, repeated: &mut &[bool]) -> Result<Self> {
+        if !repeated.is_empty() {
+            let indexes = ids::decode(self.ids)?.into_iter().map(|(index, _)| index);
+            self.repeated = indexes.filter(|_| repeated.split_off_first() == Some(&true)).collect();
+        }
+        Ok(self)
     }
 
     /// Calls `read` with each value, and says where the first one is that fails.
@@ -162,6 +203,10 @@ impl<'a> Payload<'a> {
                 return Err(broken(self.source, "it is cut"));
             };
             rest = behind;
+            if self.repeated.binary_search(&index).is_ok() {
+                index += 1;
+                continue;
+            }
             let stored = match self.codec {
                 Codec::Records => Stored::decode(bytes, &mut headers)
                     .map_err(|error| error.context(format!("source `{}`, record {index} of a block", self.source)))?,

@@ -1,29 +1,22 @@
 //! Sequence numbers of the producers of a channel. With them, a push of unknown outcome can be retried without counting
 //! twice (H26).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::claims::Claims;
+use super::numbers::{Known, Numbers};
 use super::positions::Positions;
 use super::ticket::{SharedResult, Ticket};
-use millpond_connector::bytes::Reader;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Limited because every plan lists all producers.
 const MAX_PRODUCERS: usize = 10_000;
 const MAX_PRODUCER_BYTES: usize = 200;
-
-/// Returns the last sequence number of each producer from the positions of a channel.
-pub(crate) fn numbers(positions: &Positions) -> Result<BTreeMap<String, u64>> {
-    let number = |(producer, position): (&str, &[u8])| {
-        let mut bytes = Reader::new("the position of a producer", position);
-        let number = bytes.u64()?;
-        bytes.end()?;
-        Ok((producer.to_owned(), number))
-    };
-    positions.iter().map(number).collect()
-}
+/// Number of runs of consecutive numbers that the producers share.
+const SHARED_RUNS: usize = 1 << 16;
+/// Maximum number of runs in a producer's position, which is in each of its blocks and in every plan.
+const STORED_RUNS: usize = 512;
 
 /// How to handle a numbered push.
 pub(super) enum Push {
@@ -33,15 +26,24 @@ pub(super) enum Push {
     /// It is in a block that is not logged yet.
     UnderWay(Arc<Ticket>),
     /// An earlier number of the producer is in another block that is not logged yet and may fail. Logging a later
-    /// number would imply that the earlier one was logged.
+    /// number would pass over the earlier one.
     After(Arc<Ticket>),
+}
+
+#[derive(Debug, Default)]
+struct Producer {
+    /// Those in the log, and those of the block under way.
+    numbers: Numbers,
+    logged: Option<u64>,
+    under_way: Option<Arc<Ticket>>,
+    /// Number of pushes that were taken for repetitions without proof.
+    unproven: u64,
 }
 
 /// Sequence numbers of all producers, logged and in flight.
 #[derive(Debug, Default)]
 pub(super) struct Sequences {
-    logged: BTreeMap<String, u64>,
-    under_way: HashMap<String, (u64, Arc<Ticket>)>,
+    producers: HashMap<String, Producer>,
     /// Pushes that are not in a block yet.
     pub(super) claims: Claims,
     /// Other processes push too, and their numbers are unknown here.
@@ -49,54 +51,106 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    /// Records that blocks with these numbers are in the log.
-    pub(crate) fn are_logged(&mut self, numbers: BTreeMap<String, u64>) {
-        for (producer, number) in numbers {
-            if self.under_way.get(&producer).is_some_and(|(newest, _)| *newest <= number) {
-                self.under_way.remove(&producer);
-            }
-            self.logged.insert(producer, number);
+    /// Continues from the positions of a channel.
+    pub(crate) fn recover(&mut self, positions: &Positions) -> Result<()> {
+        for (name, position) in positions.iter() {
+            let numbers = Numbers::decode(position)?;
+            self.producers.insert(name.to_owned(), Producer { logged: numbers.last(), numbers, ..Producer::default() });
+        }
+        Ok(())
+    }
+
+    fn runs_per_producer(&self) -> usize {
+        SHARED_RUNS.div_ceil(self.producers.len().max(1))
+    }
+
+    /// Returns the positions after the block that these producers have under way.
+    pub(crate) fn positions(&self, producers: &BTreeSet<String>) -> impl Iterator<Item = (String, Vec<u8>)> {
+        let runs = self.runs_per_producer().min(STORED_RUNS);
+        producers.iter().filter_map(move |name| Some((name.clone(), self.producers.get(name)?.numbers.encode(runs))))
+    }
+
+    /// Records that the block of these producers is in the log.
+    pub(crate) fn are_logged(&mut self, producers: &BTreeSet<String>) {
+        let runs = self.runs_per_producer();
+        for name in producers {
+            let Some(producer) = self.producers.get_mut(name) else { continue };
+            (producer.logged, producer.under_way) = (producer.numbers.last(), None);
+            producer.numbers.keep(runs);
         }
     }
 
-    /// Records that a block with these numbers will never be logged. Waiting pushes with higher numbers fail too.
-    pub(crate) fn are_lost(&mut self, numbers: &BTreeMap<String, u64>, error: &SharedResult) {
-        for producer in numbers.keys() {
-            self.under_way.remove(producer);
-            self.claims.fail(producer, error);
+    /// Records that the block of these producers will never be logged. Their waiting pushes fail too.
+    pub(crate) fn are_lost(&mut self, producers: &BTreeSet<String>, error: &SharedResult) {
+        for name in producers {
+            match self.producers.get_mut(name) {
+                Some(Producer { numbers, logged: Some(logged), under_way, .. }) => {
+                    numbers.undo_after(*logged);
+                    *under_way = None;
+                }
+                _ => drop(self.producers.remove(name)),
+            }
+            self.claims.fail(name, error);
         }
     }
 
     pub(crate) fn last(&self, producer: &str) -> Option<u64> {
-        self.logged.get(producer).copied()
+        self.producers.get(producer)?.logged
     }
 
-    /// Decides how to handle a push. `building` is the block that it would join.
-    pub(crate) fn look(&self, producer: &str, number: u64, building: Option<&Arc<Ticket>>) -> Result<Push> {
-        if self.last(producer).is_some_and(|last| number <= last) {
-            return Ok(Push::Logged);
-        }
-        match self.under_way.get(producer) {
-            Some((newest, ticket)) if number <= *newest => Ok(Push::UnderWay(ticket.clone())),
-            Some((_, ticket)) if building.is_none_or(|building| !Arc::ptr_eq(building, ticket)) => {
-                Ok(Push::After(ticket.clone()))
+    /// Refuses a number that is neither new nor a repetition.
+    pub(crate) fn check_order(&mut self, name: &str, number: u64) -> Result<()> {
+        let Some(Producer { numbers, unproven, .. }) = self.producers.get_mut(name) else { return Ok(()) };
+        let verdict = match numbers.find(number) {
+            Known::New | Known::Accepted => return Ok(()),
+            Known::PassedOver => "was passed over, and its record is not in the log",
+            Known::Forgotten if numbers.was_out_of_order => "may have been passed over, and is too old to tell",
+            Known::Forgotten => {
+                *unproven += 1;
+                if unproven.is_power_of_two() {
+                    tracing::warn!(
+                        producer = name,
+                        number,
+                        pushes = *unproven,
+                        "a number is too old to tell whether it was logged, and its push is dropped as a repetition"
+                    );
+                }
+                return Ok(());
             }
-            Some(_) => Ok(Push::New),
-            None => self.check_new(producer).map(|()| Push::New),
-        }
+        };
+        numbers.was_out_of_order = true;
+        let last = numbers.last().unwrap_or(0);
+        let what = format!(
+            "number {number} of producer `{name}` {verdict}: the producer is at {last}. Give a record that is missing a higher \
+             number. If pushes can overtake each other, set id_retention on the channel, and push with ids instead of numbers"
+        );
+        Err(Error::new(ErrorKind::Program, what))
+    }
+
+    /// Decides how to handle a push that has passed [`check_order`](Self::check_order). `building` is the block that it would join.
+    pub(crate) fn look(&self, name: &str, number: u64, building: Option<&Arc<Ticket>>) -> Result<Push> {
+        let Some(producer) = self.producers.get(name) else { return self.check_new(name).map(|()| Push::New) };
+        Ok(match &producer.under_way {
+            _ if Some(number) <= producer.logged => Push::Logged,
+            Some(ticket) if Some(number) <= producer.numbers.last() => Push::UnderWay(ticket.clone()),
+            Some(ticket) if building.is_none_or(|building| !Arc::ptr_eq(building, ticket)) => {
+                Push::After(ticket.clone())
+            }
+            _ => Push::New,
+        })
     }
 
     fn check_new(&self, producer: &str) -> Result<()> {
         let problem = match producer.len() {
             _ if self.are_refused => {
-                "push_once does not work with .through(..), because a process does not know what others have pushed. Use push \
-                 with an id in the record, and remove repeated ones with drop_duplicates_within".to_owned()
+                "push_once does not work with .through(..), because a process does not know what others have pushed. Set \
+                 id_retention on the channel, and push with ids instead of numbers".to_owned()
             }
             0 => "a producer needs a name".to_owned(),
             bytes if bytes > MAX_PRODUCER_BYTES => {
                 format!("the name of a producer has {bytes} bytes, the limit is {MAX_PRODUCER_BYTES}")
             }
-            _ if !self.logged.contains_key(producer) && self.logged.len() + self.under_way.len() >= MAX_PRODUCERS => {
+            _ if self.producers.len() >= MAX_PRODUCERS => {
                 format!("more than {MAX_PRODUCERS} producers push with numbers: `{producer}` is one too many")
             }
             _ => return Ok(()),
@@ -106,28 +160,15 @@ impl Sequences {
 
     /// Records that a push was added to the block of this ticket.
     pub(crate) fn add(&mut self, producer: &str, number: u64, ticket: Arc<Ticket>) {
-        self.under_way.insert(producer.to_owned(), (number, ticket));
+        let producer = self.producers.entry(producer.to_owned()).or_default();
+        producer.numbers.add(number);
+        producer.under_way = Some(ticket);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::positions;
     use super::*;
-
-    fn numbers(of: &[(&str, u64)]) -> BTreeMap<String, u64> {
-        of.iter().map(|(producer, number)| ((*producer).to_owned(), *number)).collect()
-    }
-
-    #[test]
-    fn h26_the_positions_of_a_channel_are_numbers() {
-        let (first, last) = (7_u64.to_le_bytes(), u64::MAX.to_le_bytes());
-        let mut positions = Positions::default();
-        positions.pass(&positions::encode(&[("a", &first), ("b", &last)])).unwrap();
-        assert_eq!(super::numbers(&positions).unwrap(), numbers(&[("a", 7), ("b", u64::MAX)]));
-        positions.pass(&positions::encode(&[("b", &last[1..])])).unwrap();
-        assert!(super::numbers(&positions).is_err());
-    }
 
     #[test]
     fn h26_a_number_waits_for_the_block_before_it_and_one_that_failed_is_new_again() {
@@ -139,10 +180,10 @@ mod tests {
         assert!(matches!(sequences.look("a", 2, Some(&first)), Ok(Push::New)), "one block, one fate");
         assert!(matches!(sequences.look("a", 2, Some(&second)), Ok(Push::After(_))));
         assert!(matches!(sequences.look("b", 2, Some(&second)), Ok(Push::New)));
-        sequences.are_lost(&numbers(&[("a", 1)]), &SharedResult::of(&Error::new(ErrorKind::Retry, "a full disk")));
+        sequences.are_lost(&["a".into()].into(), &SharedResult::of(&Error::new(ErrorKind::Retry, "a full disk")));
         assert!(matches!(sequences.look("a", 1, Some(&second)), Ok(Push::New)));
         sequences.add("a", 1, second);
-        sequences.are_logged(numbers(&[("a", 1)]));
+        sequences.are_logged(&["a".into()].into());
         assert!(matches!(sequences.look("a", 1, None), Ok(Push::Logged)));
         assert!(matches!(sequences.look("a", 2, None), Ok(Push::New)));
     }
@@ -152,7 +193,7 @@ mod tests {
         let mut sequences = Sequences::default();
         assert!(sequences.look("", 1, None).is_err());
         assert!(sequences.look(&"x".repeat(201), 1, None).is_err());
-        sequences.are_logged((0..MAX_PRODUCERS).map(|n| (n.to_string(), 1)).collect());
+        (0..MAX_PRODUCERS).for_each(|n| sequences.add(&n.to_string(), 1, Arc::default()));
         assert!(sequences.look("7", 2, None).is_ok());
         assert!(sequences.look("one more", 1, None).is_err());
     }

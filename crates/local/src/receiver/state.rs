@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar};
 use std::task::Waker;
 
-use super::block::{Added, Block, IntakeContext, Next, Run};
+use super::block::{Added, Block, IntakeContext, Next, Once, Run};
 use super::claims::Claim;
+use super::ids;
 use super::limits::Limits;
 use super::payload::Layout;
 use super::positions::{Positions, Producers, Sizes};
 use super::rate::RateLimiter;
-use super::sequences::{self, Push, Sequences};
+use super::sequences::{Push, Sequences};
 use super::ticket::{SharedResult, Ticket};
 use super::tracker::{Tracker, Waiting};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -38,6 +39,8 @@ enum Phase {
 pub(super) struct State {
     limits: Limits,
     pub(super) layout: Layout,
+    /// The source has a retention for ids.
+    pub(super) takes_ids: bool,
     producers: Producers,
     phase: Phase,
     building: Option<Block>,
@@ -65,6 +68,7 @@ impl State {
         State {
             limits,
             layout,
+            takes_ids: false,
             producers,
             phase: Phase::Created,
             building: None,
@@ -90,9 +94,10 @@ impl State {
         }
         self.tracker.recover(start.positions.as_deref());
         blocks.into_iter().for_each(|(id, block)| self.track(id, block, None));
+        self.tracker.started(BatchTime::from_ms(start.clock.now_ms()));
         let positions = self.tracker.durable_positions()?;
         match self.producers {
-            Producers::Many => self.sequences.are_logged(sequences::numbers(&positions)?),
+            Producers::Many => self.sequences.recover(&positions)?,
             // The limits are for new positions. Those that are in the log must not prevent a start.
             Producers::One => positions.iter().for_each(|(partition, position)| {
                 let _ = self.sizes.set(partition, position);
@@ -109,42 +114,28 @@ impl State {
         Ok(())
     }
 
-    /// Adds records after all claims of the same producer with lower numbers.
-    pub(super) fn add(&mut self, run: Run<'_>, reliable: bool) -> Result<Added> {
-        let lower = run.number.and_then(|(producer, number)| Some((producer, number.checked_sub(1)?)));
-        let waits = lower.map_or(Ok(None), |(producer, lower)| self.add_claimed(producer, lower))?;
-        waits.map_or_else(|| self.add_next(run, reliable), Ok)
-    }
-
     /// Adds the claimed records of a producer up to a number. Returns what the next record has to wait for, if
-    /// anything.
-    ///
-    /// # Errors
-    /// If a record is rejected. The later ones then fail too, because logging them would imply that it was logged.
-    pub(super) fn add_claimed(&mut self, producer: &str, up_to: u64) -> Result<Option<Added>> {
+    /// anything. If a record is rejected, the later ones fail too, because logging them would pass over it.
+    pub(super) fn add_claimed(&mut self, producer: &str, up_to: u64) -> Option<Added> {
         while let Some(claim) = self.sequences.claims.first(producer, up_to) {
-            if let Some(record) = claim.record() {
-                let outcome = match self.add_next(Run::pushed(&record, Some((producer, claim.number))), true) {
-                    Ok(Added::Yes(ticket)) => Ok(ticket),
+            if let Err(error) = self.sequences.check_order(producer, claim.number) {
+                claim.done(Err(SharedResult::of(&error)));
+            } else if let Some(record) = claim.record() {
+                match self.add(Run::pushed(&record, Some(Once::Number(producer, claim.number))), true) {
+                    Ok(Added::Yes(ticket)) => claim.done(Ok(ticket)),
                     Ok(waits) => {
                         claim.keep(record);
-                        return Ok(Some(waits));
+                        return Some(waits);
                     }
-                    Err(error) => {
-                        let told = SharedResult::of(&error);
-                        claim.done(Err(told.clone()));
-                        self.sequences.claims.fail(producer, &told);
-                        return Err(error);
-                    }
-                };
-                claim.done(outcome);
+                    Err(error) => self.sequences.claims.fail(producer, &SharedResult::of(&error)),
+                }
             }
             self.sequences.claims.remove(&claim);
         }
-        Ok(None)
+        None
     }
 
-    fn add_next(&mut self, run: Run<'_>, reliable: bool) -> Result<Added> {
+    pub(super) fn add(&mut self, run: Run<'_>, reliable: bool) -> Result<Added> {
         let now_ms = self.check_open()?.clock.now_ms();
         if run.records == 0 && run.position.is_none() {
             return Ok(Added::Yes(None));
@@ -159,14 +150,17 @@ impl State {
         if let Some((partition, position)) = run.position {
             self.sizes.set(partition, position)?;
         }
+        if let Some(Once::Id(id)) = run.once {
+            ids::check(id, self.takes_ids)?;
+        }
         let fits = |block: &Block| {
             block.ticket.is_some() == reliable
-                && block.payload.len() - self.layout.shape_bytes() + bytes <= self.limits.block_bytes
+                && block.bytes() - self.layout.shape_bytes() + bytes <= self.limits.block_bytes
         };
         if self.building.as_ref().is_some_and(|block| !fits(block)) && !self.cut() {
             return Ok(Added::Wait(None));
         }
-        if let Some((producer, number)) = run.number {
+        if let Some(Once::Number(producer, number)) = run.once {
             let building = self.building.as_ref().and_then(|block| block.ticket.as_ref());
             match self.sequences.look(producer, number, building)? {
                 Push::New => {}
@@ -180,13 +174,16 @@ impl State {
         }
         let block = self.building(reliable, now_ms);
         run.content.copy_to(&mut block.payload);
+        if let Some(Once::Id(id)) = run.once {
+            ids::append(&mut block.ids, block.records, id, now_ms);
+        }
         block.records += run.records;
         if let Some((partition, position)) = run.position {
             block.positions.insert(partition.to_owned(), position.to_vec());
         }
-        let (ticket, bytes) = (block.ticket.clone(), block.payload.len());
-        if let Some(((producer, number), ticket)) = run.number.zip(ticket.clone()) {
-            block.numbers.insert(producer.to_owned(), number);
+        let (ticket, bytes) = (block.ticket.clone(), block.bytes());
+        if let Some((Once::Number(producer, number), ticket)) = run.once.zip(ticket.clone()) {
+            block.producers.insert(producer.to_owned());
             self.sequences.add(producer, number, ticket);
         }
         if bytes - self.layout.shape_bytes() >= self.limits.block_bytes {
@@ -206,11 +203,9 @@ impl State {
             Block {
                 number,
                 payload: self.layout.header(),
-                records: 0,
-                positions: BTreeMap::new(),
-                numbers: BTreeMap::new(),
                 ticket: reliable.then(Arc::default),
                 due_ms: (now_ms / interval_ms + 1) * interval_ms,
+                ..Block::default()
             }
         })
     }
@@ -256,7 +251,8 @@ impl State {
             Some((_, retry_ms)) if *retry_ms > now_ms => look(*retry_ms),
             Some(_) if !self.under_way.is_empty() => {}
             _ => {
-                if let Some(block) = self.cut.pop_front() {
+                if let Some(mut block) = self.cut.pop_front() {
+                    block.positions.extend(self.sequences.positions(&block.producers));
                     self.under_way.insert(block.number, block.records);
                     return Next::Log(Box::new((block, outside)));
                 }
@@ -280,7 +276,7 @@ impl State {
             return;
         }
         self.failing = None;
-        self.sequences.are_logged(block.numbers.clone());
+        self.sequences.are_logged(&block.producers);
         self.track(id, Waiting { records: block.records, bytes, position }, Some(payload));
     }
 
@@ -321,7 +317,7 @@ impl State {
             self.failing = Some((told, now_ms + RETRY_MS));
             return None;
         }
-        self.sequences.are_lost(&block.numbers, &told);
+        self.sequences.are_lost(&block.producers, &told);
         if block.ticket.is_none() {
             self.failing = Some((told, u64::MAX));
             self.phase = Phase::Abandoned;
@@ -447,6 +443,10 @@ impl State {
     /// Whether there are blocks that no batch has taken.
     pub(super) fn has_pending(&self) -> bool {
         self.tracker.is_waiting() || self.has_unlogged()
+    }
+
+    pub(super) fn pending_since(&self) -> Option<BatchTime> {
+        self.tracker.pending_since()
     }
 
     pub(super) fn waiting_records(&self) -> u64 {

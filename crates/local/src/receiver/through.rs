@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::decode::Decoder;
 use super::intake::Intake;
+use super::payload::Payload;
 use super::positions::{self, Positions};
 use super::{ChannelSource, Receiver, ReceiverSource, partition};
 use millpond_connector::clock::SystemClock;
@@ -15,8 +16,8 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
 use millpond_connector::source::{
-    Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, PassedOver, Plan, PlanRequest, Prefetch, Relay,
-    RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus,
+    Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, PassedOver, Plan, PlanRequest, Prefetch, RecordId,
+    Relay, RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus,
 };
 use millpond_connector::time::BatchTime;
 
@@ -73,7 +74,8 @@ impl<T: Send + 'static> ChannelSource<T> {
     /// Keeps pushed records in a Kafka topic instead of the local log, as a cluster requires. Give each task a clone of the result.
     ///
     /// Every process can push from now on, even one without a task, until the last clone is dropped. A push completes when Kafka has its
-    /// record. After an error, the record may count or not. [`push_once`](super::Pusher::push_once) is refused.
+    /// record. After an error, the record may count or not. [`push_once`](super::Pusher::push_once) is refused;
+    /// use [`push_with_id`](super::Pusher::push_with_id).
     ///
     /// ```
     /// # use millpond::{Builder, InCluster, source::{Relay, channel}};
@@ -104,7 +106,9 @@ impl<T: Send + 'static> ChannelSource<T> {
             events: SourceEvents::new(drop),
         };
         self.intake.lock().refuse_numbers();
-        let started = forward(&self.intake, &start, topic.shared_writer(), None);
+        // The first task remembers all ids.
+        let writer = if self.id_retention.is_some() { topic.first_task_writer() } else { Ok(topic.shared_writer()) };
+        let started = writer.and_then(|writer| forward(&self.intake, &start, writer, None));
         let through = Through::new(Arc::new(topic), self.decoder.clone());
         Through { channel: Some(Arc::new(started.map(|()| self))), ..through }
     }
@@ -123,7 +127,7 @@ fn forward(
         while let Some((block, outside)) = intake.next_block() {
             let passed = stored.iter_mut().try_for_each(|stored| stored.pass(&block.position()));
             let all = positions::encode(&stored.iter().flat_map(Positions::iter).collect::<Vec<_>>());
-            let write = || writer.write(&layout.split(&block.payload)?, &all);
+            let write = || writer.write(&layout.split(&block.payload, &block.ids)?, &all);
             let panicked = |text| Error::new(ErrorKind::Restart, format!("the writer of the topic panicked: {text}"));
             match passed.and_then(|()| guard::caught(write).map_err(panicked)?) {
                 Ok(()) => intake.block_relayed(&block, stored.clone().unwrap_or_default()),
@@ -192,6 +196,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
 
     fn replay(&self) -> Replay {
         self.reader().replay()
+    }
+
+    fn deduplicates_for(&self) -> Option<Duration> {
+        self.channel.as_deref()?.as_ref().ok()?.id_retention
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {
@@ -300,7 +308,16 @@ struct Decoded<T> {
 
 impl<T> SourcePartition<T> for Decoded<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
-        self.raw.compute(&mut Decoding { decoder: &self.decoder, out })
+        self.compute_without(&[], out)
+    }
+
+    fn ids(&self) -> Result<Vec<RecordId>> {
+        let mut ids = Ids(Vec::new());
+        self.raw.compute(&mut ids).map(|()| ids.0)
+    }
+
+    fn compute_without(&self, repeated: &[bool], out: &mut dyn SourceOutput<T>) -> Result<()> {
+        self.raw.compute(&mut Decoding { decoder: &self.decoder, repeated, out })
     }
 
     fn records(&self) -> u64 {
@@ -318,12 +335,13 @@ impl<T> SourcePartition<T> for Decoded<T> {
 
 struct Decoding<'a, T> {
     decoder: &'a Decoder<T>,
+    repeated: &'a [bool],
     out: &'a mut dyn SourceOutput<T>,
 }
 
 impl<T> SourceOutput<OwnedRecord> for Decoding<'_, T> {
     fn records(&mut self, chunk: Vec<OwnedRecord>) -> Result<()> {
-        self.decoder.decode_relayed(&chunk, self.out)
+        self.decoder.decode_relayed(&chunk, &mut self.repeated, self.out)
     }
 
     fn wants_malformed(&self) -> bool {
@@ -337,4 +355,26 @@ impl<T> SourceOutput<OwnedRecord> for Decoding<'_, T> {
     fn skipped(&mut self, count: u64, first: &str) {
         self.out.skipped(count, first);
     }
+}
+
+/// Collects the ids of a relay's records. Malformed ones are left to [`Decoding`].
+struct Ids(Vec<RecordId>);
+
+impl SourceOutput<OwnedRecord> for Ids {
+    fn records(&mut self, chunk: Vec<OwnedRecord>) -> Result<()> {
+        for payload in chunk.iter().filter_map(|record| Payload::relayed(record).transpose()) {
+            self.0.extend(payload?.ids()?);
+        }
+        Ok(())
+    }
+
+    fn wants_malformed(&self) -> bool {
+        true
+    }
+
+    fn malformed(&mut self, _: MalformedRecord) -> Result<()> {
+        Ok(())
+    }
+
+    fn skipped(&mut self, _: u64, _: &str) {}
 }

@@ -35,12 +35,26 @@ pub(crate) struct Tracker {
     planned: PlannedBatches,
     /// Positions after the newest planned block.
     positions: Positions,
+    /// The newest block that an earlier process has left without a batch.
+    left_over: Option<BlockId>,
+    /// Batches up to this time were missed.
+    started: BatchTime,
 }
 
 impl Tracker {
     /// Continues after a restart, from the positions of the newest plan.
     pub(crate) fn recover(&mut self, positions: Option<&[PartitionPosition]>) {
         *self = Tracker { positions: Positions::of_plan(positions.unwrap_or_default()), ..Tracker::default() };
+    }
+
+    /// Records that the blocks so far are those of earlier processes.
+    pub(crate) fn started(&mut self, now: BatchTime) {
+        (self.left_over, self.started) = (self.waiting.keys().next_back().copied(), now);
+    }
+
+    /// Returns the earliest time while blocks of earlier processes wait, because they belong to the first missed batch (M4).
+    pub(crate) fn pending_since(&self) -> Option<BatchTime> {
+        (self.is_waiting() && self.waiting.keys().next() <= self.left_over.as_ref()).then(BatchTime::default)
     }
 
     /// Adds a durable block. `payload` is set if the block is in memory.
@@ -72,12 +86,14 @@ impl Tracker {
         let mut partitions: Vec<Vec<u64>> = Vec::new();
         let mut partition_bytes = 0;
         let mut may_end = false;
+        // What this process has received does not join the blocks that go to a missed batch.
+        let last = self.pending_since().and(self.left_over).filter(|_| request.time <= self.started);
         while self.is_waiting()
             && let Some(first) = self.waiting.first_entry()
         {
             let records = first.get().records;
             let full = request.max_records.is_some_and(|max| plan.records + records > max);
-            if may_end && (full || plan.blocks.len() >= BATCH_BLOCKS) {
+            if may_end && (full || last.is_some_and(|last| *first.key() > last) || plan.blocks.len() >= BATCH_BLOCKS) {
                 break;
             }
             let (id, block) = first.remove_entry();

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Any, Generic, TypeVar
 
 from millpond import _batches, _millpond, _process
+from millpond._types import Duration, milliseconds
 from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
 
@@ -15,24 +16,43 @@ class Channel(Source, Generic[T]):
     """Records that the service pushes, from any thread or task. A push returns when its record survives a crash.
 
     Pushes that wait together share one write to the disk. In a cluster they go `through` a Kafka topic instead.
+    `id_retention` is how long the `id` of a push is remembered at least.
     """
 
-    def __init__(self, *, through: KafkaTopic | None = None) -> None:
+    def __init__(self, *, through: KafkaTopic | None = None, id_retention: Duration | None = None) -> None:
         self._native = _millpond.Channel()
-        self._arguments = {"kind": "channel", "channel": self._native, "through": through and through._arguments}
+        self._arguments = {
+            "kind": "channel",
+            "channel": self._native,
+            "through": through and through._arguments,
+            "id_retention": milliseconds(id_retention),
+        }
 
-    def push_blocking(self, record: T, *, once: tuple[str, int] | None = None) -> None:
-        """Waits until the record is durable.
+    def push_blocking(self, record: T, *, once: tuple[str, int] | None = None, id: str | None = None) -> None:
+        """Waits until the record is durable. With `id` or `once`, a client can safely try again, also after a restart.
 
-        `once` is the name of a producer and a number that rises with each of its records. A push that repeats a number is dropped,
-        also after a restart, so a client can safely try again.
+        Of all pushes with the same `id`, only the first counts. They can come in any order. The channel needs an `id_retention`.
+
+        `once` is the name of a producer and a number that rises with each of its records. A push that repeats a number is dropped.
+        One whose number was passed over raises an error.
         """
-        _process.check_not_forked()
-        self._native.push(record, once)
+        self._begin(record, once, id).wait()
 
-    async def push(self, record: T, *, once: tuple[str, int] | None = None) -> None:
-        """Like `push_blocking`, on a thread of the event loop's executor. A cancelled push may still count."""
-        await asyncio.to_thread(self.push_blocking, record, once=once)
+    async def push(self, record: T, *, once: tuple[str, int] | None = None, id: str | None = None) -> None:
+        """Like `push_blocking`, but waits on a thread of the event loop's executor. A cancelled push may still count."""
+        # Numbers take their places here, because the executor's threads overtake each other.
+        await asyncio.to_thread(self._begin(record, once, id).wait)
+
+    def last_sequence(self, producer: str) -> int | None:
+        """Returns the last durable number of a producer of `once`, or None if there is none or the application has not started."""
+        _process.check_not_forked()
+        return self._native.last_sequence(producer)
+
+    def _begin(self, record: T, once: tuple[str, int] | None, id: str | None) -> _millpond.Push:
+        if once is not None and id is not None:
+            raise TypeError("a push takes either `once` or `id`")
+        _process.check_not_forked()
+        return self._native.push(record, once, id)
 
 
 class Queue(Source, Generic[T]):

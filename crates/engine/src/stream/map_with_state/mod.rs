@@ -258,7 +258,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, U> {
         let (f, slide_ms) = (Arc::new(f), self.slide_ms);
         self.keyed_operator(name, KIND, Some(KeyedState::with_timeouts), move |batch, _| {
-            Ok(MapWithStateRdd { batch, slide_ms, f: f.clone(), output: PhantomData })
+            Ok(MapWithStateRdd { batch, slide_ms, timers_ms: None, f: f.clone(), output: PhantomData })
         })
     }
 }
@@ -342,6 +342,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// ```
     pub fn timers(self) -> DStream<'g, T> {
         self.graph.needs_every_batch();
+        self.with_timers()
+    }
+
+    fn with_timers(self) -> DStream<'g, T> {
         let outcome = match &self.operator {
             Some(operator) => operator.set_timers(),
             None => Err("it has to be called directly on what map_with_state returned".into()),
@@ -358,6 +362,8 @@ struct MapWithStateRdd<K, V, S: Value, U, F> {
     batch: KeyedBatch<K, V, S>,
     /// Time between two batches of this stream.
     slide_ms: u64,
+    /// The time up to which timers fire, if it is not that of the batch.
+    timers_ms: Option<u64>,
     f: Arc<F>,
     output: PhantomData<fn() -> U>,
 }

@@ -2,18 +2,48 @@
 //! timers whose time had passed when a record set them.
 
 use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::sync::Arc;
 
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot, hash};
 
-use super::{Change, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
+use super::{Change, KIND, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
 use crate::rdd::{Bucket, Key, Keyed, Value};
-use crate::stream::state::{Entered, Entries, Resumed, RunHeader, TimerRow, Times, keys, look_up, look_up_encoded};
+use crate::stream::state::{
+    Entered, Entries, KeyedState, Resumed, RunHeader, TimerRow, Times, keys, look_up, look_up_encoded,
+};
+use crate::stream::{BatchRun, DStream};
 use millpond_connector::time::BatchTime;
 
 /// In the header of an operator with timers. Its buckets can be in the distant future.
 const FOREVER_MS: u64 = u64::MAX >> 1;
+
+impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
+    /// Like `map_with_state(..).timers()`, but timers follow `clock`, which may be behind the batch time, and batches can be left
+    /// out. Timers must be after the time of the batch that sets them, and should be multiples of `step_ms`.
+    pub(in crate::stream) fn map_with_clock<S: Value, U: Send + 'static>(
+        self,
+        (name, parameter): (&str, &str),
+        step_ms: u64,
+        clock: impl Fn(&Arc<BatchRun>) -> Result<u64> + Send + Sync + 'static,
+        f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let f = Arc::new(f);
+        let stream = self.keyed_operator(name, KIND, Some(KeyedState::with_timeouts), move |batch, run| {
+            Ok(MapWithStateRdd {
+                batch,
+                slide_ms: step_ms,
+                timers_ms: Some(clock(run)?),
+                f: f.clone(),
+                output: PhantomData,
+            })
+        });
+        stream.graph.add_parameter(name, KIND, parameter);
+        stream.with_timers()
+    }
+}
 
 /// The timers of a partition during a batch.
 struct Timers {
@@ -129,10 +159,14 @@ where
         buckets: Vec<Bucket<Keyed<K, V>>>,
         output: &mut Output<'_, '_, U>,
     ) -> Result<(PartitionGuard<S>, Times, PartitionGuard<TimerRow>)> {
-        let now_ms = self.batch.env.batch.as_ms();
         let (mut times, began) = self.batch.opened.times(partition, &self.batch.env)?.ok_or_else(|| {
             Error::new(ErrorKind::Restart, format!("the timers of `{}` are not open", self.batch.label))
         })?;
+        let now_ms = match (self.timers_ms, &began) {
+            (None, _) | (_, Resumed::Now) => self.batch.env.batch.as_ms(),
+            (Some(timers_ms), Resumed::Before(begun)) => timers_ms.max(begun.checked_ms),
+            (Some(timers_ms), Resumed::Unnoted) => timers_ms,
+        };
         let rows = timers.partition(partition);
         let (begun, is_new) = began.header(FOREVER_MS, self.slide_ms, now_ms);
         if matches!(began, Resumed::Now) {

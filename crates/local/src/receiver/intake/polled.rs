@@ -31,8 +31,7 @@ impl Intake {
     pub(crate) fn poll_claim(&self, claim: &Claim, context: &Context<'_>) -> Poll<Result<Option<Arc<Ticket>>>> {
         loop {
             let mut state = self.lock();
-            // An error is also the claim's outcome.
-            let waits = state.add_claimed(&claim.producer, claim.number).unwrap_or(None);
+            let waits = state.add_claimed(&claim.producer, claim.number);
             if let Some(outcome) = claim.outcome() {
                 return Poll::Ready(outcome);
             }

@@ -10,34 +10,17 @@ fn poll<T>(push: &mut Push<T>) -> Poll<Result<()>> {
     Pin::new(push).poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Runs a future on this thread.
-fn block_on<T>(mut push: Push<T>) -> Result<()> {
-    struct Unpark(thread::Thread);
-    impl std::task::Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    loop {
-        match Pin::new(&mut push).poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(outcome) => return outcome,
-            Poll::Pending => thread::park_timeout(PATIENCE),
-        }
-    }
-}
-
 #[test]
 fn a_push_is_ready_when_its_record_is_durable() {
     let world = World::new();
     let (pusher, mut source) = channel::<String>();
-    assert_eq!(block_on(pusher.push("early".into())).unwrap_err().kind(), ErrorKind::Retry);
+    assert_eq!(pusher.push("early".into()).wait().unwrap_err().kind(), ErrorKind::Retry);
     source.start(world.start()).unwrap();
     world.log.hold();
     let mut push = pusher.push("a".into());
     assert!(poll(&mut push).is_pending());
     world.log.pass();
-    block_on(push).unwrap();
+    push.wait().unwrap();
     pusher.clone().push_blocking("b".into()).unwrap();
     drop(pusher.push("never polled".into()));
     assert_eq!(world.batch(&mut source, 1000), ["a", "b"]);
@@ -58,7 +41,7 @@ fn pushes_that_wait_together_share_a_block() {
     let mut pushes: Vec<_> = (0..1000).map(|n| pusher.push(n)).collect();
     pushes.iter_mut().for_each(|push| assert!(poll(push).is_pending()));
     world.log.pass();
-    pushes.into_iter().for_each(|push| block_on(push).unwrap());
+    pushes.into_iter().for_each(|push| push.wait().unwrap());
     let plan = world.plan(&mut source, 1000);
     assert!(plan.blocks.len() <= 11, "{} blocks", plan.blocks.len());
     assert_eq!(collect(&mut source, &plan).unwrap().records, (0..1000).collect::<Vec<_>>());
@@ -69,7 +52,7 @@ fn a_push_that_finds_no_room_waits_without_blocking() {
     let world = World::with_budget(30);
     let (pusher, mut source) = channel::<Vec<u8>>();
     source.start(world.start()).unwrap();
-    block_on(pusher.push(vec![1; 20])).unwrap();
+    pusher.push(vec![1; 20]).wait().unwrap();
     let large = || pusher.push(vec![2; 1 << 20]);
     // Each push fills a block. Ten may wait, and the next one finds no room.
     let mut waiting: Vec<_> = (0..12).map(|_| large()).collect();
@@ -85,7 +68,7 @@ fn a_push_that_finds_no_room_waits_without_blocking() {
         }
         0
     });
-    waiting.into_iter().for_each(|push| block_on(push).unwrap());
+    waiting.into_iter().for_each(|push| push.wait().unwrap());
     assert_eq!(release.recv_timeout(PATIENCE).unwrap(), 13);
 }
 
@@ -102,7 +85,7 @@ fn pushes_under_way_are_told_when_the_context_dies_and_later_ones_are_refused() 
     // Pushes in the log's queue get the log's result, the others fail with the stop.
     world.log.pass();
     for push in pushes {
-        if let Err(error) = block_on(push) {
+        if let Err(error) = push.wait() {
             assert_eq!(error.kind(), ErrorKind::Stopped);
         }
     }
@@ -117,13 +100,13 @@ fn numbered_pushes_are_logged_in_the_order_of_their_calls_whichever_is_polled_fi
     let mut pushes: Vec<_> = (0..4_u64).map(|n| pusher.push_once("till", n, n.to_string())).collect();
     pushes.iter_mut().rev().for_each(|push| assert!(poll(push).is_pending()));
     world.log.pass();
-    pushes.into_iter().for_each(|push| block_on(push).unwrap());
+    pushes.into_iter().for_each(|push| push.wait().unwrap());
     assert_eq!(world.batch(&mut source, 1000), ["0", "1", "2", "3"]);
 
     // A blocking push is ordered after an earlier future.
     let push = pusher.push_once("till", 4, "4".to_owned());
     pusher.push_once_blocking("till", 5, "5".to_owned()).unwrap();
-    block_on(push).unwrap();
+    push.wait().unwrap();
     assert_eq!(world.batch(&mut source, 2000), ["4", "5"]);
 }
 
@@ -140,10 +123,10 @@ fn a_numbered_push_behind_one_that_failed_fails_too_and_both_can_be_made_again()
     pushes.iter_mut().for_each(|push| assert!(poll(push).is_pending()));
     world.log.fail_held(ErrorKind::Retry);
     for push in pushes {
-        assert_eq!(block_on(push).map_err(|error| error.kind()), Err(ErrorKind::Retry));
+        assert_eq!(push.wait().map_err(|error| error.kind()), Err(ErrorKind::Retry));
     }
     for (number, text) in [(1, &*large), (2, "second"), (3, "third")] {
-        block_on(push(number, text)).unwrap();
+        push(number, text).wait().unwrap();
     }
     assert_eq!(world.batch(&mut source, 1000), [&*large, "second", "third"]);
 }
@@ -155,9 +138,9 @@ fn a_numbered_push_that_is_dropped_holds_up_none_and_its_number_can_be_pushed_ag
     source.start(world.start()).unwrap();
     let (first, same) = (pusher.push_once("till", 1, "a".to_owned()), pusher.push_once("till", 1, "a".to_owned()));
     drop(first);
-    block_on(same).unwrap();
+    same.wait().unwrap();
     drop(pusher.push_once("till", 2, "dropped".to_owned()));
-    block_on(pusher.push_once("till", 2, "b".to_owned())).unwrap();
+    pusher.push_once("till", 2, "b".to_owned()).wait().unwrap();
     assert_eq!(world.batch(&mut source, 1000), ["a", "b"]);
 }
 
@@ -168,15 +151,15 @@ fn a_number_that_is_pushed_again_is_never_taken_for_one_that_was_not_logged() {
     source.start(world.start()).unwrap();
     world.log.hold();
     let push = |number, text: &str| pusher.push_once("till", number, text.to_owned());
-    // 1 fills a block, so 2 has to wait and is then dropped. Logging 3 implies that 2 was logged.
+    // 1 fills a block, so 2 has to wait and is then dropped. Logging 3 must not pass over it.
     let mut pushes = [push(1, &"x".repeat(1 << 20)), push(2, "second"), push(3, "third")];
     pushes.iter_mut().for_each(|push| assert!(poll(push).is_pending()));
     let [first, second, third] = pushes;
     drop(second);
     world.log.pass();
-    block_on(first).unwrap();
-    block_on(third).unwrap();
-    block_on(push(2, "second")).unwrap();
+    first.wait().unwrap();
+    third.wait().unwrap();
+    push(2, "second").wait().unwrap();
     assert_eq!(world.batch(&mut source, 1000)[1..], ["second", "third"]);
 
     // A rejected push fails the later ones too.
@@ -184,9 +167,53 @@ fn a_number_that_is_pushed_again_is_never_taken_for_one_that_was_not_logged() {
     pushes.iter_mut().rev().for_each(|push| assert!(matches!(poll(push), std::task::Poll::Ready(Err(_)))));
     assert!(pusher.push_once_blocking("till", 4, "x".repeat(9 << 20)).is_err());
     for (number, text) in [(4, "fourth"), (5, "fifth")] {
-        block_on(push(number, text)).unwrap();
+        push(number, text).wait().unwrap();
     }
     assert_eq!(world.batch(&mut source, 2000), ["fourth", "fifth"]);
+}
+
+#[test]
+fn h26_a_number_that_was_passed_over_fails_alone_and_also_after_a_crash() {
+    let world = World::new();
+    for life in 0..3 {
+        let (pusher, mut source) = channel::<u64>();
+        source.start(world.start()).unwrap();
+        let push = |number| pusher.push_once("till", number, number);
+        world.log.hold();
+        if life == 0 {
+            assert!(poll(&mut push(3)).is_pending());
+            assert!(matches!(poll(&mut push(1)), Poll::Ready(Err(_))), "3 is on its way to the log");
+        }
+        world.log.pass();
+        push(5).wait().unwrap();
+        let [below, repeated, between, next] = [1, 3, 4, 6].map(push);
+        next.wait().and(repeated.wait()).unwrap();
+        for passed_over in [below, between] {
+            assert!(passed_over.wait().unwrap_err().to_string().contains("of producer `till` was passed over"));
+        }
+        // The second start finds the numbers in blocks, and the third in a plan.
+        if life == 1 {
+            assert_eq!(world.batch(&mut source, 1000), [3, 5, 6]);
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_number_passes_for_a_repetition_only_if_its_producer_has_kept_the_order() {
+    let world = World::new();
+    let (pusher, mut source) = channel::<u64>();
+    source.start(world.start()).unwrap();
+    for producer in ["ordered", "racing"] {
+        (0..600).for_each(|number| pusher.push_once_blocking(producer, 2 * number, 0).unwrap());
+    }
+    pusher.push_once_blocking("racing", 1, 0).unwrap_err();
+    pusher.push_once_blocking("racing", 2000, 0).unwrap();
+    drop(source);
+    let (pusher, mut source) = channel::<u64>();
+    source.start(world.start()).unwrap();
+    pusher.push_once_blocking("ordered", 0, 0).unwrap();
+    assert!(pusher.push_once_blocking("racing", 1, 0).unwrap_err().to_string().contains("too old to tell"));
+    assert_eq!(world.batch(&mut source, 1000).len(), 1201);
 }
 
 #[test]
@@ -200,7 +227,7 @@ fn a_graceful_stop_logs_what_was_pushed() {
     let stopped = aside(move || source.stop_receiving(Duration::from_secs(10)).map(|()| source));
     world.log.pass();
     let mut source = stopped.recv_timeout(PATIENCE).unwrap().unwrap();
-    block_on(push).unwrap();
+    push.wait().unwrap();
     assert!(source.has_pending());
     assert_eq!(world.batch(&mut source, 1000), [1]);
     assert!(!source.has_pending());
