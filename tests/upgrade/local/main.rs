@@ -5,6 +5,7 @@
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `rules`: replays of batches that were computed by older rules
 //! - `values`: the second codec, and blocks with shapes
+//! - `pushes`: ids, and gaps in sequence numbers
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
 //! - `newer`: the other direction, in which this build meets data of a later one
@@ -13,6 +14,7 @@ mod connectors;
 mod coverage;
 mod newer;
 mod operators;
+mod pushes;
 mod rules;
 mod state;
 mod stored;
