@@ -91,6 +91,8 @@ fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
     let kafka = source.set_flag(kafka, "skip_malformed", KafkaSource::skip_malformed)?;
     let kafka = source.set(kafka, "max_rate_per_partition", KafkaSource::max_rate_per_partition)?;
     let kafka = source.set_duration(kafka, "broker_timeout", KafkaSource::broker_timeout)?;
+    let kafka = source.set_flag(kafka, "skips_lost", |kafka| kafka.on_data_loss(source::DataLoss::Skip))?;
+    let kafka = source.set_flag(kafka, "keep_records_in_log", KafkaSource::keep_records_in_log)?;
     source.set_settings(kafka, KafkaSource::setting)
 }
 

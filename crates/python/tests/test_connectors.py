@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 import millpond as mp
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import PACKAGE, lines_in, until
 from ordinary import Line, Visitors
@@ -69,6 +69,27 @@ def test_whole_records_are_read_and_keys_tombstones_and_event_times_are_written(
     assert seen[0] == mp.KafkaRecord(b"k", b"\xff", "whole", 0, 0, 1_700_000_000_000, (("h", b"1"),))
     assert reader.read() == [(b"k", b"\xff"), (b"k", None)]
     assert reader.seen[0].timestamp()[1] == 1_710_000_000_000
+
+
+def test_the_ways_past_lost_records_exist_as_the_error_names_them(brokers, tmp_path):
+    def run(until_seen, **options):
+        app, seen = mp.StreamingContext("lost", directory=tmp_path, batch_interval=0.05), []
+        app.source("in", mp.KafkaSource(brokers, "lost", **options)).for_each_batch(lambda batch, _: seen.extend(batch))
+        with app.start():
+            until(until_seen, lambda: until_seen in seen)
+        return seen
+
+    create(brokers, "lost", partitions=1)
+    produce(brokers, "lost", ["copied to the log"])
+    run("copied to the log", keep_records_in_log=True)
+    assert any(b"copied to the log" in segment.read_bytes() for segment in tmp_path.glob("log/*.log"))
+    produce(brokers, "lost", ["expired", "kept"], partition=0)
+    admin = AdminClient({"bootstrap.servers": brokers})
+    for deleted in admin.delete_records([TopicPartition("lost", 0, 2)]).values():
+        deleted.result()
+    with pytest.raises(mp.RestoreError, match='on_data_loss="skip"; keep_records_in_log=True'):
+        run("kept")
+    assert run("kept", on_data_loss="skip") == ["kept"]
 
 
 CLUSTER = """

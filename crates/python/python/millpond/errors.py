@@ -97,6 +97,8 @@ _KINDS: dict[str, type[Error]] = {
 # Words of the engine that mean nothing in Python.
 _TRANSLATIONS = [
     (r"\.try_map\w*", ""),
+    (r"on_data_loss\(DataLoss::Skip\)", 'on_data_loss="skip"'),
+    (r"keep_records_in_log\(\)", "keep_records_in_log=True"),
     (r"for_each_rdd", "for_each_batch"),
     (r"update_touched_by_key", "update_active_by_key"),
     (r"stores .*? declared as ", "stores "),

@@ -29,6 +29,9 @@ class KafkaSource(Source):
     `starting_offsets` counts only at the first start. With `skip_malformed`, values that are no UTF-8 or no JSON are counted and
     dropped; otherwise they are errors. `max_rate_per_partition` is in records per second. `broker_timeout` limits the wait
     for brokers that are away.
+
+    If the broker no longer has unread records, the pipeline stops; with `on_data_loss="skip"` it counts them and continues.
+    `keep_records_in_log` copies records to the local log, so that a replay does not need the broker. Compacted topics need it.
     """
 
     def __init__(
@@ -39,6 +42,8 @@ class KafkaSource(Source):
         pattern: str | None = None,
         starting_offsets: Literal["earliest", "latest"] | datetime = "earliest",
         skip_malformed: bool = False,
+        on_data_loss: Literal["stop", "skip"] = "stop",
+        keep_records_in_log: bool = False,
         max_rate_per_partition: int | None = None,
         broker_timeout: Duration | None = None,
         settings: Settings | None = None,
@@ -47,6 +52,8 @@ class KafkaSource(Source):
             raise TypeError("KafkaSource needs either topics or a pattern")
         if not isinstance(starting_offsets, datetime) and starting_offsets not in ("earliest", "latest"):
             raise ValueError(f"starting_offsets must be 'earliest', 'latest' or a datetime, but it is {starting_offsets!r}")
+        if on_data_loss not in ("stop", "skip"):
+            raise ValueError(f"on_data_loss must be 'stop' or 'skip', but it is {on_data_loss!r}")
         self._arguments = {
             "kind": "kafka",
             "brokers": brokers,
@@ -55,6 +62,8 @@ class KafkaSource(Source):
             "from_latest": starting_offsets == "latest",
             "from_ms": epoch_ms(starting_offsets) if isinstance(starting_offsets, datetime) else None,
             "skip_malformed": skip_malformed,
+            "skips_lost": on_data_loss == "skip",
+            "keep_records_in_log": keep_records_in_log,
             "max_rate_per_partition": max_rate_per_partition,
             "broker_timeout": milliseconds(broker_timeout),
             "settings": as_texts(settings),
