@@ -43,6 +43,9 @@ fn et2_a_record_older_than_the_watermark_counts_while_its_window_is_open() {
 /// The partitions of a batch with the times of their records, in seconds.
 type Parts = &'static [(&'static str, &'static [u64])];
 
+/// Marks a batch for which the survey of the source has failed.
+const UNSURVEYED: (&str, &[u64]) = ("unsurveyed", &[]);
+
 /// The beginnings of windows with their counts, by batch.
 type Windows = Vec<Vec<(u64, u64)>>;
 
@@ -69,11 +72,16 @@ impl Source for ScriptedSource {
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         let number = request.time.as_ms() / 1000 - 1;
         let records = self.0[number as usize].iter().map(|(_, times)| times.len() as u64).sum();
-        Ok(Plan { read: number.to_le_bytes().to_vec(), records, ..Plan::default() })
+        let is_unsurveyed = self.0[number as usize].contains(&UNSURVEYED);
+        let watermark_ms = Some(if is_unsurveyed { 0 } else { request.time.as_ms() });
+        Ok(Plan { read: number.to_le_bytes().to_vec(), records, watermark_ms, ..Plan::default() })
+    }
+    fn survey_partitions(&mut self) -> bool {
+        true
     }
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
         let number = u64::from_le_bytes(plan.read[..].try_into().expect("a number"));
-        let parts = self.0[number as usize].iter();
+        let parts = self.0[number as usize].iter().filter(|part| **part != UNSURVEYED);
         Ok(parts.map(|(name, times)| Arc::new(Part(name, times)) as Arc<dyn SourcePartition<u64>>).collect())
     }
     fn release(&mut self, _: BatchTime) {}
@@ -93,10 +101,14 @@ impl SourcePartition<u64> for Part {
 
 /// Counts the records of each ten seconds. Returns the windows and the late records of each batch.
 fn count_tens(batches: &'static [Parts], crash_every: u64) -> (Windows, Vec<Vec<Late<u64>>>) {
+    count_tens_with(Watermarks::ascending(), batches, crash_every)
+}
+
+fn count_tens_with(marks: Watermarks, batches: &'static [Parts], crash_every: u64) -> (Windows, Vec<Vec<Late<u64>>>) {
     let bench = Bench::new();
     bench.tick_with_crashes(batches.len() as u64, crash_every, || {
         bench.builder().partitions(3).checkpoint_interval(seconds(4)).open(|graph| {
-            let marks = Watermarks::ascending().idle_after(seconds(2)).at_most_ahead(Duration::MAX);
+            let marks = marks.idle_after(seconds(2)).at_most_ahead(Duration::MAX);
             let times = graph.source("times", ScriptedSource(batches)).event_time("time", |at_s| at_s * 1000, marks);
             let counts = times.map(|at_s| ((), at_s)).tumbling(seconds(10));
             let counts = counts.fold("counts", 0_u64, |count, _| count + 1, |a, b| a + b);
@@ -136,6 +148,33 @@ fn et7_after_any_crash_watermarks_and_silence_are_those_of_the_checkpoint() {
     assert_eq!(late, [(9, 23_000), (19, 25_000)]);
     for crash_every in 1..BATCHES.len() as u64 {
         assert_eq!(count_tens(BATCHES, crash_every), expected, "crash after every {crash_every}");
+    }
+}
+
+#[test]
+fn et6_et27_an_idle_partition_is_awaited_after_a_pause_and_without_a_survey() {
+    const FIRST: Parts = &[("a", &[18]), ("b", &[18])];
+    const SILENT: Parts = &[("a", &[]), ("b", &[])];
+    const AWAY: Parts = &[("a", &[]), ("b", &[]), UNSURVEYED];
+    const LAST: Parts = &[("a", &[36]), ("b", &[19, 36])];
+    const PAUSE: &[Parts] = &[FIRST, SILENT, SILENT, SILENT, SILENT, &[("a", &[35]), ("b", &[])], LAST];
+    const OUTAGE: &[Parts] = &[
+        FIRST,
+        SILENT,
+        SILENT,
+        SILENT,
+        AWAY,
+        AWAY,
+        &[("a", &[35]), ("b", &[]), UNSURVEYED],
+        AWAY,
+        AWAY,
+        AWAY,
+        SILENT,
+        LAST,
+    ];
+    for (marks, batches) in [(Watermarks::ascending().stand_still(), PAUSE), (Watermarks::ascending(), OUTAGE)] {
+        let (windows, late) = count_tens_with(marks, batches, 3);
+        assert_eq!((windows.concat(), late.concat()), (vec![(10, 3)], vec![]));
     }
 }
 
@@ -199,6 +238,7 @@ struct Text {
 impl Visit for Text {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         match field.name() {
+            "event_time" => self.operator = format!("settings of {value:?}"),
             "operator" => self.operator = format!("{value:?}"),
             "message" => self.message = format!("{value:?}"),
             _ => {}
@@ -264,6 +304,20 @@ fn late_records_that_the_program_reads_are_not_warned_of() {
     pond.tick();
     assert_eq!(pond.output("late"), [NOON_MS - 60_000]);
     assert_eq!(warnings.of("split-counts: "), [""; 0]);
+}
+
+#[test]
+fn et6_pacing_is_warned_of_unless_it_is_chosen() {
+    let (warnings, marks) = (Warnings::listen(), Watermarks::ascending());
+    for (name, marks, count) in [
+        ("default", marks, 1),
+        ("paced", marks.keep_pace(), 0),
+        ("still", marks.stand_still(), 0),
+        ("waits", marks.wait_for_idle(), 0),
+    ] {
+        pond(&queue_of(Vec::new()), name, marks).tick();
+        assert_eq!(warnings.of(&format!("settings of {name}: ")).len(), count, "{name}");
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod event_align;
 mod event_cases;
 mod event_hard_cases;
 mod event_operators;
+mod event_punctual;
 mod event_time;
 mod event_timers;
 mod failures;

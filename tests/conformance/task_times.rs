@@ -104,7 +104,7 @@ impl Application {
     /// Adds a click at each of these times for each of 10 keys.
     fn write(&self, task: u32, times_ms: &[u64]) {
         let clicks = times_ms.iter().flat_map(|time_ms| (0..10).map(|key| (key, *time_ms)));
-        self.clicks.0.lock().unwrap().get_mut(&partition_of(task)).unwrap().extend(clicks);
+        self.clicks.0.lock().unwrap().entry(partition_of(task)).or_default().extend(clicks);
     }
 
     fn output<T: DeserializeOwned + Ord>(&self, sink: &str, tasks: Range<u32>) -> Vec<T> {
@@ -196,6 +196,39 @@ fn cl19_an_idle_task_is_passed_over_only_while_it_lives() {
     app.commits(20);
     app.start(1..2);
     assert_eq!(app.results("out", 20), [[(0, 1); 10], [(1, 2); 10]].concat());
+}
+
+#[test]
+fn et26_a_task_is_not_passed_over_while_it_has_a_partition_that_it_does_not_know() {
+    let mut app = Application::new(|clicks, out| per_hour(timed(clicks, None).shuffle("by-key"), out));
+    (0..2).for_each(|task| app.write(task, &[1, HOUR]));
+    app.start(0..3);
+    assert_eq!(app.results("out", 10), [(0, 2); 10]);
+    app.write(2, &[HOUR + 1]);
+    // Tasks whose batches have the same time do not plan them at the same instant.
+    app.commits(3);
+    (0..3).for_each(|task| app.write(task, &[2 * HOUR]));
+    assert_eq!(app.results("out", 20), [[(0, 2); 10], [(1, 3); 10]].concat());
+}
+
+#[test]
+fn et6_et25_neither_a_pause_nor_a_wrong_clock_makes_records_of_tasks_late() {
+    let mut app = Application::new(|clicks, out| {
+        let marks = Watermarks::ascending().idle_after(milliseconds(100)).stand_still();
+        per_hour(
+            clicks.event_time("time", |click| click.1, marks).map_values(|_| 1).gather("all").shuffle("by-key"),
+            out,
+        );
+    });
+    app.clicks.add(&partition_of(0), (0, 99 * HOUR));
+    app.write(0, &[1, 2 * HOUR - 3, 2 * HOUR - 2]);
+    app.start(0..3);
+    assert_eq!(app.results("out", 10), [(0, 1); 10]);
+    app.commits(20);
+    app.lose(0..3);
+    app.write(0, &[2 * HOUR - 1, 2 * HOUR]);
+    app.start(0..3);
+    assert_eq!(app.results("out", 20), [[(0, 1); 10], [(1, 3); 10]].concat());
 }
 
 #[test]

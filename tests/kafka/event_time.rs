@@ -19,9 +19,9 @@ const HOUR_S: u64 = 1_714_996_800;
 const IDLE: Duration = Duration::from_millis(400);
 
 /// Counts the events of each minute. An event is its time in seconds.
-fn start(directory: &Path, input: &str, output: &str, late: &str) -> Running {
+fn start(name: &str, directory: &Path, input: &str, output: &str, late: &str) -> Running {
     let brokers = KafkaBroker::shared().bootstrap_servers();
-    let context = StreamingContext::builder("minutes")
+    let context = StreamingContext::builder(name)
         .directory(directory)
         .batch_interval(milliseconds(50))
         .open(|graph| {
@@ -75,15 +75,38 @@ fn et5_neither_downtime_nor_a_silent_partition_makes_a_record_late() {
     };
 
     write(&mut producer, &input, 0..3);
-    let running = start(directory.path(), &input, &output, &late);
+    let running = start("minutes", directory.path(), &input, &output, &late);
     // The last minute is open, because event time has come to five seconds before its end.
     expect(wait_for(2), 2);
     running.stop_gracefully().expect("it stops");
     write(&mut producer, &input, 3..30);
     // Longer than a partition may be silent.
     std::thread::sleep(2 * IDLE);
-    let running = start(directory.path(), &input, &output, &late);
+    let running = start("minutes", directory.path(), &input, &output, &late);
     expect(wait_for(29), 29);
+    running.stop_gracefully().expect("it stops");
+}
+
+#[test]
+fn et26_the_first_records_of_a_new_partition_are_not_late() {
+    let (input, output, late) = (topic(1), unique_name("out"), topic(1));
+    KafkaBroker::shared().create_topic(&output, 1, &[("retention.ms", "-1")]).expect("a topic");
+    let (directory, brokers) = (tempfile::tempdir().expect("a directory"), KafkaBroker::shared().bootstrap_servers());
+    let write = |partition, seconds: Range<u64>| {
+        let events = seconds.map(|second| Outgoing::value((HOUR_S + second).to_string()).partition(partition));
+        Producer::new(brokers).expect("a producer").produce(&input, events).expect("the events are written");
+    };
+    let count = |minute: usize| {
+        wait_until(LIMIT, "a minute", || Ok(read_committed(brokers, &output)?.get(minute).map(Record::value_text)))
+            .expect("it closes")
+    };
+    write(0, 0..70);
+    let running = start("more-partitions", directory.path(), &input, &output, &late);
+    assert_eq!(count(0), "60");
+    crate::admin::set_partitions(brokers, &input, 2);
+    write(1, 70..80);
+    write(0, 80..130);
+    assert_eq!(count(1), "60");
     running.stop_gracefully().expect("it stops");
 }
 

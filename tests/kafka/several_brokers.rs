@@ -89,6 +89,32 @@ fn a_partition_without_a_leader_at_the_first_start_begins_at_its_time() {
 }
 
 #[test]
+fn et27_no_batch_is_confirmed_while_a_leader_does_not_answer() {
+    let cluster = cluster();
+    let (brokers, third) = (cluster.broker(1).bootstrap_servers(), cluster.broker(3));
+    admin::create_on(brokers, "surveyed", &[&[1], &[3]]);
+    let mut producer = Producer::new(brokers).expect("a producer");
+    let mut write = |value| producer.produce("surveyed", [Outgoing::value(value).partition(0)]).expect("a record");
+    write("before");
+    let mut source = KafkaSource::subscribe(brokers, ["surveyed"]).utf8();
+    assert!(source.survey_partitions());
+    let mut input = Input::start(source).expect("a start");
+    let confirm = |input: &mut Input<Utf8>, since_ms| {
+        eventually("a survey", || input.plan().expect("a plan").watermark_ms.filter(|at_ms| *at_ms >= since_ms))
+    };
+    assert_eq!(input.take(1), ["before"]);
+    confirm(&mut input, 1);
+    third.pause().expect("a pause");
+    write("meanwhile");
+    let paused_ms = Input::<Utf8>::time(input.plans.len()).as_ms();
+    assert_eq!(input.take(1), ["meanwhile"]);
+    input.expect_nothing();
+    assert!(input.plans.iter().all(|plan| plan.watermark_ms < Some(paused_ms)));
+    third.resume().expect("it resumes");
+    confirm(&mut input, paused_ms);
+}
+
+#[test]
 fn the_cursor_topic_has_as_many_replicas_as_the_output() {
     let cluster = cluster();
     let brokers = cluster.broker(1).bootstrap_servers();

@@ -77,8 +77,8 @@ pub struct Plan {
     /// Number of records in the batch.
     pub records: u64,
     /// Watermark after this batch, in event-time milliseconds since the epoch: the source expects no older records.
-    /// `None` by default. The watermark is logged with the plan, so a replayed batch has the same one. No operator uses
-    /// it yet.
+    /// `None` by default. The watermark is logged with the plan, so a replayed batch has the same one. Operators use
+    /// it only after [`Source::survey_partitions`](crate::source::Source::survey_partitions), which gives it another meaning.
     pub watermark_ms: Option<u64>,
 }
 

@@ -80,6 +80,8 @@ pub mod sink {
 
 /// Event time: watermarks, windows over the times of records, and late records.
 pub mod event {
+    #[cfg(feature = "calendar")]
+    pub use millpond_engine::stream::event::Period;
     pub use millpond_engine::stream::event::{EventStream, Late, Side, Watermarks, Window, Windowed};
 }
 

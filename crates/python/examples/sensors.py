@@ -24,7 +24,7 @@ def build(app: mp.StreamingContext) -> None:
     readings, errors = app.source("readings", mp.FileSource("readings"), Reading).split_errors()
     errors.sink("errors", mp.FileSink("errors", format="json"))
 
-    events = readings.event_time("time", lambda reading: reading.at, out_of_orderness=5)
+    events = readings.event_time("time", lambda reading: reading.at, out_of_orderness=5, in_silence="stand_still")
     peaks = events.map(lambda reading: (reading.sensor, reading.value)).tumbling(60).reduce("peaks", mp.max)
     peaks.sink("peaks-out", mp.FileSink("peaks", format="json"))  # ((sensor, Window), peak)
 

@@ -1,7 +1,7 @@
 //! Operators over event time. Their keys can be of any type.
 
 use millpond::datum::Token;
-use millpond::event::{EventStream, Late, Side, Watermarks, Window};
+use millpond::event::{EventStream, Late, Period, Side, Watermarks, Window};
 use millpond::{Datum, Result};
 
 use crate::arguments::{Arguments, unknown};
@@ -25,6 +25,8 @@ pub(crate) fn begin<'g>(timed: Records<'g>, node: &Arguments<'_>) -> Result<Stre
     let marks = node.set_duration(marks, "idle_after", Watermarks::idle_after)?;
     let marks = node.set_flag(marks, "wait_for_idle", Watermarks::wait_for_idle)?;
     let marks = node.set_duration(marks, "at_most_ahead", Watermarks::at_most_ahead)?;
+    let marks = node.set_flag(marks, "stand_still", Watermarks::stand_still)?;
+    let marks = node.set_flag(marks, "keep_pace", Watermarks::keep_pace)?;
     let timed = timed.try_map_chunks(|chunk| chunk.iter().map(keys::split::<i64>).collect());
     let events = timed.event_time(&node.text("name")?, |(time_ms, _)| time_ms.unsigned_abs(), marks);
     Ok(Stream::Events(events.map(|(_, record)| record)))
@@ -97,8 +99,9 @@ pub(crate) fn apply<'g>(
 }
 
 fn reduce_windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Totals<'g>> {
-    let windows = match node.optional::<u64>("gap")? {
-        Some(_) => pairs.session(node.duration("gap")?),
+    let windows = match node.optional::<String>("period")? {
+        Some(name) => pairs.calendar(period(&name)?, &node.text("zone")?),
+        None if node.optional::<u64>("gap")?.is_some() => pairs.session(node.duration("gap")?),
         None => pairs.sliding(node.duration("size")?, node.duration("slide")?),
     };
     // A fold leaves the records as they are, which matters for the late ones.
@@ -108,6 +111,16 @@ fn reduce_windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<To
         windows.fold(&node.text("name")?, None, add, move |one, other| combine(&merger, one, other)),
         node,
     )
+}
+
+fn period(name: &str) -> Result<Period> {
+    match name {
+        "day" => Ok(Period::Day),
+        "week" => Ok(Period::Week),
+        "week_from_sunday" => Ok(Period::WeekFromSunday),
+        "month" => Ok(Period::Month),
+        other => Err(unknown(other)),
+    }
 }
 
 fn combine(reducer: &Reducer, one: Option<Datum>, other: Option<Datum>) -> Option<Datum> {

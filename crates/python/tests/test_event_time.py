@@ -1,5 +1,8 @@
 """Operators over event time. Each record is a key, a value and its time in seconds."""
 
+from datetime import datetime, timedelta
+from zoneinfo import ZoneInfo
+
 import millpond as mp
 import pytest
 from millpond import Window
@@ -76,3 +79,31 @@ def test_a_second_reader_is_refused_with_the_way_out(pond):
 
     with pytest.raises(mp.ConfigurationError, match="into_stream"):
         pond(build)
+
+
+@pytest.mark.parametrize(
+    ("marks", "late"),
+    [
+        ({"in_silence": "stand_still"}, 0),
+        ({"in_silence": "keep_pace"}, 5),
+        ({"in_silence": "stand_still", "at_most_ahead": timedelta.max}, 15),
+    ],
+)
+def test_a_backlog_with_a_wrong_clock_and_a_pause(pond, marks, late):
+    def build(app):
+        events = source(app).event_time("time", lambda second: second * 1000, out_of_orderness=0, idle_after=1, **marks)
+        collect(events.map(lambda _: ("a", 1)).tumbling(60).count("counts").split_late()[1])
+
+    test = pond(build).feed("in", [7200, *range(55)]).tick(10).crash().feed("in", range(55, 70)).tick()
+    assert len(test.output("out")) == late
+
+
+@pytest.mark.parametrize(
+    ("period", "hours"), [("day", [24, 25, 24]), ("week", [49, 168]), ("week_from_sunday", [24, 169]), ("month", [193])]
+)
+def test_calendar_windows_follow_the_clocks_of_their_zone(period, hours):
+    zone = ZoneInfo("Europe/Berlin")
+    start = int(datetime(2020, 10, 24, tzinfo=zone).timestamp())
+    records = [("a", 1, start + hour * 3600) for hour in range(240)]
+    [counts] = outputs(lambda records: timed(records).calendar(period, zone).count("hours"), records)
+    assert [count for _, count in sorted(counts)][:3] == hours

@@ -105,7 +105,7 @@ impl TestPond {
     /// let mut pond = TestPond::starting_at(noon_ms, |graph| {
     ///     let visits = graph.source("visits", FileSource::directory("/in").json::<(String, u64)>());
     ///     visits
-    ///         .event_time("time", |(_, at_ms)| *at_ms, Watermarks::ascending())
+    ///         .event_time("time", |(_, at_ms)| *at_ms, Watermarks::ascending().stand_still())
     ///         .map(|(page, _)| (page, 1_u64))
     ///         .tumbling(minutes(1))
     ///         .reduce("visits-per-minute", |a, b| a + b)

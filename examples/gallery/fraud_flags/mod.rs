@@ -50,7 +50,11 @@ struct Checked {
 pub fn pipeline(graph: &Graph, io: &Io) {
     let (payments, late) = graph
         .source("payments", io.source::<Payment>("payments", input::payment))
-        .event_time("payment-time", |payment| payment.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)))
+        .event_time(
+            "payment-time",
+            |payment| payment.at_ms,
+            Watermarks::bounded_out_of_orderness(seconds(2)).stand_still(),
+        )
         // A terminal that retries must not look like a burst.
         .drop_duplicates_within("retries", |payment| payment.id, minutes(5))
         .split_late::<(u64, Payment)>();

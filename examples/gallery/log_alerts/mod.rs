@@ -39,7 +39,7 @@ struct Alert {
 pub fn pipeline(graph: &Graph, io: &Io) {
     let (lines, malformed) = graph.source("logs", io.source::<Line>("logs", input::line)).split_malformed();
     lines
-        .event_time("log-time", |line| line.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)))
+        .event_time("log-time", |line| line.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)).stand_still())
         .map(|line| (line.service, Counts { requests: 1, errors: u64::from(line.status >= 500) }))
         .tumbling(seconds(10))
         .reduce("error-rates", |a, b| Counts { requests: a.requests + b.requests, errors: a.errors + b.errors })

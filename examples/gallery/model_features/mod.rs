@@ -46,7 +46,7 @@ type Recent = Vec<(u64, String)>;
 
 /// Reads `impressions` and `item-clicks`. Writes `training-rows`.
 pub fn pipeline(graph: &Graph, io: &Io) {
-    let watermarks = Watermarks::bounded_out_of_orderness(seconds(2));
+    let watermarks = Watermarks::bounded_out_of_orderness(seconds(2)).stand_still();
     let features = graph
         .source("impressions", io.source::<Impression>("impressions", input::impression))
         .event_time("shown-time", |impression| impression.at_ms, watermarks)

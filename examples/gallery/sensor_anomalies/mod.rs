@@ -73,7 +73,12 @@ pub fn pipeline(graph: &Graph, io: &Io) {
     });
     // ANCHOR_END: trees
     let anomalies = readings
-        .event_time("reading-time", |reading| reading.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)))
+        // The timers must also fire if all sensors fall silent.
+        .event_time(
+            "reading-time",
+            |reading| reading.at_ms,
+            Watermarks::bounded_out_of_orderness(seconds(2)).keep_pace(),
+        )
         .map(|reading| (reading.sensor, reading.celsius))
         .map_with_state("baselines", |at_ms, sensor, celsius, baseline| {
             let anomaly = match celsius {

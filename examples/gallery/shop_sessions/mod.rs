@@ -47,7 +47,7 @@ struct Session {
 pub fn pipeline(graph: &Graph, io: &Io) {
     let sessions = graph
         .source("clicks", io.source::<Click>("clicks", input::click))
-        .event_time("click-time", |click| click.at_ms, Watermarks::bounded_out_of_orderness(seconds(10)))
+        .event_time("click-time", |click| click.at_ms, Watermarks::bounded_out_of_orderness(seconds(10)).stand_still())
         .map(|click| (click.visitor, click.action))
         .session(GAP)
         .fold("open-sessions", Totals::default(), Totals::count, Totals::merge)

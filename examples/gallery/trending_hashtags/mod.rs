@@ -39,7 +39,7 @@ type Summary = (HeavyHitters, Distinct);
 pub fn pipeline(graph: &Graph, io: &Io) {
     let trends = graph
         .source("posts", io.source::<Post>("posts", input::post))
-        .event_time("post-time", |post| post.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)))
+        .event_time("post-time", |post| post.at_ms, Watermarks::bounded_out_of_orderness(seconds(2)).stand_still())
         .map(|post| (post.language, (hashtags(&post.text), post.author)))
         .filter(|(_, (tags, _))| !tags.is_empty())
         .sliding(LENGTH, SLIDE)

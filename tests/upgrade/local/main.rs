@@ -6,10 +6,12 @@
 //! - `rules`: replays of batches that were computed by older rules
 //! - `values`: the second codec, and blocks with shapes
 //! - `pushes`: ids, and gaps in sequence numbers
+//! - `calendar`: windows of the calendar, and the safeguards of watermarks
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
 //! - `newer`: the other direction, in which this build meets data of a later one
 
+mod calendar;
 mod connectors;
 mod coverage;
 mod newer;

@@ -62,6 +62,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
         (**self).stop_receiving(limit)
     }
+    fn survey_partitions(&mut self) -> bool {
+        (**self).survey_partitions()
+    }
     fn next_time(&self) -> Option<NextTime> {
         (**self).next_time()
     }

@@ -121,6 +121,7 @@ impl Observer {
                 busy: *busy,
                 records,
                 late_records: event_time.map_or(0, |event_time| event_time.late),
+                late_by_pacing: event_time.map_or(0, |event_time| event_time.late_by_pacing),
                 watermark_ms: event_time.and_then(|event_time| event_time.watermark_ms),
                 held_back_by: event_time.and_then(|event_time| event_time.held_back_by.clone()),
             }
@@ -146,6 +147,7 @@ impl Observer {
                 busy,
                 records: 0,
                 late_records: 0,
+                late_by_pacing: 0,
                 watermark_ms: None,
                 held_back_by: None,
             }),
@@ -161,6 +163,7 @@ impl Observer {
                     known.busy += operator.busy;
                     known.records += operator.records;
                     known.late_records += operator.late_records;
+                    known.late_by_pacing += operator.late_by_pacing;
                     known.watermark_ms = known.watermark_ms.max(operator.watermark_ms);
                     known.held_back_by = known.held_back_by.take().or(operator.held_back_by);
                 }

@@ -39,6 +39,8 @@ pub(crate) struct EventTime {
     pub(crate) held_back_by: Option<Arc<str>>,
     /// Number of records that came too late.
     pub(crate) late: u64,
+    /// How many of them are late only because silence has advanced the watermark.
+    pub(crate) late_by_pacing: u64,
 }
 
 /// Malformed records of a source.
@@ -151,7 +153,10 @@ impl TaskReport {
             if let Some(event_time) = self.event_time {
                 // All tasks of an operator have the same watermark.
                 match all.event_times.iter_mut().find(|known| known.operator == event_time.operator) {
-                    Some(known) => known.late += event_time.late,
+                    Some(known) => {
+                        known.late += event_time.late;
+                        known.late_by_pacing += event_time.late_by_pacing;
+                    }
                     None => all.event_times.push(event_time),
                 }
             }

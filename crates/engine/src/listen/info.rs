@@ -58,6 +58,8 @@ pub struct OperatorInfo {
     pub records: u64,
     /// For an operator over event time, the number of records that came too late.
     pub late_records: u64,
+    /// How many of them are late only because the watermark kept pace with the batches while all input was silent.
+    pub late_by_pacing: u64,
     /// For an operator over event time, how far event time has come, in ms since the Unix epoch.
     pub watermark_ms: Option<u64>,
     /// The partition of the input that the watermark waits for. `None` if all are idle.

@@ -132,6 +132,7 @@ impl Metrics {
             self.add(records, &operator.name, operator.records);
             if let Some(watermark_ms) = operator.watermark_ms {
                 self.add(&LATE_RECORDS, &operator.name, operator.late_records);
+                self.add(&LATE_BY_PACING, &operator.name, operator.late_by_pacing);
                 self.set(&WATERMARK, &operator.name, seconds(watermark_ms));
             }
         }

@@ -48,6 +48,8 @@ families! {
         "Time that a sink took per batch to write and commit the output.";
     OPERATOR_RECORDS: Counter "millpond_operator_records_total" "operator", "Records that an operator received.";
     LATE_RECORDS: Counter "millpond_late_records_total" "operator", "Records that came too late for their windows.";
+    LATE_BY_PACING: Counter "millpond_late_by_pacing_records_total" "operator",
+        "Late records that would have counted if silence had not advanced the watermark.";
     WATERMARK: Gauge "millpond_watermark_timestamp_seconds" "operator", "How far event time has come.";
     AWAITED_PARTITIONS: Gauge "millpond_watermark_waits_for_partition" "partition",
         "Number of operators whose watermark waits for this partition.";

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use super::event::InputPart;
+use super::event::{InputPart, Surveyed};
 use super::repeated::Repeated;
 use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
@@ -21,13 +21,18 @@ use millpond_connector::time::BatchTime;
 pub(crate) type Input = Arc<dyn Any + Send + Sync>;
 
 /// The concrete type behind an [`Input`].
-pub(super) type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
+type Planned<T> = (Partitions<T>, Surveyed);
+pub(super) type Partitions<T> = Vec<Partition<T>>;
+type Partition<T> = Arc<dyn SourcePartition<T>>;
 
 /// The [`Input`] of a batch whose plan has nothing to read from the source, not even which partitions it has.
-pub(super) struct NoInput;
+pub(super) struct NoInput(Surveyed);
 
-fn partitions_of<T: 'static>(input: &Input) -> Option<&[Arc<dyn SourcePartition<T>>]> {
-    if input.is::<NoInput>() { Some(&[]) } else { input.downcast_ref::<Partitions<T>>().map(Vec::as_slice) }
+fn partitions_of<T: 'static>(input: &Input) -> Option<(&[Partition<T>], Surveyed)> {
+    match input.downcast_ref() {
+        Some(NoInput(surveyed)) => Some((&[], *surveyed)),
+        None => input.downcast_ref::<Planned<T>>().map(|(partitions, surveyed)| (&partitions[..], *surveyed)),
+    }
 }
 
 /// A type-erased source.
@@ -38,6 +43,7 @@ pub(crate) trait AnySource: Send {
     fn reads(&self, _partition: &str) -> Result<bool> {
         Err(Error::configuration("it cannot continue with another number of tasks"))
     }
+    fn survey_partitions(&mut self) {}
     fn prefetch(&mut self, _: &Prefetch<'_>) {}
     fn can_follow(&self) -> bool {
         false
@@ -77,6 +83,7 @@ struct Typed<S: Source> {
     kind: &'static str,
     replay: Replay,
     can_follow: bool,
+    surveys: bool,
     source: UserCode<S>,
     events: Option<SourceEvents>,
 }
@@ -84,7 +91,15 @@ struct Typed<S: Source> {
 impl<S: Source> Typed<S> {
     fn new(name: Arc<str>, source: S) -> Self {
         let (kind, replay) = (source.kind(), source.replay());
-        Typed { name, kind, replay, can_follow: source.can_follow(), source: UserCode::new(source), events: None }
+        Typed {
+            name,
+            kind,
+            replay,
+            can_follow: source.can_follow(),
+            surveys: false,
+            source: UserCode::new(source),
+            events: None,
+        }
     }
 
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut S) -> Result<R>) -> Result<R> {
@@ -121,6 +136,12 @@ impl<S: Source> AnySource for Typed<S> {
     fn reads(&self, partition: &str) -> Result<bool> {
         self.source.ask(Place::SourceStart, |source| source.reads(partition)).map_err(broken)?
     }
+    fn survey_partitions(&mut self) {
+        self.surveys = self.source.call(Place::SourceStart, Source::survey_partitions).unwrap_or_else(|error| {
+            tracing::warn!(source = %self.name, %error, "a source cannot survey its partitions");
+            false
+        });
+    }
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         if let Err(error) = self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)) {
             tracing::warn!(source = %self.name, %error, "a source could not fetch ahead");
@@ -143,12 +164,13 @@ impl<S: Source> AnySource for Typed<S> {
         self.call(Place::SourcePendingSince, |source| source.pending_since(request))
     }
     fn read(&mut self, plan: Option<&Plan>) -> Result<Input> {
-        let partitions: Partitions<S::Item> = match plan {
-            // A failed read can be retried: the log has the plan.
-            Some(plan) => self.source.call(Place::SourceRead, |source| source.read(plan))??,
-            None => return Ok(Arc::new(NoInput)),
+        let Some(plan) = plan else {
+            return Ok(Arc::new(NoInput(if self.surveys { Surveyed::LeftOut } else { Surveyed::Never })));
         };
-        Ok(Arc::new(partitions))
+        // A failed read can be retried: the log has the plan.
+        let partitions = self.source.call(Place::SourceRead, |source| source.read(plan))??;
+        let surveyed = plan.watermark_ms.filter(|_| self.surveys).map_or(Surveyed::Never, Surveyed::AsOf);
+        Ok(Arc::<Planned<S::Item>>::new((partitions, surveyed)))
     }
     fn release(&mut self, committed: BatchTime) {
         let released = self.source.call(Place::SourceRelease, |source| source.release(committed));
@@ -194,10 +216,11 @@ impl<S: Source> AnySource for Typed<S> {
     }
     fn feed(&self, records: Vec<FedRecord>) -> Result<Input> {
         let fed = self.source.ask(Place::SourceRead, |source| source.feed(records))??;
-        let partitions: Partitions<S::Item> = vec![fed];
-        Ok(Arc::new(partitions))
+        Ok(Arc::<Planned<S::Item>>::new((vec![fed], Surveyed::Never)))
     }
 }
+
+type InputParts = (Vec<InputPart>, Surveyed);
 
 /// The source whose partitions a stream has.
 #[derive(Clone, Copy)]
@@ -205,19 +228,19 @@ pub(super) struct FromSource {
     pub(super) number: usize,
     pub(super) division: Division,
     /// [`input_parts`] for the type of its records.
-    pub(super) parts: fn(&super::BatchRun, usize) -> Result<Vec<InputPart>>,
+    pub(super) parts: fn(&super::BatchRun, usize) -> Result<InputParts>,
 }
 
 /// Returns what a batch has of each partition of a source.
-fn input_parts<T: 'static>(run: &super::BatchRun, source: usize) -> Result<Vec<InputPart>> {
+fn input_parts<T: 'static>(run: &super::BatchRun, source: usize) -> Result<InputParts> {
     let partitions = partitions_of::<T>(&run.inputs[source]);
-    let partitions =
+    let (partitions, surveyed) =
         partitions.ok_or_else(|| Error::new(ErrorKind::Restart, "a source was given input of another type"))?;
     let part = |partition: &Arc<dyn SourcePartition<T>>| InputPart {
         name: partition.input_partition(),
         is_caught_up: partition.is_caught_up(),
     };
-    Ok(partitions.iter().map(part).collect())
+    Ok((partitions.iter().map(part).collect(), surveyed))
 }
 
 impl<'g> Graph<'g> {
@@ -251,7 +274,7 @@ impl<'g> Graph<'g> {
         let (number, refused) = self.add_source(Box::new(Typed::new(name.clone(), source)));
         let label = name.clone();
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
-            let input = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {
+            let (input, _) = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {
                 Error::new(ErrorKind::Restart, format!("source `{label}` was given input of another type"))
             })?;
             let partitions = repeated.as_ref().map_or_else(|| Ok(input.to_vec()), |ids| ids.remove(run, input))?;

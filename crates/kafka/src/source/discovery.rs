@@ -233,7 +233,7 @@ pub(crate) fn starting_offsets(
 }
 
 /// Returns one offset per partition. `at` is a timestamp, the beginning or the end.
-fn offsets(consumer: &Consumer, keys: &[Key], at: Offset, limit: Duration) -> Result<Vec<i64>> {
+pub(super) fn offsets(consumer: &Consumer, keys: &[Key], at: Offset, limit: Duration) -> Result<Vec<i64>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }

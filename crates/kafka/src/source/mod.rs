@@ -17,6 +17,7 @@ mod refusal;
 mod replay;
 mod running;
 mod starting;
+mod survey;
 mod topics;
 mod watch;
 
@@ -400,6 +401,11 @@ impl<D: Decode> Source for KafkaSource<D> {
     fn has_pending(&self) -> bool {
         self.options.keep_records_in_log
             && self.running.as_ref().is_some_and(|running| running.shared.queues().has_pending())
+    }
+
+    fn survey_partitions(&mut self) -> bool {
+        self.options.surveys = true;
+        true
     }
 
     fn next_time(&self) -> Option<NextTime> {

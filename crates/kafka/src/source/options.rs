@@ -71,6 +71,8 @@ pub(crate) struct Options {
     /// Whose partitions are read. `None`: all are.
     pub(crate) task: Option<Task>,
     pub(crate) is_co_partitioned: bool,
+    /// Watermarks follow the partitions.
+    pub(crate) surveys: bool,
 }
 
 impl Options {
@@ -90,6 +92,7 @@ impl Options {
             consumers: None,
             task: None,
             is_co_partitioned: false,
+            surveys: false,
         }
     }
 

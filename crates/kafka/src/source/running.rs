@@ -9,6 +9,7 @@ use millpond_connector::source::partitioned::limits::Limits;
 use millpond_connector::source::partitioned::ranges::{PlannedRange, decode_ranges, with_ranges};
 use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::partitioned::shared::BACKLOG_PATIENCE;
+use millpond_connector::source::partitioned::survey::Surveyor;
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceEvents, SourceStart};
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
@@ -21,6 +22,7 @@ use super::prefetch::{Prefetched, replay_of};
 use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, stored};
 use super::replay::{FOLLOW_WAIT_MS, REPLAY_WAIT_MS, Replayer, Wanted};
 use super::starting::absent_partitions;
+use super::survey::surveyor;
 use crate::position::{Position, decode_all, parse_partition_name};
 
 /// A started source.
@@ -30,6 +32,7 @@ pub(super) struct Running {
     group: String,
     pub(super) shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    surveyor: Option<Surveyor<Key>>,
     blocks: BlockLog,
     batches: LiveBatches,
     pub(super) replayer: Option<Arc<Replayer>>,
@@ -53,6 +56,7 @@ impl Running {
             group: start.application.clone(),
             shared: Arc::default(),
             thread: None,
+            surveyor: None,
             blocks: start.blocks.clone(),
             batches: LiveBatches::default(),
             replayer: None,
@@ -70,6 +74,7 @@ impl Running {
         let mut running = Running::idle(Arc::clone(&options), &start);
         let shared = Arc::clone(&running.shared);
         add_known(&mut shared.queues(), &start)?;
+        running.surveyor = options.surveys.then(|| surveyor(&options, &start)).transpose()?;
         let first_start = start.positions.is_none();
         let names = start.positions.iter().flatten().flat_map(|position| parse_partition_name(&position.partition));
         let task = Task {
@@ -99,8 +104,10 @@ impl Running {
     pub(super) fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         let mut limits = self.options.limits.of_batch(request);
         let mut queues = self.shared.queues();
+        let surveyed_ms = self.surveyor.as_mut().map(|surveyor| surveyor.confirm(request, &mut queues));
         limits.leave_room(self.blocks.budget(), &queues);
         let (mut plan, taken) = queues.plan(&limits, stored)?;
+        plan.watermark_ms = surveyed_ms;
         plan.positions.extend(absent_partitions(&self.options, &queues));
         drop(queues);
         self.batches.keep(request.time, taken);

@@ -240,7 +240,7 @@ impl Fetcher {
             self.next_look = now + LOOK_EVERY.min(self.task.options.discovery_interval);
             self.look_at_ends(now)?;
         }
-        if now >= self.next_discovery {
+        if std::mem::take(&mut self.task.shared.queues().lacks_partitions) || now >= self.next_discovery {
             self.next_discovery = after(Duration::MAX);
             self.discover()?;
             // Counted from the end of the discovery. With unavailable brokers it may take long, and nothing is fetched

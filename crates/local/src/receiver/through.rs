@@ -273,6 +273,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().stop_receiving(limit).and(stopped)
     }
 
+    fn survey_partitions(&mut self) -> bool {
+        self.reader().survey_partitions()
+    }
+
     fn next_time(&self) -> Option<NextTime> {
         self.reader().next_time()
     }

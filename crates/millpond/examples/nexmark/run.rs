@@ -39,7 +39,8 @@ pub(crate) fn run(query: Option<u8>, input: Input) -> Result<Vec<String>, Box<dy
         .directory(place.path().join("nexmark.pond"))
         .graceful_stop_timeout(minutes(60))
         .open(|graph| {
-            let watermarks = Watermarks::bounded_out_of_orderness(milliseconds(input.disorder)).idle_after(seconds(1));
+            let watermarks =
+                Watermarks::bounded_out_of_orderness(milliseconds(input.disorder)).idle_after(seconds(1)).keep_pace();
             let events = graph
                 .source("events", QueueSource::one_at_a_time(&queue).partitions(4).replayable())
                 .event_time("event-time", |number| events::time_ms(*number), watermarks)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, NamedTuple, TypeVar, overload
+from typing import Any, Generic, Literal, NamedTuple, TypeVar, overload
+from zoneinfo import ZoneInfo
 
 from millpond import _functions
 from millpond._functions import State, checked
@@ -89,6 +90,14 @@ class EventStream(Stream, Generic[T]):
     def sliding(self: EventStream[tuple[K, V]], size: Duration, slide: Duration) -> Windowed[K, V]:
         """Puts each pair into all windows of this size that begin at a multiple of `slide`."""
         return Windowed(self, {"size": milliseconds(size), "slide": milliseconds(slide)})
+
+    def calendar(
+        self: EventStream[tuple[K, V]], period: Literal["day", "week", "week_from_sunday", "month"], zone: str | ZoneInfo
+    ) -> Windowed[K, V]:
+        """Puts each pair into its day, week or month in a time zone, such as "Europe/Berlin". A "week" begins on Monday."""
+        if period not in ("day", "week", "week_from_sunday", "month"):
+            raise ValueError(f"period must be 'day', 'week', 'week_from_sunday' or 'month', but it is {period!r}")
+        return Windowed(self, {"period": period, "zone": str(zone)})
 
     def session(self: EventStream[tuple[K, V]], gap: Duration) -> Windowed[K, V]:
         """Puts the pairs of a key into one window until there is none for `gap`."""

@@ -6,7 +6,7 @@ import functools
 import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from millpond import _batches, _functions, _states, _types
 from millpond._functions import State, checked
@@ -283,16 +283,22 @@ class DStream(Stream, Generic[T]):
         out_of_orderness: Duration,
         idle_after: Duration | None = 60,
         at_most_ahead: Duration = 300,
+        in_silence: Literal["stand_still", "keep_pace"] | None = None,
     ) -> EventStream[T]:
         """Gives each record the time that a function returns: a `datetime` with a zone, or milliseconds since 1970.
 
         The watermark is `out_of_orderness` behind the newest time of the slowest partition. A partition without records for
         `idle_after` does not hold it back; None waits for ever. Records that are more than `at_most_ahead` ahead of their batch do not
-        advance it.
+        advance it, nor do those that are far ahead of their neighbours; `timedelta.max` trusts all times.
+
+        `in_silence` applies while all partitions are idle. With "stand_still", a pause makes no record late, and the last windows wait
+        for newer records. With "keep_pace", they close, but records after a pause can be late. The default keeps pace, with a warning.
         """
         from millpond.events import EventStream
 
         checked(time, "event_time")
+        if in_silence not in (None, "stand_still", "keep_pace"):
+            raise ValueError(f"in_silence must be 'stand_still' or 'keep_pace', but it is {in_silence!r}")
         node = self._node
         while node.input is not None and node.operator in ("functions", "split_errors"):
             node = node.input
@@ -309,6 +315,8 @@ class DStream(Stream, Generic[T]):
             idle_after=milliseconds(idle_after),
             wait_for_idle=idle_after is None,
             at_most_ahead=milliseconds(at_most_ahead),
+            stand_still=in_silence == "stand_still",
+            keep_pace=in_silence == "keep_pace",
         )
         timed._node.has_event_time = True
         return EventStream(self._plan, timed._node)

@@ -6,9 +6,12 @@ use std::time::{Duration, Instant};
 
 use super::PartitionedLog;
 use super::run::Buffer;
+use super::survey::Surveyor;
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::{self, Place, UserCode};
+use crate::source::SourceStart;
 use crate::source::{OwnedRecord, RecordDetails};
+use crate::task::Task;
 
 /// Opens a connection to the log.
 pub(super) type Connect<L> = Arc<dyn Fn() -> Result<L> + Send + Sync>;
@@ -59,8 +62,21 @@ impl<L: PartitionedLog> Connection<L> {
         Ok(result)
     }
 
-    pub(super) fn partitions(&mut self) -> Result<Vec<String>> {
-        self.call(L::partitions).map_err(|error| error.context("cannot list the partitions"))
+    /// Returns the partitions of a task, or all, sorted.
+    pub(super) fn partitions(&mut self, share: Option<&Task>) -> Result<Vec<Arc<str>>> {
+        let mut names = self.call(L::partitions).map_err(|error| error.context("cannot list the partitions"))?;
+        names.retain(|name| share.is_none_or(|task| task.has_name(name)));
+        names.sort();
+        names.dedup();
+        Ok(names.into_iter().map(Arc::from).collect())
+    }
+
+    /// Uses this connection for surveys.
+    pub(super) fn into_surveyor(mut self, share: Option<Task>, start: &SourceStart) -> Result<Surveyor<Arc<str>>> {
+        Surveyor::start(start, move || {
+            let names = self.partitions(share.as_ref())?;
+            names.into_iter().map(|name| self.ends(&name).map(|ends| (name, ends.end))).collect()
+        })
     }
 
     pub(super) fn ends(&mut self, partition: &str) -> Result<Range<i64>> {

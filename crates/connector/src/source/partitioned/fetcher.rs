@@ -88,7 +88,7 @@ impl<L: PartitionedLog> Fetcher<L> {
 
     /// Fetches from the next partition.
     fn step(&mut self) -> Result<()> {
-        if Instant::now() >= self.next_discovery {
+        if std::mem::take(&mut self.task.shared.queues().lacks_partitions) || Instant::now() >= self.next_discovery {
             self.discover()?;
         }
         if self.partitions.is_empty() || !self.task.budget.has_room() || self.task.shared.queues().are_ahead() {
@@ -156,10 +156,7 @@ impl<L: PartitionedLog> Fetcher<L> {
 
     /// Finds new and deleted partitions, and checks that the log still has the next record of all others.
     fn discover(&mut self) -> Result<()> {
-        let mut names: Vec<Arc<str>> = self.connection.partitions()?.into_iter().map(Arc::from).collect();
-        names.retain(|name| self.task.options.share.as_ref().is_none_or(|task| task.has_name(name)));
-        names.sort();
-        names.dedup();
+        let names = self.connection.partitions(self.task.options.share.as_ref())?;
         for name in &names {
             let ends = self.connection.ends(name)?;
             self.check(name, ends)?;

@@ -3,7 +3,7 @@
 //! - `source` has [`PartitionedSource`], which makes a source of a [`PartitionedLog`].
 //! - `fetcher` is its thread, `connection` calls the log, `replay` reads planned ranges again.
 //! - `partition` decodes the records of a batch.
-//! - `queues`, `run`, `limits`, `ranges`, `replayed` and `shared` know no log: queues, the memory budget, rate limits, plans and
+//! - `queues`, `run`, `limits`, `ranges`, `replayed`, `shared` and `survey` know no log: queues, the memory budget, rate limits, plans and
 //!   batches. The Kafka source uses them too.
 
 mod connection;
@@ -18,6 +18,7 @@ pub mod replayed;
 pub mod run;
 pub mod shared;
 mod source;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 

@@ -193,6 +193,8 @@ pub struct Held<B> {
 /// The queues of all partitions of a source.
 pub struct Queues<K, B, O> {
     pub partitions: BTreeMap<K, PartitionQueue<B, O>>,
+    /// A survey has found other partitions, so the next discovery is due.
+    pub lacks_partitions: bool,
     failure: Option<(ErrorKind, String)>,
     /// Log blocks to ignore. The next plan names them together with its own; otherwise the log could never delete them.
     pub discarded: Vec<BlockId>,
@@ -207,6 +209,7 @@ impl<K, B, O> Default for Queues<K, B, O> {
     fn default() -> Self {
         Queues {
             partitions: BTreeMap::new(),
+            lacks_partitions: false,
             failure: None,
             discarded: Vec::new(),
             asked_per_partition: None,

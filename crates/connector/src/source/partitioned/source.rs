@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use super::PartitionedLog;
-use super::connection::Connect;
+use super::connection::{Connect, Connection};
 use super::fetcher::{Fetcher, Shared, Task};
 use super::limits::PartitionLimits;
 use super::partition::{Content, Partition};
@@ -19,6 +19,7 @@ use super::ranges::{PlannedRange, decode_ranges, with_ranges};
 use super::replay::Replayer;
 use super::replayed::Replayed;
 use super::shared::{BACKLOG_PATIENCE, LiveBatches};
+use super::survey::Surveyor;
 use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::guard;
 use crate::log::Budget;
@@ -105,6 +106,7 @@ pub(super) struct Options {
     pub(super) start_at_latest: bool,
     pub(super) broker_timeout: Duration,
     pub(super) discovery_interval: Duration,
+    surveys: bool,
     /// Whose partitions are read. `None`: all are.
     pub(super) share: Option<crate::task::Task>,
 }
@@ -113,7 +115,7 @@ impl<L: PartitionedLog> PartitionedSource<L> {
     /// Returns a source that reads the log to which `connect` opens connections.
     ///
     /// `kind` is a word for the kind of source, such as `nats`. It is stored, and must not change. `connect` is first
-    /// called when the context starts. A replay opens further connections, so that tasks can read at the same time.
+    /// called when the context starts. Replays and event time open further connections.
     pub fn new(kind: &'static str, connect: impl Fn() -> Result<L> + Send + Sync + 'static) -> Self {
         let options = Options {
             limits: PartitionLimits::default(),
@@ -122,6 +124,7 @@ impl<L: PartitionedLog> PartitionedSource<L> {
             start_at_latest: false,
             broker_timeout: Duration::from_secs(5 * 60),
             discovery_interval: Duration::from_secs(10),
+            surveys: false,
             share: None,
         };
         PartitionedSource { kind, connect: Arc::new(connect), options, decoder: Arc::new(Raw), running: None }
@@ -287,11 +290,11 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         if let Some(plan) = running.planned.again(request.time)? {
             return Ok(plan);
         }
-        let (plan, taken) = {
-            let mut queues = running.shared.queues();
-            limits.leave_room(&running.budget, &queues);
-            queues.plan(&limits, stored)?
-        };
+        let mut queues = running.shared.queues();
+        let surveyed_ms = running.surveyor.as_mut().map(|surveyor| surveyor.confirm(request, &mut queues));
+        limits.leave_room(&running.budget, &queues);
+        let (mut plan, taken) = queues.plan(&limits, stored)?;
+        plan.watermark_ms = surveyed_ms;
         running.planned.keep(request.time, &plan);
         running.batches.keep(request.time, taken);
         Ok(plan)
@@ -337,6 +340,11 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         Ok(())
     }
 
+    fn survey_partitions(&mut self) -> bool {
+        self.options.surveys = true;
+        true
+    }
+
     fn next_time(&self) -> Option<NextTime> {
         self.running.as_ref()?.shared.queues().next_time(|_| true)
     }
@@ -380,6 +388,7 @@ struct Running<L> {
     budget: Arc<Budget>,
     batches: LiveBatches<Arc<str>, Vec<OwnedRecord>>,
     planned: PlannedBatches,
+    surveyor: Option<Surveyor<Arc<str>>>,
     replayer: Arc<Replayer<L>>,
     /// Remaining time that missed batches may wait for their records.
     patience: Duration,
@@ -395,6 +404,7 @@ impl<L: PartitionedLog> Running<L> {
         Running {
             shared: Arc::default(),
             fetcher: None,
+            surveyor: None,
             budget: Arc::clone(start.blocks.budget()),
             batches: LiveBatches::default(),
             planned: PlannedBatches::default(),
@@ -421,6 +431,8 @@ impl<L: PartitionedLog> Running<L> {
             first_start: start.positions.is_none(),
         };
         let fetcher = Fetcher::connect(task, Arc::clone(connect))?;
+        let surveyor = || Connection::new(Arc::clone(connect)).into_surveyor(options.share.clone(), &start);
+        running.surveyor = options.surveys.then(surveyor).transpose()?;
         let (alive, ended) = mpsc::channel::<()>();
         let body = move || {
             run(fetcher, &shared, &start.events);

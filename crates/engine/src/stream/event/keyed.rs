@@ -13,16 +13,19 @@ use millpond_connector::source::chunk_len;
 use millpond_state::{Operator, PartitionGuard, Slot};
 use serde::{Deserialize, Serialize};
 
+use super::EventStream;
+use super::inputs::{Advanced, InputKind, Inputs, Origin};
 use super::late::{Late, LateRecords, Lates};
-use super::progress::{InputKind, Progress, Readings, Report};
-use super::watermarks::{Mark, Reading};
-use super::{EventStream, Origin};
+use super::mark::Mark;
+use super::progress::Progress;
+use super::reading::{Reading, Report};
+use super::watermarks::InSilence;
 use crate::exec::{Effect, EventTime, Stage, Task};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
 use crate::stream::state::Part;
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, Held, KeyedBatch, PartitionKeys, Row, RowKey, Salts, Stateful, Times,
-    for_each_looked_up, keys, look_up_encoded,
+    ComputeOnce, Entered, Entries, Held, KeyedBatch, PartitionKeys, Row, RowKey, Stateful, Times, for_each_looked_up,
+    keys, look_up_encoded,
 };
 
 /// Results with their times.
@@ -92,36 +95,36 @@ struct Noted {
 impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
     /// Creates the stream of a named operator. Its results are at most `held_ms` older than the watermark.
     pub(super) fn keyed<R: Rules<V>>(self, name: &str, rules: R, held_ms: u64) -> EventStream<'g, (K, R::Output)> {
-        let EventStream { records, origins, .. } = self;
+        let EventStream { records, mut origins, in_silence, .. } = self;
         let graph = records.graph.clone();
         let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
         let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
         graph.add_operator(ends.clone());
         graph.add_operator(noted.clone());
-        let (lates, rules, salts) = (Lates::of::<(K, V)>(name), Arc::new(rules), Arc::<Salts>::default());
-        let (of_records, of_operator, settings) = (lates.clone(), origins.clone(), rules.settings());
+        let (lates, rules) = (Lates::of::<(K, V)>(name), Arc::new(rules));
+        let (of_records, settings) = (lates.clone(), rules.settings());
+        let inputs = Inputs::register(&graph, name, origins.clone(), in_silence);
         let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
-        let in_cluster =
-            has_tasks.then(|| (Progress::register(&graph, name), Origin::reported(&graph, name, InputKind::Operator)));
-        // Tasks advance at different moments, so later operators follow this one, and not its inputs.
-        let origins = match &in_cluster {
-            Some((_, own)) if !graph.is_elsewhere(&scope) => vec![own.clone()],
-            _ => origins,
-        };
+        let progress = has_tasks.then(|| Progress::register(&graph, name));
+        let sources = origins.iter().filter(|origin| origin.is_source()).count();
+        let own =
+            Origin::reported(&graph, name, if has_tasks { InputKind::Operator } else { InputKind::Limit { sources } });
+        if !has_tasks {
+            origins.push(own.clone());
+        } else if !graph.is_elsewhere(&scope) {
+            // Tasks advance at different moments, so later operators follow this one, and not its inputs.
+            origins = vec![own.clone()];
+        }
         let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
         let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
-            let in_cluster = match in_cluster.as_ref().filter(|_| !run.is_missed) {
-                Some((progress, own)) => Some((progress.operator()?, (own.source.reading)(run)?)),
-                None => None,
-            };
             Ok(EventRdd {
                 batch,
-                origins: Origin::readings(&of_operator, run)?,
+                inputs: inputs(run)?,
                 has_tasks,
-                in_cluster,
+                progress: progress.as_ref().filter(|_| !run.is_missed).map(|state| state.operator()).transpose()?,
+                own: (own.source.reading)(run)?,
                 ends: ends.operator()?,
                 noted: noted.operator()?,
-                salts: salts.clone(),
                 late: of_records.of_batch::<(K, V)>(run)?,
                 lates: of_records.clone(),
                 rules: rules.clone(),
@@ -134,20 +137,21 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             .for_each(|types| types.set_parts(R::parts()));
         graph.add_parameter(&results.label, R::KIND, &settings);
         let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
-        EventStream { records: results.in_scope(scope), origins, lates: Some(lates) }
+        EventStream { records: results.in_scope(scope), origins, in_silence, lates: Some(lates) }
     }
 }
 
 struct EventRdd<K, V, R: Rules<V>> {
     batch: KeyedBatch<K, (u64, V), OfKey<R::State>>,
-    origins: Readings,
+    inputs: Inputs,
     /// The application has several tasks.
     has_tasks: bool,
-    /// With several tasks, unless the batch was missed: the progress of the inputs, and where this operator reports its own.
-    in_cluster: Option<(Operator<Progress>, Arc<Reading>)>,
+    /// With several tasks, unless the batch was missed: the progress of the inputs.
+    progress: Option<Operator<Progress>>,
+    /// Where this operator reports its watermark.
+    own: Arc<Reading>,
     ends: Operator<Row>,
     noted: Operator<Noted>,
-    salts: Arc<Salts>,
     late: Option<Arc<LateRecords<(K, V)>>>,
     lates: Arc<Lates>,
     rules: Arc<R>,
@@ -222,28 +226,23 @@ impl<K, U> Output<'_, '_, K, U> {
 }
 
 impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
-    /// Advances the watermark over this batch. Returns the partition that holds it back.
-    fn advance(&self, noted: &mut Noted) -> Option<Arc<str>> {
-        // `None` is less than any time: event time begins when all sources that are not idle have had records.
-        let (mut slowest_ms, mut fastest_ms, mut slowest) = (Some(u64::MAX), None, None);
-        for (source, held_ms, reading) in &self.origins {
-            let place = noted.marks.iter().position(|(name, _)| **name == *source.name).unwrap_or_else(|| {
-                noted.marks.push((source.name.to_string(), Mark::default()));
-                noted.marks.len() - 1
-            });
-            let mark = &mut noted.marks[place].1;
-            mark.advance(source.settings, reading);
-            let reached_ms = mark.watermark_ms.map(|mark_ms| mark_ms.saturating_sub(*held_ms));
-            fastest_ms = fastest_ms.max(reached_ms);
-            if let Some(partition) = mark.slowest(source.settings).filter(|_| reached_ms < slowest_ms) {
-                // A source without partitions is known by the name of its times.
-                (slowest_ms, slowest) =
-                    (reached_ms, Some(if partition.is_empty() { &*source.name } else { partition }.into()));
-            }
-        }
-        noted.marks.retain(|(name, _)| self.origins.iter().any(|(source, ..)| *source.name == **name));
-        noted.watermark_ms = noted.watermark_ms.max(if slowest.is_none() { fastest_ms } else { slowest_ms });
-        slowest
+    /// Advances the watermark over this batch. Also returns what it would have been before without pacing, if that is less.
+    fn advance(&self, noted: &mut Noted, partition: usize, task: &Task) -> Result<(Advanced, Option<u64>)> {
+        let (inputs, before_ms) = (&self.inputs, noted.watermark_ms);
+        let pace_ms = if inputs.in_silence == InSilence::KeepsPace { inputs.env.interval_ms } else { 0 };
+        inputs.with_guards(partition, task, |guards| {
+            let advanced = match &self.progress {
+                Some(state) => {
+                    inputs.update(state, partition, task, |progress| Ok(progress.advance(inputs, guards, pace_ms)))?
+                }
+                None if self.has_tasks => Advanced::default(),
+                None => inputs.advance(&mut noted.marks, guards),
+            };
+            noted.watermark_ms = before_ms.max(advanced.watermark_ms);
+            let (unpaced_ms, report) = (guards.unpaced_ms, advanced.report);
+            guards.note_pace(report.is_idle && pace_ms > 0, before_ms, report.watermark_ms, noted.watermark_ms);
+            Ok((advanced, unpaced_ms))
+        })
     }
 
     /// Adds the records to the states of their keys. Returns the late ones.
@@ -346,16 +345,16 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         Ok(())
     }
 
-    fn warn(&self, task: &Task, late: &[Late<(K, V)>]) {
+    fn warn(&self, task: &Task, late: &[Late<(K, V)>], late_by_pacing: u64) {
         if let Some(latest_ms) = late.iter().map(|late| late.watermark_ms.saturating_sub(late.time_ms)).max()
             && !self.lates.are_split()
             && self.lates.warned.is_due(task.batch.as_ms())
         {
             let (operator, batch, records) = (&self.batch.label, task.batch, late.len());
             // Late records do not carry their partition. The one with the oldest record is the likely cause.
-            let oldest = self.origins.iter().filter_map(|(_, _, reading)| reading.oldest()).min();
+            let oldest = self.inputs.readings.iter().filter_map(|(_, reading)| reading.oldest()).min();
             let partition = oldest.map_or("", |(_, partition)| partition);
-            tracing::warn!(%operator, %batch, partition, records, behind_watermark_ms = latest_ms, "records came too late. To count such records, let the watermark wait longer: Watermarks::bounded_out_of_orderness. To keep them, use split_late");
+            tracing::warn!(%operator, %batch, partition, records, late_by_pacing, behind_watermark_ms = latest_ms, "records came too late. To count such records, let the watermark wait longer: Watermarks::bounded_out_of_orderness, or stand_still for those that are late by pacing. To keep them, use split_late");
         }
     }
 }
@@ -376,32 +375,16 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             return Err(Error::new(ErrorKind::Restart, format!("the state of `{label}` has times")));
         };
         let mut state = operator.partition(partition);
-        let (mut ends, _) = Times::of(&self.ends, &self.salts, partition, env)?;
+        let (mut ends, _) = Times::of(&self.ends, &self.inputs.salts, partition, env)?;
         let mut rows = self.noted.partition(partition);
-        let (hash, key) = PartitionKeys::new(&self.salts, partition, env).key(&0_u8)?;
+        let (hash, key) = PartitionKeys::new(&self.inputs.salts, partition, env).key(&0_u8)?;
         let row = rows.slot(hash, &key);
         rows.load_misses()?;
         let mut noted = rows.get(row).cloned().unwrap_or_default();
 
         // Nothing is due at 0, so it can stand for a watermark that does not exist yet.
         let mut before_ms = noted.watermark_ms.unwrap_or(0);
-        let (held_back_by, report) = match &self.in_cluster {
-            Some((progress, _)) => {
-                let advanced = Progress::advance_stored(
-                    progress,
-                    &self.salts,
-                    partition,
-                    &self.origins,
-                    env.interval_ms,
-                    env,
-                    task,
-                )?;
-                noted.watermark_ms = noted.watermark_ms.max(advanced.watermark_ms);
-                (advanced.held_back_by, advanced.report)
-            }
-            None if self.has_tasks => (None, Report::default()),
-            None => (self.advance(&mut noted), Report::default()),
-        };
+        let (Advanced { held_back_by, report, .. }, unpaced_ms) = self.advance(&mut noted, partition, task)?;
         if controls::broken("break-late-by-new-watermark") {
             before_ms = noted.watermark_ms.unwrap_or(0);
         }
@@ -415,20 +398,26 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         // Before any new entry, which can be in the same bucket but later than the watermark.
         self.take_due(&mut state, &mut ends, &mut agenda)?;
         let late = self.add(&mut state, buckets, before_ms, &mut agenda, &mut output)?;
-        self.warn(task, &late);
+        let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
+        let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
+        self.warn(task, &late, late_by_pacing);
         let (watermark_ms, late_records) = (noted.watermark_ms, late.len() as u64);
-        task.event_time(EventTime { operator: label.clone(), watermark_ms, held_back_by, late: late_records });
+        task.event_time(EventTime {
+            operator: label.clone(),
+            watermark_ms,
+            held_back_by,
+            late: late_records,
+            late_by_pacing,
+        });
         if let Some(records) = &self.late {
             records.set(partition, late);
         }
         self.complete(&mut state, &mut agenda, &mut output)?;
         ends.enter(0, agenda.later)?;
         output.pass_on()?;
-        if let Some((_, own)) = &self.in_cluster {
-            // Open windows have results even if no further record arrives.
-            let is_idle = report.is_idle && noted.waiting.is_empty();
-            own.report(partition, Report { watermark_ms, is_idle, ..report });
-        }
+        // Open windows have results even if no further record arrives. With one task, later operators see the sources themselves.
+        let is_idle = report.is_idle && (noted.waiting.is_empty() || !self.has_tasks);
+        self.own.report(partition, Report { watermark_ms, is_idle, ..report });
         if controls::broken("break-watermark-not-kept") {
             (noted.watermark_ms, noted.marks) = (None, Vec::new());
         }

@@ -139,6 +139,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             let late = run.once(memo, || Ok(LateRecords::<R>::new(run.env.partitions)))?;
             Ok(Rdd::new(run.env.clone(), LateRdd { stages, late }))
         });
-        (EventStream { records: results.in_scope(self.records.scope), origins: self.origins, lates: None }, late)
+        (EventStream { records: results.in_scope(self.records.scope), lates: None, ..self }, late)
     }
 }

@@ -3,21 +3,30 @@
 //! Nothing here reads a clock. The watermark follows from the planned records, the source's own notes in the plan, and the batch
 //! time, so a replay finds the same one.
 //!
-//! - `watermarks`: how far event time has come
+//! - `watermarks`: the settings; `reading`: what a batch says about an input
+//! - `mark`: how far a source has come, with `neighbours`, which finds wrong clocks, and `safeguards`, their state
+//! - `inputs`: the watermark of all inputs of an operator
 //! - `keyed`: what the following operators have in common
-//! - `window`: tumbling and sliding windows, with `panes`, their state, and `session`
+//! - `window`: tumbling and sliding windows, with `panes`, their state, `session` and `calendar`
 //! - `join`: records of two streams whose times are close to each other
 //! - `order`: records in the order of their times, and without duplicates
 //! - `with_state`: functions with state and timers
 //! - `shuffle`: records and watermarks between the tasks of a cluster, with `progress`, which combines those of several tasks
 //! - `late`: records that came too late
 
+#[cfg(feature = "calendar")]
+mod calendar;
+mod inputs;
 mod join;
 mod keyed;
 mod late;
+mod mark;
+mod neighbours;
 mod order;
 mod panes;
 mod progress;
+mod reading;
+mod safeguards;
 mod schema;
 mod session;
 mod shuffle;
@@ -28,22 +37,25 @@ mod with_state;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+#[cfg(feature = "calendar")]
+pub use calendar::Period;
 pub use join::Side;
 pub use late::Late;
+pub(crate) use reading::{InputPart, Reading, Surveyed};
 pub use watermarks::Watermarks;
-pub(crate) use watermarks::{InputPart, Reading};
 pub use window::{Window, Windowed};
 
 use super::source::{FromSource, NoInput};
-use super::{BatchRun, DStream, Graph};
+use super::{BatchRun, DStream};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
+use inputs::{InputKind, Origin};
 use late::Lates;
 use millpond_connector::error::{BoxError, Result};
 use millpond_connector::sink::EncodedSink;
 use millpond_connector::source::Division;
-use progress::{InputKind, Readings};
-use watermarks::{END_MS, Times};
+use neighbours::Times;
+use watermarks::{END_MS, InSilence};
 
 /// A stream whose records have the times at which they happened.
 ///
@@ -53,12 +65,10 @@ use watermarks::{END_MS, Times};
 pub struct EventStream<'g, T> {
     records: DStream<'g, (u64, T)>,
     origins: Vec<Origin>,
+    in_silence: InSilence,
     /// Set directly behind an operator that can find records late.
     lates: Option<Arc<Lates>>,
 }
-
-/// Returns the partitions of a source in a batch.
-type Read = Box<dyn Fn(&BatchRun) -> Result<Arc<Reading>> + Send + Sync>;
 
 /// Limits how often a warning about records is repeated.
 #[derive(Default)]
@@ -77,44 +87,6 @@ impl Seldom {
 /// Kafka refuses records from more than an hour ahead. Brokers have clocks of their own.
 const MOST_AHEAD_MS: u64 = 50 * 60_000;
 
-/// Where a watermark comes from.
-struct MarkSource {
-    name: Arc<str>,
-    kind: InputKind,
-    /// Only a source uses them.
-    settings: Watermarks,
-    reading: Read,
-}
-
-/// Where the records of a stream come from.
-#[derive(Clone)]
-struct Origin {
-    source: Arc<MarkSource>,
-    /// How far records can be behind the source's watermark, because operators on the way hold them back.
-    held_ms: u64,
-}
-
-impl Origin {
-    /// Returns the origin of records whose watermarks are reported, by other tasks or by an operator.
-    fn reported(graph: &Graph<'_>, name: &str, kind: InputKind) -> Self {
-        let memo = graph.next_memo();
-        let reading: Read = Box::new(move |run| run.once(memo, || Ok(Arc::new(Reading::new(Vec::new(), None)))));
-        let source = MarkSource { name: name.into(), kind, settings: Watermarks::ascending(), reading };
-        Origin { source: Arc::new(source), held_ms: 0 }
-    }
-
-    fn readings(origins: &[Origin], run: &BatchRun) -> Result<Readings> {
-        origins
-            .iter()
-            .map(|origin| Ok((origin.source.clone(), origin.held_ms, (origin.source.reading)(run)?)))
-            .collect()
-    }
-
-    fn held_back(self, more_ms: u64) -> Self {
-        Origin { held_ms: self.held_ms.saturating_add(more_ms), ..self }
-    }
-}
-
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Gives each record the time at which it happened, in milliseconds since the Unix epoch.
     ///
@@ -127,7 +99,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # struct Bid { auction: u64, at_ms: u64 }
     /// # fn f(bids: DStream<'_, Bid>, place: &std::path::Path) {
     /// // The bids of each auction and minute, once the minute is over.
-    /// bids.event_time("bid-time", |bid| bid.at_ms, Watermarks::bounded_out_of_orderness(seconds(5)))
+    /// bids.event_time("bid-time", |bid| bid.at_ms, Watermarks::bounded_out_of_orderness(seconds(5)).stand_still())
     ///     .map(|bid| (bid.auction, 1_u64))
     ///     .tumbling(minutes(1))
     ///     .reduce("bids-per-minute", |a, b| a + b)
@@ -142,6 +114,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         watermarks: Watermarks,
     ) -> EventStream<'g, T> {
         let name = self.graph.name(name, "event_time", &watermarks.describe(), &self.upstream);
+        let in_silence = watermarks.in_silence();
         let Some(FromSource { number: source, division, parts }) = self.source else {
             self.graph.fail(format!(
                 "event_time of `{}`: it has to be called directly on what graph.source() returned",
@@ -150,15 +123,21 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             let records = DStream::new(self.graph.clone(), self.label.clone(), self.as_upstream(), |run| {
                 Ok(Rdd::nothing(run.env.clone()))
             });
-            return EventStream { records, origins: Vec::new(), lates: None };
+            return EventStream { records, origins: Vec::new(), in_silence, lates: None };
         };
+        if watermarks.paces_by_default() {
+            tracing::warn!(event_time = %name, "if all input is silent, the watermark advances at the pace of the batches, so records after a pause can be late. Choose stand_still() or keep_pace() on the Watermarks; in Python, in_silence=\"stand_still\" or \"keep_pace\"");
+        }
+        self.graph.with_parts(|parts| parts.sources[source].survey_partitions());
         let memo = self.graph.next_memo();
         let has_partitions = self.graph.tasks().is_some() && division != Division::Records;
         let reading = move |run: &BatchRun| {
             // After downtime, a batch can leave a source out. That must not look like a task without partitions.
             let is_unknown = run.is_missed || (has_partitions && run.inputs[source].is::<NoInput>());
             let interval_ms = (!is_unknown).then_some(run.env.interval_ms);
-            run.once(memo, || Ok(Arc::new(Reading::new(parts(run, source)?, interval_ms))))
+            run.once(memo, || {
+                parts(run, source).map(|(parts, surveyed)| Arc::new(Reading::new(parts, interval_ms, surveyed)))
+            })
         };
         let (node, label, time_ms) = (self.node(), name.clone(), Arc::new(time_ms));
         let upstream = self.as_upstream().operator(name.clone());
@@ -177,8 +156,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         });
         let records = records.in_scope(self.scope);
         let kind = InputKind::Source { has_partitions };
-        let mark = MarkSource { name, kind, settings: watermarks, reading: Box::new(reading) };
-        EventStream { records, origins: vec![Origin { source: Arc::new(mark), held_ms: 0 }], lates: None }
+        let origins = vec![Origin::new(name, kind, watermarks, Box::new(reading))];
+        EventStream { records, origins, in_silence, lates: None }
     }
 }
 
@@ -219,7 +198,7 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, T)>) -> Result<()> {
-        let (mut oldest_ms, mut newest_ms, mut ahead, mut furthest_ms) = (u64::MAX, None, 0_u64, 0);
+        let (mut oldest_ms, mut times, mut ahead, mut furthest_ms) = (u64::MAX, Times::default(), 0_u64, 0);
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
             if let Some(first) = chunk.first().filter(|_| !self.knows_unit.swap(true, Ordering::Relaxed)) {
@@ -229,7 +208,7 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
                 let time_ms = (self.time_ms)(&record).min(END_MS);
                 oldest_ms = oldest_ms.min(time_ms);
                 if time_ms <= self.latest_ms {
-                    newest_ms = newest_ms.max(Some(time_ms));
+                    times.push(time_ms);
                 } else {
                     (ahead, furthest_ms) = (ahead + 1, furthest_ms.max(time_ms));
                 }
@@ -237,8 +216,8 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
             });
             out(timed.collect())
         })?;
-        let oldest_ms = Some(oldest_ms).filter(|oldest_ms| *oldest_ms < u64::MAX);
-        self.reading.note(partition, Times { oldest_ms, newest_ms });
+        times.oldest_ms = Some(oldest_ms).filter(|oldest_ms| *oldest_ms < u64::MAX);
+        self.reading.note(partition, times);
         if ahead > 0 && self.warned.is_due(task.batch.as_ms()) {
             let (operator, batch) = (&self.label, task.batch);
             tracing::warn!(%operator, %batch, records = ahead, furthest_ms, "records are so far ahead of their batch that they do not advance the watermark. Check that their times are in ms since 1970, or raise at_most_ahead");
@@ -260,7 +239,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self,
         f: impl FnOnce(DStream<'g, (u64, T)>) -> DStream<'g, (u64, U)>,
     ) -> EventStream<'g, U> {
-        EventStream { records: f(self.records), origins: self.origins, lates: None }
+        EventStream { records: f(self.records), origins: self.origins, in_silence: self.in_silence, lates: None }
     }
 
     /// Converts an operator's results. [`split_late`](EventStream::split_late) and [`hidden`](EventStream::hidden) still apply to the
@@ -370,7 +349,8 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
                 None => origins.push(new),
             }
         }
-        EventStream { records: self.records.union(other.records), origins, lates: None }
+        let in_silence = self.in_silence.max(other.in_silence);
+        EventStream { records: self.records.union(other.records), origins, in_silence, lates: None }
     }
 
     /// Keeps `millpond state` from showing the keys and values of the preceding operator, like [`DStream::hidden`].

@@ -7,51 +7,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_connector::error::Result;
-use millpond_state::{Operator, PartitionGuard};
 use serde::{Deserialize, Serialize};
 
-use super::MarkSource;
-use super::watermarks::{Mark, Reading};
-use crate::exec::{Effect, Task};
-use crate::rdd::RddEnv;
+use super::inputs::{Advanced, InputKind, Inputs, Origin};
+use super::mark::Mark;
+use super::reading::Report;
+use super::safeguards::{Proposal, Safeguards, confirm};
 use crate::stream::Graph;
-use crate::stream::state::{PartitionKeys, Salts, Stateful};
+use crate::stream::state::Stateful;
 
 /// Maximum number of silent batches that event time catches up on. Batches that share a commit report together.
 const PACE_LIMIT_BATCHES: u64 = 16;
-
-/// Each input with the time by which its records are held back on the way, and its reading.
-pub(super) type Readings = Vec<(Arc<MarkSource>, u64, Arc<Reading>)>;
-
-/// What kind of input a watermark comes from.
-#[derive(Clone, Copy)]
-pub(super) enum InputKind {
-    /// `has_partitions`: a batch lists all partitions that the task reads, also those without records.
-    Source {
-        has_partitions: bool,
-    },
-    Shuffle {
-        tasks: u32,
-    },
-    Operator,
-}
-
-/// How far an input has come. The default, for one that has never reported, holds the watermark.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Report {
-    pub(super) watermark_ms: Option<u64>,
-    pub(super) is_idle: bool,
-    /// The time of the batch in which the sources were read.
-    pub(super) as_of_ms: u64,
-}
 
 /// Combines reports into a watermark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Combined {
     watermark_ms: Option<u64>,
-    /// The next watermark, and the batch time up to which idle inputs must report first.
-    proposed: Option<(Option<u64>, u64)>,
+    /// Waits for the reports of idle inputs.
+    proposed: Proposal,
     /// While all inputs are idle: the batch time up to which their silence has advanced the watermark.
     paced_until_ms: Option<u64>,
 }
@@ -72,14 +45,7 @@ impl Combined {
             self.watermark_ms = self.watermark_ms.map(|watermark_ms| watermark_ms.saturating_add(step_ms));
             from_ms + step_ms
         });
-        // The older proposal stays until it is confirmed. Otherwise an idle input that lags would never confirm any.
-        for (proposed_ms, at_ms) in self.proposed.take().into_iter().chain([(reached_ms, newest_ms)]) {
-            if idle_until_ms.is_none_or(|until_ms| until_ms >= at_ms) {
-                self.watermark_ms = self.watermark_ms.max(proposed_ms.min(reached_ms));
-            } else {
-                self.proposed.get_or_insert((proposed_ms, at_ms));
-            }
-        }
+        self.watermark_ms = self.watermark_ms.max(confirm(&mut self.proposed, reached_ms, newest_ms, idle_until_ms));
         let as_of_ms = idle_until_ms.filter(|_| is_idle).unwrap_or(newest_ms);
         Report { watermark_ms: self.watermark_ms.min(reached_ms), is_idle, as_of_ms }
     }
@@ -91,15 +57,6 @@ pub(super) struct Progress {
     /// By the name of the input: the partitions of a source, or the newest report of each writer.
     inputs: BTreeMap<String, (Mark, Vec<Report>)>,
     combined: Combined,
-}
-
-/// The outcome of a batch.
-pub(super) struct Advanced {
-    /// Never goes back.
-    pub(super) watermark_ms: Option<u64>,
-    /// All inputs together.
-    pub(super) report: Report,
-    pub(super) held_back_by: Option<Arc<str>>,
 }
 
 impl Progress {
@@ -117,43 +74,27 @@ impl Progress {
         state
     }
 
-    /// Advances the stored progress of a partition. All records of the batch must have been read.
-    pub(super) fn advance_stored(
-        state: &Operator<Progress>,
-        salts: &Arc<Salts>,
-        partition: usize,
-        readings: &Readings,
-        pace_ms: u64,
-        env: &RddEnv,
-        task: &Task,
-    ) -> Result<Advanced> {
-        let mut rows = state.partition(partition);
-        let (hash, key) = PartitionKeys::new(salts, partition, env).key(&0_u8)?;
-        let row = rows.slot(hash, &key);
-        rows.load_misses()?;
-        let mut progress = rows.get(row).cloned().unwrap_or_default();
-        let advanced = progress.advance(readings, pace_ms, env);
-        rows.put(row, Some(progress));
-        task.stage(Staged(rows));
-        Ok(advanced)
-    }
-
-    fn advance(&mut self, readings: &Readings, pace_ms: u64, env: &RddEnv) -> Advanced {
-        self.inputs.retain(|name, _| readings.iter().any(|(source, ..)| *source.name == **name));
+    /// Advances over a batch, by `pace_ms` if all inputs are idle. All records of the batch must have been read.
+    pub(super) fn advance(&mut self, inputs: &Inputs, guards: &mut Safeguards, pace_ms: u64) -> Advanced {
+        let env = &inputs.env;
+        self.inputs.retain(|name, _| inputs.has(name));
         let (mut all, mut slowest_ms, mut held_back_by) = (Vec::new(), Some(u64::MAX), None);
-        for (source, held_ms, reading) in readings {
+        for (Origin { source, held_ms }, reading) in &inputs.readings {
             let (mark, reports) = self.inputs.entry(source.name.to_string()).or_default();
             match source.kind {
                 InputKind::Source { .. } if reading.is_unknown() => reports.resize(1, Report::default()),
                 InputKind::Source { has_partitions } => {
-                    mark.advance(source.settings, reading);
+                    let guards = inputs.advance_source(source, reading, mark, guards);
                     // A task that has none of the partitions has nothing to wait for.
                     let is_idle = (has_partitions && reading.is_empty()) || mark.slowest(source.settings).is_none();
-                    let watermark_ms = mark.reached_ms(source.settings);
-                    *reports = vec![Report { watermark_ms, is_idle, as_of_ms: env.batch.as_ms() }];
+                    let watermark_ms = mark.reached_ms(source.settings).min(guards.confirmed_ms);
+                    // Another task can plan the same batch a moment after the survey, which therefore covers only earlier ones.
+                    let surveyed_ms = guards.surveyed_ms.filter(|_| is_idle);
+                    let as_of_ms = surveyed_ms.map_or(env.batch.as_ms(), |at_ms| at_ms.saturating_sub(1));
+                    *reports = vec![Report { watermark_ms, is_idle, as_of_ms }];
                 }
                 InputKind::Shuffle { tasks } => reading.update(reports, tasks as usize),
-                InputKind::Operator => reading.update(reports, env.partitions),
+                InputKind::Operator | InputKind::Limit { .. } => reading.update(reports, env.partitions),
             }
             for (writer, report) in reports.iter().enumerate() {
                 let watermark_ms = report.watermark_ms.map(|watermark_ms| watermark_ms.saturating_sub(*held_ms));
@@ -168,19 +109,10 @@ impl Progress {
                 }
             }
         }
+        if guards.awaits_idle(inputs.in_silence, all.iter().all(|report| report.is_idle), env.interval_ms) {
+            all.iter_mut().for_each(|report| report.is_idle &= report.watermark_ms.is_none());
+        }
         let report = self.combined.advance(&all, env.batch.as_ms(), pace_ms);
         Advanced { watermark_ms: self.combined.watermark_ms, report, held_back_by }
-    }
-}
-
-struct Staged(PartitionGuard<Progress>);
-
-impl Effect for Staged {
-    fn keep(mut self: Box<Self>) -> Result<()> {
-        Ok(self.0.commit_task()?)
-    }
-
-    fn undo(mut self: Box<Self>) {
-        self.0.rollback_task();
     }
 }

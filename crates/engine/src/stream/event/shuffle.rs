@@ -14,13 +14,14 @@ use millpond_state::Operator;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::progress::{InputKind, Progress, Readings, Report};
-use super::{EventStream, Origin, Reading};
+use super::EventStream;
+use super::inputs::{InputKind, Inputs, Origin};
+use super::progress::Progress;
+use super::reading::{Reading, Report};
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Key, Out, Rdd, RddEnv};
+use crate::rdd::{Compute, Key, Out, Rdd};
 use crate::stream::scope::{Scope, task_of_key};
 use crate::stream::shuffle::{Boxed, Wire};
-use crate::stream::state::Salts;
 use crate::stream::{BatchRun, DStream, Route};
 
 /// The value of a record in the topic.
@@ -102,13 +103,13 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
         let readers = if scope == Scope::Gathered { 1 } else { tasks };
         let Shuffle { sink, source } = storage.log.shuffle(name);
 
-        let (origins, state, salts) = (self.origins, Progress::register(&graph, name), Arc::<Salts>::default());
+        let (inputs, state) =
+            (Inputs::register(&graph, name, self.origins, self.in_silence), Progress::register(&graph, name));
         let report = move |run: &Arc<BatchRun>| {
             if run.is_missed {
                 return Ok(Rdd::nothing(run.env.clone()));
             }
-            let (readings, state) = (Origin::readings(&origins, run)?, state.operator()?);
-            Ok(Rdd::new(run.env.clone(), ReportRdd { readings, state, salts: salts.clone(), env: run.env.clone() }))
+            Ok(Rdd::new(run.env.clone(), ReportRdd { inputs: inputs(run)?, state: state.operator()? }))
         };
         self.records.sink_with_trailer(
             &format!("{name}.out"),
@@ -140,7 +141,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
                 Ok(Rdd::new(run.env.clone(), ReceivedRdd { parent, decode, reading: (of_reports.reading)(run)? }))
             });
         let origins = if graph.is_elsewhere(&scope) { Vec::new() } else { vec![origin] };
-        EventStream { records: received.in_scope(scope), origins, lates: None }
+        EventStream { records: received.in_scope(scope), origins, in_silence: self.in_silence, lates: None }
     }
 }
 
@@ -208,10 +209,8 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
 
 /// The report of this task. It is computed after the records of the batch.
 struct ReportRdd {
-    readings: Readings,
+    inputs: Inputs,
     state: Operator<Progress>,
-    salts: Arc<Salts>,
-    env: Arc<RddEnv>,
 }
 
 impl Compute<Report> for ReportRdd {
@@ -225,7 +224,9 @@ impl Compute<Report> for ReportRdd {
 
     fn compute(&self, _: usize, task: &Task, out: &mut Out<'_, Report>) -> Result<()> {
         // Silence does not advance it: only a reader knows whether all tasks are idle.
-        let advanced = Progress::advance_stored(&self.state, &self.salts, 0, &self.readings, 0, &self.env, task)?;
+        let advanced = self.inputs.with_guards(0, task, |guards| {
+            self.inputs.update(&self.state, 0, task, |progress| Ok(progress.advance(&self.inputs, guards, 0)))
+        })?;
         out(vec![advanced.report])
     }
 

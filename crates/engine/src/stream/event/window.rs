@@ -9,6 +9,8 @@ use millpond_state::hash;
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
+#[cfg(feature = "calendar")]
+use super::calendar::{Calendar, Period, Periods};
 use super::keyed::{Made, Rules};
 use super::panes::{Panes, Shape};
 use super::session::Sessions;
@@ -34,7 +36,11 @@ pub struct Windowed<'g, K, V> {
 
 enum Extent {
     Fixed(Shape),
-    Session { gap_ms: u64 },
+    Session {
+        gap_ms: u64,
+    },
+    #[cfg(feature = "calendar")]
+    Calendar(Calendar),
 }
 
 impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
@@ -70,6 +76,27 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             ));
         }
         Windowed { stream: self, extent: Extent::Fixed(shape) }
+    }
+
+    /// Divides event time into the days, weeks or months of a time zone, which has its IANA name. Needs the feature `calendar`.
+    /// Opening the context fails if the zone is unknown.
+    ///
+    /// ```
+    /// # use millpond::event::{EventStream, Period};
+    /// # fn f<'g>(payments: EventStream<'g, (String, u64)>) {
+    /// payments.calendar(Period::Day, "Europe/Berlin").reduce("per-day", |a, b| a + b).into_stream().print();
+    /// # }
+    /// ```
+    #[cfg(feature = "calendar")]
+    pub fn calendar(self, period: Period, zone: &str) -> Windowed<'g, K, V> {
+        let Some(calendar) = Calendar::new(period, zone) else {
+            self.records.graph.fail(format!(
+                "windows of `{}`: the time zone {zone:?} is unknown. Use an IANA name, such as \"Europe/Berlin\" or \"UTC\"",
+                self.records.label
+            ));
+            return self.tumbling(Duration::MAX);
+        };
+        Windowed { stream: self, extent: Extent::Calendar(calendar) }
     }
 
     /// Divides the records of each key into sessions: a session ends when the key has no record for `gap`. Its window reaches from the
@@ -155,6 +182,8 @@ impl<'g, K: Key, V: Send + 'static> Windowed<'g, K, V> {
     ) -> EventStream<'g, ((K, Window), A)> {
         let results = match self.extent {
             Extent::Fixed(shape) => self.stream.keyed(name, Windows { shape, add, merge, value: PhantomData }, 0),
+            #[cfg(feature = "calendar")]
+            Extent::Calendar(calendar) => self.stream.keyed(name, Periods { calendar, add, value: PhantomData }, 0),
             Extent::Session { gap_ms } => {
                 self.stream.keyed(name, Sessions { gap_ms, add, merge, value: PhantomData }, 0)
             }
