@@ -150,12 +150,29 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
     // Python's `None` has no type.
     let none = Datum::default;
     assert_eq!(database.after(joined(), encoded(&[(1, (json!({"item": "tea"}), none()))])), "1|tea||");
-    let dated = database.create("id int, low int, total int, day int DEFAULT 6");
-    assert_eq!(database.after(dated, encoded(&[(2, none(), 99)])), "2||99|6");
     assert_eq!(
         database.after(numbers().columns(["id", "low", "high", "total"]), encoded(&[(2, none(), 99)])),
         "2|||99"
     );
+}
+
+#[test]
+fn a_none_without_a_type_is_one_column_only_if_the_later_values_fit_nowhere_else() {
+    let database = Database::with("SELECT");
+    let refused = "a None that may stand for one column";
+    for (columns, last, outcome) in [
+        ("low int, total int", json!(99), "2||99"),
+        ("low int, total int, number serial, at timestamptz DEFAULT now()", json!(99), "2||99|1|2"),
+        ("name text, item text, day date DEFAULT CURRENT_DATE", json!("tea"), "2||tea|2"),
+        ("age int, item text, paid bool", json!("tea"), "2||tea|"),
+        ("low int, high int DEFAULT 0, total int DEFAULT 0", json!(99), refused),
+        ("item text, name text, age int DEFAULT 0", json!("tea"), refused),
+        ("name text, city text, day date DEFAULT now()", json!("2026-05-06"), refused),
+    ] {
+        let sink = database.create(&format!("id int, {columns}"));
+        let found = database.after(sink, encoded(&[(2, Datum::default(), last)]));
+        assert!(found.contains(outcome), "{columns}: {found}");
+    }
 }
 
 #[test]

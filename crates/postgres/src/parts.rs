@@ -109,6 +109,8 @@ pub(crate) struct Plan {
     pub(crate) sources: Vec<Source>,
     /// Whether values have their columns because the table suggests that an unknown part is one value.
     pub(crate) is_assumed: bool,
+    /// The other columns that the last values would have if it were a tuple or a struct, as pairs of value and column.
+    pub(crate) alternatives: Vec<Vec<(usize, usize)>>,
 }
 
 impl Plan {
@@ -146,6 +148,8 @@ impl Plan {
             )
         };
         let value = |at: Option<usize>| at.map_or(Source::Null, Source::Value);
+        // The values after the last unknown part that has any, with their positions in `chosen`.
+        let (mut moved, mut is_after_unknown) = (Vec::new(), false);
         for part in &parts {
             let without_name = match part {
                 Part::Fields(fields) => {
@@ -159,11 +163,18 @@ impl Plan {
                 Part::Delta(at) => vec![value(*at), value(at.map(|at| at + 1))],
                 Part::Unknown | Part::Tuple(_) => {
                     let width = unknown_width.min(free);
+                    is_after_unknown = true;
                     free -= width;
                     vec![Source::Null; width]
                 }
             };
             for source in without_name {
+                if source != Source::Null && std::mem::take(&mut is_after_unknown) {
+                    moved.clear();
+                }
+                if let Source::Value(at) = source {
+                    moved.push((at, count - next.len()));
+                }
                 plan.fill(*next.next().ok_or_else(too_many)?, source, columns, table)?;
             }
         }
@@ -177,11 +188,18 @@ impl Plan {
         let mut later = parts.iter().skip_while(|part| !is_unknown(part));
         let moves_values = later.any(|part| matches!(part, Part::Value(Some(_)) | Part::Delta(Some(_))));
         plan.is_assumed = moves_values && !is_exact;
-        if plan.is_assumed && (has_struct || !spare.is_empty()) {
-            return Err(format!(
-                "a record has a None that may stand for one column of table {table} or for several, and values without a name \
-                 follow it: name the columns of all values without a name with `columns`, or write records with named fields"
-            ));
+        if plan.is_assumed && has_struct {
+            return Err(ambiguous(table));
+        }
+        if plan.is_assumed {
+            // A tuple moves the values to the right. A struct moves them to the left, and needs columns for its fields.
+            let structs =
+                if rest.iter().all(|at| columns[*at].is_automatic || columns[*at].is_generated) { 0 } else { unknown };
+            let shifted = |by: isize| {
+                moved.iter().map(|(value, at)| Some((*value, *chosen.get(at.checked_add_signed(by)?)?))).collect()
+            };
+            plan.alternatives =
+                (-(structs as isize)..=free as isize).filter(|by| *by != 0).filter_map(shifted).collect();
         }
         if options.optional_columns.is_empty() && options.upsert.is_some() && (has_struct || !is_exact) {
             plan.target.doubtful = spare;
@@ -203,6 +221,14 @@ impl Plan {
         self.sources.push(source);
         Ok(())
     }
+}
+
+/// Explains why a record with an unknown part is refused.
+pub(crate) fn ambiguous(table: &str) -> String {
+    format!(
+        "a record has a None that may stand for one column of table {table} or for several, and values without a name follow it: \
+         name the columns of all values without a name with `columns`, or write records with named fields"
+    )
 }
 
 /// Returns the position of a column in its table.

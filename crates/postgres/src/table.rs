@@ -16,7 +16,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 const NUMBER: &str = "millpond_number";
 /// Lists the columns of a table. `types` has the type of a column, and those within its domains and arrays.
 const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> '' OR a.attidentity = 'a', a.attnotnull, a.atthasdef \
-                       OR a.attidentity <> '' FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
+                       OR a.attidentity <> '', a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = a.attrelid AND \
+                       adnum = a.attnum AND pg_get_expr(adbin, adrelid) ~ '^[^'']*([(]|CURRENT_|LOCALTIME)') \
+                       FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
                        types, bool_or(is_element) AS is_array FROM nested) b WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 \
@@ -39,6 +41,10 @@ pub(crate) struct Column {
     pub(crate) is_generated: bool,
     pub(crate) is_not_null: bool,
     pub(crate) has_default: bool,
+    /// Its default is no constant, but the time or a serial number, for example.
+    pub(crate) is_automatic: bool,
+    /// Its type, and those within its domains and arrays.
+    pub(crate) types: Vec<u32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
 }
@@ -83,6 +89,8 @@ impl Table {
             is_generated: row.get(3),
             is_not_null: row.get(4),
             has_default: row.get(5),
+            is_automatic: row.get(6),
+            types: row.get(1),
             is_optional: options.optional_columns.contains(&row.get(0)),
         };
         let table = Table {

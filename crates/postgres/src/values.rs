@@ -39,6 +39,28 @@ impl Form {
     }
 }
 
+/// Returns false if a value is clearly not meant for a column.
+pub(crate) fn may_be_for(value: &[u8], column: &Column) -> bool {
+    const TRUTHS: [&str; 8] = ["true", "false", "yes", "no", "on", "off", "1", "0"];
+    const MOMENTS: [&str; 6] = ["infinity", "epoch", "now", "today", "tomorrow", "yesterday"];
+    let text = String::from_utf8_lossy(value.trim_ascii()).to_ascii_lowercase();
+    let number = text.parse::<f64>().ok();
+    let fits = |of| match of {
+        Type::INT2 | Type::INT4 | Type::INT8 => number.is_some() && !column.is_automatic,
+        Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => number.is_some(),
+        Type::BOOL => TRUTHS.iter().any(|truth| truth.starts_with(&text)),
+        Type::UUID => text.len() >= 32,
+        Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+            let has_numbers =
+                text.split(|letter: char| !letter.is_ascii_digit()).filter(|part| !part.is_empty()).count() > 1;
+            has_numbers && number.is_none() || MOMENTS.iter().any(|moment| text.ends_with(moment))
+        }
+        _ => true,
+    };
+    let mut types = column.types.iter().copied().filter_map(Type::from_oid);
+    value == NULL || column.is_array && text.starts_with(['[', '{']) || !column.is_array && types.all(fits)
+}
+
 /// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
 pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) {
     // The mark of a list's type is its first.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use millpond_connector::sink::RecordView;
 
 use crate::options::Options;
-use crate::parts::{Part, Plan, Source, Target};
+use crate::parts::{Part, Plan, Source, Target, ambiguous};
 use crate::rows::{NULL, note};
 use crate::table::Column;
 use crate::values::{self, Form};
@@ -71,16 +71,22 @@ impl Waiting {
         records.iter().for_each(|record| self.known.learn(record));
         let plans = records.iter().map(|record| Plan::new(record, &self.known, columns, options));
         let plans = plans.collect::<Result<Vec<_>, _>>()?;
+        for (&parts, &number) in &numbers {
+            let alike = || runs.iter().filter(|run| (&run.names, &run.layout) == parts);
+            if plans[number].alternatives.iter().any(|other| alike().all(|run| run.may_be_for(other, columns))) {
+                return Err(ambiguous(&options.table));
+            }
+        }
         if let Some((record, target)) = &self.assumed
             && let Ok(plan) = Plan::new(record, &self.known, columns, options)
             && !plan.is_assumed
         {
             if plan.target != *target {
-                tracing::error!(
-                    table = options.table,
-                    "a None was written as one column, but stands for a tuple or a struct, so the values after it are in the \
-                     wrong columns: correct those rows, and name the columns of all values without a name with `columns`"
-                );
+                return Err(format!(
+                    "a None was written as one column of table {}, but stands for a tuple or a struct, so the values after it are \
+                     in the wrong columns: correct those rows, and name the columns of all values without a name with `columns`",
+                    options.table
+                ));
             }
             self.assumed = None;
         }
@@ -88,7 +94,7 @@ impl Waiting {
         if assumed.is_some() && self.assumed.is_none() {
             tracing::warn!(
                 table = options.table,
-                "a None of an unknown type is written as one column. If it stands for a tuple or a struct, the values after it \
+                "a None of an unknown type is written as one column. If it stands for a struct, the values after it \
                  are in the wrong columns: name the columns of all values without a name with `columns`"
             );
         }
@@ -109,6 +115,14 @@ impl Waiting {
 }
 
 impl Run {
+    /// Returns whether all rows could have these values in these columns.
+    fn may_be_for(&self, places: &[(usize, usize)], columns: &[Column]) -> bool {
+        self.rows.split_inclusive(|byte| *byte == b'\n').all(|row| {
+            let texts: Vec<&[u8]> = row.split(|byte| b"\t\n".contains(byte)).collect();
+            places.iter().all(|(value, column)| values::may_be_for(texts[*value], &columns[*column]))
+        })
+    }
+
     fn write(&self, plan: &Plan, columns: &[Column], out: &mut Vec<u8>) {
         let targets = || plan.sources.iter().zip(plan.target.filled.iter().map(|at| &columns[*at]));
         let is_plain = |(source, column): (&Source, &Column)| {
