@@ -8,6 +8,7 @@ use millpond_connector::Result;
 use millpond_connector::codec::{Document, Scalar, Special};
 use millpond_state::{Row, Structure};
 
+use crate::gaps::gaps;
 use crate::{failed, types};
 
 /// Collects encoded values in one column.
@@ -20,7 +21,7 @@ pub struct ColumnBuilder {
 
 impl ColumnBuilder {
     /// Creates a builder for values of a structure. Without one, the column has the encoded bytes. If a part of it is
-    /// unknown, the column is JSON text. A skipped field is null.
+    /// unknown, the column is JSON text.
     ///
     /// # Errors
     /// [`Program`](millpond_connector::ErrorKind::Program) if Arrow refuses the column.
@@ -50,6 +51,20 @@ impl ColumnBuilder {
             return self.builder.push((serde_json::to_string(&value).map_err(failed)?,)).map_err(failed);
         }
         self.builder.push(Row { structure, columns: std::slice::from_ref(structure.root()), encoded }).map_err(failed)
+    }
+
+    /// Returns the skipped fields that [`push`](Self::push) makes null although they have a value. Each comes with the position
+    /// of what contains it in the outermost struct or tuple.
+    ///
+    /// ```
+    /// let builder = millpond_columns::ColumnBuilder::new("key", millpond_state::Structure::of::<u8>())?;
+    /// assert_eq!(builder.unknown_fields(&[7], true).next(), None);
+    /// # Ok::<(), millpond_connector::Error>(())
+    /// ```
+    pub fn unknown_fields(&self, encoded: &[u8], is_key: bool) -> impl Iterator<Item = (usize, &str)> {
+        let described = self.structure.iter().filter(|structure| !structure.has(Special::Unknown));
+        let gaps = described.flat_map(|structure| gaps(structure, encoded));
+        gaps.filter(move |gap| gap.is_noted || is_key).map(|gap| (gap.part, gap.name))
     }
 
     /// Returns the values, and begins anew.

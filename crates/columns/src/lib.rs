@@ -16,6 +16,7 @@
 mod column;
 mod encoder;
 mod flat;
+mod gaps;
 mod records;
 mod types;
 
@@ -23,7 +24,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
-use millpond_connector::codec::{self, Document};
+use millpond_connector::codec;
 use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use millpond_state::{Body, Fields, Row, Structure, Type};
 use serde::de::DeserializeOwned;
@@ -140,19 +141,14 @@ impl Columns {
         Arc::new(Schema::new(self.fields.to_vec()))
     }
 
-    /// Returns whether a record lacks a field that is no `Option`. It then needs [`nullable`](Self::nullable) columns.
+    /// Returns whether a record lacks a field that is no `Option`, as with `skip_serializing`. It then needs
+    /// [`nullable`](Self::nullable) columns.
     pub fn lacks_fields(&self, encoded: &[u8]) -> bool {
         self.lacking_field(encoded).is_some()
     }
 
     fn lacking_field(&self, encoded: &[u8]) -> Option<&str> {
-        let (structure, mut found) = (&*self.structure, None);
-        let mut record = codec::is_named(encoded).then(|| Document::read(encoded, structure))?.ok()?;
-        encoder::fill(structure, structure.root(), &mut record, &mut |(_, name), of| {
-            found = found.or((!matches!(of, Type::Option(_))).then_some(name));
-            None
-        });
-        found
+        gaps::gaps(&self.structure, encoded).first().map(|gap| gap.name)
     }
 
     /// Returns the same columns, in which every field may be null. [`Encoder`] has an example.

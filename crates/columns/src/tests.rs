@@ -210,20 +210,52 @@ impl Default for Refund {
 }
 
 #[test]
-fn a_skipped_field_has_its_value_or_is_null() {
+fn a_skipped_field_has_its_value_or_is_refused() {
     let full = Refund { refunded: true, open: false, days: 1 };
     let rows = shown(&batch(&[], &[full.clone(), Refund { days: 2, ..Refund::default() }, full.clone()]));
     assert_eq!(rows, json!([full, {"refunded": false, "open": true, "days": 2}, full]));
 
     // Sinks stage these bytes.
     let mut encoded = Vec::new();
-    Encoder::default().encode(&Refund::default(), &mut encoded).unwrap();
-    assert_eq!(encoded, b"\xFF\xC1mpond\x02\xBF\x68refunded\xF4\x64open\xF5\xFF");
-    let columns = Columns::of::<Refund>(&[""; 0]).unwrap();
-    assert!(columns.builder().unwrap().push(&encoded).unwrap_err().to_string().contains("skips field `days`"));
-    let mut builder = columns.nullable().builder().unwrap();
-    builder.push(&encoded).unwrap();
-    assert_eq!(shown(&builder.finish().unwrap()), json!([{"refunded": false, "open": true, "days": null}]));
+    Encoder::default().encode(&Refund { days: 2, ..Refund::default() }, &mut encoded).unwrap();
+    assert_eq!(encoded, b"\xFF\xC1mpond\x02\xBF\xC8\x68refunded\xF4\xC8\x64open\xF5\x64days\x02\xFF");
+    assert!(refusal(Refund::default()).contains("skips field `days`"));
+    assert!(refusal((1, vec![Some(Refund::default())])).contains("skips field `days`"));
+}
+
+fn refusal<T: Serialize + DeserializeOwned>(record: T) -> String {
+    Encoder::default().encode(&record, &mut Vec::new()).unwrap_err().to_string()
+}
+
+#[test]
+fn skipped_fields_need_no_default_and_a_skipped_some_is_not_null() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Report {
+        #[serde(skip_serializing_if = "is_default")]
+        tags: Vec<String>,
+        #[serde(skip_serializing_if = "is_default")]
+        errors: u8,
+        #[serde(skip_serializing_if = "is_default")]
+        note: Option<String>,
+        #[serde(skip_serializing_if = "is_euro")]
+        currency: Option<String>,
+    }
+    fn is_euro(currency: &Option<String>) -> bool {
+        currency.as_deref() == Some("EUR")
+    }
+    let rows = shown(&batch(&[], &[Report::default()]));
+    assert_eq!(rows, json!([{"tags": [], "errors": 0, "note": null, "currency": null}]));
+    assert!(refusal(Report { currency: Some("EUR".into()), ..Report::default() }).contains("skips field `currency`"));
+}
+
+#[test]
+fn a_state_shows_its_skipped_fields_and_a_key_does_not() {
+    let (value, mut state, mut key) = ((7_u8, Refund::default()), Vec::new(), Vec::new());
+    codec::Codec::new().encode(&value, &mut state).unwrap();
+    codec::KeyCodec::of::<(u8, Refund)>().encode(&value, &mut key).unwrap();
+    let builder = ColumnBuilder::new("value", Structure::of::<(u8, Refund)>()).unwrap();
+    assert_eq!(Vec::from_iter(builder.unknown_fields(&state, false)), [(1, "days")]);
+    assert_eq!(Vec::from_iter(builder.unknown_fields(&key, true)), [(1, "refunded"), (1, "open"), (1, "days")]);
 }
 
 #[test]

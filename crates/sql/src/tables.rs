@@ -79,7 +79,7 @@ impl<'g> Tables<'g> {
         T: Serialize + DeserializeOwned + Send + 'static,
     {
         let (columns, origin) = (records::columns_of::<T>()?, self.streams.len());
-        let table = Table { origin, name: name.into(), schema: columns.schema() };
+        let table = Table { origin, name: name.into(), schema: columns.schema(), projection: None };
         let chunks = stream.try_map_chunks(move |records| {
             let chunks = records::to_chunks(&columns, &records)?;
             Ok::<_, Error>(chunks.into_iter().map(|chunk| (origin, chunk)).collect())

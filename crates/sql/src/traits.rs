@@ -61,7 +61,11 @@ impl<'b, T: Serialize + DeserializeOwned + Send + 'static> Sql for Rdd<'b, T> {
         let (label, time) = (label(query), self.batch_time());
         let at = move |error: Error| error.context(&label);
         let (columns, session) = (records::columns_of::<T>()?, Tables::new().session()?);
-        register(&session, BATCH, Arc::new(Table { origin: 0, name: BATCH.into(), schema: columns.schema() }))?;
+        register(
+            &session,
+            BATCH,
+            Arc::new(Table { origin: 0, name: BATCH.into(), schema: columns.schema(), projection: None }),
+        )?;
         let query = Query::plan(session.state(), query, engine::DEFAULT_MEMORY_LIMIT_BYTES).map_err(&at)?;
         let mapping = Mapping::new::<U>(query.schema()).map_err(&at)?;
         let run = move |chunks| {

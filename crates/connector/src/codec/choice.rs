@@ -13,6 +13,9 @@ use super::{VALUE_LIMIT_BYTES, not_encoded};
 use crate::error::{Error, ErrorKind, Result};
 use crate::rules::Rules;
 
+/// A longer value is tried whole, because its names may bring it over the limit for a value.
+const BRIEF_LIMIT_BYTES: usize = 256 << 10;
+
 /// A value of any type.
 pub(super) trait AnyValue {
     fn walk(&self, writer: &mut Writer) -> Done;
@@ -57,6 +60,9 @@ impl AnyType {
     /// Returns what a value shows, if the structure explains all of it.
     #[inline]
     fn look(&self, value: &dyn AnyValue, purpose: Purpose) -> Option<Found> {
+        if self.shape.is_always_named {
+            return None;
+        }
         let mut writer = Writer::new(self.shape, purpose, Mode::Look, Vec::new());
         value.walk(&mut writer).ok().map(|()| writer.found)
     }
@@ -85,7 +91,9 @@ impl AnyType {
         let start = out.len();
         // Such decimals are slow to read from bincode, but the bytes of a key must not depend on a feature of their crate.
         let takes_decimals = matches!(purpose, Purpose::Key { .. }) && !self.shape.is_open();
-        let is_positional = self.look(value, purpose).is_some_and(|found| {
+        let found = self.look(value, purpose);
+        let is_plain = self.shape.is_plain && found.is_some_and(|found| !found.has_own_code);
+        let is_positional = found.is_some_and(|found| {
             (takes_decimals || !found.has_asking_decimals) && !found.is_ambiguous && !found.has_needless_zeros
         });
         if is_positional {
@@ -94,7 +102,7 @@ impl AnyType {
         let outcome = if !is_positional || after_mark(&out[start..]).is_some() {
             out.truncate(start);
             self.encode_named(value, purpose, trial, out)
-        } else if trial == Trial::Always || trial == Trial::UnlessProven && !self.shape.is_plain {
+        } else if trial == Trial::Always || trial == Trial::UnlessProven && !is_plain {
             // Only the second codec can name the field.
             let named =
                 |failure| self.encode_named(value, purpose, Trial::Always, &mut Vec::new()).err().unwrap_or(failure);
@@ -117,21 +125,57 @@ impl AnyType {
         thread_local! {
             /// The hashes of outlines that have come back.
             static PROVEN: [Cell<u128>; 64] = const { [const { Cell::new(0) }; 64] };
+            /// The number of values since an outline was last found there.
+            static MISSES: Cell<u32> = const { Cell::new(0) };
+        }
+        // While all outlines are new, only some are looked up.
+        let misses = MISSES.replace(MISSES.get().wrapping_add(1));
+        if misses > 64 && !misses.is_multiple_of(16) && self.comes_back_briefly(value) {
+            return Ok(());
         }
         with_buffer(|buffer| {
-            let mut writer = Writer::new(self.shape, Purpose::Value, Mode::Outline, std::mem::take(buffer));
-            let decides = !self.shape.has_own_code && value.walk(&mut writer).is_ok() && !writer.found.is_doubtful;
-            *buffer = writer.out;
-            if decides && buffer.is_empty() {
+            let outline = self.unless_doubtful(value, Mode::Outline, buffer);
+            if outline.is_some() && buffer.is_empty() {
+                MISSES.set(0);
                 return Ok(());
             }
-            let hash = xxhash_rust::xxh3::xxh3_128(buffer) ^ u128::from(writer.found.kinds) << 64;
-            if !decides || PROVEN.with(|proven| proven[hash as usize % 64].get()) != hash {
+            let hash = outline.map(|kinds| xxhash_rust::xxh3::xxh3_128(buffer) ^ u128::from(kinds) << 64);
+            if hash.is_some_and(|hash| PROVEN.with(|proven| proven[hash as usize % 64].get()) == hash) {
+                MISSES.set(0);
+                return Ok(());
+            }
+            if hash.is_none() || !self.comes_back_briefly(value) {
                 buffer.clear();
                 self.encode(value, Purpose::Value, Trial::UnlessProven, buffer)?;
-                PROVEN.with(|proven| proven[hash as usize % 64].set(if decides { hash } else { 0 }));
             }
+            hash.inspect(|hash| PROVEN.with(|proven| proven[*hash as usize % 64].set(*hash)));
             Ok(())
+        })
+    }
+
+    /// Appends a value if its structure says how the known parts are read. Returns its [kinds](Found::kinds).
+    #[inline]
+    fn unless_doubtful(&self, value: &dyn AnyValue, mode: Mode, buffer: &mut Vec<u8>) -> Option<u64> {
+        let mut writer = Writer::new(self.shape, Purpose::Value, mode, std::mem::take(buffer));
+        let decides = !self.shape.has_own_code && value.walk(&mut writer).is_ok() && !writer.found.is_doubtful;
+        *buffer = writer.out;
+        (decides && !writer.found.has_own_code).then_some(writer.found.kinds)
+    }
+
+    /// Tries a value without the names and the plain fields that its structure vouches for. The open parts have the bytes that will be stored.
+    /// A failure proves nothing.
+    fn comes_back_briefly(&self, value: &dyn AnyValue) -> bool {
+        let write = |value: &dyn AnyValue, buffer: &mut Vec<u8>| {
+            buffer.extend_from_slice(MARK);
+            self.unless_doubtful(value, Mode::Brief, buffer).filter(|_| buffer.len() <= BRIEF_LIMIT_BYTES)
+        };
+        with_buffer(|bytes| {
+            let kinds = write(value, bytes);
+            let mut compare = |decoded: &dyn AnyValue| {
+                let is_same = with_buffer(|again| write(decoded, again) == kinds && again == bytes);
+                if is_same { Ok(()) } else { Err(Failure::default()) }
+            };
+            kinds.is_some() && crate::guard::caught(|| (self.decode)(bytes, &mut compare).is_ok()) == Ok(true)
         })
     }
 
@@ -150,6 +194,11 @@ impl AnyType {
     fn encode_named(&self, value: &dyn AnyValue, purpose: Purpose, trial: Trial, out: &mut Vec<u8>) -> Done {
         let (start, is_key) = (out.len(), matches!(purpose, Purpose::Key { .. }));
         let found = self.write(value, purpose, Mode::Guided, out)?;
+        if found.lacks_notes {
+            out.truncate(start);
+            self.find_notes(value)?;
+            self.write(value, purpose, Mode::Guided, out)?;
+        }
         if found.has_needless_zeros {
             Rules::First.cannot_keep("decimals that differ in trailing zeros are now one key");
             let (shortest, exact) = (out.split_off(start), Purpose::Key { merges_decimals: false });
@@ -171,7 +220,7 @@ impl AnyType {
             (self.write(value, purpose, Mode::LikeJson, &mut bytes).is_ok() && comes_back(&bytes).is_ok())
                 .then_some(bytes)
         };
-        let is_proven = self.shape.is_plain && !found.has_skipped_fields;
+        let is_proven = self.shape.is_plain && !found.has_skipped_fields && !found.has_own_code;
         // The bytes of a key choose its place, so every key that bincode can represent keeps them.
         let other = match is_key.then(as_bincode).flatten() {
             Some(bytes) => bytes,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::decimals;
-use super::structure::{Body, Fields, Leaf, Special, Structure, Type};
+use super::structure::{Body, Fields, Leaf, Structure, Type};
 use super::tokens::{DEPTH_LIMIT, Failure, Input, MARK, Scalar, Sign, after_mark, wrap_in_some};
+use super::{decimals, take};
 use crate::error::{Error, ErrorKind, Result};
 
 /// A value of either codec, with the names of its fields and variants. It serializes as JSON would show the value, with
@@ -20,6 +20,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// let document = Document::read(&bytes, Shape::of::<std::ops::Range<u32>>().structure())?;
 /// assert_eq!(document.get("end").unwrap().bare(), &Document::Scalar(Scalar::Unsigned(7)));
 /// assert_eq!(codec::decode::<std::ops::Range<i64>>(&document.encode())?, 3..7);
+/// assert_eq!(Document::read_with_notes(&document.encode(), &codec::Structure::unknown())?, document);
 /// # Ok::<(), millpond_connector::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
@@ -35,9 +36,15 @@ pub enum Document<'a> {
     Some(Box<Document<'a>>),
     /// A value in the form that its type chooses for JSON. Elsewhere it has its compact form, such as the bytes of a UUID.
     Readable(Box<Document<'a>>),
+    /// The value of a skipped field, or null if it is unknown. Only [`read_with_notes`](Self::read_with_notes) returns this.
+    Note(Box<Document<'a>>),
 }
 
 type Read<'a> = Result<Document<'a>, Failure>;
+
+fn unreadable(failure: Failure) -> Error {
+    Error::new(ErrorKind::Program, format!("cannot read a value: {failure}"))
+}
 
 impl<'a> Document<'a> {
     /// Reads an encoded value. Only bincode needs the structure.
@@ -45,14 +52,26 @@ impl<'a> Document<'a> {
     /// # Errors
     /// [`ErrorKind::Program`] if the bytes do not have this structure, or more than [`DEPTH_LIMIT`] levels.
     pub fn read(bytes: &'a [u8], structure: &'a Structure) -> Result<Self> {
-        let unreadable = |failure| Error::new(ErrorKind::Program, format!("cannot read a value: {failure}"));
         Document::of(bytes, structure).map_err(unreadable)
     }
 
+    /// Like [`read`](Self::read), with a [`Note`](Self::Note) for each field that `skip_serializing_if` has left out, unless it
+    /// was `None`. States have notes, and keys have none.
+    ///
+    /// # Errors
+    /// Like `read`.
+    pub fn read_with_notes(bytes: &'a [u8], structure: &'a Structure) -> Result<Self> {
+        Document::parse(bytes, structure, true).map_err(unreadable)
+    }
+
     pub(super) fn of(bytes: &'a [u8], structure: &'a Structure) -> Read<'a> {
+        Document::parse(bytes, structure, false)
+    }
+
+    fn parse(bytes: &'a [u8], structure: &'a Structure, has_notes: bool) -> Read<'a> {
         let mut input = Input(after_mark(bytes).unwrap_or(bytes));
         let document = match after_mark(bytes) {
-            Some(_) => named(&mut input, 0)?,
+            Some(_) => named(&mut input, 0, has_notes)?,
             None => Positional { rest: &mut input.0, structure }.value(structure.root(), 0)?,
         };
         if input.0.is_empty() { Ok(document) } else { Err(Failure::new("it is longer than its structure")) }
@@ -65,10 +84,10 @@ impl<'a> Document<'a> {
         out
     }
 
-    /// Returns the value inside of `Some` and `Readable`.
+    /// Returns the value inside of `Some`, `Readable` and `Note`.
     pub fn bare(&self) -> &Self {
         match self {
-            Document::Some(inner) | Document::Readable(inner) => inner.bare(),
+            Document::Some(inner) | Document::Readable(inner) | Document::Note(inner) => inner.bare(),
             _ => self,
         }
     }
@@ -87,6 +106,7 @@ impl<'a> Document<'a> {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Document::Scalar(scalar) => scalar.write(out),
+            Document::Note(inner) => inner.write(out),
             Document::List(elements) => {
                 out.push(Sign::List as u8);
                 elements.iter().for_each(|element| element.write(out));
@@ -114,7 +134,7 @@ impl<'a> Document<'a> {
         match self {
             Document::Scalar(Scalar::Text(text)) if decimals::shortest(text).as_deref() == Some("0") => *text = "0",
             Document::Scalar(_) => {}
-            Document::Some(inner) | Document::Readable(inner) => inner.normalize(),
+            Document::Some(inner) | Document::Readable(inner) | Document::Note(inner) => inner.normalize(),
             Document::List(elements) => {
                 elements.iter_mut().for_each(Document::normalize);
                 elements.sort_by_cached_key(Document::encode);
@@ -205,7 +225,7 @@ impl Serialize for Document<'_> {
             )
         };
         match self {
-            Document::Some(inner) | Document::Readable(inner) => inner.serialize(to),
+            Document::Some(inner) | Document::Readable(inner) | Document::Note(inner) => inner.serialize(to),
             Document::List(elements) => to.collect_seq(elements),
             Document::Map(entries) if entries.iter().all(|(key, _)| is_name(key)) => {
                 to.collect_map(entries.iter().map(|(key, value)| (key, value)))
@@ -237,21 +257,32 @@ pub fn named_field<'a>(bytes: &'a [u8], name: &str) -> Option<&'a [u8]> {
     input.skip(Sign::Readable);
     input.skip(Sign::Map).then_some(())?;
     loop {
+        skip_notes(&mut input).ok()?;
         let (known, value) = (input.text().ok()?, input.0);
-        named(&mut input, 0).ok()?;
+        named(&mut input, 0, false).ok()?;
         if known == name {
             return Some(&value[..value.len() - input.0.len()]);
         }
     }
 }
 
+/// Skips the notes before the next field.
+#[inline]
+pub(super) fn skip_notes(input: &mut Input<'_>) -> Result<(), Failure> {
+    while input.skip(Sign::Note) {
+        input.text()?;
+        named(input, 0, false)?;
+    }
+    Ok(())
+}
+
 /// Reads CBOR.
-fn named<'a>(input: &mut Input<'a>, depth: usize) -> Read<'a> {
+fn named<'a>(input: &mut Input<'a>, depth: usize, has_notes: bool) -> Read<'a> {
     // The sign of a readable value is no level for the writer.
     if depth > DEPTH_LIMIT + 1 {
         return Err(Failure::too_deep());
     }
-    let next = |input: &mut Input<'a>| named(input, depth + 1);
+    let next = |input: &mut Input<'a>| named(input, depth + 1, has_notes);
     let (mut elements, mut entries) = (Vec::new(), Vec::new());
     if input.skip(Sign::List) {
         while !input.skip(Sign::End) {
@@ -260,7 +291,10 @@ fn named<'a>(input: &mut Input<'a>, depth: usize) -> Read<'a> {
         Ok(Document::List(elements))
     } else if input.skip(Sign::Map) {
         while !input.skip(Sign::End) {
-            entries.push((next(input)?, next(input)?));
+            match (input.skip(Sign::Note), next(input)?, next(input)?) {
+                (false, key, value) => entries.push((key, value)),
+                (true, key, value) => entries.extend(has_notes.then(|| (key, Document::Note(value.into())))),
+            }
         }
         Ok(Document::Map(entries))
     } else if input.skip(Sign::Some) {
@@ -281,9 +315,13 @@ struct Positional<'r, 'a> {
 /// Maximum number of elements of a list beyond its bytes. Only units take none.
 const MOST_UNITS: usize = 1 << 16;
 
+fn misfit() -> Failure {
+    Failure::new("it does not have the recorded structure")
+}
+
 impl<'a> Positional<'_, 'a> {
     fn take<T: Deserialize<'a>>(&mut self) -> Result<T, Failure> {
-        super::take(self.rest).ok_or_else(|| Failure::new("it does not have the recorded structure"))
+        take(self.rest).ok_or_else(misfit)
     }
 
     fn count(&mut self) -> Result<usize, Failure> {
@@ -298,10 +336,10 @@ impl<'a> Positional<'_, 'a> {
         }
         let depth = depth + 1;
         match of {
-            _ if matches!(self.structure.special(of), Some(Special::Any | Special::Unknown)) => {
+            _ if self.structure.is_opaque(of) => {
                 Err(Failure::new("it was stored without the names and types that are needed to read it"))
             }
-            Type::Leaf(leaf) => self.leaf(*leaf).map(Document::Scalar),
+            Type::Leaf(leaf) => leaf.take(self.rest).map(Document::Scalar).ok_or_else(misfit),
             Type::Option(of) if self.take()? => Ok(Document::Some(self.value(of, depth)?.into())),
             Type::Option(_) => Ok(Document::Scalar(Scalar::Null)),
             Type::Seq(of) => {
@@ -343,23 +381,32 @@ impl<'a> Positional<'_, 'a> {
             }
         }
     }
+}
 
-    fn leaf(&mut self, leaf: Leaf) -> Result<Scalar<'a>, Failure> {
-        Ok(match leaf {
+impl Leaf {
+    /// Removes a value of this type from the beginning of some bincode. Returns `None` if there is none.
+    ///
+    /// ```
+    /// use millpond_connector::codec::{Leaf, Scalar};
+    /// assert_eq!(Leaf::I64.take(&mut &[3][..]), Some(Scalar::Negative(-2)));
+    /// ```
+    #[inline]
+    pub fn take<'a>(self, rest: &mut &'a [u8]) -> Option<Scalar<'a>> {
+        Some(match self {
             Leaf::Unit => Scalar::Null,
-            Leaf::Bool => Scalar::Bool(self.take()?),
-            Leaf::I8 => Scalar::signed(self.take::<i8>()?.into()),
-            Leaf::U8 => Scalar::Unsigned(self.take::<u8>()?.into()),
-            Leaf::I16 | Leaf::I32 | Leaf::I64 | Leaf::I128 => Scalar::signed(self.take()?),
-            Leaf::U16 | Leaf::U32 | Leaf::U64 | Leaf::U128 => Scalar::Unsigned(self.take()?),
-            Leaf::F32 => Scalar::F32(self.take()?),
-            Leaf::F64 => Scalar::F64(self.take()?),
+            Leaf::Bool => Scalar::Bool(take(rest)?),
+            Leaf::I8 => Scalar::signed(take::<i8>(rest)?.into()),
+            Leaf::U8 => Scalar::Unsigned(take::<u8>(rest)?.into()),
+            Leaf::I16 | Leaf::I32 | Leaf::I64 | Leaf::I128 => Scalar::signed(take(rest)?),
+            Leaf::U16 | Leaf::U32 | Leaf::U64 | Leaf::U128 => Scalar::Unsigned(take(rest)?),
+            Leaf::F32 => Scalar::F32(take(rest)?),
+            Leaf::F64 => Scalar::F64(take(rest)?),
             Leaf::Char => {
-                let before = *self.rest;
-                Scalar::Text(str::from_utf8(&before[..self.take::<char>()?.len_utf8()]).map_err(Failure::new)?)
+                let before = *rest;
+                Scalar::Text(str::from_utf8(&before[..take::<char>(rest)?.len_utf8()]).ok()?)
             }
-            Leaf::Text => Scalar::Text(self.take()?),
-            Leaf::Bytes => Scalar::Bytes(self.take()?),
+            Leaf::Text => Scalar::Text(take(rest)?),
+            Leaf::Bytes => Scalar::Bytes(take(rest)?),
         })
     }
 }

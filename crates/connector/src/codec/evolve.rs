@@ -1,5 +1,8 @@
 //! Reads values that another version of their type has written.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,7 +26,7 @@ use crate::error::Result;
 ///
 /// let (codec, recorded) = (Codec::<Account>::new(), Structure::parse("Account { cents: u64 }").unwrap());
 /// let conversion = Conversion::new(&recorded, codec.shape().structure()).expect("a field is new");
-/// assert!(!conversion.keeps_bytes());
+/// assert!(!conversion.keeps_bytes() && *conversion.apply(&[7])? != [7]);
 /// assert_eq!(conversion.read(&codec, &[7])?.cents, 7);
 /// let signed = Structure::parse("AccountV1 { cents: i64 }").unwrap();
 /// assert!(Conversion::under_any_name(&signed, codec.shape().structure()).is_none());
@@ -32,7 +35,7 @@ use crate::error::Result;
 #[derive(Clone, Debug, Default)]
 pub struct Conversion {
     /// The recorded structure, if the type would misread its bincode.
-    pub(super) through: Option<Structure>,
+    pub(super) through: Option<Arc<Structure>>,
 }
 
 impl Conversion {
@@ -50,7 +53,7 @@ impl Conversion {
     fn find(old: &Structure, new: &Structure, compares_names: bool) -> Option<Self> {
         let mut comparison = Comparison { old, new, compares_names, passed: Vec::new(), has_moved: false };
         let fits = comparison.types(old.root(), new.root());
-        fits.then(|| Conversion { through: comparison.has_moved.then(|| old.clone()) })
+        fits.then(|| Conversion { through: comparison.has_moved.then(|| old.clone().into()) })
     }
 
     /// Returns whether each value has the same bincode in both types.
@@ -63,10 +66,18 @@ impl Conversion {
     /// # Errors
     /// [`Program`](crate::ErrorKind::Program) if a new field has no default, or if a field would be lost.
     pub fn read<T: Serialize + DeserializeOwned>(&self, codec: &Codec<T>, bytes: &[u8]) -> Result<T> {
-        match &self.through {
-            Some(recorded) if !is_named(bytes) => codec.decode_whole(&Document::read(bytes, recorded)?.encode()),
-            _ => codec.decode_whole(bytes),
-        }
+        codec.decode_whole(&self.apply(bytes)?)
+    }
+
+    /// Returns bytes that [`decode`](super::decode) reads as the wanted type.
+    ///
+    /// # Errors
+    /// [`Program`](crate::ErrorKind::Program) if they do not have the recorded structure.
+    pub fn apply<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>> {
+        Ok(match &self.through {
+            Some(recorded) if !is_named(bytes) => Document::read(bytes, recorded)?.encode().into(),
+            _ => bytes.into(),
+        })
     }
 }
 

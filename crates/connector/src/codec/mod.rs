@@ -13,6 +13,7 @@ mod read;
 mod round_trips;
 mod serializer;
 mod shaped;
+mod skipped;
 mod structure;
 mod tokens;
 mod trace;
@@ -30,6 +31,7 @@ pub use structure::{Body, Fields, Leaf, Special, Structure, Type};
 pub use tokens::{DEPTH_LIMIT, MARK, Scalar};
 use tokens::{Failure, after_mark};
 pub use trace::Shape;
+pub(crate) use trace::names::is_unordered;
 pub use typed::{Codec, KeyCodec};
 
 /// Maximum length of an encoded value: 64 MiB. Encoding a longer value fails.

@@ -3,6 +3,7 @@
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
+use super::document::skip_notes;
 use super::tokens::{DEPTH_LIMIT, Failure, Input, Scalar, Sign};
 
 /// serde_json's raw values ask for a newtype of this name, and expect a map.
@@ -163,6 +164,7 @@ impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
     type Error = Failure;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Failure> {
+        skip_notes(&mut self.reader.input)?;
         self.key = self.reader.input.0;
         de::SeqAccess::next_element_seed(self, seed)
     }

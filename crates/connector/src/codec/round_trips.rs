@@ -154,7 +154,7 @@ fn bincode_stays_for_what_it_represents() {
 fn the_second_codec_has_the_documented_bytes() {
     assert_eq!(
         comes_back(Bill { refunded: false, tip: Some(0), cents: 500 }),
-        b"\xFF\xC1mpond\x02\xBF\x63tip\x00\x65cents\x19\x01\xF4\xFF"
+        b"\xFF\xC1mpond\x02\xBF\xC8\x68refunded\xF4\x63tip\x00\x65cents\x19\x01\xF4\xFF"
     );
     assert_eq!(comes_back((Decimal::new(150, 2), Some(Value::Null)))[8..], *b"\x9F\x641.50\xC7\xC6\xF6\xFF");
 }
@@ -226,7 +226,7 @@ fn h16_values_that_do_not_come_back_are_refused_with_their_field() {
     assert!(refusal(Alike::Fee { cents: 1, reason: 2 }).contains("field `reason`"));
     assert_eq!(comes_back(Account { balance: Balance(1) }), [2]);
     assert!(refusal(Account { balance: Balance(-1) }).contains("field `balance`: overdrawn"));
-    for cents in [1, 1, 2, -1, 1, -1] {
+    for cents in [1, 1, 2, -1, 1, -1].into_iter().chain((-20..100).rev().filter(|cents| *cents != 0)) {
         let checked = Codec::new().check(&Held { cents: 7, how: Hold::Until { balance: Balance(cents) } });
         assert_eq!(checked.is_ok(), cents > 0, "no earlier value decides for {cents}");
     }
@@ -269,4 +269,45 @@ fn a_change_inside_a_tagged_enum_loses_no_field_in_silence() {
     let stored = comes_back(Old::Card { fee: 3 });
     assert!(Codec::<Renamed>::new().decode(&stored).unwrap_err().to_string().contains("field `fee`"));
     assert_eq!(Codec::<Aliased>::new().decode(&stored).unwrap(), Aliased::Card { charge: 3, tip: None });
+}
+
+#[test]
+fn a_value_that_changes_on_its_way_back_is_refused_after_many_that_do_not() {
+    types! {
+        #[serde(untagged)] enum Width { Narrow(u8), Wide(u64) }
+        struct Measured { name: String, width: Width }
+    }
+    for width in (230..400).rev() {
+        let checked = Codec::new().check(&Measured { name: "a".into(), width: Width::Wide(width) });
+        assert_eq!(checked.is_ok(), width > 255, "{width}");
+    }
+}
+
+#[test]
+fn a_note_on_a_skipped_field_never_reaches_the_type() {
+    fn english() -> String {
+        "en".into()
+    }
+    fn is_usual(language: &str) -> bool {
+        ["", "en"].contains(&language)
+    }
+    types! {
+        struct Page { #[serde(default = "english", skip_serializing_if = "is_usual")] language: String, views: u8 }
+    }
+    let stored = comes_back(Page { language: english(), views: 1 });
+    assert_eq!((named_field(&stored, "language"), named_field(&stored, "views")), (None, Some(&[1][..])));
+    assert_eq!(Document::read(&stored, &Structure::unknown()).unwrap().get("language"), None);
+}
+
+#[test]
+fn a_rare_value_that_a_function_writes_unreadably_is_refused() {
+    fn or_free<S: Serializer>(price: &Decimal, to: S) -> Result<S::Ok, S::Error> {
+        if price.is_zero() { to.serialize_str("free") } else { to.collect_str(price) }
+    }
+    types! {
+        struct Offer { #[serde(serialize_with = "or_free")] price: Decimal }
+    }
+    comes_back(Offer { price: Decimal::TEN });
+    assert!(refusal(Offer { price: Decimal::ZERO }).contains("field `price`"));
+    assert!(Codec::new().encode_stable(&Offer { price: Decimal::ZERO }, &mut Vec::new()).is_err());
 }

@@ -5,8 +5,9 @@ use std::fmt::Display;
 
 use serde::ser::{self, Serialize, SerializeMap, Serializer};
 
-use super::structure::{Leaf, Type};
+use super::structure::{self, Leaf, Type};
 use super::tokens::{Failure, Scalar, Sign};
+use super::trace::names;
 use super::write::{Done, Expected, Mode, Parts, Place, Writer};
 
 impl Writer {
@@ -16,7 +17,20 @@ impl Writer {
         if type_name::<T>() == "rust_decimal::decimal::Decimal" && self.passes_decimal() {
             return Ok(());
         }
+        // The first test is decided at compile time, and spares most types the second.
+        self.found.has_own_code |= type_name::<T>().len() > 60 && names::is_written_by_function(type_name::<T>());
         value.serialize(self)
+    }
+}
+
+/// If every value of a type comes back, returns its leaf, and the value that is fastest to read.
+#[cfg_attr(not(debug_assertions), inline(always))]
+fn blank<T: ?Sized>() -> Option<(Leaf, Scalar<'static>)> {
+    match type_name::<T>() {
+        "alloc::string::String" => Some((Leaf::Text, Scalar::Text(""))),
+        "bool" => Some((Leaf::Bool, Scalar::Bool(false))),
+        "char" => None,
+        number => Some((structure::leaf(number)?, Scalar::Unsigned(1))),
     }
 }
 
@@ -166,7 +180,7 @@ impl<'w> Serializer for &'w mut Writer {
         self.fields(Sign::List, fields, true)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn serialize_struct(self, name: &str, _: usize) -> Begun<'w> {
         let fields = self.of_struct(name);
         self.fields(Sign::Map, fields, false)
@@ -236,6 +250,9 @@ macro_rules! structs {
             // The name is a constant then, which makes it much cheaper to compare and to copy.
             #[cfg_attr(not(debug_assertions), inline(always))]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Done {
+                if blank::<T>().is_some_and(|(leaf, blank)| self.blanks(name, leaf, blank)) {
+                    return Ok(());
+                }
                 let place = self.field(name)?;
                 match self.writer.value(place, value) {
                     Err(failure) => Err(failure.inside(name)),
@@ -247,7 +264,7 @@ macro_rules! structs {
                 self.skip(name)
             }
 
-            #[inline]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn end(self) -> Done {
                 self.finish()
             }

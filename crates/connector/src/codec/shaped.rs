@@ -1,5 +1,7 @@
 //! Records that carry their shape, for topics that several versions of a program write and read.
 
+use std::cell::RefCell;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -50,17 +52,14 @@ impl<'a> Shaped<'a> {
     pub fn write(key_shape: Option<&Shape>, shape: &Shape, value: &[u8], out: &mut Vec<u8>) -> Result<()> {
         out.extend_from_slice(MARK);
         super::encode(key_shape.map_or("", Shape::text), out)?;
+        let is_long = shape.text().len() > LONGEST_TEXT;
         // Only a plain type is sure to read by name what it wrote by position.
-        if shape.text().len() > LONGEST_TEXT
-            && (shape.is_plain || super::is_named(value))
-            && let Ok(document) = Document::read(value, shape.structure())
-        {
-            super::encode(&shape.hash, out)?;
-            out.extend_from_slice(&document.encode());
-        } else {
-            super::encode(shape.text(), out)?;
-            out.extend_from_slice(value);
-        }
+        let needs_names = is_long && shape.is_plain && !super::is_named(value);
+        let named =
+            needs_names.then(|| Document::read(value, shape.structure()).ok()).flatten().map(|read| read.encode());
+        let value = named.as_deref().unwrap_or(value);
+        super::encode(if is_long && super::is_named(value) { shape.hash.as_str() } else { shape.text() }, out)?;
+        out.extend_from_slice(value);
         Ok(())
     }
 
@@ -87,8 +86,7 @@ impl<'a> Shaped<'a> {
     /// [`Configuration`](ErrorKind::Configuration), with both types.
     #[inline]
     pub fn check_key(&self, wanted: &Shape) -> Result<()> {
-        let fits = |recorded| Conversion::new(&recorded, wanted.structure()).is_some_and(|found| found.keeps_bytes());
-        if ["", wanted.text()].contains(&self.key_shape) || Structure::parse_partly(self.key_shape).is_some_and(fits) {
+        if ["", wanted.text()].contains(&self.key_shape) || compare(self.key_shape, wanted).keeps_keys {
             return Ok(());
         }
         Err(changed("key", self.key_shape, wanted))
@@ -115,14 +113,7 @@ impl<'a> Shaped<'a> {
         if self.shape.starts_with('#') {
             return Ok((self.shape != wanted.hash).then(Conversion::default));
         }
-        let conversion = Structure::parse_partly(self.shape).and_then(|recorded| {
-            let from_newer = || {
-                Conversion::under_any_name(wanted.structure(), &recorded)
-                    .map(|_| Conversion { through: Some(recorded.clone()) })
-            };
-            Conversion::under_any_name(&recorded, wanted.structure()).or_else(from_newer)
-        });
-        conversion.map(Some).ok_or_else(|| changed("record", self.shape, wanted))
+        compare(self.shape, wanted).conversion.map(Some).ok_or_else(|| changed("record", self.shape, wanted))
     }
 
     /// Decodes the value, and converts it if it has another shape.
@@ -136,6 +127,40 @@ impl<'a> Shaped<'a> {
             .read(codec, self.value)
             .map_err(|error| changed("record", self.shape, codec.shape()).with_source(error))
     }
+}
+
+/// How a recorded shape relates to one of this program.
+#[derive(Clone, Default)]
+struct Compared {
+    conversion: Option<Conversion>,
+    keeps_keys: bool,
+}
+
+/// Number of comparisons that a thread remembers, so that it need not parse the shape of each record.
+const REMEMBERED: usize = 8;
+
+fn compare(recorded: &str, wanted: &Shape) -> Compared {
+    thread_local! {
+        /// Shapes are never freed, so an address identifies one.
+        static RECENT: RefCell<Vec<(*const Shape, String, Compared)>> = const { RefCell::new(Vec::new()) };
+    }
+    RECENT.with_borrow_mut(|recent| {
+        if let Some((.., known)) = recent.iter().find(|(to, from, _)| std::ptr::eq(*to, wanted) && from == recorded) {
+            return known.clone();
+        }
+        let compared = Structure::parse_partly(recorded).map_or_else(Compared::default, |old| {
+            let new = wanted.structure();
+            let from_newer =
+                || Conversion::under_any_name(new, &old).map(|_| Conversion { through: Some(old.clone().into()) });
+            Compared {
+                conversion: Conversion::under_any_name(&old, new).or_else(from_newer),
+                keeps_keys: Conversion::new(&old, new).is_some_and(|found| found.keeps_bytes()),
+            }
+        });
+        recent.truncate(REMEMBERED - 1);
+        recent.insert(0, (wanted, recorded.to_owned(), compared.clone()));
+        compared
+    })
 }
 
 #[cold]

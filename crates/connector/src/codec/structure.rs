@@ -191,6 +191,11 @@ impl Structure {
         self.specials.contains(&Some(special))
     }
 
+    /// Returns whether the type has parts that the structure does not show.
+    pub fn is_open(&self) -> bool {
+        self.has(Special::Any) || self.has(Special::Unknown)
+    }
+
     pub(super) fn is_opaque(&self, of: &Type) -> bool {
         matches!(self.special(of), Some(Special::Any | Special::Unknown))
     }
@@ -207,6 +212,7 @@ impl Structure {
     ///
     /// assert!(Structure::parse_partly("Option<..>").is_some_and(|structure| structure.has(Special::Unknown)));
     /// let unknown = Structure::unknown();
+    /// assert!(unknown.is_open());
     /// assert_eq!((unknown.special(unknown.root()), unknown.field("cents")), (Some(Special::Unknown), None));
     /// ```
     pub fn parse_partly(text: &str) -> Option<Self> {
@@ -235,7 +241,8 @@ impl Structure {
     }
 }
 
-fn leaf(name: &str) -> Option<Leaf> {
+#[cfg_attr(not(debug_assertions), inline(always))]
+pub(super) fn leaf(name: &str) -> Option<Leaf> {
     Some(match name {
         "bool" => Leaf::Bool,
         "i8" => Leaf::I8,

@@ -14,10 +14,12 @@ pub const DEPTH_LIMIT: usize = 256;
 pub const MARK: &[u8; 8] = b"\xFF\xC1mpond\x02";
 
 // The first bytes of items. Lists and maps have no lengths, because serde does not always know them.
+const EMPTY_TEXT: u8 = 0x60;
 const LARGE: u8 = 0xC2;
 const LARGE_NEGATIVE: u8 = 0xC3;
 const READABLE: u8 = 0xC6;
 const SOME: u8 = 0xC7;
+const NOTE: u8 = 0xC8;
 const LIST: u8 = 0x9F;
 const MAP: u8 = 0xBF;
 
@@ -63,6 +65,11 @@ impl Scalar<'_> {
                 out.push(major::STRING << 5 | text.len() as u8);
                 out.extend_from_slice(text.as_bytes());
             }
+            Scalar::Unsigned(number @ ..24) => out.push(number as u8),
+            Scalar::Unsigned(number) if number <= u64::MAX.into() => {
+                (number as u64).encode(&mut Output(out)).expect("a vector takes all bytes");
+            }
+            Scalar::Bool(value) => out.push(if value { marker::TRUE } else { marker::FALSE }),
             _ => self.encode(out),
         }
     }
@@ -96,6 +103,8 @@ pub(super) enum Sign {
     Some = SOME,
     /// The next value has the form that its type chooses for JSON.
     Readable = READABLE,
+    /// The next entry is a note on a field that its struct has skipped.
+    Note = NOTE,
 }
 
 /// Puts the value that begins at `start` into a `Some`. That takes a sign only if the value could be taken for `None`.
@@ -127,8 +136,19 @@ impl<'a> Input<'a> {
         Decode::decode(self).map_err(|_| Failure::new("it is not the text that the type expects"))
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn scalar(&mut self) -> Result<Scalar<'a>, Failure> {
+        let (scalar, rest) = match self.0 {
+            [number @ ..24, rest @ ..] => (Scalar::Unsigned((*number).into()), rest),
+            [marker::FALSE, rest @ ..] => (Scalar::Bool(false), rest),
+            [EMPTY_TEXT, rest @ ..] => (Scalar::Text(""), rest),
+            _ => return self.decode_scalar(),
+        };
+        self.0 = rest;
+        Ok(scalar)
+    }
+
+    fn decode_scalar(&mut self) -> Result<Scalar<'a>, Failure> {
         let first = *self.0.first().ok_or_else(|| Failure::new("it is cut off"))?;
         let scalar = match (dec::if_major(first), first) {
             (major::UNSIGNED, _) | (_, LARGE) => Decode::decode(self).map(Scalar::Unsigned),

@@ -31,7 +31,8 @@ use crate::error::Result;
 /// bytes.clear();
 /// codec.encode_checked(&None, &mut bytes)?;
 /// codec.encode_stable(&None, &mut bytes)?;
-/// assert_eq!(bytes, [0, 0]);
+/// codec.encode_for_columns(&None, &mut bytes)?;
+/// assert_eq!(bytes, [0, 0, 0]);
 /// # Ok::<(), millpond_connector::Error>(())
 /// ```
 pub struct Codec<T> {
@@ -89,6 +90,16 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     #[inline]
     pub fn encode_stable(&self, value: &T, out: &mut Vec<u8>) -> Result<()> {
         self.append(value, Purpose::Stable, Trial::UnlessProven, out)
+    }
+
+    /// Like [`encode_stable`](Self::encode_stable), for [`Document::read_with_notes`](super::Document::read_with_notes). A value
+    /// that has the structure of its type need not come back.
+    ///
+    /// # Errors
+    /// Like [`encode`](Self::encode).
+    #[inline]
+    pub fn encode_for_columns(&self, value: &T, out: &mut Vec<u8>) -> Result<()> {
+        self.append(value, Purpose::Columns, Trial::ToChoose, out).or_else(|_| self.encode(value, out))
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 //! value in the second codec. `serializer` connects it to serde.
 
 use super::decimals;
+use super::skipped::Gap;
 use super::structure::{Body, Fields, Leaf, Special, Type};
 use super::tokens::{DEPTH_LIMIT, Failure, Scalar, Sign, wrap_in_some};
 use super::trace::{Shape, names};
@@ -14,6 +15,8 @@ pub(super) enum Purpose {
     Value,
     /// A replay must give the same bytes.
     Stable,
+    /// Like `Stable`, with the notes on skipped fields that a `Value` has.
+    Columns,
     /// Equal values must have the same bytes.
     Key {
         merges_decimals: bool,
@@ -30,6 +33,11 @@ pub(super) enum Mode {
     Guided,
     /// Like `Guided`, with a null for each skipped field.
     WithSkipped,
+    /// Like `Guided`, but lists where fields are skipped, and sorts nothing.
+    Gaps,
+    /// Like `Guided`, but faster to read: a known struct is a list, with blanks for its numbers and texts.
+    /// Ends if such a struct skips a field.
+    Brief,
     /// Keeps only what JSON keeps, for types that rely on that.
     LikeJson,
 }
@@ -44,6 +52,10 @@ pub(super) struct Found {
     /// It is a key with a decimal that has a shorter form.
     pub(super) has_needless_zeros: bool,
     pub(super) has_skipped_fields: bool,
+    /// A function of the program writes a field, so the structure does not prove that it can be read.
+    pub(super) has_own_code: bool,
+    /// The value of a skipped field has not been searched yet.
+    pub(super) lacks_notes: bool,
     /// It is not written as its type reads it. Only a trial can tell which form works.
     pub(super) is_doubtful: bool,
     /// A sum over the kinds of numbers and the names of structs, which CBOR leaves out.
@@ -70,17 +82,20 @@ pub(super) enum Expected {
 }
 
 pub(super) struct Writer {
-    shape: &'static Shape,
+    pub(super) shape: &'static Shape,
     pub(super) purpose: Purpose,
     pub(super) mode: Mode,
     /// Whether the current part is written.
     pub(super) writes: bool,
     pub(super) out: Vec<u8>,
     pub(super) found: Found,
+    pub(super) gaps: Vec<Gap>,
     pub(super) place: Place,
     /// The name of the Rust type at `place`.
     rust_type: &'static str,
     depth: usize,
+    /// The number of sets, lists and maps around the current part. The program may compare their elements.
+    collections: usize,
 }
 
 impl Writer {
@@ -94,9 +109,11 @@ impl Writer {
             writes: !matches!(mode, Mode::Look | Mode::Outline),
             out,
             found: Found::default(),
+            gaps: Vec::new(),
             place,
             rust_type: "",
             depth: 0,
+            collections: 0,
         }
     }
 
@@ -231,7 +248,7 @@ impl Writer {
         self.sign(Sign::End);
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn definition(&mut self, name: &str) -> Option<&'static Body> {
         if let Place::Known(Type::Named(number)) = self.place
             && self.special() != Some(Special::Decimal)
@@ -243,7 +260,7 @@ impl Writer {
     }
 
     /// Returns the fields that the type reads for a struct.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn of_struct(&mut self, name: &str) -> Option<&'static Fields> {
         let Body::Struct(fields) = self.definition(name)? else { return None };
         Some(fields)
@@ -298,7 +315,7 @@ impl Writer {
     }
 
     /// Begins a list or a map.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn parts(&mut self, sign: Sign, expected: Option<Expected>) -> Result<Parts<'_>, Failure> {
         let expected = match expected {
             Some(expected) => expected,
@@ -306,11 +323,11 @@ impl Writer {
         };
         self.descend()?;
         self.sign(sign);
-        Ok(Parts { writer: self, expected, starts: None, is_variant: false })
+        Ok(Parts { writer: self, expected, starts: None, is_variant: false, is_collection: false, has_names: true })
     }
 
     /// Begins the fields of a struct or a variant.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn fields(
         &mut self,
         sign: Sign,
@@ -322,7 +339,8 @@ impl Writer {
             (Sign::Map, Some(Fields::Named(fields))) => Some(Expected::Fields(fields)),
             _ => None,
         };
-        Ok(Parts { is_variant, ..self.parts(sign, expected)? })
+        let has_names = self.mode != Mode::Brief || is_variant || expected.is_none();
+        Ok(Parts { is_variant, has_names, ..self.parts(if has_names { sign } else { Sign::List }, expected)? })
     }
 
     /// Begins a collection of the Rust type `of`.
@@ -335,7 +353,7 @@ impl Writer {
         if length.is_none() {
             self.stray()?;
         }
-        let (is_looking, is_value) = (!self.writes, self.purpose == Purpose::Value);
+        let (is_looking, is_value) = (!self.writes || self.mode == Mode::Gaps, self.purpose == Purpose::Value);
         // A flattened hash map does not show its type, and JSON objects are equal in any order.
         let is_object = sign == Sign::Map
             && (length.is_none() && !is_value || expected.is_none() && matches!(self.purpose, Purpose::Key { .. }));
@@ -343,7 +361,8 @@ impl Writer {
             && length.is_none_or(|length| length > 1)
             && (is_object || names::is_unordered(of));
         self.found.is_ambiguous |= sorts && !is_value;
-        Ok(Parts { starts: (sorts && !is_looking).then(Vec::new), ..self.parts(sign, expected)? })
+        self.collections += 1;
+        Ok(Parts { is_collection: true, starts: (sorts && !is_looking).then(Vec::new), ..self.parts(sign, expected)? })
     }
 }
 
@@ -354,6 +373,8 @@ pub(super) struct Parts<'w> {
     /// Where each one begins, if they are to be sorted.
     starts: Option<Vec<usize>>,
     is_variant: bool,
+    is_collection: bool,
+    has_names: bool,
 }
 
 impl Parts<'_> {
@@ -381,10 +402,25 @@ impl Parts<'_> {
         }
     }
 
+    /// Writes a blank for the next field if the mode is [`Brief`](Mode::Brief), and the type reads this leaf there.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn blanks(&mut self, name: &str, leaf: Leaf, blank: Scalar<'_>) -> bool {
+        match (self.has_names || self.writer.collections > 0, self.expected) {
+            (false, Expected::Fields([(next, Type::Leaf(of)), rest @ ..])) if *of == leaf && name == next => {
+                self.expected = Expected::Fields(rest);
+                blank.write(&mut self.writer.out);
+                true
+            }
+            _ => false,
+        }
+    }
+
     /// Writes the name of a field, and returns its place.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn field(&mut self, name: &str) -> Result<Place, Failure> {
-        self.writer.put(Scalar::Text(name));
+        if self.has_names {
+            self.writer.put(Scalar::Text(name));
+        }
         self.find(name)
     }
 
@@ -395,35 +431,37 @@ impl Parts<'_> {
                 self.expected = Expected::Fields(rest);
                 Ok(Place::Known(of))
             }
-            Expected::Fields(fields) => self.search(fields, name),
+            Expected::Fields(fields) => Self::search(self.writer, fields, name),
             _ => Ok(self.value()),
         }
     }
 
     #[cold]
-    fn search(&mut self, fields: &'static [(String, Type)], name: &str) -> Result<Place, Failure> {
-        self.writer.doubt()?;
+    fn search(writer: &mut Writer, fields: &'static [(String, Type)], name: &str) -> Result<Place, Failure> {
+        writer.doubt()?;
         Ok(fields.iter().find(|(known, _)| known == name).map_or(Place::Lost, |(_, of)| Place::Known(of)))
     }
 
     pub(super) fn skip(&mut self, name: &str) -> Done {
         self.writer.end_look()?;
+        if !self.has_names {
+            return Err(Failure::default());
+        }
         self.writer.found.has_skipped_fields = true;
         if let Expected::Fields(fields) = self.expected {
             self.writer.outline(fields.as_ptr());
         }
-        if self.writer.mode == Mode::WithSkipped {
-            self.writer.put(Scalar::Text(name));
-            self.writer.sign(Sign::Null);
-        }
-        self.find(name).map(drop)
+        let field = if let Place::Known(of) = self.find(name)? { Some(of) } else { None };
+        self.writer.skipped(name, field);
+        Ok(())
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn finish(self) -> Done {
         if matches!(self.expected, Expected::Elements([_, ..]) | Expected::Fields([_, ..])) {
             self.writer.doubt()?;
         }
+        self.writer.collections -= usize::from(self.is_collection);
         if let Some(starts) = self.starts {
             sort(&mut self.writer.out, starts);
         }

@@ -81,6 +81,26 @@ impl Datum {
         Reader::new(self.as_bytes())
     }
 
+    /// Returns the names of all [records](Token::Record) in the value.
+    ///
+    /// ```
+    /// assert_eq!(millpond_connector::Datum::from("text").records().next(), None);
+    /// ```
+    #[inline]
+    pub fn records(&self) -> impl Iterator<Item = &str> {
+        let (mut reader, mut left) = (self.reader(), usize::from(self.as_bytes().contains(&tokens::RECORD)));
+        std::iter::from_fn(move || {
+            while left > 0 {
+                let token = reader.token().ok()?;
+                left = (left - 1).saturating_add(token.parts());
+                if let Token::Record(names) = token {
+                    return Some(names);
+                }
+            }
+            None
+        })
+    }
+
     /// Creates a tuple of two.
     #[inline]
     pub fn pair(first: &Datum, second: &Datum) -> Self {

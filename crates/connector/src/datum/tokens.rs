@@ -19,7 +19,7 @@ const TUPLE: u8 = 0x87;
 const LIST: u8 = 0x88;
 const SET: u8 = 0x89;
 const MAP: u8 = 0x8a;
-const RECORD: u8 = 0x8b;
+pub(super) const RECORD: u8 = 0x8b;
 const TAGS: std::ops::RangeInclusive<u8> = 0x80..=0xbf;
 
 /// The beginning of a tuple of two.

@@ -9,6 +9,7 @@ use std::{fmt, io};
 
 use serde::ser::{self, Serialize, SerializeMap, SerializeSeq, Serializer};
 
+use crate::codec::is_unordered;
 use crate::error::{Error, ErrorKind, Result};
 use crate::rules::Rules;
 
@@ -208,7 +209,7 @@ impl<'a, S: Serializer> Serializer for Noted<'a, S> {
         all: I,
     ) -> Result<S::Ok, S::Error> {
         let mut map = self.serialize_map(None)?;
-        map.run.is_hashed = is_named(type_name::<I>(), "::HashMap");
+        map.run.is_hashed = is_unordered(type_name::<I>());
         map.is_ordered = is_named(type_name::<I>(), "::BTreeMap") || is_named(type_name::<I>(), "::IndexMap");
         for (key, value) in all {
             map.serialize_entry(&key, &value)?;
@@ -218,7 +219,7 @@ impl<'a, S: Serializer> Serializer for Noted<'a, S> {
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, all: I) -> Result<S::Ok, S::Error> {
         let mut list = self.serialize_seq(None)?;
-        let mut run = Run { bounds: Vec::new(), is_hashed: is_named(type_name::<I>(), "::HashSet") };
+        let mut run = Run { bounds: Vec::new(), is_hashed: is_unordered(type_name::<I>()) };
         for element in all {
             if run.is_hashed {
                 list.1.mark(&mut run);

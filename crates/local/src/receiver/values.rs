@@ -23,7 +23,7 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
         Values(Codec::new())
     }
 
-    /// Returns the decoder of a block. Fails if its values have another shape, and one of them cannot be converted.
+    /// Returns the decoder of a block.
     fn of_block(&self, payload: &Payload<'_>, former: &[Former<T>]) -> Result<OfBlock<T>> {
         payload.expect(&[payload::Codec::Values, payload::Codec::ShapeAndValues, payload::Codec::ShapedValue])?;
         let recorded = Shaped::new(payload.shape, &[]);
@@ -34,18 +34,14 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
         let exact = former.iter().position(|(shape, _)| recorded.is_of(shape));
         former.rotate_left(exact.unwrap_or(0));
         let prefers_former = !is_own && exact.is_some();
-        let decoder = OfBlock {
+        Ok(OfBlock {
             codec: self.0,
             shape: payload.shape.into(),
             is_own,
             prefers_former,
             former,
             has_failed: false.into(),
-        };
-        if !is_own {
-            payload.try_values(&|value| decoder.read(value).map(drop))?;
-        }
-        Ok(decoder)
+        })
     }
 }
 
@@ -54,7 +50,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> DecodeBlocks<T> for Value
         let decoder = self.of_block(payload, former)?;
         let outcome = payload.decode(&decoder, out);
         if decoder.has_failed.load(Ordering::Relaxed) {
-            decoder.check_named(payload)?;
+            decoder.check_type(payload)?;
         }
         outcome
     }
@@ -64,7 +60,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> DecodeBlocks<T> for Value
         let mut blocks = blocks.iter().filter_map(|id| Some((*id, start.blocks.read(*id).ok()?)));
         blocks.try_for_each(|(id, block)| {
             let payload = Payload::open(&start.name, id, &block.payload)?;
-            self.of_block(&payload, former)?.check_named(&payload)
+            self.of_block(&payload, former)?.check_type(&payload)
         })
     }
 
@@ -91,13 +87,13 @@ struct OfBlock<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> OfBlock<T> {
-    /// Notices a change that the shape does not show, such as one in a tagged enum. A value with names was readable when it was
-    /// acknowledged, so it must not pass for a malformed record.
-    fn check_named(&self, payload: &Payload<'_>) -> Result<()> {
+    /// Fails if a value of another shape cannot be converted, or after a change that the shape does not show, such as one in a
+    /// tagged enum. Such a value was readable when it was acknowledged, so it must not pass for a malformed record.
+    fn check_type(&self, payload: &Payload<'_>) -> Result<()> {
         if self.shape.is_empty() {
             return Ok(());
         }
-        payload.try_values(&|value| if is_named(value) { self.read(value).map(drop) } else { Ok(()) })
+        payload.try_values(&|value| if !self.is_own || is_named(value) { self.read(value).map(drop) } else { Ok(()) })
     }
 
     #[inline]
@@ -137,8 +133,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Decode for OfBlock<T> {
 /// Decodes JSON. Text is accepted without quotes if the type allows it, for example `a b` for `String`.
 fn json_or_text<T: DeserializeOwned>(record: &RecordRef<'_>) -> Result<T, BoxError> {
     let value = record.value().unwrap_or_default();
-    serde_json::from_slice(value).or_else(|error| {
+    millpond_connector::json::from_slice(value).or_else(|error| {
         let text = serde_json::Value::String(String::from_utf8_lossy(value).into_owned());
-        serde_json::from_value(text).map_err(|_| error.into())
+        serde_json::from_value(text).map_err(|_| error)
     })
 }

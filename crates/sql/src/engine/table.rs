@@ -18,6 +18,8 @@ pub(crate) struct Table {
     pub(crate) origin: usize,
     pub(crate) name: String,
     pub(crate) schema: SchemaRef,
+    /// The columns that a scan needs, if not all.
+    pub(crate) projection: Option<Vec<usize>>,
 }
 
 /// Reads the tables of one run.
@@ -42,7 +44,8 @@ impl TableProvider for Table {
         _: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (schema, partition) = (self.schema.clone(), Arc::new(self.clone()));
+        let (schema, partition) =
+            (self.schema.clone(), Arc::new(Table { projection: projection.cloned(), ..self.clone() }));
         Ok(Arc::new(StreamingTableExec::try_new(schema, vec![partition], projection, [], false, limit)?))
     }
 }

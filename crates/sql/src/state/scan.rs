@@ -1,5 +1,6 @@
 //! An operator in a checkpoint as a table.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch};
@@ -20,6 +21,8 @@ const UPDATED: &str = "updated_ms";
 pub(super) struct Entries {
     /// For key, value and, with a timeout, the last use.
     builders: Vec<ColumnBuilder>,
+    /// The columns that each builder fills.
+    columns: Vec<Range<usize>>,
     pub(super) schema: SchemaRef,
     /// Whether the checkpoint does not describe the type of the keys or of the values.
     pub(super) is_opaque: bool,
@@ -33,12 +36,14 @@ impl Entries {
         if has_timeout {
             builders.push(ColumnBuilder::new(UPDATED, updated_ms)?);
         }
-        let mut fields: Vec<Field> = Vec::new();
+        let (mut fields, mut columns) = (Vec::<Field>::new(), Vec::new());
         for whole in builders.iter().map(ColumnBuilder::field) {
             let (DataType::Struct(parts), false) = (whole.data_type(), whole.is_nullable()) else {
+                columns.push(fields.len()..fields.len() + 1);
                 fields.push(Field::clone(whole));
                 continue;
             };
+            columns.push(fields.len()..fields.len() + parts.len());
             for part in parts {
                 let mut name = match part.name() {
                     // An element of a tuple.
@@ -52,7 +57,24 @@ impl Entries {
                 fields.push(Field::clone(part).with_name(name));
             }
         }
-        Ok(Entries { builders, schema: Arc::new(Schema::new(fields)), is_opaque })
+        Ok(Entries { builders, columns, schema: Arc::new(Schema::new(fields)), is_opaque })
+    }
+
+    /// Appends a part of an entry. Fails if the query reads a column that would be null in place of a skipped value.
+    fn push(&mut self, number: usize, encoded: &[u8], table: &Table) -> Result<()> {
+        let (builder, columns) = (&mut self.builders[number], &self.columns[number]);
+        for (part, field) in builder.unknown_fields(encoded, number == 0) {
+            let column = (columns.start + part).min(columns.end - 1);
+            if table.projection.as_ref().is_none_or(|read| read.contains(&column)) {
+                return Err(Error::configuration(format!(
+                    "`{}` was stored without field `{field}`, because of `skip_serializing_if`, and only the program knows its \
+                     value. Leave column `{}` out of the query",
+                    table.name,
+                    self.schema.field(column).name()
+                )));
+            }
+        }
+        builder.push(encoded)
     }
 
     fn finish(&mut self) -> Result<RecordBatch> {
@@ -86,8 +108,8 @@ fn scan(state: &SavedState, table: &Table, send: impl Fn(RecordBatch) -> bool) -
     let (mut rows, mut bytes) = (0, 0);
     state.scan(&table.name, |entry| {
         let parts = [entry.key, entry.value].into_iter().chain(entry.updated_ms).map(|part| part.to_encoded());
-        for (builder, encoded) in entries.builders.iter_mut().zip(parts) {
-            builder.push(&encoded)?;
+        for (number, encoded) in parts.enumerate() {
+            entries.push(number, &encoded, table)?;
             bytes += encoded.len();
         }
         rows += 1;

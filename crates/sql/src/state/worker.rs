@@ -133,7 +133,7 @@ impl Worker {
             for name in state.operators().iter().filter(|operator| !operator.hidden).map(|operator| &operator.name) {
                 let Entries { schema, is_opaque, .. } = Entries::new(state, name)?;
                 opaque.extend(is_opaque.then(|| name.clone()));
-                let table = Table { origin, name: name.clone(), schema };
+                let table = Table { origin, name: name.clone(), schema, projection: None };
                 tables.register_table(name.clone(), Arc::new(table)).map_err(refused)?;
             }
             catalog.register_schema(&self.tables.directories[origin].0, Arc::new(tables)).map_err(refused)?;

@@ -25,6 +25,21 @@ struct Account {
     closed: bool,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
+struct Terms {
+    words: u64,
+    #[serde(default = "usual_days", skip_serializing_if = "is_usual")]
+    days: u8,
+}
+
+fn usual_days() -> u8 {
+    14
+}
+
+fn is_usual(days: &u8) -> bool {
+    *days == usual_days()
+}
+
 /// Without a balance, it is stored in bincode.
 fn account(balance: &str) -> Account {
     let balance = balance.parse().ok();
@@ -45,6 +60,8 @@ fn records_of_both_codecs_pass_through_a_query() {
 fn states_of_both_codecs_are_rows_of_one_table() {
     fn pipeline(graph: &Graph<'_>) -> millpond::Result<()> {
         let words = graph.source("words", FileSource::directory("unused")).map(|word| (word, 1_u64));
+        let terms = words.clone().update_active_by_key("terms", |ones, _| Some(Terms { words: ones.sum(), days: 14 }));
+        terms.map(drop).sink("terms-out", Collection::new().sink());
         let accounts = words.map_with_state("accounts", |_, word, _, state: &mut State<'_, Account>| {
             state.update(account(word));
             None::<(String, u64)>
@@ -58,6 +75,10 @@ fn states_of_both_codecs_are_rows_of_one_table() {
     let rows = text(&StateTables::new(pond.directory()).unwrap(), Format::Csv, sql).unwrap();
     assert_eq!(
         Vec::from_iter(rows.lines().skip(1)),
-        [r#"0.10,3,"{""type"":""Paid"",""amount"":""0.10""}","#, ",0,,true"]
+        [r#"0.10,3,"{""type"":""Paid"",""amount"":""0.10""}",false"#, ",0,,true"]
     );
+    let tables = StateTables::new(pond.directory()).unwrap();
+    assert_eq!(text(&tables, Format::Csv, "select sum(words) n from terms").unwrap().trim(), "n\n2");
+    let refusal = format!("{:?}", text(&tables, Format::Csv, "select words from terms where days = 14"));
+    assert!(refusal.contains("Leave column `days` out"), "{refusal}");
 }

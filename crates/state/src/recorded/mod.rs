@@ -33,9 +33,8 @@ pub struct StoredValue<'a> {
 impl<'a> StoredValue<'a> {
     pub(crate) fn new(structure: Option<&'a Structure>, bytes: &'a [u8]) -> Self {
         let is_named = codec::is_named(bytes);
-        let is_open = |structure: &Structure| structure.has(Special::Any) || structure.has(Special::Unknown);
         let structure =
-            structure.filter(|structure| is_named || !is_open(structure) || Document::read(bytes, structure).is_ok());
+            structure.filter(|structure| is_named || !structure.is_open() || Document::read(bytes, structure).is_ok());
         StoredValue {
             structure: structure.map(|structure| (structure, structure.root())),
             bytes,
@@ -62,6 +61,34 @@ impl<'a> StoredValue<'a> {
             false => &self.bytes[self.bytes.len() - length_after(structure, &fields[..position], self.bytes)..],
         };
         Some(StoredValue { structure: Some((structure, &fields[position].1)), bytes, is_whole: false, ..self })
+    }
+
+    /// Returns the content of a variant with one unnamed field; `None` if this is another value.
+    ///
+    /// ```
+    /// fn outcome(stored: millpond_state::StoredValue<'_>) -> Option<String> {
+    ///     serde_json::to_string(&stored.variant("Ok").or(stored.first())?).ok()
+    /// }
+    /// ```
+    pub fn variant(self, name: &str) -> Option<Self> {
+        let (structure, Type::Named(number)) = self.structure? else { return None };
+        let Body::Enum(variants) = structure.definition(*number) else { return None };
+        let (number, (_, Fields::Tuple(types))) = variants.iter().enumerate().find(|(_, (known, _))| known == name)?
+        else {
+            return None;
+        };
+        let ([of], mut rest) = (&types[..], self.bytes) else { return None };
+        let bytes = match self.is_named {
+            true => codec::named_field(self.bytes, name)?,
+            false => (codec::take(&mut rest) == Some(number)).then_some(rest)?,
+        };
+        Some(StoredValue { structure: Some((structure, of)), bytes, is_whole: false, ..self })
+    }
+
+    /// Returns the first element of a tuple in bincode. [`variant`](Self::variant) has an example.
+    pub fn first(self) -> Option<Self> {
+        let (structure, Type::Tuple(types)) = self.structure.filter(|_| !self.is_named)? else { return None };
+        Some(StoredValue { structure: Some((structure, types.first()?)), is_whole: false, ..self })
     }
 
     /// Returns bytes that [`codec::decode`] can read, in either codec.
@@ -123,7 +150,7 @@ impl std::fmt::Display for Hexadecimal<'_> {
     }
 }
 
-/// The next part of a value. Serializing it advances `rest`.
+/// The next part of a value. Serializing it advances `rest`. Unlike a [`Document`], it allocates nothing.
 struct Part<'a> {
     structure: &'a Structure,
     of: &'a Type,
@@ -146,71 +173,18 @@ impl<'a> Part<'a> {
         Part { of, ..*self }
     }
 
-    fn take<E: serde::ser::Error>(&self, count: usize) -> Result<&'a [u8], E> {
-        let (taken, rest) = self.rest.get().split_at_checked(count).ok_or_else(|| E::custom("a value is cut off"))?;
-        self.rest.set(rest);
-        Ok(taken)
+    /// Reads something with a function that removes it from the bytes.
+    #[inline]
+    fn read<T, E: serde::ser::Error>(&self, take: impl FnOnce(&mut &'a [u8]) -> Option<T>) -> Result<T, E> {
+        let mut rest = self.rest.get();
+        let value = take(&mut rest);
+        self.rest.set(if value.is_some() { rest } else { &[] });
+        value.ok_or_else(|| E::custom("a value is cut off, or does not have the recorded structure"))
     }
 
-    fn array<const N: usize, E: serde::ser::Error>(&self) -> Result<[u8; N], E> {
-        self.take(N)?.try_into().map_err(E::custom)
-    }
-
-    /// Reads an unsigned number: a byte up to 250, or a marker and 2, 4, 8 or 16 bytes.
-    fn unsigned<E: serde::ser::Error>(&self) -> Result<u128, E> {
-        let [first] = self.array()?;
-        let bytes = match first {
-            0..=250 => return Ok(first.into()),
-            251..=254 => 2 << (first - 251),
-            255 => return Err(E::custom("no number begins with 255")),
-        };
-        let mut number = [0; 16];
-        number[..bytes].copy_from_slice(self.take(bytes)?);
-        Ok(u128::from_le_bytes(number))
-    }
-
-    /// Reads a signed number, whose sign is in the lowest bit.
-    fn signed<E: serde::ser::Error>(&self) -> Result<i128, E> {
-        let number = self.unsigned()?;
-        Ok((number >> 1) as i128 ^ -((number & 1) as i128))
-    }
-
-    /// Reads the length of a text or a list. Each element has at least one byte, or none at all.
+    /// Reads the length of a list, or the number of a variant.
     fn length<E: serde::ser::Error>(&self) -> Result<usize, E> {
-        usize::try_from(self.unsigned()?).map_err(E::custom)
-    }
-
-    fn text<E: serde::ser::Error>(&self, bytes: usize) -> Result<&'a str, E> {
-        std::str::from_utf8(self.take(bytes)?).map_err(E::custom)
-    }
-
-    fn leaf<S: Serializer>(&self, leaf: Leaf, to: S) -> Result<S::Ok, S::Error> {
-        match leaf {
-            Leaf::Unit => to.serialize_unit(),
-            Leaf::Bool => to.serialize_bool(self.array::<1, _>()? != [0]),
-            Leaf::I8 => to.serialize_i8(i8::from_le_bytes(self.array()?)),
-            Leaf::U8 => to.serialize_u8(u8::from_le_bytes(self.array()?)),
-            Leaf::I16 | Leaf::I32 | Leaf::I64 => to.serialize_i64(self.signed()? as i64),
-            Leaf::I128 if self.form == Form::Columns => to.collect_str(&self.signed()?),
-            Leaf::U128 if self.form == Form::Columns => to.collect_str(&self.unsigned()?),
-            Leaf::I128 => to.serialize_i128(self.signed()?),
-            Leaf::U16 | Leaf::U32 | Leaf::U64 => to.serialize_u64(self.unsigned()? as u64),
-            Leaf::U128 => to.serialize_u128(self.unsigned()?),
-            Leaf::F32 => to.serialize_f32(f32::from_le_bytes(self.array()?)),
-            Leaf::F64 => to.serialize_f64(f64::from_le_bytes(self.array()?)),
-            Leaf::Char => {
-                let bytes = match self.rest.get().first() {
-                    Some(0xF0..) => 4,
-                    Some(0xE0..) => 3,
-                    Some(0xC0..) => 2,
-                    _ => 1,
-                };
-                to.serialize_str(self.text(bytes)?)
-            }
-            Leaf::Text => to.serialize_str(self.text(self.length()?)?),
-            Leaf::Bytes if self.form == Form::Columns => to.serialize_bytes(self.take(self.length()?)?),
-            Leaf::Bytes => to.collect_str(&Hexadecimal(self.take(self.length()?)?)),
-        }
+        self.read(codec::take)
     }
 
     fn tuple<S: Serializer>(&self, types: &'a [Type], to: S) -> Result<S::Ok, S::Error> {
@@ -239,10 +213,10 @@ impl Serialize for Part<'_> {
             return to.serialize_str(&text);
         }
         match self.of {
-            Type::Leaf(leaf) => self.leaf(*leaf, to),
-            Type::Option(of) => match self.array()? {
-                [0] => to.serialize_none(),
-                _ => to.serialize_some(&self.part(of)),
+            Type::Leaf(leaf) => named::leaf(*leaf, self.read(|rest| leaf.take(rest))?, self.form, to),
+            Type::Option(of) => match self.read(codec::take)? {
+                false => to.serialize_none(),
+                true => to.serialize_some(&self.part(of)),
             },
             Type::Seq(of) => {
                 let count = self.length()?;
@@ -253,7 +227,7 @@ impl Serialize for Part<'_> {
             Type::Map(of) => self.map(&of.0, &of.1, to),
             Type::Tuple(types) => self.tuple(types, to),
             _ if self.structure.special(self.of) == Some(Special::Datum) => {
-                Datum::from_bytes(self.take(self.length()?)?).serialize(to)
+                Datum::from_bytes(self.read(codec::take)?).serialize(to)
             }
             Type::Named(number) => match self.structure.definition(*number) {
                 Body::Struct(fields) => Content { part: self, fields }.serialize(to),

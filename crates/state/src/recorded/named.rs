@@ -1,4 +1,4 @@
-//! Values in the second codec as columns. They serialize exactly as they would from bincode, and a skipped field as `None`.
+//! Values in the second codec as columns. They serialize exactly as they would from bincode.
 
 use millpond_connector::Datum;
 use millpond_connector::codec::{Body, Document, Fields, Leaf, Scalar, Special, Structure, Type};
@@ -12,7 +12,7 @@ use super::Form;
 pub(super) struct Named<'a> {
     structure: &'a Structure,
     of: &'a Type,
-    /// `None` for a skipped field.
+    /// `None` for a skipped field without a note.
     value: Option<&'a Document<'a>>,
     form: Form,
 }
@@ -71,7 +71,11 @@ impl<'a> Named<'a> {
 
 impl Serialize for Named<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let Some(value) = self.value else { return to.serialize_none() };
+        let value = match self.value {
+            Some(Document::Note(value)) if **value != Document::Scalar(Scalar::Null) => value,
+            None | Some(Document::Note(_)) => return to.serialize_none(),
+            Some(value) => value,
+        };
         let (special, is_free) = (self.structure.special(self.of), self.structure.is_free_form(self.of));
         if self.form == Form::Columns && is_free {
             return to
@@ -86,7 +90,9 @@ impl Serialize for Named<'_> {
                 _ if *bare == Document::Scalar(Scalar::Null) => to.serialize_none(),
                 _ => to.serialize_some(&self.part(of, value)),
             },
-            (Type::Leaf(of), Document::Scalar(scalar)) if self.form == Form::Columns => leaf(*of, *scalar, to),
+            (Type::Leaf(of), Document::Scalar(scalar)) if self.form == Form::Columns => {
+                leaf(*of, *scalar, self.form, to)
+            }
             (Type::Seq(of), Document::List(values)) => to.collect_seq(values.iter().map(|value| self.part(of, value))),
             (Type::Map(of), Document::Map(entries)) => {
                 let entries = entries.iter().map(|(key, value)| (self.part(&of.0, key), self.part(&of.1, value)));
@@ -130,7 +136,9 @@ impl Serialize for Content<'_> {
                 let parts = fields.iter().map(|(name, of)| (name, Named { of, value: value.get(name), ..outer }));
                 match outer.form {
                     Form::Columns => tuple(parts.map(|(_, part)| part), to),
-                    Form::Text => to.collect_map(parts.filter(|(_, part)| part.value.is_some())),
+                    Form::Text => {
+                        to.collect_map(parts.filter(|(_, part)| !matches!(part.value, None | Some(Document::Note(_)))))
+                    }
                 }
             }
             _ => outer.other(value, to),
@@ -138,8 +146,14 @@ impl Serialize for Content<'_> {
     }
 }
 
-fn leaf<S: Serializer>(of: Leaf, value: Scalar<'_>, to: S) -> Result<S::Ok, S::Error> {
+/// Serializes a value without parts, of either codec.
+#[inline]
+pub(super) fn leaf<S: Serializer>(of: Leaf, value: Scalar<'_>, form: Form, to: S) -> Result<S::Ok, S::Error> {
     match (of, value) {
+        (Leaf::Bytes | Leaf::I128 | Leaf::U128, _) if form == Form::Text => Document::Scalar(value).serialize(to),
+        (Leaf::I8 | Leaf::I16 | Leaf::I32 | Leaf::I64, Scalar::Unsigned(number)) => {
+            to.serialize_i64(number.try_into().map_err(Error::custom)?)
+        }
         (Leaf::Unit, Scalar::Null) => to.serialize_unit(),
         (Leaf::Bool, Scalar::Bool(value)) => to.serialize_bool(value),
         (Leaf::Text | Leaf::Char, Scalar::Text(text)) => to.serialize_str(text),

@@ -11,7 +11,8 @@ use super::{Form, Part, Structure, Type, named};
 /// An encoded record whose columns are known. Serializes as a tuple of them.
 ///
 /// Inside a column, structs are tuples too, because readers of columns know the names of their fields. Bytes are bytes. Numbers of
-/// 128 bits are texts, and so is everything [free in its form](Structure::is_free_form), as JSON. A skipped field is `None`.
+/// 128 bits are texts, and so is everything [free in its form](Structure::is_free_form), as JSON. A skipped field is `None`
+/// unless a [note](Document::Note) has its value.
 ///
 /// ```
 /// use millpond_connector::codec;
@@ -39,7 +40,7 @@ impl Serialize for Row<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         // This also refuses a JSON value in bincode, which earlier releases could write but not read.
         if codec::is_named(self.encoded) || self.structure.has(Special::Any) {
-            let record = Document::read(self.encoded, self.structure).map_err(S::Error::custom)?;
+            let record = Document::read_with_notes(self.encoded, self.structure).map_err(S::Error::custom)?;
             return named::row(self.structure, self.columns, &record, to);
         }
         let (rest, structure, form) = (Cell::new(self.encoded), self.structure, Form::Columns);

@@ -17,7 +17,8 @@ use std::sync::{PoisonError, RwLock};
 
 use serde::de::DeserializeOwned;
 
-use super::structure::{Body, Fields, Leaf, Special, Structure, Type, quoted};
+use super::skipped::Notes;
+use super::structure::{Body, Fields, Leaf, Structure, Type, quoted};
 use tracer::{Read, Tracer};
 
 /// Maximum length of a structure's text in bytes. Longer texts are truncated and end with a checksum.
@@ -53,6 +54,9 @@ pub struct Shape {
     pub(super) is_simple: bool,
     /// Its decimals ask the format what it has stored, which bincode cannot say.
     pub(super) has_asking_decimals: bool,
+    /// Every value has a part that bincode cannot represent.
+    pub(super) is_always_named: bool,
+    pub(super) notes: Notes,
 }
 
 impl Shape {
@@ -85,7 +89,7 @@ impl Shape {
         let Tracer { structure: traced, names, .. } = tracer::trace(name, read, Shape::TRACER);
         let text = traced.text(quoted).unwrap_or_else(|| format!("{name}{}", Shape::NAME_ONLY));
         let structure = Structure::parse_partly(&text).unwrap_or_else(Structure::unknown);
-        let is_open = structure.has(Special::Any) || structure.has(Special::Unknown);
+        let is_open = structure.is_open();
         let is_plain = !names.has_own_code && !is_open;
         let unnamed =
             traced.text(|name, is_type| if is_type { "_".into() } else { quoted(name, false) }).unwrap_or_default();
@@ -100,6 +104,8 @@ impl Shape {
             has_own_code: names.has_own_code,
             is_simple: is_plain && !names.has_other_types && !can_look_marked(&structure, structure.root(), true),
             has_asking_decimals: names.has_asking_decimals,
+            is_always_named: is_always_open(&structure, structure.root()),
+            notes: Notes::new(&structure),
             structure,
         }
     }
@@ -140,6 +146,19 @@ impl Shape {
             text.push_str(&format!(".. (checksum {checksum:08x})"));
         }
         text
+    }
+}
+
+/// Whether a part that the structure does not show is outside of all options, collections and enums.
+fn is_always_open(structure: &Structure, of: &Type) -> bool {
+    match of {
+        _ if structure.is_free_form(of) => structure.is_opaque(of),
+        Type::Tuple(types) => types.iter().any(|of| is_always_open(structure, of)),
+        Type::Named(number) => match structure.definition(*number) {
+            Body::Struct(Fields::Named(fields)) => fields.iter().any(|(_, of)| is_always_open(structure, of)),
+            _ => false,
+        },
+        _ => false,
     }
 }
 

@@ -11,10 +11,15 @@ pub(in crate::codec) fn is_decimal(name: &str) -> bool {
 }
 
 /// Whether equal collections of a type can have their elements in different orders.
-pub(in crate::codec) fn is_unordered(name: &str) -> bool {
+pub(crate) fn is_unordered(name: &str) -> bool {
     let path = name.split('<').next().unwrap_or_default();
     path.ends_with("HashMap") && !path.ends_with("LinkedHashMap")
         || path.ends_with("HashSet") && !path.ends_with("LinkedHashSet")
+}
+
+/// Whether a type is the wrapper that serde puts around a field with `serialize_with`.
+pub(in crate::codec) fn is_written_by_function(name: &str) -> bool {
+    name.contains("::__SerializeWith")
 }
 
 pub(super) fn is_derived(visitor: &str) -> bool {
