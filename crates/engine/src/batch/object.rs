@@ -9,8 +9,8 @@ use crate::rdd::{Rdd, SourceRdd, read_saved};
 use millpond_connector::error::Result;
 
 impl BatchContext {
-    /// Reads the values that [`Rdd::save_as_object_file`] wrote, in the same partitions. `T` must be the saved type; a
-    /// mismatch fails the task if the bytes do not decode.
+    /// Reads the values that [`Rdd::save_as_object_file`] wrote, in the same partitions. `T` must be the saved type,
+    /// which may have gained variants and fields with defaults. Any other type fails the task.
     ///
     /// ```
     /// # use millpond::BatchContext;

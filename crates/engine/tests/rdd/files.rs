@@ -125,6 +125,23 @@ fn a_missing_part_another_type_and_strangers_are_refused() {
 }
 
 #[test]
+fn saved_values_are_converted_or_refused_but_never_reinterpreted() {
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct Stepped {
+        step: Option<u64>,
+        end: u64,
+        start: u64,
+    }
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let path = place.path().join("saved");
+    BatchContext::new().parallelize(Some(999..1000_u64), 2).save_as_object_file(&path).expect("saved");
+    assert_eq!(read::<Stepped>(&path).expect("converted"), [Stepped { step: None, end: 1000, start: 999 }]);
+    let error = read::<std::ops::Range<i64>>(&path).expect_err("not -500..500").to_string();
+    assert!(error.contains("start: u64") && error.contains("start: i64"), "{error}");
+    read::<std::ops::RangeFrom<u64>>(&path).expect_err("a field would be lost");
+}
+
+#[test]
 fn text_of_a_file_a_directory_and_a_pattern() {
     let place = tempfile::tempdir().expect("a temporary directory");
     for (name, text) in [("a.txt", "1\n2\n"), ("b.txt", "3\r\n4"), ("c.log", "5\n"), (".hidden", "6\n")] {

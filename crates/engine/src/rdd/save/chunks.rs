@@ -1,6 +1,6 @@
 //! Checksummed chunks of values, the content of an object file. See "Object files" in docs/formats.md.
 
-use millpond_connector::codec;
+use millpond_connector::codec::{self, Conversion, Shape, Structure};
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -12,8 +12,10 @@ use millpond_connector::source::chunk_len;
 use millpond_wal::durable::failed;
 
 const MAGIC: [u8; 8] = *b"MPOBJECT";
-/// Format 1: values encoded by `millpond_connector::codec`.
-const VERSION: u32 = 1;
+/// Values encoded by `millpond_connector::codec`. Version 1 does not record their shape.
+const VERSION: u32 = 2;
+/// The count of the chunk that has the shape.
+const SHAPE: u32 = u32::MAX;
 const HEADER_BYTES: usize = 24;
 const CHUNK_HEADER_BYTES: usize = 12;
 /// A chunk ends after the value with which it reaches this size.
@@ -50,6 +52,11 @@ impl<'a, W: Put> ObjectWriter<'a, W> {
 
     pub(crate) fn write<T: Serialize + DeserializeOwned>(&mut self, values: &[T]) -> Result<()> {
         let codec = codec::Codec::new();
+        if self.records == 0 && !values.is_empty() {
+            self.chunk.extend_from_slice(codec.shape().text().as_bytes());
+            self.in_chunk = SHAPE;
+            self.put_chunk()?;
+        }
         for value in values {
             let at = self.chunk.len();
             self.chunk.extend_from_slice(&[0; 4]);
@@ -115,8 +122,8 @@ pub(crate) fn read_header(path: &Path, file: &mut impl Read) -> Result<(u32, u32
     if number(8) > VERSION {
         return Err(Error::newer_format(path.display(), format_args!("version {}", number(8))));
     }
-    if number(8) != VERSION {
-        return Err(damaged(path, &format!("has format {}, this version reads {VERSION}", number(8))));
+    if number(8) == 0 {
+        return Err(damaged(path, &format!("has format {}, this version reads 1 to {VERSION}", number(8))));
     }
     Ok((number(12), number(16)))
 }
@@ -129,6 +136,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
 ) -> Result<u64> {
     let mut records = 0_u64;
     let mut payload = Vec::new();
+    let mut conversion = Conversion::default();
     loop {
         let mut header = [0; CHUNK_HEADER_BYTES];
         read_exact(path, file, &mut header)?;
@@ -140,6 +148,10 @@ pub(crate) fn read_values<T: DeserializeOwned>(
         read_payload(path, file, length, &mut payload)?;
         if checksum(&header[..8], &payload) != number(8) {
             return Err(damaged(path, &format!("is damaged behind {records} values")));
+        }
+        if count == SHAPE {
+            conversion = find_conversion(path, &String::from_utf8_lossy(&payload), Shape::of::<T>())?;
+            continue;
         }
         if count == 0 {
             let mut more = Vec::new();
@@ -157,7 +169,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             let Some((value, behind)) = behind.split_at_checked(length) else {
                 return Err(damaged(path, "is damaged: a value is longer than its chunk"));
             };
-            let value = codec::decode::<T>(value);
+            let value = conversion.apply(value).and_then(|value| codec::decode::<T>(&value));
             values.push(value.map_err(|error| error.context(format!("{} holds other values", path.display())))?);
             rest = behind;
             if values.len() == chunk_len::<T>() {
@@ -169,6 +181,22 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             out(values)?;
         }
     }
+}
+
+fn find_conversion(path: &Path, recorded: &str, wanted: &Shape) -> Result<Conversion> {
+    if recorded == wanted.text() {
+        return Ok(Conversion::default());
+    }
+    let found = Structure::parse_partly(recorded).and_then(|old| Conversion::under_any_name(&old, wanted.structure()));
+    found.ok_or_else(|| {
+        let message = format!(
+            "{} holds other values: they were saved as {recorded}, the code now wants {}. Read them as the saved type, and \
+             convert them with `map`",
+            path.display(),
+            wanted.text()
+        );
+        Error::new(ErrorKind::Program, message)
+    })
 }
 
 /// Reads a payload of the given length. Memory grows with the data read, so a corrupt length cannot allocate more than

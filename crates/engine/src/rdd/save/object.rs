@@ -116,7 +116,8 @@ mod tests {
 
     /// The example in docs/formats.md, "Object files".
     const PAGE: &str = "
-        4d 50 4f 42 4a 45 43 54  01 00 00 00 02 00 00 00  03 00 00 00 3e 29 d1 0b
+        4d 50 4f 42 4a 45 43 54  02 00 00 00 02 00 00 00  03 00 00 00 ce fb 4f 7c
+        03 00 00 00 ff ff ff ff  17 38 64 6a  75 36 34
         0c 00 00 00 02 00 00 00  e7 1b 6c 0c  01 00 00 00 07  03 00 00 00 fb 2c 01
         08 00 00 00 00 00 00 00  67 d3 8d dd  02 00 00 00 00 00 00 00";
 
