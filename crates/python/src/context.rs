@@ -1,14 +1,16 @@
 //! Opens and starts an application with the settings that Python has collected.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use millpond::{Builder, Cluster, ErrorKind, Result, StateBackend, StreamingContext};
+use millpond::{Builder, Cluster, Error, ErrorKind, Graph, Result, StateBackend, StreamingContext};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::arguments::Arguments;
-use crate::function::{detached, raised};
-use crate::graph::describe;
+use crate::function::{detached, failed, raised};
+use crate::gil::attach;
+use crate::graph;
 use crate::running::Running;
 use crate::testing::Rig;
 
@@ -18,14 +20,21 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     let (py, settings) = (settings.py(), Arguments(settings));
     let raise = |error| raised(py, &error);
     millpond::failpoints::arm_from_env().map_err(raise)?;
+    let (accepts_changes, is_test) = (settings.flag("accept_changed_program").map_err(raise)?, rig.is_some());
+    let describe = move |graph: &Graph<'_>| {
+        graph::describe(graph, &nodes, is_test)?;
+        if !accepts_changes {
+            graph.check_key_classes(check_key_classes);
+        }
+        Ok(())
+    };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
         let builder = builder(&settings).map_err(raise)?.cluster(self::cluster(&cluster).map_err(raise)?);
-        return detached(py, || builder.open(move |graph| describe(graph, &nodes, false))?.start())
-            .map(Running::of_cluster);
+        return detached(py, || builder.open(describe)?.start()).map(Running::of_cluster);
     }
     let open = |builder: Builder| {
         let builder = rig.into_iter().fold(builder, |builder, rig| rig.attach(builder));
-        py.detach(|| builder.open(|graph| describe(graph, &nodes, rig.is_some())))
+        py.detach(|| builder.open(&describe))
     };
     let context = match open(builder(&settings).map_err(raise)?) {
         // A Rust program without the feature `rocksdb` has created the directory.
@@ -35,6 +44,14 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
         opened => opened,
     };
     detached(py, || context?.start()).map(Running::of_one)
+}
+
+fn check_key_classes(operator: &str, classes: &BTreeSet<String>) -> Result<()> {
+    attach(|py| {
+        let ask = || py.import("millpond._states")?.call_method1("changed_key_class", (operator, classes))?.extract();
+        let refusal: Option<String> = ask().map_err(|error| failed(py, error, &[]))?;
+        refusal.map_or(Ok(()), |message| Err(Error::configuration(message)))
+    })
 }
 
 /// Returns whether the directory has this backend, and the program names none.

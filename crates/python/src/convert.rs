@@ -101,7 +101,7 @@ impl Encoder {
             members.push(alone.0.finish());
         }
         members.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
-        if members.iter().any(|member| details::records(member).any(|names| Token::Record(names) == DETAILED)) {
+        if members.iter().any(|member| member.records().any(|names| Token::Record(names) == DETAILED)) {
             // A key has no details, and must still be sorted.
             members.sort_by_cached_key(|member| details::without(member).as_bytes().to_vec());
         }

@@ -8,29 +8,11 @@ use millpond::Datum;
 use millpond::datum::{Token, Writer};
 
 pub(crate) const DETAILED: Token<'_> = Token::Record("detailed\0details\0value");
-/// The first byte of a record.
-const RECORD_TAG: u8 = 0x8b;
-
-/// Returns the names of all records in a value.
-#[inline]
-pub(crate) fn records(value: &Datum) -> impl Iterator<Item = &str> {
-    let (mut reader, mut left) = (value.reader(), usize::from(value.as_bytes().contains(&RECORD_TAG)));
-    std::iter::from_fn(move || {
-        while left > 0 {
-            let token = reader.token().ok()?;
-            left = (left - 1).saturating_add(token.parts());
-            if let Token::Record(names) = token {
-                return Some(names);
-            }
-        }
-        None
-    })
-}
 
 /// Removes the details of a value and of all its parts.
 #[inline]
 pub(crate) fn without(value: &Datum) -> Cow<'_, Datum> {
-    if !records(value).any(|names| Token::Record(names) == DETAILED) {
+    if !value.records().any(|names| Token::Record(names) == DETAILED) {
         return Cow::Borrowed(value);
     }
     let (mut reader, mut writer) = (value.reader(), Writer::default());

@@ -59,6 +59,5 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_new_type, module)?)?;
-    module.add_function(wrap_pyfunction!(state::key_classes, module)?)?;
     Ok(())
 }

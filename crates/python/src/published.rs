@@ -34,11 +34,7 @@ impl Publisher {
 
     #[inline]
     pub(crate) fn form_of<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
-        if details::records(value).next().is_none() {
-            Ok(Cow::Borrowed(value))
-        } else {
-            self.rewrite(value).map(Cow::Owned)
-        }
+        if value.records().next().is_none() { Ok(Cow::Borrowed(value)) } else { self.rewrite(value).map(Cow::Owned) }
     }
 
     fn rewrite(&self, value: &Datum) -> Result<Datum> {
@@ -52,7 +48,7 @@ impl Publisher {
     }
 
     fn ask_classes<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
-        for names in details::records(value).filter(|names| names.contains(':')) {
+        for names in value.records().filter(|names| names.contains(':')) {
             if self.has_say(names)? {
                 return self.with_writers(|writers| {
                     let object = convert::object(writers.py(), value)?;
@@ -120,7 +116,7 @@ fn plain_form<'a>(record: Token<'_>, parts: &mut Reader<'a>) -> Option<Token<'a>
 pub(crate) fn to_json(value: &Datum) -> Result<Vec<u8>> {
     let is_verbatim = |names: &str| names == OWN_JSON || names == "int" && Rules::of_batch() > Rules::First;
     let refused = |error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error);
-    if !details::records(value).any(is_verbatim) {
+    if !value.records().any(is_verbatim) {
         return serde_json::to_vec(value).map_err(refused);
     }
     // Serde has no type for finished JSON, so that travels as bytes, and real bytes as the list that JSON shows anyway.

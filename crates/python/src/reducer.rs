@@ -95,7 +95,7 @@ impl Reducer {
 
     /// Combines decimals and long integers. `what` says what is impossible for other values.
     fn in_python(&self, one: &Datum, other: &Datum, what: impl Fn() -> String) -> Result<Datum> {
-        if details::records(one).chain(details::records(other)).next().is_none() {
+        if one.records().chain(other.records()).next().is_none() {
             return Err(self.refuse(what()));
         }
         attach(|py| {

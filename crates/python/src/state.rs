@@ -1,45 +1,17 @@
 //! Reads the committed state of a running application.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-
 use millpond::rdd::Value;
 use millpond::state::{ClusterState, LiveState};
 use millpond::{Datum, Error, Result};
-use millpond_connector::codec;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
 use crate::convert::{self, Encoder};
-use crate::details;
 use crate::function::detached;
 use crate::gil::DroppedDetached;
 use crate::graph;
 use crate::keys::{KeyType, with_key_type};
 use crate::running::Kind;
-
-/// Number of keys of each operator that `key_classes` reads.
-const KEYS_TO_CHECK: usize = 1000;
-
-/// Returns the names of the records in the first keys of each operator in the newest checkpoint.
-///
-/// It skips what it cannot read: the directory may be new, and a start reports damage itself.
-#[pyfunction]
-pub(crate) fn key_classes(py: Python<'_>, directory: PathBuf, operators: Vec<String>) -> Vec<BTreeSet<String>> {
-    py.detach(|| {
-        let Ok(saved) = millpond::inspect::read_state(&directory) else { return Vec::new() };
-        let classes = |operator: &String| {
-            let (mut classes, mut left) = (BTreeSet::new(), KEYS_TO_CHECK);
-            let _ = saved.scan(operator, |entry| {
-                classes.extend(details::records(&codec::decode(entry.key.encoded())?).map(str::to_owned));
-                left -= 1;
-                Ok(left > 0)
-            });
-            classes
-        };
-        operators.iter().map(classes).collect()
-    })
-}
 
 /// The state of an operator, without its types.
 #[pyclass(frozen, module = "millpond._millpond")]

@@ -106,6 +106,29 @@ app.run()
 """
 
 
+KEYED_BY_CLASS = """
+import collections, sys
+import millpond as mp
+brokers, fields = sys.argv[1:]
+Card = collections.namedtuple("Card", fields, defaults=[0])
+cluster = mp.Cluster(brokers, tasks=1, checkpoints="cards", only=range(1))
+app = mp.StreamingContext("cards", directory=fields, batch_interval=0.1, cluster=cluster)
+counts = app.source("lines", mp.KafkaSource(brokers, "cards-in")).map(Card).running_count("counts")
+counts.map(lambda pair: (pair[0].id, pair[1])).sink("out", mp.KafkaSink(brokers, "cards-out"))
+app.run()
+"""
+
+
+def test_a_cluster_refuses_a_changed_class_of_keys_on_another_disk(brokers, start):
+    create(brokers, "cards-in", "cards-out")
+    reader, first = Reader(brokers, "cards-out"), start(KEYED_BY_CLASS, brokers, "id")
+    produce(brokers, "cards-in", ["a"])
+    first.until("a count", reader.read)
+    assert first.end() == 0, first.said()
+    changed = start(KEYED_BY_CLASS, brokers, "id,region")
+    assert changed.wait() == 1 and "Card(id, region)" in changed.said(), changed.said()
+
+
 def test_two_processes_share_a_count_and_a_third_continues_without_their_disks(brokers, start):
     create(brokers, "shared-in", "shared-out")
     refused = start(CLUSTER.replace('.shuffle("by-word")', ""), brokers, "refused", "0", "2")

@@ -22,10 +22,11 @@ impl<V: StateValue> Partition<V> {
         for slot in self.fresh.iter().take_while(|_| !keys.is_bincode()) {
             keys.check_encoded(entry(*slot).key.as_bytes()).map_err(|error| failed(*slot, error))?;
         }
+        self.operator.watch_classes(self.fresh.iter().map(|slot| entry(*slot).key.as_bytes()));
         let mut is_first = true;
         for slot in slots.take_while(|_| !codec.is_bincode()) {
             let Some(value) = &entry(slot).value else { continue };
-            // The structure does not show a `serialize_with` that changes values, so one of them is always decoded.
+            // The structure does not show a `Serialize` of the program that changes values, so one of them is always decoded.
             let is_tried = std::mem::take(&mut is_first);
             let checked = if is_tried { codec.encode_checked(value, &mut Vec::new()) } else { codec.check(value) };
             checked.map_err(|error| failed(slot, error))?;

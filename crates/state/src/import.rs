@@ -56,7 +56,10 @@ impl StateStore {
         };
         shared.guard(copy())?;
         lock(&self.inner.disk).keys.insert(operator.to_owned(), keys);
-        operators.stored.insert(operator.to_owned(), OperatorRecord { keys, table_bytes: 0, ..record.clone() });
+        operators.stored.insert(
+            operator.to_owned(),
+            OperatorRecord { keys, table_bytes: 0, ..record.clone().with_plain_keys(false) },
+        );
         Ok(())
     }
 }

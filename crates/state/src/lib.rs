@@ -81,6 +81,7 @@ pub mod hash;
 mod import;
 mod index;
 mod key;
+mod key_classes;
 mod limits;
 mod live;
 mod memory;

@@ -15,6 +15,9 @@ use crate::spec::{Migrate, Rescue};
 /// Number of values that a start decodes if their type can change without a change of its text.
 const CHECKED_AT_START: usize = 1000;
 
+/// Number of rescued values of an operator whose keys a start logs.
+const LOGGED_RESCUES: u64 = 100;
+
 /// What must be done with every stored value.
 pub(crate) struct Rewrite<V> {
     pub(crate) convert: Migrate<V>,
@@ -72,6 +75,12 @@ fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, eac
             Read::Yes { .. } if new == stored => {}
             Read::Yes { is_rescued } => {
                 load.put(full, Some(&new[..]).filter(|new| !new.is_empty()))?;
+                if is_rescued && rescued < LOGGED_RESCUES {
+                    tracing::warn!(
+                        place = operator.name_with(key),
+                        "a stored value cannot be read, and is replaced or removed"
+                    );
+                }
                 rows += 1;
                 rescued += u64::from(is_rescued);
                 removed += u64::from(new.is_empty());
@@ -83,13 +92,13 @@ fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, eac
     let (from, to, operator) = (old.version, operator.schema.version, &operator.name);
     tracing::info!(operator, from, to, rows, "migrated stored values");
     if rescued > 0 {
-        tracing::warn!(operator, rescued, removed, "on_unreadable has replaced or removed stored values");
+        tracing::warn!(operator, rescued, removed, "unreadable values were replaced or removed");
     }
     if unreadable > 0 {
         tracing::warn!(
             operator,
             unreadable,
-            "stored values cannot be read, and their keys will stop the pipeline: replace them with on_unreadable"
+            "stored values cannot be read, and their keys will stop the pipeline: use on_unreadable or drop_unreadable"
         );
     }
     Ok(removed)

@@ -1,5 +1,7 @@
 //! Publishes the store's state as snapshots, full or incremental.
 
+use std::sync::atomic::Ordering;
+
 #[cfg(doc)]
 use crate::checkpoint::CHANGES_LIMIT;
 use crate::checkpoint::SnapshotInfo;
@@ -104,7 +106,13 @@ impl StateStore {
     }
 
     fn records(&self) -> Vec<OperatorRecord> {
-        lock(&self.inner.operators).stored.values().cloned().collect()
+        let operators = lock(&self.inner.operators);
+        let current =
+            |record: &OperatorRecord| match operators.open.iter().find(|open| open.operator().name == record.name) {
+                Some(open) => record.clone().with_plain_keys(open.operator().has_plain_keys.load(Ordering::Relaxed)),
+                None => record.clone(),
+            };
+        operators.stored.values().map(current).collect()
     }
 
     /// Deletes the oldest files with changes, which a snapshot has now. Until then, the next one might need them.

@@ -223,6 +223,8 @@ pub(crate) struct OperatorShared {
     pub(crate) key_codec: millpond_connector::codec::KeyCodec,
     /// Whether messages may show its keys, and know their type.
     pub(crate) shows_keys: bool,
+    /// Whether the keys are datums that are known to have no class.
+    pub(crate) has_plain_keys: AtomicBool,
     /// Whether values own no heap memory.
     pub(crate) flat: bool,
     /// Exact number of keys with a value, after the last finished task.
@@ -247,8 +249,8 @@ impl OperatorShared {
         }
         let message = format!(
             "{}: {error}. If the type has changed, give its new fields a default, or give the operator \
-             `.schema({}, migrate)`. If the value was never readable, replace it with `.on_unreadable(..)`; a window or \
-             an operator over event time needs a new name instead",
+             `.schema({}, migrate)`. If the value was never readable, replace it with `.on_unreadable(..)`, or use \
+             `.drop_unreadable()` for a window or an operator over event time",
             self.name_with(key),
             self.schema.version + 1
         );

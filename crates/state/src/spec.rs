@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::StateValue;
 use crate::error::{Error, ErrorKind, Result};
+use crate::key_classes::CheckClasses;
 use crate::migrate::Rewrite;
 use crate::schema::{Describe, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};
 use crate::snapshot::OperatorRecord;
@@ -39,6 +40,7 @@ pub(crate) type Rescue<V> = Box<dyn Fn(&[u8], &[u8]) -> Result<Option<V>> + Send
 /// let rescued = OperatorSpec::<u64>::new("counts", "update_state_by_key")
 ///     .key_codec(millpond_connector::codec::KeyCodec::of::<String>())
 ///     .exact_decimals(false)
+///     .check_key_classes(None)
 ///     .version(2, Some(Box::new(|bytes| Ok(bytes.len() as u64))))
 ///     .on_unreadable(|_key, _bytes| Ok(Some(0)));
 /// ```
@@ -63,6 +65,7 @@ pub struct OperatorSpec<V> {
     pub(crate) rescue: Option<Rescue<V>>,
     pub(crate) key_codec: Option<KeyCodec>,
     pub(crate) has_exact_decimals: bool,
+    pub(crate) check_classes: Option<CheckClasses>,
 }
 
 impl<V: StateValue> OperatorSpec<V> {
@@ -82,6 +85,7 @@ impl<V: StateValue> OperatorSpec<V> {
             rescue: None,
             key_codec: None,
             has_exact_decimals: false,
+            check_classes: None,
         }
     }
 
@@ -125,6 +129,14 @@ impl<V: StateValue> OperatorSpec<V> {
     #[must_use]
     pub fn exact_decimals(mut self, are_exact: bool) -> Self {
         self.has_exact_decimals = are_exact;
+        self
+    }
+
+    /// For keys that are datums. If stored keys have records with a colon in their names, `check` gets the operator's name and
+    /// these names. Its error keeps the operator from being opened.
+    #[must_use]
+    pub fn check_key_classes(mut self, check: Option<CheckClasses>) -> Self {
+        self.check_classes = check;
         self
     }
 
@@ -280,6 +292,10 @@ impl OperatorRecord {
     pub fn has_exact_decimals(&self, keys: &KeyCodec) -> bool {
         // The tasks of a cluster must agree, also those without keys, unless that release could not store such keys.
         let is_old = self.schema.tracer < TRACER && (self.keys > 0 || keys.could_be_bincode());
-        is_old || self.key_shape.as_deref().is_some_and(|text| split_declared(text).1 == Some(EXACT_DECIMALS))
+        is_old
+            || self
+                .key_shape
+                .as_deref()
+                .is_some_and(|text| split_declared(text).1.is_some_and(|declared| declared.starts_with(EXACT_DECIMALS)))
     }
 }

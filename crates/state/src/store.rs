@@ -201,6 +201,7 @@ impl StateStore {
             schema: schema.clone(),
             key_codec: spec.key_codec.unwrap_or_else(KeyCodec::of::<()>),
             shows_keys: spec.key_codec.is_some() && !spec.is_hidden,
+            has_plain_keys: false.into(),
             flat: shape.is_flat(),
             keys: Default::default(),
         };
@@ -208,6 +209,9 @@ impl StateStore {
         let work = spec.check(&schema, stored)?;
         if keys > 0 {
             check_keys(&operator)?;
+        }
+        if let Some(check) = spec.check_classes {
+            operator.check_classes(stored, check)?;
         }
         if let Some((work, stored)) = work.zip(stored) {
             if shared.is_frozen() {

@@ -16,6 +16,7 @@ mod shuffles;
 mod tables;
 mod types;
 mod versions;
+mod windows;
 
 trait Storable: serde::Serialize + serde::de::DeserializeOwned + Clone + Send + Sync + 'static {}
 

@@ -21,10 +21,14 @@ fn ordinary_values_come_back_from_every_place() {
 fn tools_read_keyed_state_without_the_types() {
     let pond = Pond::with(&[KEYS, STATES].concat(), Ordinary);
     let state = read_state(&pond.path().join("pond")).unwrap();
-    // These two windows have no value for each key.
-    for place in [KEYS, STATES].concat().into_iter().filter(|place| !["window", "grouped"].contains(place)) {
+    for place in [KEYS, STATES].concat() {
         let mut shown = String::new();
-        for operator in state.operators().iter().filter(|known| known.name.split(['/', '.']).next() == Some(place)) {
+        for operator in state
+            .operators()
+            .iter()
+            .chain(state.panes())
+            .filter(|known| known.name.split(['/', '.']).next() == Some(place))
+        {
             let scanned = state.scan(&operator.name, |entry| {
                 shown += &serde_json::to_string(&entry).expect(place);
                 Ok(true)

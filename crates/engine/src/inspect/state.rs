@@ -17,6 +17,9 @@ use millpond_wal::durable::PRIVATE;
 
 pub use millpond_state::StoredValue;
 
+/// Follows the name of a window in that of its panes.
+const PANES: &str = "/panes";
+
 /// The state in a checkpoint, from [`read_state`].
 ///
 /// The files of the checkpoint stay open, so the application can go on and delete it.
@@ -24,6 +27,7 @@ pub struct SavedState {
     reader: StateReader,
     batch: BatchTime,
     operators: Vec<SavedOperator>,
+    panes: Vec<SavedOperator>,
     /// The operators whose keys are decimals without trailing zeros.
     merging: Vec<String>,
 }
@@ -45,6 +49,16 @@ impl<'a> SavedEntry<'a> {
     fn new(kind: &str, key: StoredValue<'a>, stored: StoredValue<'a>) -> Self {
         let [value, updated_ms] = shown_fields(kind).map(|name| stored.field(name?));
         SavedEntry { key, value: value.unwrap_or(stored), updated_ms }
+    }
+
+    /// Returns `None` for the rows that only link the panes.
+    fn of_pane(key: StoredValue<'a>, row: StoredValue<'a>) -> Option<Self> {
+        let has_records = !matches!(row.encoded(), [0 | 1, ..]);
+        has_records.then(|| SavedEntry {
+            key: key.first().unwrap_or(key),
+            value: row.variant("Chunk").unwrap_or(row),
+            updated_ms: None,
+        })
     }
 }
 
@@ -102,6 +116,18 @@ impl SavedState {
         &self.operators
     }
 
+    /// Returns the panes of windows over batch time, named `WINDOW/panes`. The key of an entry is a batch time in ms, and its
+    /// value is a list with some of the records that the window keeps of that batch.
+    ///
+    /// ```
+    /// fn bytes_in_panes(state: &millpond::inspect::SavedState) -> u64 {
+    ///     state.panes().iter().map(|panes| panes.bytes).sum()
+    /// }
+    /// ```
+    pub fn panes(&self) -> &[SavedOperator] {
+        &self.panes
+    }
+
     /// Returns the structures of `key`, `value` and `updated_ms` in an operator's [entries](SavedEntry). Each is `None` if it is
     /// unknown, or if the entries have no such part.
     ///
@@ -117,6 +143,9 @@ impl SavedState {
     pub fn structures(&self, operator: &str) -> Result<[Option<Structure>; 3]> {
         let known = self.shown(operator)?;
         let (key, stored) = self.reader.structures(operator)?;
+        if operator.ends_with(PANES) {
+            return Ok([Structure::of::<u64>(), stored.and_then(|row| row.at(&["Chunk"])), None]);
+        }
         let [value, updated_ms] = shown_fields(&known.kind).map(|name| stored.as_ref()?.field(name?));
         Ok([key, value.or(stored), updated_ms])
     }
@@ -141,7 +170,10 @@ impl SavedState {
     /// errors, and errors of `each`.
     pub fn scan(&self, operator: &str, mut each: impl FnMut(SavedEntry<'_>) -> Result<bool>) -> Result<()> {
         let known = self.shown(operator)?;
-        self.reader.scan(operator, |key, stored| each(SavedEntry::new(&known.kind, key, stored)))
+        self.reader.scan(operator, |key, stored| match operator.ends_with(PANES) {
+            true => SavedEntry::of_pane(key, stored).map_or(Ok(true), &mut each),
+            false => each(SavedEntry::new(&known.kind, key, stored)),
+        })
     }
 
     /// Passes a key of an operator with its value to `found`, if it has one. The key is a text as it is, or anything else as
@@ -177,26 +209,28 @@ impl SavedState {
         // The fields of a stored key can be in another order than the program writes them.
         let in_any_order = serde_json::from_str(key).ok().filter(|value| key.contains('{') && is_exact(value));
         let is_decimal = known.key_type.as_deref() == Some("decimal");
-        let mut is_there = false;
+        let mut is_found = false;
         self.scan(operator, |entry| {
             let shown = serde_json::to_string(&entry.key).map_err(unreadable)?;
             // A decimal is shown as a text, and can be asked for without quotes, like one.
-            is_there = shown == wanted || is_decimal && shown.trim_matches('"') == wanted;
+            let mut is_there = shown == wanted || is_decimal && shown.trim_matches('"') == wanted;
             is_there |= in_any_order.is_some()
                 && shown.len() == wanted.len()
                 && serde_json::from_str(&shown).ok() == in_any_order;
             if is_there {
+                is_found = true;
                 found(entry)?;
             }
-            Ok(!is_there)
+            Ok(!is_there || operator.ends_with(PANES))
         })?;
-        Ok(is_there)
+        Ok(is_found)
     }
 
     /// Returns an operator whose keys and values may be shown.
     fn shown(&self, operator: &str) -> Result<&SavedOperator> {
-        let Some(known) = self.operators.iter().find(|known| known.name == operator) else {
-            let names: Vec<String> = self.operators.iter().map(|known| format!("`{}`", known.name)).collect();
+        let Some(known) = self.operators.iter().chain(&self.panes).find(|known| known.name == operator) else {
+            let names: Vec<String> =
+                self.operators.iter().chain(&self.panes).map(|known| format!("`{}`", known.name)).collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             return Err(Error::configuration(format!(
                 "there is no operator `{operator}`. Operators with state: {names}"
@@ -259,9 +293,14 @@ pub fn read_state(directory: &Path) -> Result<SavedState> {
     let (snapshot, reader) = place
         .read_newest(|snapshot| StateReader::open(snapshot, &scratch.path().join(snapshot.batch().to_string())))?;
     let operators = operators(&snapshot.manifest().operators);
+    let of_window = |record: &OperatorRecord| {
+        let window = record.name.strip_suffix(PANES)?;
+        Some(SavedOperator { hidden: operators.iter().any(|keys| keys.name == window && keys.hidden), ..saved(record) })
+    };
+    let panes = snapshot.manifest().operators.iter().filter_map(of_window).collect();
     let merges = |record: &&OperatorRecord| record.key_shape.as_deref() == Some("decimal");
     let merging = snapshot.manifest().operators.iter().filter(merges).map(|record| record.name.clone()).collect();
-    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators, merging })
+    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators, panes, merging })
 }
 
 /// Returns whether a value has no number that may be a rounded integer.

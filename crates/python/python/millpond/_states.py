@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Any
 
 from millpond import _codec, _millpond, _types
-from millpond.errors import ConfigurationError
 
 # Checkpoints replace the end of a text beyond 16 KiB by a checksum.
 _TEXT_LIMIT_BYTES = 16_000
@@ -30,19 +29,17 @@ def declared_type(annotation: Any) -> str | None:
     return None if "(" not in text else whole if len(whole.encode()) <= _TEXT_LIMIT_BYTES else text
 
 
-def check_keys(directory: str, operators: list[str]) -> None:
-    """Refuses a start after the class of stored keys has changed. No record would find their states again."""
-    for operator, stored in zip(operators, _millpond.key_classes(directory, operators) if operators else (), strict=False):
-        for names in sorted(names for names in stored if ":" in names):
-            cls = _codec.find_class(names.partition("\0")[0])
-            if cls is not None and _codec.registered_decoder(cls) is None and _codec.names_of(cls) not in stored:
-                was, now = (
-                    f"{name}({', '.join(fields)})" for name, *fields in (names.split("\0"), _codec.names_of(cls).split("\0"))
-                )
-                raise ConfigurationError(
-                    f"operator `{operator}` has keys of the class {was}, which is now {now}, so no record would find their states. "
-                    "Keep the old class for keys, or call accept_changed_program() to start the new keys without a state"
-                )
+def changed_key_class(operator: str, stored: set[str]) -> str | None:
+    """Returns why a start is refused if one of the classes in the stored keys has changed."""
+    for names in sorted(stored):
+        cls = _codec.find_class(names.partition("\0")[0])
+        if cls is not None and _codec.registered_decoder(cls) is None and _codec.names_of(cls) not in stored:
+            was, now = (f"{name}({', '.join(fields)})" for name, *fields in (names.split("\0"), _codec.names_of(cls).split("\0")))
+            return (
+                f"operator `{operator}` has keys of the class {was}, which is now {now}, so no record would find their states. "
+                "Keep the old class for keys, or call accept_changed_program() to start the new keys without a state"
+            )
+    return None
 
 
 def restoring(function: Callable[..., Any], position: int, *annotations: Any) -> Callable[..., Any]:

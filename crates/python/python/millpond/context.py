@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _parse, _process, _rows, _states
+from millpond import _codec, _millpond, _parse, _process, _rows
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
@@ -186,9 +186,6 @@ class StreamingContext:
             source["place"] = place
             source["channel"].disconnect()
         _codec.forget_replaced_classes()
-        if "accept_changed_program" not in self._settings:
-            keyed = [node for node in self._plan.nodes if node.has_state and node.input and node.input.key_type in (None, "any")]
-            _states.check_keys(place, [node.arguments["name"] for node in keyed])
         starting = _process.in_background(lambda: Running(_millpond.start(self._settings, nodes, rig), self._plan, place))
         try:
             return _process.result_of(starting)

@@ -1,8 +1,10 @@
 //! What a program calls to change the type of values that an operator over event time stores.
 
+use std::sync::Arc;
+
 use super::EventStream;
 use crate::rdd::Value;
-use crate::stream::state::Step;
+use crate::stream::state::{AnyOperator, Step};
 
 impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// Like [`DStream::schema`](crate::DStream::schema), for the values of windows, for states, and for the records that wait in
@@ -39,11 +41,27 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.with_step(Step::new(version, true, migrate))
     }
 
-    fn with_step(self, step: Step) -> Self {
-        let (graph, name) = (&self.records.graph, self.lates.as_ref().map(|lates| &*lates.operator));
-        let operator =
-            graph.with_parts(|parts| parts.operators.iter().find(|known| Some(known.name()) == name).cloned());
-        graph.add_step(operator.as_ref(), &self.records.label, step);
+    /// Like [`DStream::drop_unreadable`](crate::DStream::drop_unreadable). A key with an unreadable value loses its state, its
+    /// open windows and its waiting records, because they are stored together.
+    ///
+    /// ```
+    /// # use millpond::event::EventStream;
+    /// # fn f(notes: EventStream<'_, (String, Option<serde_json::Value>)>) {
+    /// let ordered = notes.in_time_order("ordered").drop_unreadable();
+    /// # }
+    /// ```
+    pub fn drop_unreadable(self) -> EventStream<'g, T> {
+        self.records.graph.drop_unreadable(self.preceding_operator().as_ref(), &self.records.label);
         self
+    }
+
+    fn with_step(self, step: Step) -> Self {
+        self.records.graph.add_step(self.preceding_operator().as_ref(), &self.records.label, step);
+        self
+    }
+
+    fn preceding_operator(&self) -> Option<Arc<dyn AnyOperator>> {
+        let name = &*self.lates.as_ref()?.operator;
+        self.records.graph.with_parts(|parts| parts.operators.iter().find(|known| known.name() == name).cloned())
     }
 }

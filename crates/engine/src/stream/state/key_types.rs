@@ -1,14 +1,18 @@
 //! Which codec the keys of an operator have. It depends on the release that created the operator's state.
 
 use std::any::TypeId;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use millpond_connector::codec::KeyCodec;
-use millpond_state::OperatorRecord;
+use millpond_connector::{Datum, Result};
+use millpond_state::{OperatorRecord, OperatorSpec};
 
-use crate::rdd::Key;
+use crate::rdd::{Key, Value};
 use crate::stream::Graph;
+
+type CheckClasses = fn(&str, &BTreeSet<String>) -> Result<()>;
 
 /// The keys of some operators. Their codec is settled when the state is opened.
 pub(crate) struct KeyType {
@@ -17,6 +21,7 @@ pub(crate) struct KeyType {
     exact: KeyCodec,
     is_exact: AtomicBool,
     operators: Mutex<Vec<String>>,
+    check_classes: OnceLock<CheckClasses>,
 }
 
 impl KeyType {
@@ -30,17 +35,41 @@ impl KeyType {
     }
 
     /// Keeps the trailing zeros of decimals if stored state has them in its keys.
-    pub(super) fn settle(&self, stored: &[OperatorRecord]) -> KeyCodec {
+    pub(super) fn settle(&self, stored: &[OperatorRecord]) {
         let operators = self.operators.lock().unwrap_or_else(PoisonError::into_inner);
         let is_own =
             |record: &&OperatorRecord| operators.iter().any(|name| record.name.trim_end_matches("/panes") == name);
         let is_exact = stored.iter().filter(is_own).any(|record| record.has_exact_decimals(&self.merging));
         self.is_exact.fetch_or(is_exact, Ordering::Relaxed);
-        self.codec()
+    }
+
+    /// Adds what is settled to the spec of a table that has these keys.
+    pub(super) fn apply<V: Value>(&self, spec: OperatorSpec<V>) -> OperatorSpec<V> {
+        spec.key_codec(self.codec()).check_key_classes(self.check_classes.get().copied())
     }
 }
 
 impl Graph<'_> {
+    /// Lets a language binding refuse state whose keys have classes that have changed. Applies to the operators so far whose keys
+    /// are [`Datum`]s. Whenever such state is opened, `check` gets the operator's name and the classes in its keys, if there are any.
+    /// A class is a [record](Datum::records) with a colon in its name.
+    ///
+    /// ```
+    /// # fn f(graph: &millpond::Graph<'_>) {
+    /// graph.check_key_classes(|operator, classes| match classes.contains("shop:Card\0number") {
+    ///     true => Err(millpond::Error::configuration(format!("`{operator}` has cards without a region"))),
+    ///     false => Ok(()),
+    /// });
+    /// # }
+    /// ```
+    pub fn check_key_classes(&self, check: CheckClasses) {
+        self.with_parts(|parts| {
+            for keys in parts.key_types.iter().filter(|keys| keys.is::<Datum>()) {
+                keys.check_classes.get_or_init(|| check);
+            }
+        });
+    }
+
     /// Returns the keys of an operator. In a cluster, all keys of a type have one codec, because shuffles must bring each key
     /// to the task that has its state.
     pub(crate) fn key_type<K: Key>(&self, operator: &str) -> Arc<KeyType> {
@@ -53,7 +82,14 @@ impl Graph<'_> {
             let known = parts.key_types.iter().find(|known| is_shared && known.of == of).cloned();
             known.unwrap_or_else(|| {
                 let exact = merging.with_exact_decimals();
-                let new = Arc::new(KeyType { of, merging, exact, is_exact: false.into(), operators: Mutex::default() });
+                let new = Arc::new(KeyType {
+                    of,
+                    merging,
+                    exact,
+                    is_exact: false.into(),
+                    operators: Mutex::default(),
+                    check_classes: OnceLock::new(),
+                });
                 parts.key_types.push(new.clone());
                 new
             })

@@ -203,7 +203,8 @@ impl<K: Key, S: Value> KeyedState<K, S> {
     /// Returns the spec of the states. `row` makes of each what is stored.
     fn spec<V: Value>(&self, store: &StateStore, kind: &str, row: fn(Timed<S>) -> V) -> Result<OperatorSpec<V>> {
         let stored = store.unopened_operators();
-        let spec = OperatorSpec::new(&*self.name, kind).keys::<K>().key_codec(self.types.keys.settle(&stored));
+        self.types.keys.settle(&stored);
+        let spec = self.types.keys.apply(OperatorSpec::new(&*self.name, kind).keys::<K>());
         let stored =
             stored.iter().find(|record| *record.name == *self.name && record.kind.trim_end_matches(TIMED) == self.kind);
         self.types.apply(self.access.apply(spec), stored, row)

@@ -1,6 +1,7 @@
 //! The migrations of an operator, and the way through them from a stored version to the current one.
 
 use std::any::{Any, TypeId, type_name};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_connector::codec::{self, Codec, Conversion, Document, Shape, Structure};
@@ -109,9 +110,10 @@ type Rescue = Arc<dyn Fn(&[u8], &[u8]) -> Result<Option<AnyValue>> + Send + Sync
 pub(crate) struct Types {
     pub(crate) keys: Arc<KeyType>,
     parts: Mutex<Vec<Part>>,
-    /// All tables of the operator share them.
+    /// All tables of the operator share these three.
     steps: Arc<Mutex<Vec<Arc<Step>>>>,
-    rescue: Mutex<Option<Rescue>>,
+    rescue: Arc<Mutex<Option<Rescue>>>,
+    has_dropped: Arc<AtomicBool>,
 }
 
 type Chain = Vec<Arc<Step>>;
@@ -124,12 +126,24 @@ enum Way {
 
 impl Types {
     pub(crate) fn new(keys: Arc<KeyType>, part: Part) -> Self {
-        Types { keys, parts: vec![part].into(), steps: Arc::default(), rescue: Mutex::default() }
+        Types {
+            keys,
+            parts: vec![part].into(),
+            steps: Arc::default(),
+            rescue: Arc::default(),
+            has_dropped: Arc::default(),
+        }
     }
 
     /// Returns the types of another table of the same operator.
     pub(crate) fn also_at(&self, parts: Vec<Part>) -> Self {
-        Types { keys: self.keys.clone(), parts: parts.into(), steps: self.steps.clone(), rescue: Mutex::default() }
+        Types {
+            keys: self.keys.clone(),
+            parts: parts.into(),
+            steps: self.steps.clone(),
+            rescue: self.rescue.clone(),
+            has_dropped: self.has_dropped.clone(),
+        }
     }
 
     pub(crate) fn set_parts(&self, parts: Vec<Part>) {
@@ -151,6 +165,19 @@ impl Types {
         *lock(&self.rescue) =
             Some(Arc::new(move |key, bytes| Ok(rescue(&codec::decode(key)?, bytes).map(|new| Box::new(new) as _))));
         self.keys.is::<K>() && matches!(lock(&self.parts)[..], [Part { path: [], of, .. }] if of == TypeId::of::<S>())
+    }
+
+    pub(super) fn drop_unreadable(&self) {
+        let has_dropped = self.has_dropped.clone();
+        *lock(&self.rescue) = Some(Arc::new(move |_, _| {
+            has_dropped.store(true, Ordering::Relaxed);
+            Ok(None)
+        }));
+    }
+
+    /// Returns whether a row was dropped since the last call.
+    pub(super) fn take_dropped(&self) -> bool {
+        self.has_dropped.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn has_rescue(&self) -> bool {

@@ -80,6 +80,26 @@ pub(crate) fn is_by_partition(stored: &str) -> bool {
     stored.contains('/') && !stored.ends_with(keyed::TIMERS)
 }
 
+/// How a table stays consistent when the program drops what is unreadable.
+pub(crate) struct Repair<V> {
+    /// Returns the row that takes the place of an unreadable one.
+    pub(crate) lost: fn() -> V,
+    /// Adapts each row after an earlier table of the operator has dropped keys.
+    pub(crate) after_lost_keys: Option<fn(&mut V)>,
+}
+
+/// Changes all rows of a table between two batches.
+fn change_all<V: Value>(operator: &Operator<V>, store: &StateStore, change: &dyn Fn(&mut V)) -> Result<()> {
+    (0..store.options().partitions).try_for_each(|partition| {
+        let mut rows = operator.partition(partition);
+        rows.visit_all(|row| {
+            row.get_mut().iter_mut().for_each(change);
+            Ok::<_, Error>(())
+        })?;
+        Ok(rows.commit_task()?)
+    })
+}
+
 /// A stateful operator's handle to its state, set when the store is opened.
 pub(crate) struct Stateful<V> {
     name: Arc<str>,
@@ -90,6 +110,8 @@ pub(crate) struct Stateful<V> {
     types: Option<Types>,
     /// Adapts a row in [`AnyOperator::divide`].
     pub(crate) divide: OnceLock<fn(&mut V, &KeyCodec, IsOwn<'_>)>,
+    /// Set if rows refer to each other, so that an unreadable one cannot be removed.
+    pub(crate) repair: OnceLock<Repair<V>>,
     access: Arc<Access>,
     open: RwLock<Option<Operator<V>>>,
 }
@@ -109,6 +131,7 @@ impl<V: Value> Stateful<V> {
             keys,
             types,
             divide: OnceLock::new(),
+            repair: OnceLock::new(),
             access: Arc::default(),
             open: RwLock::default(),
         })
@@ -135,14 +158,24 @@ impl<V: Value> AnyOperator for Stateful<V> {
         let mut spec = self.access.apply((self.keys)(OperatorSpec::new(&*self.name, self.kind)));
         if let Some(types) = &self.types {
             let stored = store.unopened_operators();
-            let keys = types.keys.settle(&stored);
+            types.keys.settle(&stored);
             let stored = stored.iter().find(|record| *record.name == *self.name && record.kind == self.kind);
-            spec =
-                types.apply(if is_by_partition(&self.name) { spec } else { spec.key_codec(keys) }, stored, |row| {
-                    row.state
-                })?;
+            spec = types.apply(
+                if is_by_partition(&self.name) { spec } else { types.keys.apply(spec) },
+                stored,
+                |row| row.state,
+            )?;
+        }
+        let repair = self.repair.get().zip(self.types.as_ref().filter(|types| types.has_rescue()));
+        if let Some((&Repair { lost, .. }, _)) = repair {
+            spec = spec.on_unreadable(move |_, _| Ok(Some(lost())));
         }
         let operator = store.operator(spec)?;
+        if let Some((Repair { after_lost_keys: Some(adapt), .. }, types)) = repair
+            && types.take_dropped()
+        {
+            change_all(&operator, store, adapt)?;
+        }
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some(operator);
         Ok(())
     }
@@ -156,14 +189,7 @@ impl<V: Value> AnyOperator for Stateful<V> {
         self.open(store)?;
         let operator = self.operator()?;
         self.close();
-        (0..store.options().partitions).try_for_each(|partition| {
-            let mut rows = operator.partition(partition);
-            rows.visit_all(|row| {
-                row.get_mut().iter_mut().for_each(|row| divide(row, &self.key_codec(), is_own));
-                Ok::<_, Error>(())
-            })?;
-            Ok(rows.commit_task()?)
-        })
+        change_all(&operator, store, &|row| divide(row, &self.key_codec(), is_own))
     }
 
     fn stored_types(&self) -> Option<&Types> {

@@ -74,13 +74,37 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let types = self.operator.as_ref().and_then(|operator| operator.stored_types());
         if !types.is_some_and(|types| types.set_rescue(rescue)) {
             let (label, key, state) = (&self.label, type_name::<K>(), type_name::<S>());
-            self.graph.fail(format!("on_unreadable(..) on `{label}`, which does not keep a {state} for each {key}"));
+            self.graph.fail(format!("on_unreadable(..) on `{label}`, which does not keep a {state} for each {key}. A window takes drop_unreadable()"));
         }
+        self
+    }
+
+    /// Drops what the preceding window or operator has stored and cannot decode, with a warning. Every start reads all its
+    /// state while the program has this call.
+    ///
+    /// A window loses up to 2,048 values of one batch with each unreadable one, because they are stored together. The results
+    /// of their keys can be wrong for one length of the window, and are exact afterwards.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(notes: DStream<'_, Option<serde_json::Value>>) {
+    /// let recent = notes.window("recent", minutes(60), minutes(1)).drop_unreadable();
+    /// # }
+    /// ```
+    pub fn drop_unreadable(self) -> DStream<'g, T> {
+        self.graph.drop_unreadable(self.operator.as_ref(), &self.label);
         self
     }
 }
 
 impl Graph<'_> {
+    pub(crate) fn drop_unreadable(&self, operator: Option<&Arc<dyn AnyOperator>>, label: &str) {
+        match operator.and_then(|operator| operator.stored_types()) {
+            Some(types) => types.drop_unreadable(),
+            None => self.fail(format!("drop_unreadable() on `{label}`, which keeps no state")),
+        }
+    }
+
     pub(crate) fn add_step(&self, operator: Option<&Arc<dyn AnyOperator>>, label: &str, step: Step) {
         match operator.and_then(|operator| operator.stored_types()) {
             Some(types) => types.add(step),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Stays, fold_panes, look_up, put_out};
-use super::panes::{Pane, Panes};
+use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
+use super::panes::{Pane, Panes, Row};
 use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{Key, Out, Value};
@@ -40,6 +40,11 @@ where
     P: Fn(&K, &V) -> bool + Send + Sync + 'static,
 {
     type Output = (K, V);
+    const AFTER_LOST_KEYS: Option<fn(&mut Row<(K, V)>)> = Some(|row| {
+        if let Row::List(list) = row {
+            list.turned = 1;
+        }
+    });
 
     fn hash_of(codec: &KeyCodec, (key, _): &(K, V)) -> Option<u64> {
         millpond_state::hash::hash_with(codec, key).ok()
@@ -58,6 +63,10 @@ where
         let held = gone.len() - skipped.len();
         let leaving = self.reduced(panes, &gone[..held])?;
         panes.delete(&gone)?;
+        // What is lost cannot be subtracted, or subtracted from, so all panes enter again.
+        let begins_anew = std::mem::take(&mut panes.list().turned) > 0 || panes.has_lost;
+        let (leaving, entering) =
+            if begins_anew { (Vec::new(), panes.until(times.end_ms)?) } else { (leaving, entering) };
         let entering = self.reduced(panes, &entering)?;
 
         let mut state = self.keys.operator()?.partition(panes.partition());
@@ -65,6 +74,7 @@ where
         look_up(&mut state, &leaving, |(key, _)| key, &mut slots)?;
         look_up(&mut state, &entering, |(key, _)| key, &mut slots)?;
         state.load_misses()?;
+        let in_panes = begins_anew.then(|| slots.iter().copied().collect());
         let mut slots = slots.into_iter();
         for ((_, (value, count)), slot) in leaving.into_iter().zip(slots.by_ref()) {
             let stored = state.get_mut(slot);
@@ -74,12 +84,15 @@ where
         }
         for ((_, (value, count)), slot) in entering.into_iter().zip(slots) {
             let stored = state.get_mut(slot);
-            *stored = Some(match stored.take() {
+            *stored = Some(match stored.take().filter(|_| !begins_anew) {
                 Some(held) => Held { value: (self.reduce)(held.value, value), panes: held.panes + count },
                 None => Held { value, panes: count },
             });
         }
-        put_out(&mut state, task, &self.name, out, |key: &K, held, _| {
+        put_out(&mut state, task, &self.name, out, |key: &K, held, slot| {
+            if held.panes > 0 && is_orphan(in_panes.as_ref(), slot) {
+                return (None, Stays::No);
+            }
             let kept = (self.keep)(key, &held.value);
             (kept.then(|| held.value.clone()), if kept || held.panes > 0 { Stays::Yes } else { Stays::No })
         })?;

@@ -1,5 +1,7 @@
 //! Shared by both kinds of keyed windows: looking up the keys of panes, and producing the output of every key.
 
+use std::collections::HashSet;
+
 use millpond_connector::codec;
 use millpond_state::hash;
 use millpond_state::{KeyBlock, Partition, Slot, prefetch_key};
@@ -95,6 +97,11 @@ pub(super) fn put_out<K: Key, S: Value, V>(
         Ok::<_, millpond_connector::error::Error>(())
     })?;
     if made.is_empty() { Ok(()) } else { out(made) }
+}
+
+/// Returns whether a key was only in chunks that are lost. After such a loss, `in_panes` has the slots of all other keys.
+pub(super) fn is_orphan(in_panes: Option<&HashSet<Slot>>, slot: Option<Slot>) -> bool {
+    in_panes.is_some_and(|in_panes| slot.is_none_or(|slot| !in_panes.contains(&slot)))
 }
 
 /// Whether a key keeps its state.

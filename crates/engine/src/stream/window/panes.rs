@@ -43,6 +43,8 @@ pub(super) struct Panes<T: Value> {
     group: u32,
     /// By group: the list now, and before.
     lists: Vec<(List, List)>,
+    /// Whether this task has come across a chunk that was dropped as unreadable.
+    pub(super) has_lost: bool,
     label: Arc<str>,
 }
 
@@ -69,6 +71,7 @@ impl<T: Value> Panes<T> {
             key_codec,
             group: UNGROUPED,
             lists: Vec::new(),
+            has_lost: false,
             label: label.clone(),
         };
         let mut slots = Vec::new();
@@ -187,10 +190,11 @@ impl<T: Value> Panes<T> {
         let slots: Vec<Slot> = (1..=pane.chunks).map(|index| self.slot(pane.time, index)).collect::<Result<_>>()?;
         self.rows.load_misses()?;
         for slot in slots {
-            let Some(Row::Chunk(records)) = self.rows.get(slot) else {
-                return Err(self.damaged(&format!("a chunk of the pane of {} ms", pane.time)));
-            };
-            each(records)?;
+            match self.rows.get(slot) {
+                Some(Row::Chunk(records)) => each(records)?,
+                Some(Row::Pane { chunks: 0, .. }) => self.has_lost = true,
+                _ => return Err(self.damaged(&format!("a chunk of the pane of {} ms", pane.time))),
+            }
         }
         Ok(())
     }

@@ -7,7 +7,11 @@ use serde::{Deserialize, Serialize};
 #[serde(rename = "millpond window row")]
 pub(crate) enum Row<T> {
     List(List),
-    Pane { chunks: u32, next: Option<u64> },
+    /// Without chunks, it also takes the place of a chunk that was unreadable.
+    Pane {
+        chunks: u32,
+        next: Option<u64>,
+    },
     Chunk(Vec<T>),
 }
 
@@ -19,6 +23,6 @@ pub(crate) struct List {
     pub(crate) newest: Option<u64>,
     /// The first pane that has not been part of a window yet.
     pub(crate) entering: Option<u64>,
-    /// For windows without an inverse: the newest pane at the last turn.
+    /// For windows without an inverse: the newest pane at the last turn. With one: 1 if keys have lost their values.
     pub(crate) turned: u64,
 }

@@ -11,7 +11,7 @@ use millpond_state::{Operator, PartitionGuard};
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Stage, Task};
 use crate::rdd::{Compute, Out, Rdd, Value};
-use crate::stream::state::{ComputeOnce, PartitionKeys, Salts, Stateful, Types};
+use crate::stream::state::{ComputeOnce, PartitionKeys, Repair, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
@@ -22,6 +22,9 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
 
     /// Number of groups into which the records are divided. 0: they are not.
     const GROUPS: u32 = 0;
+
+    /// See [`Repair::after_lost_keys`].
+    const AFTER_LOST_KEYS: Option<fn(&mut Row<T>)> = None;
 
     /// Returns the group of a record, beginning with 1.
     fn group_of(_: &KeyCodec, _: &T) -> Result<u32> {
@@ -77,6 +80,9 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
             }
         }
     });
+    panes
+        .repair
+        .get_or_init(|| Repair { lost: || Row::Pane { chunks: 0, next: None }, after_lost_keys: W::AFTER_LOST_KEYS });
     parent.graph.add_operator(panes.clone());
     let asked = parent.graph.next_memo();
     let parent_slide_ms = parent.slide_ms;

@@ -7,12 +7,13 @@
 //! leaves, only this value has to be copied. Each pane is turned once, so there is a turn per window length. Values stay in
 //! order, so the function only needs to be associative.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use millpond_state::{Partition, hash};
+use millpond_state::{Partition, Slot, hash};
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Stays, fold_panes, look_up, put_out};
+use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
 use super::panes::Panes;
 use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
@@ -76,9 +77,28 @@ where
             panes.select(group);
             self.slide_group(panes, group, times, &mut state)?;
         }
-        put_out(&mut state, task, &self.name, out, |_: &K, stacks, _| self.value(stacks))?;
+        let in_panes = panes.has_lost.then(|| slots_in(panes, &mut state)).transpose()?;
+        put_out(&mut state, task, &self.name, out, |_: &K, stacks, slot| {
+            if is_orphan(in_panes.as_ref(), slot) { (None, Stays::No) } else { self.value(stacks) }
+        })?;
         Ok(Some(Box::new(StagedKeys(state))))
     }
+}
+
+/// Looks up the keys of all panes.
+fn slots_in<K: Key + Clone, V: Value>(
+    panes: &mut Panes<(K, Option<V>)>,
+    state: &mut Partition<Stacks<V>>,
+) -> Result<HashSet<Slot>> {
+    let mut slots = Vec::new();
+    for group in 1..=GROUPS {
+        panes.select(group);
+        for pane in panes.until(u64::MAX)? {
+            panes.read(&pane, |records| look_up(state, records, |(key, _)| key, &mut slots))?;
+        }
+    }
+    state.load_misses()?;
+    Ok(slots.into_iter().collect())
 }
 
 /// Returns when the panes of a group should be turned next: once per window length, and each group at another time.
