@@ -43,9 +43,11 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
             let mut out = BufWriter::with_capacity(64 << 10, std::io::stdout().lock());
             let written = match &options.key {
                 Some(key) => {
-                    let mut written = Ok(());
+                    let (mut written, mut needs_header) = (Ok(()), options.csv);
                     let print = |entry: SavedEntry<'_>| {
-                        written = print_header(&mut out, options.csv);
+                        if std::mem::take(&mut needs_header) {
+                            written = print_header(&mut out, true);
+                        }
                         if written.is_ok() {
                             written = print_entry(&mut out, entry, options.csv)?;
                         }
@@ -80,7 +82,10 @@ fn list(state: &SavedState) -> String {
             if operator.hidden { ", hidden" } else { "" },
         );
     }
-    if state.operators().is_empty() {
+    for panes in state.panes().iter().filter(|panes| !panes.hidden) {
+        text += &format!("{:<width$}   {}   batch time -> records   ({})\n", panes.name, size(panes.bytes), panes.kind);
+    }
+    if state.operators().is_empty() && state.panes().is_empty() {
         text += "no operator keeps state\n";
     }
     text
