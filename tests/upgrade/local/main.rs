@@ -3,6 +3,7 @@
 //! - `operators`: a use of each stateful operator
 //! - `state`: their fixtures, by backend and kind of checkpoint
 //! - `connectors`: the fixtures of local sources and sinks
+//! - `rescued`: windows that have dropped unreadable values
 //! - `rules`: replays of batches that were computed by older rules
 //! - `values`: the second codec, and blocks with shapes
 //! - `pushes`: ids, and gaps in sequence numbers
@@ -17,6 +18,7 @@ mod coverage;
 mod newer;
 mod operators;
 mod pushes;
+mod rescued;
 mod rules;
 mod state;
 mod stored;
