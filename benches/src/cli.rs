@@ -7,8 +7,8 @@ use clap::{Parser, Subcommand};
 use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
-    Failure, batchwise, checkpoint, csv_rows, event_close, event_count, kafka_latency, kafka_throughput, keyed_count,
-    kill, moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
+    Failure, batchwise, checkpoint, csv_rows, event_close, event_count, files, kafka_latency, kafka_throughput,
+    keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -52,6 +52,8 @@ enum Workload {
     Csv(csv_rows::Options),
     /// Join two streams batch by batch.
     Join(batchwise::Options),
+    /// Count the words of many small files, or of a few large ones.
+    Files(files::Options),
     /// Append to the log, and compare with a plain loop of write and fdatasync.
     Wal(wal::Options),
     /// Count records per key from Kafka to Kafka, exactly once.
@@ -108,6 +110,7 @@ impl Arguments {
                 Workload::Csv(options) => csv_rows::run(options, directory.path())?,
                 Workload::Join(options) => batchwise::join(options, directory.path())?,
                 Workload::Wal(options) => wal::run(options, directory.path())?,
+                Workload::Files(options) => files::run(options, directory.path())?,
                 Workload::KafkaCount(options) => kafka_throughput::run(Kind::Count, options, directory.path())?,
                 Workload::KafkaPass(options) => kafka_throughput::run(Kind::Pass, options, directory.path())?,
                 Workload::KafkaStamp(options) => kafka_throughput::run(Kind::Stamp, options, directory.path())?,

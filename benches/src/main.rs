@@ -12,6 +12,7 @@ mod csv_rows;
 mod disk;
 mod event_close;
 mod event_count;
+mod files;
 mod generated;
 mod kafka_latency;
 mod kafka_throughput;
