@@ -68,6 +68,10 @@ where
         Error::new(ErrorKind::Retry, what).with_source(error)
     };
     let brokers = config.get("bootstrap.servers").unwrap_or_default().to_owned();
+    if brokers.contains('@') {
+        let advice = "List only hosts and ports, and use the settings `sasl.username` and `sasl.password`";
+        return Err(Error::configuration(format!("{of}: the list of Kafka brokers contains a login. {advice}")));
+    }
     let (to_thread, client) = channel();
     // Started first, so that it takes no thread from the client.
     let thread = thread::Builder::new().name("kafka brokers".into()).spawn(move || keep_connected(&client, &brokers));
@@ -105,4 +109,20 @@ fn try_threads() -> std::io::Result<()> {
         let start = |_| thread::Builder::new().stack_size(stack_bytes).spawn_scoped(scope, wait).map(drop);
         (0..THREADS).try_for_each(start)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::consumer::BaseConsumer;
+
+    use super::*;
+
+    #[test]
+    fn a_login_in_the_list_of_brokers_is_refused_without_quoting_it() {
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", "alice:sesame@127.0.0.1:1");
+        let error =
+            create::<BaseConsumer<Reports>>(&config, Reports::new("source")).err().expect("refused").to_string();
+        assert!(error.contains("sasl.password") && !error.contains("sesame"), "{error}");
+    }
 }
