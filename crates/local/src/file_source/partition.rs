@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::place::Place;
 use super::plan::{Part, Piece};
-use super::released::malformed;
+use super::released::{self, malformed};
 use super::report::{Losses, lost};
 use super::rotation;
 use super::text::{Open, Parked, Text, in_memory, unreadable};
@@ -115,6 +115,7 @@ impl<T: Send> FilePartition<T> {
         while let Some((piece, others)) = pieces.split_first() {
             match text.next_bytes(piece.len) {
                 Ok(bytes) if xxh3_64(&bytes) == piece.hash => {
+                    released::report_differences(&bytes);
                     let format = &mut format.clone();
                     piece.exceeded_limit.into_iter().for_each(|limit| format.set_limit_bytes(limit as usize));
                     decoder.decode_piece(formats::Piece { format, path, from: &piece.from, bytes: &bytes }, chunks)?;

@@ -69,10 +69,17 @@ impl Format {
         // The file may have grown after it had ended with half a unit.
         let (mut skipped, mut refusal) = ((cursor.offset as usize % cursor.units.width()).min(bytes.len()), None);
         if cursor.stage == Stage::Start && !bytes.is_empty() && !matches!(self.framing, Framing::FixedLength(_)) {
-            let head = &bytes[..bytes.len().min(HEAD_BYTES)];
+            // A writer that does not append leaves a hole of zeros when its log is truncated.
+            if matches!(self.encoding.recognize(&[]), Ok((Units::Bytes | Units::Utf8, _)))
+                && (cursor.offset > 0 || bytes.starts_with(&[0; 4]))
+            {
+                skipped = bytes.iter().take_while(|byte| **byte == 0).count();
+            }
+            let is_after_hole = cursor.offset > 0 || skipped > 0;
+            let head = &bytes[skipped..bytes.len().min(skipped + HEAD_BYTES)];
             let end = Search::Line.end(head, None).or((is_complete || head.len() == HEAD_BYTES).then_some(head.len()));
-            match end.map(|end| self.encoding.recognize(&head[..end])) {
-                Some(Ok((units, mark))) => (cursor.units, cursor.stage, skipped) = (units, Stage::Top, mark),
+            match end.map(|end| self.encoding.recognize(if is_after_hole { &[] } else { &head[..end] })) {
+                Some(Ok((units, mark))) => (cursor.units, cursor.stage, skipped) = (units, Stage::Top, skipped + mark),
                 Some(Err(reason)) => refusal = Some(reason),
                 None => {}
             }

@@ -7,3 +7,13 @@ pub(super) mod plan;
 
 pub(super) use decode::{DecodeRun, Framing, Run, malformed};
 pub(super) use partition::FilePartition;
+
+use millpond_connector::rules::Rules;
+
+/// A data set has no plan, so today's reader also serves batches of those releases. Reports text that they read otherwise.
+pub(super) fn report_differences(text: &[u8]) {
+    let has_lone_return = || memchr::memchr_iter(b'\r', text).any(|at| text.get(at + 1) != Some(&b'\n'));
+    if Rules::of_batch() == Rules::First && (text.starts_with("\u{feff}".as_bytes()) || has_lone_return()) {
+        Rules::First.cannot_keep("a byte order mark is now dropped, and a carriage return ends a line");
+    }
+}

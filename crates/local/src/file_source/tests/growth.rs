@@ -147,6 +147,17 @@ fn lines_between_a_copy_and_its_truncation_do_not_double_the_log() {
 }
 
 #[test]
+fn the_hole_that_a_truncation_leaves_before_a_writer_is_no_text() {
+    let mut site = Site::directory();
+    let mut writer = File::create(site.root.join("app.log")).unwrap();
+    for line in ["first", "second", "third"] {
+        std::io::Write::write_all(&mut writer, format!("{line}\n").as_bytes()).unwrap();
+        assert_eq!((site.tick(), site.incidents()), (line.into(), 0));
+        site.sh(&format!("cp app.log app.log.{line}; : > app.log"));
+    }
+}
+
+#[test]
 fn a_truncation_over_unread_lines_is_named_and_counted_and_the_others_go_on() {
     let mut site = Site::new(|root| FileSource::directory(root).batch_limit_bytes(4));
     site.sh("seq 4 > app.log");

@@ -113,3 +113,14 @@ fn a_raised_limit_does_not_turn_the_beginning_of_a_long_line_into_a_record() {
     let planned = plan(&mut started(source().line_limit_bytes(100), None), 1000);
     assert_eq!(read(&mut started(source(), None), &planned).records, ["a", "b"]);
 }
+
+#[test]
+fn a_data_set_that_an_earlier_release_read_otherwise_may_change_its_batches() {
+    use millpond_connector::{batch::BatchSource, rules::Rules};
+    let folder = Folder::new();
+    for (text, differs) in [("\u{feff}a\n", true), ("a\rb\r", true), ("a\r\nb\n", false)] {
+        let input = TextFiles::new(folder.put("a", text, 500)).open().unwrap();
+        let (read, change) = Rules::First.apply(|| Collected::of(&*input.partitions[0]).unwrap());
+        assert_eq!((&*read.records[0], change.is_some()), ("a", differs));
+    }
+}
