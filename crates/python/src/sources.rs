@@ -1,12 +1,12 @@
-//! The sources that Python can name, and the two that it feeds itself.
+//! The sources that Python can name, and the queue that it feeds itself.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use millpond::datum::Token;
 use millpond::kafka::{KafkaSource, KafkaTopic, StartingOffsets};
 use millpond::objects::ObjectFiles;
-use millpond::source::{self, Pusher, QueueSource, RecordRef, SocketSource};
-use millpond::{Datum, Error, Graph, Result};
+use millpond::source::{self, QueueSource, RecordRef, SocketSource};
+use millpond::{Datum, Graph, Result};
 use pyo3::prelude::*;
 use pyo3_arrow::PyRecordBatch;
 
@@ -15,8 +15,8 @@ use crate::columns::Rows;
 use crate::convert::Encoder;
 use crate::documents::{self, Decode};
 use crate::files;
-use crate::function::{detached, raised};
-use crate::graph::{Records, Stream, compose};
+use crate::function::raised;
+use crate::graph::{Stream, compose};
 use crate::keys::{self, KeyType};
 
 const KAFKA_RECORD: Token<'_> =
@@ -52,7 +52,6 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
                 None => graph.source(&name, socket),
             }
         }
-        "channel" => source.get::<Bound<'_, Channel>>("channel")?.get().add(graph, &name, through),
         "queue" => {
             let queue = source.get::<Bound<'_, Queue>>("queue")?;
             let pieces = QueueSource::one_at_a_time(&queue.get().0).partitions(QUEUE_PARTITIONS).replayable();
@@ -98,63 +97,6 @@ fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
 
 fn relay(topic: &Arguments<'_>) -> Result<KafkaTopic> {
     topic.set_settings(KafkaTopic::on(topic.text("brokers")?, topic.text("topic")?), KafkaTopic::setting)
-}
-
-/// Takes records from the program itself. Each start connects it anew.
-#[pyclass(frozen, module = "millpond._millpond")]
-#[derive(Default)]
-pub(crate) struct Channel(Mutex<Option<Connection>>);
-
-struct Connection {
-    pusher: Pusher<Datum>,
-    /// The tasks of a cluster share one.
-    through: Option<source::Through<Datum>>,
-}
-
-impl Channel {
-    fn add<'g>(&self, graph: &Graph<'g>, name: &str, topic: Option<KafkaTopic>) -> Records<'g> {
-        let mut connection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(through) = connection.as_ref().and_then(|connection| connection.through.clone()) {
-            return graph.source(name, through);
-        }
-        let (pusher, source) = source::channel();
-        let (records, through) = match topic {
-            Some(topic) => {
-                let through = source.through(topic);
-                (graph.source(name, through.clone()), Some(through))
-            }
-            None => (graph.source(name, source), None),
-        };
-        *connection = Some(Connection { pusher, through });
-        records
-    }
-}
-
-#[pymethods]
-impl Channel {
-    #[new]
-    fn new() -> Self {
-        Channel::default()
-    }
-
-    /// Forgets the previous run.
-    fn disconnect(&self, py: Python<'_>) {
-        let connection = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        py.detach(|| drop(connection));
-    }
-
-    /// Returns when the record is durable. `number` is a producer and its sequence number.
-    fn push(&self, record: &Bound<'_, PyAny>, number: Option<(String, u64)>) -> PyResult<()> {
-        let (py, record) = (record.py(), Encoder::default().datum(record)?);
-        let pusher = self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|to| to.pusher.clone());
-        let not_started =
-            || Error::configuration("nothing reads this channel: pass it to source(), and call start() first");
-        let pusher = pusher.ok_or_else(|| raised(py, &not_started()))?;
-        detached(py, || match number {
-            Some((producer, sequence)) => pusher.push_once_blocking(&producer, sequence, record),
-            None => pusher.push_blocking(record),
-        })
-    }
 }
 
 /// Batches in memory.

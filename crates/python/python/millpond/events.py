@@ -89,7 +89,7 @@ class EventStream(Stream, Generic[T]):
 
     def sliding(self: EventStream[tuple[K, V]], size: Duration, slide: Duration) -> Windowed[K, V]:
         """Puts each pair into all windows of this size that begin at a multiple of `slide`."""
-        return Windowed(self, {"size": milliseconds(size), "slide": milliseconds(slide)})
+        return Windowed(self, {"size": milliseconds(size, "size"), "slide": milliseconds(slide, "slide")})
 
     def calendar(
         self: EventStream[tuple[K, V]], period: Literal["day", "week", "week_from_sunday", "month"], zone: str | ZoneInfo
@@ -101,20 +101,27 @@ class EventStream(Stream, Generic[T]):
 
     def session(self: EventStream[tuple[K, V]], gap: Duration) -> Windowed[K, V]:
         """Puts the pairs of a key into one window until there is none for `gap`."""
-        return Windowed(self, {"gap": milliseconds(gap)})
+        return Windowed(self, {"gap": milliseconds(gap, "gap")})
 
     def join_between(
         self: EventStream[tuple[K, V]], name: str, other: EventStream[tuple[K, W]], *, before: Duration, after: Duration
     ) -> EventStream[tuple[K, tuple[V, W]]]:
         """Pairs each value with those of its key in the other stream that are at most `before` earlier and `after` later."""
-        return self._then("join_between", other, name=name, before=milliseconds(before), after=milliseconds(after))
+        return self._then(
+            "join_between", other, name=name, before=milliseconds(before, "before"), after=milliseconds(after, "after")
+        )
 
     def left_join_between(
         self: EventStream[tuple[K, V]], name: str, other: EventStream[tuple[K, W]], *, before: Duration, after: Duration
     ) -> EventStream[tuple[K, tuple[V, W | None]]]:
         """Like `join_between`, and pairs a value with None once the watermark shows that it has no partner."""
         return self._then(
-            "join_between", other, name=name, before=milliseconds(before), after=milliseconds(after), keeps_left=True
+            "join_between",
+            other,
+            name=name,
+            before=milliseconds(before, "before"),
+            after=milliseconds(after, "after"),
+            keeps_left=True,
         )
 
     def in_time_order(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
@@ -125,7 +132,7 @@ class EventStream(Stream, Generic[T]):
         """Drops a record if one with the same result of `identify` has passed within `length`."""
         pairs: EventStream[tuple[Any, Any]] = self.key_by(identify)
         pairs = pairs.shuffle(f"{name}-keys") if self._plan.is_shared else pairs
-        return pairs._then("drop_duplicates_within", name=name, length=milliseconds(length))
+        return pairs._then("drop_duplicates_within", name=name, length=milliseconds(length, "length"))
 
     def map_with_state(
         self: EventStream[tuple[K, V]], name: str, function: Callable[[K, V | None, State[S]], U | None]

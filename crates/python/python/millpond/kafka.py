@@ -65,7 +65,7 @@ class KafkaSource(Source):
             "skips_lost": on_data_loss == "skip",
             "keep_records_in_log": keep_records_in_log,
             "max_rate_per_partition": max_rate_per_partition,
-            "broker_timeout": milliseconds(broker_timeout),
+            "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
             "settings": as_texts(settings),
         }
 
@@ -98,7 +98,7 @@ class KafkaSink(Sink):
             "own_json": own_json,
             "transactional_id": transactional_id,
             "batch_header": batch_header,
-            "broker_timeout": milliseconds(broker_timeout),
+            "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
             "settings": as_texts(settings),
         }
 
@@ -144,6 +144,6 @@ class Cluster:
             "standbys": standbys,
             "member_address": member_address,
             "program_version": program_version,
-            "session_timeout": milliseconds(session_timeout),
+            "session_timeout": milliseconds(session_timeout, "session_timeout"),
             "settings": as_texts(settings),
         }

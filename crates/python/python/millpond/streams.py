@@ -225,11 +225,11 @@ class DStream(Stream, Generic[T]):
 
     def window(self, name: str, length: Duration, slide: Duration) -> DStream[T]:
         """Returns the records of the last `length` once per `slide`. Both are multiples of the batch interval."""
-        return self._then("window", name=name, length=milliseconds(length), slide=milliseconds(slide))
+        return self._then("window", name=name, length=milliseconds(length, "length"), slide=milliseconds(slide, "slide"))
 
     def count_by_window(self, name: str, length: Duration, slide: Duration) -> DStream[int]:
         """Returns the number of records in each window."""
-        return self._then("count_by_window", name=name, length=milliseconds(length), slide=milliseconds(slide))
+        return self._then("count_by_window", name=name, length=milliseconds(length, "length"), slide=milliseconds(slide, "slide"))
 
     def count_by_value_and_window(self, name: str, length: Duration, slide: Duration) -> DStream[tuple[T, int]]:
         """Returns each record with the number of times that it is in the window."""
@@ -271,8 +271,8 @@ class DStream(Stream, Generic[T]):
             name=name,
             function=reducer(function, "reduce_by_key_and_window"),
             inverse=inverse and checked(inverse, "inverse"),
-            length=milliseconds(length),
-            slide=milliseconds(slide),
+            length=milliseconds(length, "length"),
+            slide=milliseconds(slide, "slide"),
         )
 
     def event_time(
@@ -311,10 +311,10 @@ class DStream(Stream, Generic[T]):
         timed = self._of(pairs)._then(
             "event_time",
             name=name,
-            out_of_orderness=milliseconds(out_of_orderness),
-            idle_after=milliseconds(idle_after),
+            out_of_orderness=milliseconds(out_of_orderness, "out_of_orderness"),
+            idle_after=milliseconds(idle_after, "idle_after"),
             wait_for_idle=idle_after is None,
-            at_most_ahead=milliseconds(at_most_ahead),
+            at_most_ahead=milliseconds(at_most_ahead, "at_most_ahead"),
             stand_still=in_silence == "stand_still",
             keep_pace=in_silence == "keep_pace",
         )
@@ -400,7 +400,7 @@ class DStream(Stream, Generic[T]):
             key_type,
             name=name,
             function=call,
-            timeout=milliseconds(timeout),
+            timeout=milliseconds(timeout, "timeout"),
             timers=timers,
             state_type=state_type,
         )
