@@ -87,13 +87,19 @@ mod receiver {
     mod claims;
     pub(crate) mod decode;
     pub(crate) mod encode;
-    mod payload;
+    mod ids;
+    mod numbers;
+    pub(crate) mod payload;
     pub(crate) mod plan;
     pub(crate) mod positions;
     mod records;
-    pub(crate) mod sequences;
+    mod sequences;
     mod ticket;
     pub(crate) mod values;
+
+    pub(crate) fn recover_numbers(positions: &positions::Positions) -> millpond_connector::Result<()> {
+        sequences::Sequences::default().recover(positions)
+    }
 }
 
 // Those of `millpond-kafka`.

@@ -12,6 +12,7 @@ use crate::queue::plan::{self as queue_plan, Taken};
 use crate::receiver;
 use crate::receiver::decode::{DecodeBlocks, Decoder};
 use crate::receiver::encode::{Content, Encoder, RawValues};
+use crate::receiver::payload::Payload;
 use crate::receiver::positions::{Positions, Producers};
 use crate::receiver::values::Values;
 use millpond_connector::Result;
@@ -116,7 +117,7 @@ pub(super) fn receivers(input: &[u8]) {
             let recover = |bytes: &[u8]| positions(bytes).map(|positions| Positions::of_plan(&positions));
             stable(bytes, recover, |positions| encoded(&positions.to_plan()));
             if let Some(positions) = watched(bytes, recover) {
-                let _ = receiver::sequences::numbers(&positions).map_err(|error| error.to_string());
+                let _ = receiver::recover_numbers(&positions).map_err(|error| error.to_string());
             }
         }
         4 => {
@@ -172,7 +173,9 @@ fn written<T: PartialEq + std::fmt::Debug>(
     RawValues(vec![(b"the beginning", true)]).copy_to(&mut payload);
     let mut out = Collected::default();
     let decoder = Decoder::new(decoder, OnMalformed::Stop);
-    let count = decoder.decode("fuzz", BlockId([0; 16]), &payload, &mut out).expect("just encoded");
+    let count = decoder
+        .decode(&Payload::open("fuzz", BlockId([0; 16]), &payload).expect("just encoded"), &mut out)
+        .expect("just encoded");
     assert_eq!((count, out.refused), (records.len() as u64 + 1, 1));
     assert_eq!(out.records, records);
 }
@@ -216,7 +219,7 @@ where
     let decode = |bytes: &[u8]| {
         let mut out = Collected::default();
         let decoder = Decoder::new(decoder(), OnMalformed::Stop);
-        let count = decoder.decode("fuzz", BlockId([0; 16]), bytes, &mut out)?;
+        let count = decoder.decode(&Payload::open("fuzz", BlockId([0; 16]), bytes)?, &mut out)?;
         assert_eq!(count, out.records.len() as u64 + out.refused);
         Ok::<_, millpond_connector::Error>(out.records)
     };
