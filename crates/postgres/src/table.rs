@@ -258,8 +258,17 @@ mod tests {
     fn lists_take_the_form_of_their_column() {
         let converted = |value: &str, form, is_array| {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
-            let column =
-                Column { name: String::new(), form, is_array, is_generated, is_not_null, has_default, is_optional };
+            let column = Column {
+                is_automatic: false,
+                types: Default::default(),
+                name: String::new(),
+                form,
+                is_array,
+                is_generated,
+                is_not_null,
+                has_default,
+                is_optional,
+            };
             let mut out = Vec::new();
             crate::values::write(value.as_bytes(), &[], &column, &mut out);
             String::from_utf8(out).unwrap()
