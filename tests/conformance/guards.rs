@@ -46,7 +46,7 @@ fn near_misses_are_refused_but_data_in_a_directory_named_tilde_is_used() {
             (run(builder("pond"), "~/out"), "file sink begins with `~`"),
             (run(builder("pond"), "s3:/bucket/out"), "file sink begins with `s3:`"),
             (run(builder("pond"), ""), "file sink is an empty text"),
-            (run(builder("pond").memory(512), "out"), "memory is 512 bytes"),
+            (run(builder("pond").memory(0), "out"), "memory is 0 bytes"),
             (
                 millpond::inspect::savepoint(Path::new("pond"), Path::new("~/saved")).map(drop),
                 "savepoint begins with `~`",

@@ -20,8 +20,8 @@ use millpond_connector::time::BatchTime;
 /// be better.
 pub(crate) use millpond_connector::cluster::SHARDS;
 
-/// A smaller limit is a mistake of the unit. Tests use a few KiB to push all state to the disk.
-const LEAST_MEMORY_BYTES: u64 = 2 << 10;
+/// A smaller limit is probably a mistake of the unit, but tests use a few bytes to push all state to the disk.
+const USUAL_MEMORY_BYTES: u64 = 1 << 20;
 
 /// The settings that a builder collects.
 #[derive(Clone, Debug)]
@@ -203,10 +203,10 @@ impl Settings {
         if let Some(bytes) = self.fixed_parts.input {
             check(bytes >= 1 << 20, format!("waiting_limit_bytes is {bytes}, it must be at least 1 MiB"))?;
         }
-        if let Some(bytes) = self.memory.filter(|bytes| *bytes < 1 << 20) {
+        if let Some(bytes) = self.memory.filter(|bytes| *bytes < USUAL_MEMORY_BYTES) {
             let advice =
                 "The unit is bytes: for 512 MiB, write memory(mebibytes(512)), or memory_bytes=512 * 2**20 in Python";
-            check(bytes >= LEAST_MEMORY_BYTES, format!("memory is {bytes} bytes, which is too little. {advice}"))?;
+            check(bytes > 0, format!("memory is {bytes} bytes, which is too little. {advice}"))?;
             tracing::warn!("memory is only {bytes} bytes, so hardly any state stays in memory. {advice}");
         }
         self.directory.as_ref().map_or(Ok(()), |path| check_local_path(path, "the setting `directory`"))

@@ -81,6 +81,8 @@ class StreamingContext:
     ) -> None:
         if state_backend not in (None, "rocksdb", "memory"):
             raise ValueError(f"state_backend must be 'rocksdb' or 'memory', but it is {state_backend!r}")
+        if isinstance(memory_bytes, int) and memory_bytes < 2048:
+            raise ConfigurationError(f"memory_bytes is {memory_bytes}, but its unit is bytes: for 512 MiB, write 512 * 2**20")
         interval_ms = milliseconds(batch_interval, "batch_interval")
         if checkpoint_interval is None and interval_ms and _is_notebook():
             checkpoint_interval = math.ceil(1000 / interval_ms) * interval_ms / 1000
