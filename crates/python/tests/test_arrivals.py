@@ -24,7 +24,7 @@ TOOLS = {
     "rsync": "days > .new; rsync -t .new app.log",
     "rsync_in_place": "days > .new; rsync --inplace .new app.log",
     "part": "day > .new; mv .new part.log; sleep 0.1; mv part.log $DAY.log",
-    "done": "for old in *.log; do [ ! -e $old ] || mv $old $old.done; done; day > $DAY.log",
+    "done": "for old in *.log; do [ ! -e $old ] || mv $old $old.done.log; done; day > $DAY.log",
     "links": "day > $DAY.log; ln $DAY.log hard$DAY.log; ln -sf $DAY.log current.log; touch *",
     "odd_names": "day > \"$(printf 'caf\\351 [1]*\\n-')$DAY.log\"",
     "create": "day >> app.log; " + ROTATE.format("create"),

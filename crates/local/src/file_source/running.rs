@@ -15,7 +15,7 @@ use super::mark::Mark;
 use super::place::Place;
 use super::plan::{self, Part};
 use super::probe::{Obstacle, Probe};
-use super::recognize::{Surroundings, Undecided, recognize};
+use super::recognize::{Rotating, Surroundings, Undecided, recognize};
 use super::report::{Concern, Report};
 use super::settings::Settings;
 use super::take::{Partitions, Taking};
@@ -49,6 +49,7 @@ pub(super) struct Running {
     ledger: Ledger,
     forgotten: Forgotten,
     undecided: Undecided,
+    rotating: Rotating,
     /// The entries that have more to read, in the order in which they are taken.
     queue: VecDeque<usize>,
     /// The paths of entries that no listing shows.
@@ -98,6 +99,7 @@ impl Running {
             ledger,
             forgotten: Forgotten::default(),
             undecided: Undecided::default(),
+            rotating: Rotating::default(),
             queue: VecDeque::new(),
             listed: None,
             parked: Parked::default(),
@@ -225,6 +227,7 @@ impl Running {
             writing,
             report: &mut self.report,
             undecided: &mut self.undecided,
+            rotating: &mut self.rotating,
             started_ms: self.started_ms.0,
             moved_ms: [self.ledger.head.moved_ms, moved_ms],
         };

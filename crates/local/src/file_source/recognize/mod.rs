@@ -21,12 +21,16 @@ use millpond_connector::files::StoredFile;
 /// Files that are not judged yet, with their sizes and since when they wait.
 pub(super) type Undecided = HashMap<PathBuf, (u64, u64)>;
 
+/// Files that may be in the middle of a rotation, as they were before it, and when that was last noticed.
+pub(super) type Rotating = HashMap<PathBuf, (StoredFile, u64)>;
+
 /// What the comparison of a listing with the entries needs.
 pub(super) struct Surroundings<'a> {
     pub(super) probe: Probe<'a>,
     pub(super) writing: Writing<'a>,
     pub(super) report: &'a mut Report,
     pub(super) undecided: &'a mut Undecided,
+    pub(super) rotating: &'a mut Rotating,
     /// When this process has started.
     pub(super) started_ms: u64,
     /// The last times at which the directory itself was found replaced or gone.
@@ -63,7 +67,11 @@ struct Recognition<'a> {
 pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Surroundings<'a>) {
     let waited = std::mem::take(around.undecided);
     let (states, mut candidates) = find_unchanged(entries, look);
-    if candidates.is_empty() && !states.iter().zip(&*entries).any(|(state, entry)| is_sought(*state, entry)) {
+    around.rotating.retain(|_, (_, noticed_ms)| !around.writing.is_quiet_since(*noticed_ms));
+    if candidates.is_empty()
+        && around.rotating.is_empty()
+        && !states.iter().zip(&*entries).any(|(state, entry)| is_sought(*state, entry))
+    {
         return;
     }
     let mut this = Recognition { around, entries, states, identities: HashSet::new(), paths: HashMap::new(), waited };
@@ -77,7 +85,7 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
             if !this.around.writing.arrivals.was_deleted(&file.path) {
                 this.states[number] = State::Missing(Cause::Replaced);
             }
-            displaced.insert(file.path.clone(), file.clone());
+            displaced.insert(file.path.clone(), (number, file.clone()));
         }
     }
     // Of several links, the one that was known before goes first.
@@ -85,6 +93,11 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
     let mut unlisted: Vec<Candidate> = candidates.extract_if(.., |candidate| !candidate.is_listed).collect();
 
     this.by_identity(&mut candidates, |_, _| true);
+    for (path, (number, file)) in displaced {
+        if this.cause(number).is_some() {
+            this.around.rotating.entry(path).or_insert((file, 0)).1 = this.around.writing.now_ms;
+        }
+    }
     unlisted.extend(this.neighbours(candidates.iter().chain(&unlisted)));
     // An editor's backup gives way to the new version, but a rotated log with unread lines does not.
     this.by_identity(&mut unlisted, |entry, file| entry.rest != Rest::Nothing || entry.file.size != file.size);
@@ -94,7 +107,7 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
     candidates.append(&mut unlisted);
     this.by_rotation(&mut candidates);
     this.by_content(&mut candidates);
-    this.admit(candidates, &displaced);
+    this.admit(candidates);
     this.note_absences();
 }
 
@@ -177,6 +190,7 @@ impl Recognition<'_> {
     fn neighbours<'c>(&self, known: impl Iterator<Item = &'c Candidate>) -> Vec<Candidate> {
         let sought = self.missing().filter(|(number, entry)| is_sought(self.states[*number], entry));
         let mut directories: BTreeSet<&Path> = sought.filter_map(|(_, entry)| entry.file.path.parent()).collect();
+        directories.extend(self.around.rotating.keys().filter_map(|path| path.parent()));
         let Some(files) = self.around.probe.place.local.as_ref().filter(|_| !directories.is_empty()) else {
             return Vec::new();
         };

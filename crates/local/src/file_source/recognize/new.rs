@@ -1,6 +1,6 @@
 //! Admits the files that continue no entry.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use super::{Candidate, Recognition, State};
@@ -12,9 +12,9 @@ use millpond_connector::files::StoredFile;
 
 impl Recognition<'_> {
     /// Gives the other files entries of their own, unless they may still turn out to be known.
-    pub(super) fn admit(&mut self, candidates: Vec<Candidate>, displaced: &HashMap<PathBuf, StoredFile>) {
+    pub(super) fn admit(&mut self, candidates: Vec<Candidate>) {
         let unread = self.missing_by(|entry| self.identity(&entry.file).filter(|_| !entry.is_begun()));
-        let mut paths = HashSet::new();
+        let (mut paths, mut truncated) = (HashSet::new(), Vec::new());
         for candidate in candidates {
             let file = &candidate.file;
             if self.is_link(&candidate) {
@@ -29,7 +29,7 @@ impl Recognition<'_> {
             let originals = rotation::originals(&file.path);
             if !candidate.is_listed
                 && own.is_none()
-                && !originals.iter().any(|path| is_generation(file, displaced.get(path)))
+                && !originals.iter().any(|path| is_generation(file, self.around.rotating.get(path).map(|(log, _)| log)))
             {
                 continue;
             }
@@ -38,9 +38,7 @@ impl Recognition<'_> {
             } else if let Some(own) = own {
                 let entry = &self.entries[own];
                 if file.size < entry.file.size && entry.rest != Rest::Nothing && file.path == entry.file.path {
-                    self.around
-                        .report
-                        .incident(&file.path, "was truncated before it was read: lines that are in no copy are lost");
+                    truncated.push(file.path.clone());
                 }
                 self.adopt(own, &candidate, false);
             } else {
@@ -49,6 +47,9 @@ impl Recognition<'_> {
                 }
                 self.add(candidate);
             }
+        }
+        for path in truncated.iter().filter(|path| !paths.contains(*path)) {
+            self.around.report.incident(path, "was truncated before it was read: lines that are in no copy are lost");
         }
         for number in 0..self.entries.len() {
             let entry = &self.entries[number];

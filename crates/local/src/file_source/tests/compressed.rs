@@ -77,3 +77,17 @@ fn a_damaged_compressed_file_is_one_malformed_record() {
         assert_eq!((collected.records, collected.skipped), (vec!["good".to_owned()], 1));
     }
 }
+
+#[test]
+fn a_log_that_leaves_the_pattern_and_is_compressed_before_its_first_batch_is_read() {
+    for rotation in ["mv", "cp -p"] {
+        let mut site = Site::glob("*.log");
+        let write = format!("echo one > app.log; touch -d @{} app.log", site::ZERO_MS / 1000 + 4);
+        for step in [write, format!("{rotation} app.log app.log.1; : > app.log")] {
+            site.sh(&step);
+            assert_eq!(site.tick(), "");
+        }
+        site.sh("gzip app.log.1");
+        assert_eq!((site.settle(), site.incidents()), ("one".into(), 0), "{rotation}");
+    }
+}
