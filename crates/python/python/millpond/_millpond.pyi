@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, final
 
-__all__ = ["Channel", "Queue", "Rig", "Running", "State", "__version__", "close", "decode", "encode", "json"]
+__all__ = ["Channel", "Push", "Queue", "Rig", "Running", "State", "__version__", "close", "decode", "encode", "json"]
 __all__ += ["has_first_rules", "note_excluded_field", "note_malformed", "note_new_type"]
 __all__ += ["next_log_record", "set_log_level", "skip_destructors_at_exit", "start"]
 __version__: str

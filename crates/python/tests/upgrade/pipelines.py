@@ -83,6 +83,13 @@ def event_time(pairs):
         yield results.with_time().into_stream()
 
 
+def calendar(pairs):
+    events = pairs.event_time(
+        "time", lambda pair: pair[1] * 3_600_000, out_of_orderness=36_000, idle_after=None, at_most_ahead=10**7
+    )
+    yield events.calendar("day", "Europe/Berlin").count("days").with_time().into_stream()
+
+
 def values(records):
     keys = records.filter(can_be_key)
     yield keys.running_count("keys").map(lambda pair: f"key {show(pair[0])} {pair[1]}")
@@ -102,6 +109,8 @@ PAIRS = [
 ]
 PIPELINES = {"batch_time": (batch_time, PAIRS), "event_time": (event_time, PAIRS), "values": (values, [VALUES] * 6)}
 """Each with the records of six batches."""
+if hasattr(mp.EventStream, "calendar"):  # Older packages write their fixtures with this module too.
+    PIPELINES["calendar"] = (calendar, PAIRS)
 
 
 def describe(app, name, channel, on_batch=lambda time_ms: None):
