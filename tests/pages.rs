@@ -42,6 +42,15 @@ struct Types;
 #[doc = include_str!("../docs/operators/sources.md")]
 struct Sources;
 
+#[doc = include_str!("../docs/operators/files.md")]
+struct Files;
+
+#[doc = include_str!("../docs/operators/file-formats.md")]
+struct FileFormats;
+
+#[doc = include_str!("../docs/operators/pushes.md")]
+struct Pushes;
+
 #[doc = include_str!("../docs/connectors/receivers.md")]
 struct Receivers;
 

@@ -16,7 +16,7 @@
 //! runs libFuzzer, which uses coverage to find new paths through the code.
 
 // The tests of the included modules run in their own crates.
-#![cfg(not(test))]
+#![cfg(not(any(test, doctest)))]
 #![allow(dead_code, unreachable_pub, reason = "the modules serve the rest of their crates too")]
 
 pub mod allocation;
