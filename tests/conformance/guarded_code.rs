@@ -56,7 +56,7 @@ fn what_is_kept_of_the_program_stands_behind_the_guard() {
         // Called by `open`, on the program's own thread.
         ("engine/src/rate", &[]),
         // Called by the console on the threads of its connections. It answers a panic with 500.
-        ("engine/src/engine/builder.rs", &[]),
+        ("engine/src/engine/context/builder.rs", &[]),
         // Called by `open`, and by the threads that open tasks of a cluster, which catch panics.
         ("engine/src/engine/cluster/open.rs", &[]),
         ("kafka/src/source", &[Place::Task]),

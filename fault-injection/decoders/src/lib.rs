@@ -30,8 +30,12 @@ pub use targets::{TARGETS, Target, target};
 
 #[path = "../../../crates/engine/src/engine"]
 mod engine {
-    pub(crate) mod manifest;
-    pub(crate) mod status_file;
+    pub(crate) mod base {
+        pub(crate) mod manifest;
+    }
+    pub(crate) mod stored {
+        pub(crate) mod status_file;
+    }
 }
 
 #[path = "../../../crates/engine/src/rdd"]

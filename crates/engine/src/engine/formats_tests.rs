@@ -5,9 +5,9 @@
 mod page;
 
 use self::page::check;
-use super::cluster::TaskRecord;
-use super::manifest::{Manifest, SinkState, SourceState};
-use super::plan_rules;
+use super::base::manifest::{Manifest, SinkState, SourceState};
+use super::base::plan_rules;
+use super::stored::record::TaskRecord;
 use crate::stream::Fingerprint;
 use millpond_connector::BatchTime;
 use millpond_connector::log::{BatchPlan, LogEntry};

@@ -1,87 +1,35 @@
 //! The engine: planning, cursors, recovery, and the threads that carry them out.
 //!
-//! `machine` makes the decisions and `rules` validates what recovery finds; neither uses a clock, a file or a thread.
-//! The `driver` thread executes the machine's commands. Its data has five owners: `inputs` (sources), `outputs` (sinks),
-//! `program_state` (operators, store, checkpoints), `journal` (log and plans) and `reporting` (status, events, metrics).
-//! Batches are computed, committed and written by the threads in `workers`, `committer` and `checkpoint_writer`.
+//! Each folder imports only those that come after it here:
+//!
+//! - `cluster` is a process that shares an application with others
+//! - `context` opens a context, and has the handles to it
+//! - `driver` is the thread that executes the commands of the state machines
+//! - `task` makes a context a task of a cluster
+//! - `parts` has the owners of the driver's data, and their threads
+//! - `stored` is what outlives a process
+//! - `base` has the settings, and the decisions about batches
 
-mod accumulator_totals;
-mod actor;
-mod aside;
-mod batch_clock;
-mod builder;
-mod checkpoint_writer;
-mod checkpoints;
+pub(crate) mod base;
 mod cluster;
-mod commands;
-mod committer;
-#[cfg(feature = "console")]
-mod console;
 mod context;
-mod cursors;
 mod deprecated;
-pub(crate) mod directory;
 mod driver;
-mod exit;
 #[cfg(test)]
 mod formats_tests;
-mod history;
-mod inputs;
-mod journal;
-mod lag;
-mod lifecycle;
-pub(crate) mod live_state;
-mod machine;
-mod mailbox;
-pub(crate) mod manifest;
-pub(crate) mod memory;
-mod missed;
-mod names;
-mod observe;
-mod orders;
-mod outputs;
-mod pace;
-pub(crate) mod plan_rules;
-pub(crate) mod plans;
-mod program_state;
-mod questions;
-mod recover;
-mod replay;
-mod reporting;
-mod resources;
-pub(crate) mod rules;
-mod running;
-mod samples;
-pub(crate) mod savepoint;
-mod settings;
-mod signals;
-mod start;
-mod status;
-pub(crate) mod status_file;
-mod supervisor;
-mod turns;
-mod verify;
-mod workers;
+mod parts;
+pub(crate) mod stored;
+mod task;
 
-pub(crate) use settings::SHARDS;
+pub(crate) use base::settings::SHARDS;
 
-pub use actor::{Actor, Simulator};
-pub use builder::Builder;
+pub use base::actor::{Actor, Simulator};
+pub use base::missed::MissedSlides;
 pub use cluster::{
     ClusterContext, ClusterState, ClusterStatus, InCluster, MemberStatus, RunningCluster, TaskMove, TaskStatus,
 };
 pub use context::StreamingContext;
-pub use live_state::{AsOf, Get, GetMany, LiveState, Scan};
-pub use missed::MissedSlides;
-pub use running::Running;
-pub use status::{ContextState, Progress};
-
-use millpond_connector::time::BatchTime;
-
-/// The time of a batch, or of a range of missed batches of which only the last has input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchTimes {
-    pub(crate) first: BatchTime,
-    pub(crate) last: BatchTime,
-    pub(crate) interval_ms: u64,
-}
+pub use context::builder::Builder;
+pub use context::live_state::{AsOf, Get, GetMany, LiveState, Scan};
+pub use context::running::Running;
+pub use parts::status::{ContextState, Progress};

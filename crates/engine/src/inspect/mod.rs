@@ -28,7 +28,7 @@ pub use savepoint::{Savepoint, savepoint};
 pub use state::{SavedEntry, SavedOperator, SavedState, StoredValue, read_state};
 pub use verify::{Verification, verify};
 
-use crate::engine::status_file;
+use crate::engine::stored::status_file;
 use millpond_connector::error::Result;
 use millpond_connector::inspect::Inspect;
 use place::Place;

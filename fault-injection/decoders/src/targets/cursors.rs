@@ -1,7 +1,7 @@
 //! Cursors in the format for all sinks and in that of the file sink, and the engine's status file.
 
 use crate::check::{comes_back, sealed, stable};
-use crate::engine::status_file::Noted;
+use crate::engine::stored::status_file::Noted;
 use crate::fields::Fields;
 use crate::file_sink::cursor_file::Committed;
 use millpond_connector::sink::Cursor;

@@ -3,7 +3,7 @@
 use millpond_state::{Manifest as StateManifest, OperatorRecord, Schema, SnapshotFile, decode_table, encode_table};
 
 use crate::check::{comes_back, sealed, stable, watched};
-use crate::engine::manifest::{Manifest, SinkState, SourceState};
+use crate::engine::base::manifest::{Manifest, SinkState, SourceState};
 use crate::fields::Fields;
 use crate::stream::Fingerprint;
 

@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::control::Control;
 use super::placement::Policy;
 use super::process::Process;
-use super::rescale::Predecessor;
 use super::running::RunningCluster;
-use crate::engine::builder::Builder;
+use crate::engine::base::settings::Settings;
+use crate::engine::context::builder::Builder;
+use crate::engine::context::signals::StopSignals;
+use crate::engine::context::supervisor;
 use crate::engine::context::{StreamingContext, described};
-use crate::engine::directory::{self, RESTORING};
-use crate::engine::resources::Resources;
-use crate::engine::settings::Settings;
-use crate::engine::signals::StopSignals;
-use crate::engine::supervisor;
+use crate::engine::driver::resources::Resources;
+use crate::engine::stored::directory::{self, RESTORING};
+use crate::engine::stored::rescale::Predecessor;
+use crate::engine::task::join::Joining;
 use crate::listen::{BatchInfo, CheckpointInfo, OutputOperationInfo, ReceiverInfo, RecoveryInfo, StreamingListener};
 use crate::stream::{Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
@@ -64,7 +64,7 @@ impl Builder {
     /// ```
     pub fn cluster(self, cluster: impl IntoClusterStorage) -> Builder<InCluster> {
         let cluster = InCluster { storage: cluster.into_storage(), predecessor: None };
-        let Builder { settings, clock, hooks, listeners, runtime, .. } = self;
+        let Builder { settings, clock, hooks, listeners, runtime, resources, .. } = self;
         #[cfg(feature = "console")]
         let console = self.console;
         Builder {
@@ -73,6 +73,7 @@ impl Builder {
             hooks,
             listeners,
             runtime,
+            resources,
             cluster,
             #[cfg(feature = "console")]
             console,
@@ -83,7 +84,7 @@ impl Builder {
     #[doc(hidden)]
     pub fn one_task(mut self, storage: TaskStorage) -> Self {
         self.settings.application = storage.task.id();
-        self.settings.cluster = Some(storage);
+        self.resources.storage = Some(storage);
         self
     }
 }
@@ -194,9 +195,8 @@ impl Builder<InCluster> {
             describe: Arc::new(describe),
         };
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
-        let (mut settings, _) =
-            tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start), &Arc::default());
-        let parts = described(&mut settings, Replace::default(), Box::new(&*tasks.describe))?;
+        let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
+        let parts = described(&mut settings, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
         let MemberSettings { followers, standbys, directory_retention, .. } = tasks.storage.member;
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
@@ -312,7 +312,7 @@ pub(super) struct Tasks {
     listeners: Vec<(&'static str, Shared)>,
     unsaved_limit: Option<Duration>,
     #[cfg(feature = "console")]
-    pub(super) console: crate::engine::console::ConsoleSettings,
+    pub(super) console: crate::engine::context::console::ConsoleSettings,
     describe: Arc<Describe>,
 }
 
@@ -346,26 +346,28 @@ impl Tasks {
         member.heartbeat_timeout.unwrap_or(Duration::from_millis(if has_copies { 500 } else { 3_000 }))
     }
 
-    pub(super) fn settings_of(&self, number: u32, control: &Arc<Control>) -> (Settings, TaskStorage) {
+    pub(super) fn settings_of(&self, number: u32) -> (Settings, TaskStorage) {
         let storage = self.storage.of_task(&self.settings.application, number);
         let settings = Settings {
             application: storage.task.id(),
             directory: Some(self.directory(number)),
-            cluster: Some(storage.clone()),
-            resources: Resources { control: control.clone(), ..self.resources.clone() },
             ..self.settings.clone()
         };
         (settings, storage)
     }
 
     /// Opens a task. May have to fetch its state.
-    pub(super) fn open(&self, settings: Settings) -> Result<StreamingContext> {
+    pub(super) fn open(
+        &self,
+        Joining { storage, settings, control, runtime }: Joining<'_>,
+    ) -> Result<StreamingContext> {
         let builder = Builder {
-            settings,
+            settings: settings.clone(),
+            resources: Resources { control: control.clone(), storage: Some(storage.clone()), ..self.resources.clone() },
             clock: Some(self.clock.clone()),
             hooks: TestHooks { unsaved_limit: self.unsaved_limit, ..TestHooks::default() },
             listeners: self.listeners.iter().map(|(name, one)| (*name, one.boxed())).collect(),
-            runtime: Default::default(),
+            runtime: runtime.clone(),
             cluster: (),
             #[cfg(feature = "console")]
             console: self.console.of_task(),

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use super::control::Goal;
-use super::heartbeat::{Heartbeat, Role};
 use super::roster::Roster;
+use crate::engine::task::control::Goal;
+use crate::engine::task::heartbeat::{Heartbeat, Role};
 
 /// Pause after a task has ended against the will of this process.
 const REST_MS: u64 = 1_000;

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
-use super::control::{Control, Goal, ProcessLinks};
-use super::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
 use super::open::Tasks;
 use super::placement::{End, Placement};
 use super::report::{Report, ThreadState};
 use super::roster::Roster;
 use super::running::{Shared, Slot, State, Stop};
 use super::slot;
-use crate::engine::actor::{Runtime, spawn};
-use crate::engine::directory;
+use crate::engine::base::actor::{Runtime, spawn};
+use crate::engine::stored::directory;
+use crate::engine::task::control::{Control, Goal, ProcessLinks};
+use crate::engine::task::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
 use millpond_connector::cluster::{Membership, Tail};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;

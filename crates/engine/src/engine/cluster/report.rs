@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::control::Goal;
-use super::heartbeat::{Heartbeat, TaskProgress};
 use super::placement::End;
 use super::roster::Roster;
+use crate::engine::task::control::Goal;
+use crate::engine::task::heartbeat::{Heartbeat, TaskProgress};
 
 /// How far the thread of a task has come.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER};
+use crate::engine::task::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER};
 use millpond_connector::cluster::TailRecord;
 
 /// Time that other processes have to reconnect after this one was not heard either.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::control::{Control, Goal, ProcessLinks};
-use super::heartbeat::ATTEMPT;
 use super::open::Tasks;
 use super::roster::Roster;
 use super::status::ClusterStatus;
-use crate::engine::mailbox::Message;
-use crate::engine::running::Running;
-use crate::engine::supervisor;
+use crate::engine::context::running::Running;
+use crate::engine::context::supervisor;
+use crate::engine::parts::mailbox::Message;
+use crate::engine::task::control::{Control, Goal, ProcessLinks};
+use crate::engine::task::heartbeat::ATTEMPT;
 use crate::fork::ForkMutex;
 use millpond_connector::error::{Error, ErrorKind, Result};
 

@@ -3,21 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::control::{Control, Goal};
-use super::join::{bring_up_to_date, check_replaceable, is_continued_here, mark_as_copy};
 use super::open::Tasks;
 use super::placement::End;
-use super::record::TaskHistory;
 use super::running::Shared;
-use crate::engine::directory::look_for_strangers;
-use crate::engine::exit::stop_at_exit;
-use crate::engine::settings::Settings;
-use crate::engine::status::ContextState;
-use millpond_connector::cluster::TaskStorage;
+use super::verdict::{self, Circumstances};
+use crate::engine::base::actor::Runtime;
+use crate::engine::context::exit::stop_at_exit;
+use crate::engine::parts::status::ContextState;
+use crate::engine::stored::directory::Directory;
+use crate::engine::stored::record::TaskHistory;
+use crate::engine::task::control::{Control, Goal};
+use crate::engine::task::join::Joining;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
-use millpond_connector::printable;
-use millpond_wal::DirectoryLock;
 use millpond_wal::durable::{delete, rename};
 
 /// Interval at which a standby looks for a newer checkpoint.
@@ -34,13 +32,14 @@ pub(super) fn run(
     control: &Arc<Control>,
     only_if_here: bool,
 ) -> Result<End> {
+    let (settings, storage) = tasks.settings_of(task);
+    let joining = Joining { storage: &storage, settings: &settings, control, runtime: &Runtime::default() };
     let mut has_followed = false;
     let outcome = guard::caught(|| {
-        let (settings, storage) = tasks.settings_of(task, control);
         if control.goal() == Goal::Delete {
-            return delete_directory(tasks, &storage, &settings);
+            return delete_directory(tasks, joining);
         }
-        if only_if_here && !is_continued_here(&tasks.directory(task), &storage, &settings)? {
+        if only_if_here && !joining.is_continued_here(&tasks.directory(task))? {
             return Ok(());
         }
         let mut fetched = None;
@@ -48,9 +47,8 @@ pub(super) fn run(
             let uploaded = |history: TaskHistory| history.newest.and_then(|mut newest| newest.checkpoints.pop());
             if fetched.is_none() || uploaded(TaskHistory::read(&*storage.log)?) != fetched {
                 let path = tasks.directory(task);
-                look_for_strangers(&path)?;
-                let _lock = DirectoryLock::acquire(&path)?;
-                fetched = uploaded(bring_up_to_date(&path, &storage, &settings)?);
+                let _lock = Directory::lock(&path)?;
+                fetched = uploaded(joining.bring_up_to_date(&path)?);
                 control.report(Goal::StandBy);
             }
             control.await_other_goal(Goal::StandBy, STANDBY_STEP);
@@ -59,7 +57,7 @@ pub(super) fn run(
             return Ok(());
         }
         has_followed = control.goal() == Goal::Follow;
-        let context = tasks.open(settings)?;
+        let context = tasks.open(joining)?;
         // The process does not wait for a long fetch, and may be exiting.
         if control.goal() == Goal::Drop {
             return Ok(());
@@ -72,46 +70,17 @@ pub(super) fn run(
     });
     let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its thread panicked: {text}")));
     let Err(error) = outcome.unwrap_or_else(panicked) else { return Ok(End::Stopped) };
-    // The process may have asked a follower to take over after that had failed.
-    let is_follower = has_followed && control.lock().epoch == 0;
-    let goal = match control.goal() {
-        Goal::Own if is_follower => Goal::Follow,
-        goal => goal,
-    };
-    let was_live = control.lock().reached == Some(Goal::Own);
-    match (error.kind(), goal) {
-        (ErrorKind::TakenOver, _) => return Ok(End::TakenOver),
-        // What is left to recover is for the next owner.
-        (ErrorKind::Stopped | ErrorKind::Retry, Goal::Drop) => return Ok(End::Stopped),
-        (_, Goal::HandOver | Goal::Drop) if !was_live => return Ok(End::Stopped),
-        (_, Goal::Delete) => tracing::warn!(task, %error, "the directory of a task that runs elsewhere stays"),
-        (_, Goal::StandBy | Goal::Follow) => {
-            tracing::warn!(task, %error, "the copy of a task is given up, and fetched again")
-        }
-        (ErrorKind::Stopped | ErrorKind::Retry, Goal::HandOver) if shared.lock().stop.is_none() => {
-            tracing::warn!(task, %error, "a task did not stop gracefully; its next owner recovers");
-        }
-        (ErrorKind::Retry, Goal::Own) => {
-            tracing::error!(task, error = %printable::lines(&error), "a task has failed, and starts again")
-        }
-        (ErrorKind::Restore, Goal::Own) if has_followed => {
-            tracing::warn!(task, %error, "a follower could not continue its task, which starts again from its checkpoint");
-            mark_as_copy(&tasks.directory(task))?;
-        }
-        _ => return Err(error.context(format!("task {task}"))),
-    }
-    // The owner may have deleted input that a newer checkpoint does not need.
-    let may_pass = matches!(error.kind(), ErrorKind::Retry | ErrorKind::Restore);
-    Ok(if goal == Goal::Follow && !may_pass { End::CannotFollow } else { End::Failed })
+    let is_leaving = shared.lock().stop.is_some();
+    verdict::of(error, joining, Circumstances { has_followed, is_leaving })
 }
 
 /// Renames the directory first, so that a crash leaves no part of it for a start to find.
-fn delete_directory(tasks: &Tasks, storage: &TaskStorage, settings: &Settings) -> Result<()> {
-    let task = storage.task.number;
+fn delete_directory(tasks: &Tasks, joining: Joining<'_>) -> Result<()> {
+    let task = joining.storage.task.number;
     let (path, deleted) = (tasks.directory(task), tasks.deleted_directory(task));
     delete(&deleted)?;
     if path.exists() {
-        check_replaceable(&path, storage, settings)?;
+        joining.check_replaceable(&path)?;
         rename(&path, &deleted)?;
     }
     delete(&deleted)

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use serde::Serialize;
 
 use super::running::RunningCluster;
-use crate::engine::live_state::{LiveState, find_operator};
+use crate::engine::context::live_state::{LiveState, find_operator};
 use crate::rdd::{Key, Value};
 use crate::stream::Home;
 use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};

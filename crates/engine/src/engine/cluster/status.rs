@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::heartbeat::{Heartbeat, Role};
 use super::roster::Roster;
+use crate::engine::task::heartbeat::{Heartbeat, Role};
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::Tasks;
 use millpond_connector::error::{Error, ErrorKind, Result};

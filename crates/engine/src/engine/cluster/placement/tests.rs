@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::super::heartbeat::Attempt;
 use super::simulation::{SESSION_MS, World};
 use super::*;
+use crate::engine::task::heartbeat::Attempt;
 
 const TASKS: u32 = 6;
 

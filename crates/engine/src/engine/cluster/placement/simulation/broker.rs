@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::SESSION_MS;
-use crate::engine::cluster::heartbeat::Heartbeat;
+use crate::engine::task::heartbeat::Heartbeat;
 use millpond_connector::cluster::Task;
 
 /// The next offset of each partition that a task has read.

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::STEP_MS;
 use super::broker::{Broker, Positions, Request};
-use crate::engine::cluster::control::Goal;
-use crate::engine::cluster::heartbeat::Heartbeat;
 use crate::engine::cluster::placement::{End, Placement, Policy};
 use crate::engine::cluster::report::{Report, ThreadState};
 use crate::engine::cluster::roster::Roster;
+use crate::engine::task::control::Goal;
+use crate::engine::task::heartbeat::Heartbeat;
 
 /// Time to fetch a checkpoint.
 const FETCH_MS: u64 = 3_000;

@@ -1,0 +1,116 @@
+//! A question about the state of one operator, on its way through the driver and the compute thread.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use millpond_state::KeyBytes;
+
+use super::AsOf;
+use super::reply::Reply;
+use crate::engine::parts::questions::Question;
+use crate::stream::ReadState;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::time::BatchTime;
+
+/// Maximum number of questions that wait for an answer, for all operators of a context.
+const WAITING_LIMIT: usize = 10_000;
+
+pub(super) type Answer<V> = Result<AsOf<Vec<Option<V>>>>;
+
+/// The number of questions of a context that wait for an answer.
+#[derive(Clone, Default)]
+pub(crate) struct Queue(Arc<AtomicUsize>);
+
+/// A place in the queue, which is free again once it is dropped.
+struct Place(Queue);
+
+impl Queue {
+    fn enter(&self) -> Result<Place> {
+        let place = Place(self.clone());
+        if self.0.fetch_add(1, Ordering::Relaxed) >= WAITING_LIMIT {
+            return Err(Error::new(
+                ErrorKind::Retry,
+                format!(
+                    "{WAITING_LIMIT} questions about the state are waiting for an answer. Ask for several keys at once with \
+                     get_many, or add .served() to the operator"
+                ),
+            ));
+        }
+        Ok(place)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+pub(super) struct Asked<V> {
+    operator: Arc<str>,
+    state: Arc<dyn ReadState<V>>,
+    keys: Vec<KeyBytes>,
+    values: Vec<Option<V>>,
+    reply: Arc<Reply<Answer<V>>>,
+    timeout: Duration,
+    due: Instant,
+    _place: Place,
+}
+
+impl<V> Asked<V> {
+    pub(super) fn new(
+        operator: &Arc<str>,
+        state: &Arc<dyn ReadState<V>>,
+        keys: Vec<KeyBytes>,
+        timeout: Duration,
+        queue: &Queue,
+    ) -> Result<Self> {
+        let _place = queue.enter()?;
+        let due = Instant::now() + timeout;
+        let (operator, state, reply) = (operator.clone(), state.clone(), Reply::new());
+        Ok(Asked { operator, state, keys, values: Vec::new(), reply, timeout, due, _place })
+    }
+
+    pub(super) fn reply(&self) -> Arc<Reply<Answer<V>>> {
+        self.reply.clone()
+    }
+}
+
+impl<V: Send> Question for Asked<V> {
+    fn read(&mut self) -> Result<bool> {
+        self.values.clear();
+        self.values.resize_with(self.keys.len(), || None);
+        let values = &mut self.values;
+        self.state.read(&self.keys, &mut |number, value| values[number] = value)
+    }
+
+    fn answer(mut self: Box<Self>, outcome: Result<BatchTime>) {
+        let values = std::mem::take(&mut self.values);
+        self.reply.set(outcome.map(|batch| AsOf { batch, content: values }));
+    }
+
+    fn due(&self) -> Instant {
+        self.due
+    }
+
+    fn expire(self: Box<Self>) {
+        self.reply.set(Err(too_late(&self.operator, self.timeout)));
+    }
+}
+
+impl<V> Drop for Asked<V> {
+    fn drop(&mut self) {
+        self.reply.set(Err(Error::new(ErrorKind::Stopped, "the context has stopped")));
+    }
+}
+
+pub(super) fn too_late(operator: &str, timeout: Duration) -> Error {
+    Error::new(
+        ErrorKind::Retry,
+        format!(
+            "the state of `{operator}` could not be read within {timeout:?}: an answer waits until the running batch has committed, and \
+             during a recovery until all batches are computed again"
+        ),
+    )
+}

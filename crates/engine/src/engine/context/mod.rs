@@ -1,0 +1,393 @@
+//! Opens a context, and starts it.
+
+pub(crate) mod builder;
+#[cfg(feature = "console")]
+pub(crate) mod console;
+pub(crate) mod exit;
+pub(crate) mod live_state;
+pub(crate) mod running;
+pub(crate) mod signals;
+pub(crate) mod supervisor;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::memory::Memory;
+use crate::engine::base::settings::Settings;
+use crate::engine::driver::lifecycle::Lifecycle;
+use crate::engine::driver::resources::Resources;
+use crate::engine::driver::start::Opened;
+use crate::engine::parts::mailbox::{Mailbox, Message};
+use crate::engine::parts::observe::Observer;
+use crate::engine::parts::status::{ContextState, Status};
+use crate::engine::stored::directory::{Directory, path_of};
+use crate::engine::stored::refusals;
+use crate::listen::Bus;
+use crate::metrics::Metrics;
+use crate::stream::{Graph, GraphParts, Replace};
+use crate::testing::TestHooks;
+use builder::Builder;
+#[cfg(feature = "console")]
+use console::ConsoleSettings;
+use live_state::{Links, Queue};
+use millpond_connector::clock::SystemClock;
+use millpond_connector::cluster::TaskStorage;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard::Place;
+use millpond_connector::log::BatchLog;
+use millpond_connector::sink::{Guarantee, refuse_at_least_once};
+use millpond_connector::source::Replay;
+use millpond_connector::time::BatchTime;
+use millpond_wal::LocalBatchLog;
+use millpond_wal::Process;
+use running::Running;
+use signals::StopSignals;
+
+/// The user's function that adds the pipeline to a graph.
+type DescribeOnce<'a> = Box<dyn FnOnce(&Graph<'_>) -> Result<()> + 'a>;
+
+impl Builder {
+    /// Calls `describe` to build the pipeline, and opens or creates the directory. `describe` runs once per start,
+    /// because functions are never stored.
+    ///
+    /// ```
+    /// # use millpond::{StreamingContext, source::{Queue, QueueSource}, sink::FileSink};
+    /// # fn main() -> millpond::Result<()> {
+    /// # let place = tempfile::tempdir().unwrap();
+    /// # let (pond, output) = (place.path().join("words.pond"), place.path().join("out"));
+    /// # let queue = Queue::new();
+    /// # queue.push(vec!["to".to_owned(), "be".to_owned()]);
+    /// let context = StreamingContext::builder("words").directory(&pond).open(|graph| {
+    ///     let words = graph.source("words", QueueSource::one_at_a_time(&queue).replayable());
+    ///     words.sink("out", FileSink::text(&output));
+    ///     Ok(())
+    /// })?;
+    /// context.start()?.stop_gracefully()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// - [`Configuration`](ErrorKind::Configuration) if a setting or name is invalid, an output cannot be exactly-once,
+    ///   or the directory is in use or belongs to another application.
+    /// - [`Restore`](ErrorKind::Restore) if the directory is corrupt.
+    pub fn open(self, describe: impl FnOnce(&Graph<'_>) -> Result<()>) -> Result<StreamingContext> {
+        self.open_boxed(Box::new(describe))
+    }
+
+    /// Like [`open`](Builder::open), but also returns the value that `describe` returns.
+    ///
+    /// ```
+    /// # use millpond::{StreamingContext, source::{Queue, QueueSource}, sink::FileSink};
+    /// # fn main() -> millpond::Result<()> {
+    /// # let place = tempfile::tempdir().unwrap();
+    /// # let (pond, output) = (place.path().join("words.pond"), place.path().join("out"));
+    /// # let queue = Queue::new();
+    /// # queue.push(vec!["to".to_owned(), "be".to_owned()]);
+    /// let (context, count) = StreamingContext::builder("words").directory(&pond).open_with(|graph| {
+    ///     let count = graph.accumulator("words");
+    ///     let counted = count.clone();
+    ///     let words = graph.source("words", QueueSource::one_at_a_time(&queue).replayable());
+    ///     words.inspect(move |_| counted.add(1)).sink("out", FileSink::text(&output));
+    ///     Ok(count)
+    /// })?;
+    /// context.start()?.stop_gracefully()?;
+    /// assert_eq!(count.value(), 2);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn open_with<R>(self, describe: impl FnOnce(&Graph<'_>) -> Result<R>) -> Result<(StreamingContext, R)> {
+        let mut returned = None;
+        let context = self.open_boxed(Box::new(|graph| {
+            returned = Some(describe(graph)?);
+            Ok(())
+        }))?;
+        Ok((context, returned.expect("a context is described before it is opened")))
+    }
+
+    /// Takes a box, so that it is compiled once and not for each pipeline.
+    fn open_boxed(self, describe: DescribeOnce<'_>) -> Result<StreamingContext> {
+        #[cfg(feature = "console")]
+        let console = self.console;
+        let Builder { mut settings, clock, mut hooks, listeners, runtime, resources, .. } = self;
+        settings.validate()?;
+        let replace_log = hooks.log.take();
+        settings.full_disk_wait = hooks.full_disk_wait.unwrap_or(settings.full_disk_wait);
+        settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
+        let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
+        let parts = described(&mut settings, storage, Replace::of(hooks), describe)?;
+        let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
+        let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
+        settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
+        let mut memory = Memory::new(settings.memory, resources.contexts.as_ref());
+        memory.fixed = settings.fixed_parts;
+        settings.limits = memory.parts();
+        let path = path_of(&settings)?;
+        let lock = Directory::lock(&path)?;
+        let history =
+            resources.joining(&settings, &runtime).map(|joining| joining.bring_up_to_date(&path)).transpose()?;
+        let (mut directory, manifest) = Directory::open(lock, &settings, &parts, &runtime, zero, storage, predecessor)?;
+        directory.uploaded = history.map(|history| history.checkpoints_before(manifest.batch)).unwrap_or_default();
+        tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");
+        let log: Arc<dyn BatchLog> = Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options()));
+        let log = match replace_log {
+            Some(replace) => replace(log),
+            None => log,
+        };
+        let status = Arc::new(Status::new());
+        // Slightly longer than the driver's own limit, because the driver's error says more.
+        status.update(|shown| {
+            shown.stop_limit = settings.graceful_stop_timeout().saturating_add(Duration::from_millis(500))
+        });
+        let bus = Arc::new(Bus::default());
+        listeners.into_iter().try_for_each(|(name, listener)| bus.add(name, listener))?;
+        let metrics = Arc::new(Metrics::new(&settings.application));
+        metrics.describe(
+            &parts.named,
+            clock.now_ms(),
+            settings.batch_interval,
+            settings.checkpoint_interval_ms(),
+            settings.limits.state,
+        );
+        parts.operators.iter().for_each(|operator| metrics.stateful(operator.name()));
+        let observer = Observer::new(bus.clone(), metrics.clone(), &parts.sources, &settings)?;
+        let opened = Opened {
+            runtime,
+            settings,
+            resources,
+            memory,
+            parts,
+            directory,
+            manifest,
+            log,
+            clock,
+            status,
+            bus,
+            metrics,
+            observer,
+        };
+        Ok(StreamingContext {
+            opened,
+            process: Process::this(),
+            #[cfg(feature = "console")]
+            console,
+        })
+    }
+}
+
+/// Has a program describe its pipeline, and checks it.
+pub(crate) fn described(
+    settings: &mut Settings,
+    storage: Option<&TaskStorage>,
+    replace: Replace,
+    describe: DescribeOnce<'_>,
+) -> Result<GraphParts> {
+    let graph = Graph::new(replace, settings.batch_interval, storage);
+    describe(&graph)?;
+    let mut parts = graph.finish()?;
+    check_guarantees(&parts)?;
+    if let Some(storage) = storage {
+        refusals::prepare(storage, &mut parts)?;
+    }
+    let asked_ms = parts.checkpoint_interval.map(|interval| interval.as_millis() as u64);
+    if asked_ms.is_some_and(|asked_ms| asked_ms < settings.checkpoint_interval_ms()) {
+        settings.checkpoint_interval = parts.checkpoint_interval;
+    }
+    Ok(parts)
+}
+
+/// Checks that sources and sinks can provide the requested guarantees.
+fn check_guarantees(parts: &GraphParts) -> Result<()> {
+    for entry in &parts.sinks {
+        let guarantee = entry.sink.ask(Place::SinkDescribe, |sink| sink.guarantee());
+        let guarantee = guarantee.map_err(|error| error.context(format!("sink `{}`", entry.name)))?;
+        if guarantee == Guarantee::AtLeastOnce && !entry.at_least_once {
+            return Err(refuse_at_least_once(&entry.name));
+        }
+    }
+    let exact = parts.sinks.iter().find(|entry| !entry.at_least_once);
+    let forgetful = parts.sources.iter().find(|source| source.replay() == Replay::None);
+    match (exact, forgetful) {
+        (Some(sink), Some(source)) => Err(Error::configuration(format!(
+            "source `{}` cannot hand its records out again after a crash, so sink `{}` cannot have them exactly once. Use a source that \
+             can, or accept losses by name: at_least_once(sink)",
+            source.name(),
+            sink.name
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// An opened pipeline that has not started yet.
+#[must_use = "a context does nothing before `start`"]
+pub struct StreamingContext {
+    opened: Opened,
+    /// The process that locked the directory.
+    process: Process,
+    #[cfg(feature = "console")]
+    console: ConsoleSettings,
+}
+
+impl std::fmt::Debug for StreamingContext {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "StreamingContext({}, {})", self.opened.settings.application, self.opened.directory.name())
+    }
+}
+
+impl StreamingContext {
+    /// Returns a builder for the application with this id: 1 to 100 letters, digits, `.`, `_` or `-`. Sinks identify
+    /// the application by it, like Kafka's `application.id`, so it must not change between starts.
+    ///
+    /// ```
+    /// # use millpond::{StreamingContext, milliseconds};
+    /// let builder =
+    ///     StreamingContext::builder("word-count").directory("/var/lib/word-count").batch_interval(milliseconds(500));
+    /// ```
+    pub fn builder(application: &str) -> Builder {
+        Builder {
+            settings: Settings::new(application),
+            clock: None,
+            hooks: TestHooks::default(),
+            listeners: Vec::new(),
+            runtime: Runtime::default(),
+            resources: Resources::default(),
+            cluster: (),
+            #[cfg(feature = "console")]
+            console: ConsoleSettings::default(),
+        }
+    }
+
+    /// Recovers from an earlier process if there was one, and starts processing batches on background threads. Blocks
+    /// until the context is live, which includes waiting for unavailable brokers.
+    ///
+    /// A context can only be started once. To start again, open the directory again.
+    ///
+    /// ```compile_fail
+    /// # fn twice(context: millpond::StreamingContext) -> millpond::Result<()> {
+    /// let running = context.start()?;
+    /// running.stop()?;
+    /// context.start()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
+    /// let running = context.start()?;
+    /// println!("{:?}", running.progress());
+    /// running.stop_gracefully()
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns any error that prevents the context from going live. Nothing is lost, and you can start again.
+    pub fn start(self) -> Result<Running> {
+        let running = self.spawn()?;
+        let state = |shown: &super::parts::status::StatusSnapshot| match shown.state {
+            ContextState::Initialized => None,
+            ContextState::Active => Some(Ok(())),
+            ContextState::Stopped => Some(shown.error().map_or(Ok(()), Err)),
+        };
+        running.status.wait(None, state).unwrap_or(Ok(()))?;
+        exit::stop_at_exit(&running);
+        Ok(running)
+    }
+
+    /// Like [`start`](StreamingContext::start), but does not wait for the recovery.
+    pub(crate) fn spawn(self) -> Result<Running> {
+        self.process.check()?;
+        #[cfg(feature = "console")]
+        let console = self.console;
+        let StreamingContext { opened, process, .. } = self;
+        let mailbox = Mailbox::new();
+        let running = Running {
+            status: opened.status.clone(),
+            outbox: mailbox.sender(),
+            clock: opened.clock.clone(),
+            bus: opened.bus.clone(),
+            metrics: opened.metrics.clone(),
+            accumulators: opened.parts.accumulators.clone().into(),
+            graph: opened.parts.named.as_slice().into(),
+            live: Links {
+                outbox: mailbox.sender(),
+                queue: Queue::default(),
+                status: opened.status.clone(),
+                process,
+                directory: opened.directory.path().into(),
+                readable: opened.parts.readable.as_slice().into(),
+            },
+            process,
+            #[cfg(feature = "console")]
+            console: Arc::default(),
+        };
+        #[cfg(feature = "console")]
+        if opened.runtime.has_threads() {
+            console.serve(&running, &opened.settings)?;
+        }
+        let wake = mailbox.sender();
+        opened.clock.on_change(Box::new(move || drop(wake.send(Message::Wake))));
+        let (runtime, name) = (opened.runtime.clone(), format!("{}-driver", opened.settings.application));
+        let status = opened.status.clone();
+        // A bug in the engine must not leave callers waiting forever.
+        let panicked = move |panic| {
+            let text = format!(
+                "the engine panicked: {panic}. This is a mistake in Millpond: the directory is as after a crash, start again, and report it"
+            );
+            status.stopped(Some(Error::new(ErrorKind::Restart, text)));
+        };
+        runtime.run(name, Lifecycle::Opened(Box::new(opened), mailbox), panicked)?;
+        Ok(running)
+    }
+
+    /// Starts the context and blocks until it stops. SIGTERM and SIGINT stop it gracefully.
+    ///
+    /// Tells systemd when the context is ready and when it stops (`Type=notify`), and sends signs of life
+    /// (`WatchdogSec`).
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
+    /// context.run_until_signal()
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the error that stopped the context; a signal is not an error.
+    pub fn run_until_signal(self) -> Result<()> {
+        self.run_until_signal_with(|_| ())
+    }
+
+    /// Like [`run_until_signal`](StreamingContext::run_until_signal), and calls `ready` once, when the context is live
+    /// and the positions of all inputs are durable. Records produced after that cannot be missed.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
+    /// context.run_until_signal_with(|running| println!("ready: {:?}", running.progress()))
+    /// # }
+    /// ```
+    pub fn run_until_signal_with(self, ready: impl FnOnce(&Running)) -> Result<()> {
+        let running = self.spawn()?;
+        supervisor::watch(&running);
+        let stopper = running.clone();
+        let signals = StopSignals::new(move || {
+            supervisor::notify("STOPPING=1");
+            stopper.ask_to_stop();
+        });
+        let signals = signals.inspect_err(|_| drop(running.outbox.send(Message::StopNow)))?;
+        let is_ready = running.status.wait(None, |shown| match shown.state {
+            ContextState::Stopped => Some(false),
+            _ => (shown.ready && shown.state == ContextState::Active || shown.stopping).then_some(shown.ready),
+        });
+        exit::stop_at_exit(&running);
+        if is_ready == Some(true) {
+            supervisor::notify("READY=1");
+            ready(&running);
+        }
+        let outcome = running.await_stop_or_abandon();
+        drop(signals);
+        outcome
+    }
+}

@@ -1,0 +1,86 @@
+//! Executes the machine's commands for checkpoints, and truncates the log after them.
+
+use millpond_state::Frozen;
+
+use super::Driver;
+use crate::engine::base::machine::Event;
+use crate::engine::base::manifest::Manifest;
+use crate::engine::parts::checkpoint_writer::Written;
+use crate::engine::task::role;
+use crate::listen::CheckpointInfo;
+use millpond_connector::error::Result;
+use millpond_connector::time::BatchTime;
+
+impl Driver {
+    pub(super) fn freeze(&mut self, batch: BatchTime) -> Result<()> {
+        self.state.freeze(self.mailbox.incarnation, batch)?;
+        self.reporting.observer.freezing(batch);
+        Ok(())
+    }
+
+    pub(super) fn frozen(&mut self, batch: BatchTime, frozen: Frozen) -> Event {
+        self.reporting.observer.frozen(batch, self.clock.now_ms());
+        let manifest = self.manifest_of(batch);
+        self.journal.begin_checkpoint(batch);
+        // After the last batch, the threads of the tasks have nothing else to do.
+        let is_last = self.clock.is_stopping() && self.machine.waiting_records() == 0;
+        self.state.frozen(frozen, manifest, if is_last { self.settings.threads() } else { 1 });
+        Event::Frozen { batch }
+    }
+
+    /// Returns the manifest of a checkpoint at `batch`, which must be the last computed batch.
+    fn manifest_of(&self, batch: BatchTime) -> Manifest {
+        let (newest, absent) = (&self.journal.manifest, &self.journal.absent);
+        // Read the end first: a block that is logged meanwhile is then either unplanned or after it.
+        let log_end = self.journal.log.end();
+        let needed = [self.journal.plans.needed_after(batch), self.inputs.oldest_unplanned()];
+        let sources = self.inputs.states_after(batch, &self.journal.plans, newest);
+        Manifest {
+            application: newest.application.clone(),
+            deployment: newest.deployment,
+            batch,
+            zero: newest.zero,
+            interval_ms: self.settings.interval_ms(),
+            fingerprint: self.journal.fingerprint.clone(),
+            plans: self.journal.chain_at(batch, newest.plans),
+            log: needed.into_iter().flatten().min().unwrap_or(log_end),
+            runs: self.journal.runs.clone(),
+            sinks: self.outputs.states().into_iter().chain(absent.sinks.iter().cloned()).collect(),
+            sources: sources.chain(absent.sources.iter().cloned()).collect(),
+            accumulators: self.state.totals.for_checkpoint(),
+        }
+    }
+
+    pub(super) fn written(&mut self, written: Written) -> Event {
+        let batch = written.batch;
+        match written.outcome {
+            Err(error) => self.failed(None, 0, error.context(format!("checkpoint of batch {batch}"))),
+            Ok(written) => {
+                tracing::debug!(%batch, took = ?written.time, full = !written.incremental, bytes = written.new_bytes, "saved");
+                // The changes are saved all the time. What is worth a report is a checkpoint of everything.
+                if !written.incremental && !self.is_following() {
+                    let took = self.state.writing_for(self.clock.now());
+                    self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
+                    self.tell_role(role::Event::Checkpointed);
+                }
+                if let Err(error) = self.checkpointed(batch) {
+                    // The checkpoint is valid; only disk space was not freed.
+                    tracing::warn!(%error, "the log could not be cleaned after a checkpoint");
+                }
+                Event::Written { batch }
+            }
+        }
+    }
+
+    /// Adopts a checkpoint that this process published but did not report before a failure.
+    pub(super) fn adopt_newest_checkpoint(&mut self) -> Result<()> {
+        let unreported = self.state.unreported_checkpoint(self.journal.manifest.batch)?;
+        unreported.map_or(Ok(()), |batch| self.checkpointed(batch))
+    }
+
+    /// Processes a published checkpoint at `batch` and truncates the log up to what the retained checkpoints need.
+    fn checkpointed(&mut self, batch: BatchTime) -> Result<()> {
+        self.journal.checkpointed(self.state.checkpointed(batch)?);
+        self.journal.log.release(self.state.needed_log(batch)?)
+    }
+}

@@ -1,0 +1,241 @@
+//! Executes the machine's commands for a batch: plan, compute, commit. Those for checkpoints are in
+//! [`super::checkpoints`].
+
+use super::Driver;
+use crate::engine::base::BatchTimes;
+use crate::engine::base::machine::{Command, Event, Planned};
+use crate::engine::base::pace::Done;
+use crate::engine::base::plan_rules;
+use crate::engine::parts::inputs::PlanLimits;
+use crate::engine::parts::workers::{Compute, Computed, ListenerClock};
+use crate::engine::task::role;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::BatchPlan;
+use millpond_connector::rules::Rules;
+use millpond_connector::sink::{Cursor, Digest, SourcePositions};
+use millpond_connector::time::BatchTime;
+
+/// Fraction of the remaining graceful stop timeout that a source may use.
+const SHARE_OF_SOURCES: f64 = 0.75;
+/// Maximum size of a save that a commit waits for, as a multiple of the records in the commit's batch.
+const AWAITED_BATCHES: u64 = 3;
+
+impl Driver {
+    pub(super) fn carry_out(&mut self, command: Command) -> Vec<Event> {
+        let outcome = match command {
+            Command::Plan { time, until } => self.plan(time, until).map(|event| vec![event]),
+            Command::Compute { batch } => self.compute(batch).map(|()| Vec::new()),
+            Command::Commit { batch } => Ok(self.commit(batch).into_iter().collect()),
+            Command::Freeze { batch } => self.freeze(batch).map(|()| Vec::new()),
+            Command::Write { batch, full } => {
+                // The write shows the batch to readers of served state, so its commit has to be in the progress first.
+                self.show();
+                let (incarnation, now) = (self.mailbox.incarnation, self.clock.now());
+                self.state.write(incarnation, batch, full, now).map(|()| Vec::new())
+            }
+            Command::StopReceiving => {
+                self.stop_receiving();
+                Ok(vec![self.waiting()])
+            }
+            // During a graceful stop, the sources are queried again. A batch whose plan failed may also be due.
+            Command::Recover => {
+                let recovered = self.recover_inside();
+                recovered.map(|recovered| vec![recovered, self.waiting(), Event::Tick(self.clock.now_ms())])
+            }
+            Command::Finish { .. } => Ok(Vec::new()),
+        };
+        outcome.unwrap_or_else(|error| vec![self.failed(None, 0, error)])
+    }
+
+    fn plan(&mut self, time: BatchTime, until: BatchTime) -> Result<Event> {
+        let limits = PlanLimits {
+            observer: &self.reporting.observer,
+            state_fits: self.state.fits_into(self.settings.limits.state),
+            waiting_records: self.machine.waiting_records(),
+            is_stopping: self.clock.is_stopping(),
+            has_break: self.turn.has_break(),
+        };
+        let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain);
+        fail::fail_point!("plan-appended");
+        let (status, now_ms) = (self.reporting.status.clone(), self.clock.now_ms());
+        let waits = |error: &Error| status.update(|shown| shown.stuck = Some((format!("the log: {error}"), now_ms)));
+        let logged = match self.journal.append(&plan, &self.clock.runtime, self.settings.full_disk_wait, &waits) {
+            Ok(logged) => logged,
+            Err(error) => {
+                self.inputs.keep(plan);
+                return Err(error);
+            }
+        };
+        fail::fail_point!("plan-synced");
+        self.inputs.planned(&plan);
+        self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
+        self.reporting.planned(&plan, self.clock.now_ms());
+        let planned = Planned { first: plan.first, last: plan.last, records: plan.records() };
+        tracing::debug!(batch = %planned.last, records = planned.records, "planned");
+        self.journal.push(plan, logged);
+        Ok(Event::Planned { plan: planned, waiting: self.clock.is_stopping() && self.inputs.have_pending() })
+    }
+
+    fn compute(&mut self, batch: BatchTime) -> Result<()> {
+        let no_plan = || Error::new(ErrorKind::Restart, format!("batch {batch} has no plan"));
+        let plan = self.journal.plans.get(batch).ok_or_else(no_plan)?;
+        let times = BatchTimes { first: plan.first, last: plan.last, interval_ms: self.settings.interval_ms() };
+        let rules = plan_rules::of(plan)?;
+        let (read, not_kept) = rules.apply(|| self.inputs.read(plan));
+        let (inputs, empty) = read?;
+        let incarnation = self.mailbox.incarnation;
+        let targets = self.outputs.targets(incarnation, batch, self.positions_after(batch));
+        let is_new = batch > self.machine.committed && !self.is_following();
+        if is_new {
+            self.member.iter_mut().for_each(|member| member.probation.begin(plan));
+        }
+        // Probation may have waited for Kafka, which is not the time of the batch.
+        let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
+        if is_new {
+            self.inputs.pace.started(batch, now, self.turn.is_current());
+        }
+        let store = self.state.store()?;
+        self.read_state();
+        let is_told = self.reporting.observer.started(batch, now_ms);
+        let listener_clock = is_told.then_some(ListenerClock { clock_offset_ms: self.clock.offset_ms });
+        self.state.compute(
+            Compute::Batch { incarnation, store, times, rules, not_kept, inputs, empty, targets, listener_clock },
+            now,
+            now_ms,
+        );
+        Ok(())
+    }
+
+    pub(super) fn computed(&mut self, report: Computed) -> Event {
+        match report {
+            Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
+                let took = self.state.computing_for(self.clock.now());
+                self.reporting.computed(took);
+                tracing::debug!(%batch, ?took, "computed");
+                let unread = unread / self.settings.threads() as u32;
+                let queued = reported.waits.queued;
+                if let Some(plan) = self.journal.plans.get(batch) {
+                    let allowed =
+                        self.turn.time(reported.waits.slowdown()).unwrap_or(self.settings.batch_interval + queued);
+                    self.inputs.pace.computed(plan.records(), took + unread, allowed);
+                }
+                if self.ends_replay(batch) {
+                    self.replayed();
+                }
+                if let Err(error) = self.check_output(batch, &digests, reported.not_kept) {
+                    return self.failed(None, 0, error);
+                }
+                let added = self.state.totals.computed(batch, &added, self.machine.committed);
+                self.reporting.observer.computed(batch, added, reported, self.clock.now_ms());
+                if let Some(state) = state {
+                    self.reporting.state(state);
+                }
+                let took_ms = self.state.computing_ms(self.clock.now_ms()) + unread.as_millis() as u64;
+                Event::Computed { batch, took_ms: took_ms.saturating_sub(queued.as_millis() as u64), over_limit }
+            }
+            Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),
+            Computed::Failed { batch, attempts, error } => {
+                let to_blame = matches!(error.kind(), ErrorKind::Program | ErrorKind::Configuration);
+                self.failed(to_blame.then_some(batch), attempts, error)
+            }
+        }
+    }
+
+    /// Compares replayed output with what the sinks have committed.
+    fn check_output(&mut self, batch: BatchTime, digests: &[Digest], not_kept: Option<&'static str>) -> Result<()> {
+        self.outputs.computed(batch, digests, not_kept);
+        self.check_followed(batch)?;
+        let rules = self.journal.plans.get(batch).map_or(Ok(Rules::NEWEST), plan_rules::of)?;
+        // In a cluster, the last owner may have continued a later checkpoint of the older release than this process has.
+        let may_be_older = rules < Rules::NEWEST || self.member.is_some();
+        self.outputs.check_digests(
+            batch,
+            &self.journal.checkpoint(),
+            self.settings.accept_changed_program,
+            may_be_older,
+        )
+    }
+
+    fn commit(&mut self, batch: BatchTime) -> Option<Event> {
+        let cursors = self.outputs.next_cursors(&Cursor {
+            deployment: self.journal.manifest.deployment,
+            run: self.journal.run,
+            batch,
+            plans: self.journal.chain_at(batch, self.journal.chain),
+            // Each sink has its own.
+            digest: 0,
+            records: 0,
+        });
+        if cursors.is_empty() {
+            return Some(self.committed(batch));
+        }
+        let positions = self.positions_after(batch);
+        let own = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
+        if let Some((member, (_, cursor))) = self.member.as_ref().zip(own) {
+            let records =
+                member.records(batch, self.journal.plans.iter(), self.machine.committed, self.outputs.digest());
+            self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
+            self.tell_role(role::Event::Recorded(cursor.clone()));
+        }
+        let is_awaited = self.is_freezing_next && self.awaits_save(batch);
+        let saving = is_awaited.then(|| self.state.expect_save(self.clock.now()));
+        self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, saving);
+        None
+    }
+
+    /// Returns whether the commit of a batch should wait for the save that follows it.
+    fn awaits_save(&self, batch: BatchTime) -> bool {
+        let plans = &self.journal.plans;
+        let records = plans.get(batch).map_or(0, BatchPlan::records);
+        // The changes of many batches take longer than the commit waits.
+        let unsaved: u64 = plans.iter().filter(|plan| plan.last <= batch).map(BatchPlan::records).sum();
+        // Only one batch is computed beside the wait. After a small one, the processors would idle although more is planned.
+        let mut later = plans.iter().filter(|plan| plan.last > batch);
+        let would_idle = later.next().is_some_and(|next| 2 * next.records() < records) && later.next().is_some();
+        unsaved <= AWAITED_BATCHES * records && (self.outputs.shares_commits || !would_idle)
+    }
+
+    /// Returns the positions of all sources after a batch.
+    pub(super) fn positions_after(&self, batch: BatchTime) -> Vec<SourcePositions> {
+        self.inputs.positions_after(self.journal.plans.get(batch), &self.journal.manifest)
+    }
+
+    pub(super) fn committed(&mut self, batch: BatchTime) -> Event {
+        tracing::debug!(%batch, "committed");
+        self.state.totals.committed(batch);
+        let Done { plans, batches, .. } =
+            self.inputs.pace.committed(batch, self.journal.plans.iter(), self.settings.interval_ms(), self.clock.now());
+        if batches > plans {
+            tracing::info!(committed = %batch, missed_batches = self.missed_batches(batch), "catching up with missed batches");
+        }
+        self.reporting.committed(batch, plans, self.clock.now_ms());
+        self.tell_role(role::Event::Committed(batch));
+        self.inputs.release(batch);
+        self.end_quiet();
+        fail::fail_point!("state-applied");
+        Event::Committed { batch }
+    }
+
+    /// Stops the sources one after the other, within the remaining timeout. A source that does not stop delays the
+    /// others only by its share, and its error becomes the result of the stop.
+    fn stop_receiving(&mut self) {
+        for (number, source) in self.inputs.sources.iter_mut().enumerate() {
+            self.reporting.waits_for(format!("source `{}` to stop receiving", source.name()));
+            let left = self.clock.stop_time_left().unwrap_or_else(|| self.settings.graceful_stop_timeout());
+            // Reserve the rest for the last batches and the checkpoint.
+            if let Err(error) = source.stop_receiving(left.mul_f64(SHARE_OF_SOURCES)) {
+                let error = error.context(format!("source `{}`", source.name()));
+                tracing::error!(%error, "a source did not stop as it should; what it handed over is processed");
+                self.reporting.source_did_not_stop(error);
+            }
+            self.reporting.observer.source(number).stopped();
+        }
+        self.reporting.waits_for("the last batches".into());
+    }
+
+    /// Reports whether a source still has records that are in no plan.
+    fn waiting(&self) -> Event {
+        // Only full checkpoints are uploaded, and the next owner needs one of the last batch (CL14).
+        Event::Waiting(self.inputs.have_unlogged() || self.member.is_some() && self.machine.ends_with_changes())
+    }
+}

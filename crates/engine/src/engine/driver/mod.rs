@@ -1,0 +1,364 @@
+//! The driver: the thread that owns the state machine. It receives messages, passes them to the machine as events, and
+//! executes the resulting commands.
+//!
+//! Its data is divided among five owners, each with its own file. A method that needs only one of them belongs to it;
+//! those that need several are methods of the driver: [`commands`], [`checkpoints`] and
+//! [`recover`].
+
+mod checkpoints;
+mod commands;
+mod follower;
+pub(crate) mod lifecycle;
+mod recover;
+mod replay;
+pub(crate) mod resources;
+pub(crate) mod start;
+mod verify;
+mod watch;
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use crate::engine::base::batch_clock::BatchClock;
+use crate::engine::base::machine::{Command, Event, Failure, Machine};
+use crate::engine::base::memory::Memory;
+use crate::engine::base::settings::Settings;
+use crate::engine::parts::inputs::Inputs;
+use crate::engine::parts::mailbox::{Mailbox, Message, died};
+use crate::engine::parts::outputs::Outputs;
+use crate::engine::parts::program_state::ProgramState;
+use crate::engine::parts::questions::Questions;
+use crate::engine::parts::reporting::Reporting;
+use crate::engine::parts::samples::Samples;
+use crate::engine::parts::turns::Turn;
+use crate::engine::stored::checkpoints::Uploaded;
+use crate::engine::stored::journal::Journal;
+use crate::engine::task::control::Goal;
+use crate::engine::task::member::Member;
+use crate::engine::task::role;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::printable;
+use millpond_connector::time::BatchTime;
+use replay::Replay;
+use resources::Resources;
+
+/// Whether the context continues, and if not, the error that stops it.
+pub(crate) type Flow = ControlFlow<Option<Error>>;
+
+/// The parts of a running context that are owned by the driver's thread.
+pub(crate) struct Driver {
+    settings: Settings,
+    resources: Resources,
+    clock: BatchClock,
+    mailbox: Mailbox,
+    machine: Machine,
+    inputs: Inputs,
+    outputs: Outputs,
+    state: ProgramState,
+    journal: Journal,
+    /// If plans and checkpoints outlive this machine.
+    member: Option<Member>,
+    reporting: Reporting,
+    samples: Samples,
+    memory: Memory,
+    questions: Questions,
+    turn: Turn,
+    /// How long the start of this process took.
+    start_took: Duration,
+    /// The commands being executed freeze the state after the last computed batch.
+    is_freezing_next: bool,
+    replay: Replay,
+}
+
+impl Driver {
+    /// Executes the first step.
+    pub(crate) fn begin(&mut self) -> Flow {
+        match self.is_following() {
+            true => self.reporting.live(false),
+            false => self.go_live(),
+        }
+        self.first_tick()?;
+        self.follow()
+    }
+
+    /// Sets the machine going, even if it may not learn the time yet.
+    fn first_tick(&mut self) -> Flow {
+        let tick = self.tick();
+        self.handle(tick.unwrap_or(Event::Tick(0)))
+    }
+
+    /// Executes a further step, for the next message or, without one, because a deadline has passed.
+    pub(crate) fn step(&mut self) -> Flow {
+        let message = self.mailbox.receive(&self.clock.runtime, self.due());
+        if self.clock.stop_is_overdue() {
+            return Flow::Break(Some(self.stop_took_too_long()));
+        }
+        let event = match message {
+            Some(message) => self.take(message),
+            None => Ok(self.tick()),
+        };
+        match event {
+            Ok(Some(event)) => self.handle(event)?,
+            Ok(None) => {}
+            Err(failure) => return Flow::Break(failure),
+        }
+        self.turn.computed(self.machine.computed, self.clock.now());
+        if self.plan_waits() {
+            match self.tick() {
+                Some(tick) => self.handle(tick)?,
+                // A task that waits is alive, and its lag changes.
+                None => self.show(),
+            }
+        }
+        self.serve_questions();
+        self.follow()
+    }
+
+    /// Returns the time for the machine, unless a batch is due that has to wait for records or for its turn.
+    fn tick(&mut self) -> Option<Event> {
+        let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
+        let is_due = self.machine.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms);
+        self.hold_plan(is_due, now);
+        let is_ready = self.machine.computed == self.machine.planned
+            && self.machine.waiting_batches() <= 1
+            && !self.replay.holds_plan()
+            && !self.turn.gathers(|| self.is_fetching(), now);
+        let is_admitted = self.turn.admits(is_due.then_some(now_ms), is_ready, now);
+        (is_admitted && !self.replay.holds_plan()).then_some(Event::Tick(now_ms))
+    }
+
+    /// Returns whether the next plan would get more records if it were made later.
+    fn is_fetching(&self) -> bool {
+        let time = self.machine.next_due_ms().map(BatchTime::from_ms);
+        time.is_some_and(|time| self.inputs.are_fetching(time, &self.reporting.observer))
+    }
+
+    /// Returns whether a batch is due, and may not be planned yet.
+    fn plan_waits(&self) -> bool {
+        self.turn.is_awaited() || self.replay.holds_plan()
+    }
+
+    /// Returns whether a message is waiting.
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.mailbox.is_empty()
+    }
+
+    /// Returns the next deadline: the next batch, or the limit of a graceful stop, a question or a handover.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.plan_waits()));
+        let (now, handover) = (self.clock.now(), self.member.as_ref().and_then(|member| member.role.due()));
+        [next, self.turn.due(now), self.replay.due(now), self.questions.due(), handover].into_iter().flatten().min()
+    }
+
+    /// Passes an event to the machine and executes the commands, including those that result from them.
+    fn handle(&mut self, event: Event) -> Flow {
+        let mut events = VecDeque::from([event]);
+        while let Some(event) = events.pop_front() {
+            let has_recovered = matches!(event, Event::Recovered { .. });
+            let commands = self.machine.handle(event);
+            // In a simulation, the committer cannot wait for another thread.
+            let freezes = |command: &Command| matches!(command, Command::Freeze { .. });
+            self.is_freezing_next = self.clock.runtime.has_threads() && commands.iter().any(freezes);
+            if has_recovered && self.machine.is_live() {
+                self.reporting.forget_failure();
+            }
+            for command in commands {
+                if let Command::Finish { failed } = command {
+                    self.show();
+                    return Flow::Break(self.reason_to_stop(failed));
+                }
+                for next in self.carry_out(command) {
+                    // One recovery covers all failures before it. A second one would compute batches twice.
+                    if !(is_failure(&next) && events.iter().any(is_failure)) {
+                        events.push_back(next);
+                    }
+                }
+            }
+        }
+        self.show();
+        if let Some(batch) = self.machine.visible_batch() {
+            self.state.show(batch);
+        }
+        Flow::Continue(())
+    }
+
+    /// Passes an event to the role of a task, and returns whether the driver may go on.
+    fn ask_role(&mut self, event: role::Event) -> Result<()> {
+        let Some(member) = &mut self.member else { return Ok(()) };
+        let outcome = member.handle(event);
+        self.journal.is_cache = member.can_do_without_log();
+        outcome
+    }
+
+    /// Like [`ask_role`](Self::ask_role), for events after which only the cleaning of the directory can fail.
+    fn tell_role(&mut self, event: role::Event) {
+        if let Err(error) = self.ask_role(event) {
+            tracing::warn!(%error, "the next start may upload a checkpoint again");
+        }
+    }
+
+    /// Returns the error to report when the machine has finished; `None` after a stop without problems.
+    fn reason_to_stop(&mut self, failed: bool) -> Option<Error> {
+        let failure = self.reporting.take_failure().filter(|_| failed);
+        let failure = failure.or_else(|| self.reporting.take_stop_failure());
+        failure.or_else(|| self.mailbox.source_failure())
+    }
+
+    fn go_live(&mut self) {
+        self.clock.continue_from(self.machine.planned);
+        self.show();
+        let now_ms = self.clock.now_ms();
+        self.reporting.observer.live(now_ms);
+        // Batches that an earlier process planned but did not commit.
+        let committed = self.machine.committed;
+        for plan in self.journal.plans.iter().filter(|plan| plan.last > committed) {
+            self.reporting.observer.submitted(plan, None, now_ms);
+        }
+        self.reporting.live(self.inputs.have_positions());
+        // An earlier process may not have uploaded it.
+        self.tell_role(role::Event::Checkpointed);
+        self.resources.control.report(Goal::Own);
+    }
+
+    fn stop_took_too_long(&mut self) -> Error {
+        if let Some(error) = self.reporting.take_stop_failure() {
+            return error;
+        }
+        let progress = self.machine.waiting_batches();
+        let waiting = self.inputs.sources.iter().filter(|source| source.has_pending());
+        let waiting: Vec<String> = waiting.map(|source| format!("`{}`", source.name())).collect();
+        let sources = if waiting.is_empty() {
+            String::new()
+        } else {
+            format!(", sources with records left: {}", waiting.join(", "))
+        };
+        Error::new(
+            ErrorKind::Stopped,
+            format!(
+                "the graceful stop took longer than {:?}: {progress} batches are planned and not committed{sources}. Nothing is \
+                 lost: the next start recovers",
+                self.settings.graceful_stop_timeout()
+            ),
+        )
+    }
+
+    /// Converts a message to an event for the machine. `Err` stops the context immediately.
+    fn take(&mut self, message: Message) -> Result<Option<Event>, Option<Error>> {
+        if self.mailbox.is_outdated(&message) {
+            return Ok(None);
+        }
+        Ok(match message {
+            Message::Wake => self.tick(),
+            Message::StopGracefully => {
+                self.clock.begin_stop(self.settings.graceful_stop_timeout());
+                Some(Event::StopGracefully)
+            }
+            Message::StopNow => return Err(None),
+            Message::SourceFailed { source, error } => {
+                return Err(Some(error.context(format!("source `{source}`"))));
+            }
+            Message::Died(thread) => return Err(Some(died(thread))),
+            Message::Computed(_, report) => Some(self.computed(report)),
+            Message::Written(_, written) => {
+                self.questions.unblock();
+                Some(self.written(written))
+            }
+            Message::Ask(question) => {
+                self.questions.add(question);
+                None
+            }
+            Message::Read(reading) => {
+                self.questions.take_back(reading, self.mailbox.incarnation);
+                None
+            }
+            Message::Followed(record) => {
+                self.followed(record).map_err(Some)?;
+                None
+            }
+            Message::Uploaded(outcome) => {
+                let uploaded = outcome.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "a checkpoint could not be uploaded; the next one is tried when it is due");
+                    None
+                });
+                if let Some(Uploaded { batch, bytes, took, .. }) = uploaded {
+                    tracing::info!(%batch, bytes, ?took, "checkpoint uploaded");
+                    self.reporting.observer.metrics().uploaded(batch, took);
+                }
+                self.tell_role(role::Event::Uploaded(uploaded.map(|uploaded| uploaded.name)));
+                None
+            }
+            Message::Outcome(outcome) => Some(match outcome.result {
+                Ok(()) => {
+                    self.reporting.observer.busy(outcome.batch, outcome.busy);
+                    self.committed(outcome.batch)
+                }
+                Err(error) => {
+                    self.tell_role(role::Event::SinkFailed);
+                    self.failed(None, 0, error)
+                }
+            }),
+        })
+    }
+
+    /// Keeps the error for the report, and returns the failure event.
+    fn failed(&mut self, batch: Option<BatchTime>, attempts: u32, error: Error) -> Event {
+        let hopeless = matches!(error.kind(), ErrorKind::Restore | ErrorKind::Stopped | ErrorKind::TakenOver)
+            || error.kind() == ErrorKind::Configuration
+            || error.kind() == ErrorKind::Restart && batch.is_none();
+        if error.kind() == ErrorKind::TakenOver || self.resources.control.has_other_owner() {
+            tracing::info!(%error, "the task moves to another process");
+        } else {
+            tracing::error!(error = %printable::lines(&error), hopeless, "a batch or a part of the context failed");
+        }
+        self.reporting.failed(error);
+        Event::Failed(Failure { batch, attempts, hopeless })
+    }
+
+    fn show(&mut self) {
+        let missed = self.missed_batches(self.machine.committed);
+        self.reporting.show(&self.machine, self.state.memory_bytes(), missed, self.crash_cost(), self.clock.now_ms());
+        self.sample();
+    }
+
+    /// Estimates how long a new process would take to go on if this one were killed now.
+    fn crash_cost(&self) -> Duration {
+        let (saved, committed) = (self.machine.nearly_saved(), self.machine.committed);
+        let unsaved = self.journal.plans.iter().filter(|plan| plan.last > saved);
+        self.start_took + self.inputs.pace.restart(unsaved.map(|plan| (plan.records(), plan.last <= committed)))
+    }
+
+    /// Returns the number of batches that are due but not committed.
+    fn missed_batches(&self, committed: BatchTime) -> u64 {
+        self.clock.now_ms().saturating_sub(committed.as_ms()) / self.settings.interval_ms()
+    }
+
+    /// Closes threads, state, sinks and log, then stops the sources (case J13).
+    pub(crate) fn finish(self, failure: Option<Error>) {
+        let now_ms = self.clock.now_ms();
+        let time_left =
+            self.clock.stop_time_left().filter(|_| failure.is_none() && self.machine.snapshot == self.machine.planned);
+        let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, turn, .. } = self;
+        drop(turn);
+        reporting.observer.stopped(failure.as_ref(), now_ms);
+        inputs.refuse();
+        let directory = state.close(mailbox);
+        if let Some(mut member) = member {
+            if let Some(Err(error)) = time_left.map(|limit| member.leave(&outputs, self.machine.snapshot, limit)) {
+                tracing::warn!(%error, "the last checkpoint was not uploaded; another machine would compute some batches again");
+            }
+            member.close(failure.as_ref().map(Error::kind));
+        }
+        outputs.close();
+        journal.close();
+        inputs.stop(&reporting.observer);
+        reporting.close_listeners();
+        // Release the lock before reporting the stop, because the caller may reopen the directory immediately.
+        drop(directory);
+        reporting.stopped(failure);
+    }
+}
+
+fn is_failure(event: &Event) -> bool {
+    matches!(event, Event::Failed(_))
+}

@@ -1,0 +1,311 @@
+//! Recovery: the same algorithm at every start, regardless of how the process ended, and inside the process after a
+//! failure that was not retried in place (H10). See "Recovery, step by step" in docs/design.md.
+
+use std::time::Duration;
+
+use super::Driver;
+use crate::engine::base::aside::beside;
+use crate::engine::base::machine::{Event, Machine, Schedule};
+use crate::engine::base::manifest::{Manifest, SinkState};
+use crate::engine::base::settings::Settings;
+use crate::engine::parts::inputs::SourceContext;
+use crate::engine::parts::outputs::{Outputs, SinkInfo};
+use crate::engine::stored::directory;
+use crate::engine::stored::history::Entry;
+use crate::engine::stored::journal::Journal;
+use crate::engine::stored::status_file::Noted;
+use crate::engine::task::member::Member;
+use crate::engine::task::role;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::LogEntry;
+use millpond_connector::sink::{Cursor, SinkStart};
+use millpond_connector::source::BlockId;
+use millpond_connector::time::BatchTime;
+
+impl Driver {
+    /// The second half of a start: sinks, state and sources. `unplanned` are the blocks in the log that are in no plan,
+    /// with their sources.
+    pub(super) fn recover_from_outside(&mut self, schedule: Schedule, unplanned: Vec<(BlockId, String)>) -> Result<()> {
+        let snapshot = self.journal.manifest.batch;
+        self.inputs.prefetch(&self.journal.plans, &self.settings.application);
+        // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
+        let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
+        let Driver { outputs, journal, state, settings, member, .. } = self;
+        let (has_threads, wall_ms) = (self.clock.runtime.has_threads(), self.clock.clock.wall_ms());
+        let (committed, opened) = beside(
+            has_threads,
+            || state.open(snapshot, &settings.renamed),
+            || {
+                peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
+                fence_sinks(outputs, journal, member.as_mut(), settings, &starts, wall_ms)
+            },
+        );
+        let committed = committed?;
+        self.continue_records(snapshot);
+        tracing::debug!(%committed, "sinks fenced");
+        fail::fail_point!("recovery-sinks-fenced");
+
+        let accepted = self.settings.accept_changed_program;
+        self.journal.absent.check(&self.journal.plans, committed, accepted)?;
+        // The maximum of all sinks, because each sink's output is compared with the replay.
+        let replayed = self.outputs.replayed(committed);
+        let fingerprint = &self.journal.fingerprint;
+        self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted)?;
+        opened?;
+        tracing::debug!(%snapshot, "state opened");
+        fail::fail_point!("recovery-state-opened");
+        if self.journal.is_changed(&self.settings) {
+            self.check_removed(committed)?;
+            // Publish a checkpoint for the new program before its first batch runs (H12).
+            let manifest = self.manifest_for_new_program();
+            self.ask_role(role::Event::Changing)?;
+            directory::publish(&self.state.store()?, &*self.state.directory.snapshots, &manifest)?;
+            self.journal.manifest = manifest;
+        }
+        // The state of an application that moves into a cluster can be large, so it is uploaded while the application runs.
+        let is_new = snapshot == self.journal.manifest.zero || self.resources.predecessor.is_some();
+        self.ask_role(role::Event::Starting { is_new })?;
+        self.introduce_sinks(snapshot)?;
+        self.create_note(committed);
+        self.inputs.pause_polling(self.has_records_to_replay());
+        self.start_sources(unplanned)?;
+        self.machine = Machine::new(schedule, snapshot, committed, self.journal.plans.planned());
+        self.begin_replay();
+        tracing::info!(
+            directory = %self.state.directory.name(), %snapshot, %committed, planned = %self.machine.planned, "recovered"
+        );
+        Ok(())
+    }
+
+    /// Starts the sources after the newest plan.
+    pub(super) fn start_sources(&mut self, unplanned: Vec<(BlockId, String)>) -> Result<()> {
+        self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
+        let context = SourceContext {
+            settings: &self.settings,
+            log: &self.journal.log,
+            clock: &self.clock.clock,
+            zero: self.journal.manifest.zero,
+            observer: &self.reporting.observer,
+            mailbox: &self.mailbox,
+            follows: self.is_following(),
+        };
+        self.inputs.start(unplanned, &context)?;
+        self.replay.expect_records(self.clock.now(), self.settings.batch_interval);
+        Ok(())
+    }
+
+    /// Recovers inside the process: drops the state, reopens S and reads the sinks' cursors. Sources and log have not
+    /// failed and keep running. The plans since S are still in memory.
+    pub(super) fn recover_inside(&mut self) -> Result<Event> {
+        tracing::warn!("recovering from the newest checkpoint");
+        let began_ms = self.clock.now_ms();
+        self.mailbox.incarnation += 1;
+        self.inputs.pace.interrupted();
+        self.state.saving = None;
+        self.outputs.abort()?;
+        self.state.await_threads(&self.clock.runtime)?;
+        self.mailbox.drop_reports();
+        self.questions.recover();
+        self.state.close_store();
+        self.ask_role(role::Event::Recovering)?;
+        // Also abort what the old epoch wrote between the first abort and the end of its last task.
+        self.outputs.abort()?;
+        self.adopt_newest_checkpoint()?;
+
+        let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
+        let peeked = self.outputs.cursors(false, &starts)?;
+        self.outputs.check_peeked(&peeked, &self.journal)?;
+        let fenced = self.outputs.cursors(true, &starts)?;
+        self.check_owner()?;
+        self.outputs.check_cursors(&fenced, &self.journal)?;
+        let manifest = &self.journal.manifest;
+        self.state.open(manifest.batch, &self.settings.renamed)?;
+        self.state.set_limit(self.settings.limits.state);
+        self.state.totals.recover(&manifest.accumulators);
+        self.outputs.recover(manifest);
+        let committed = self.outputs.take_cursors(fenced, manifest.batch);
+        let (snapshot, replayed) = (manifest.batch, self.batches_after(manifest.batch));
+        self.continue_records(snapshot);
+        self.begin_replay();
+        self.reporting.recovered(committed, began_ms, replayed, self.clock.now_ms());
+        Ok(Event::Recovered { snapshot, committed })
+    }
+
+    /// Returns the error of a start. If another process has taken over meanwhile, its commits do not match this directory, and any
+    /// check can fail.
+    pub(super) fn blame(&self, error: Error) -> Error {
+        let was_replaced = || self.check_owner().err().filter(|found| found.kind() == ErrorKind::TakenOver);
+        // A server that does not answer cannot be asked, and a copy has never been the owner.
+        if error.kind() == ErrorKind::Retry || self.member.as_ref().is_some_and(|member| member.role.is_copy()) {
+            error
+        } else {
+            was_replaced().unwrap_or(error)
+        }
+    }
+
+    /// Returns the error that stops a running context. A successor's fence, or its cleaning, can look like damage.
+    pub(super) fn blame_at_end(&self, error: Error) -> Error {
+        // An open transaction would hold up the read of the task log.
+        let may_be_replaced =
+            self.member.is_some() && error.kind() == ErrorKind::Restore && self.outputs.abort().is_ok();
+        if may_be_replaced { self.blame(error) } else { error }
+    }
+
+    fn check_owner(&self) -> Result<()> {
+        self.member.as_ref().map_or(Ok(()), Member::check_owner)
+    }
+
+    /// The next record for other machines is that of the first batch that none was committed with.
+    pub(super) fn continue_records(&mut self, snapshot: BatchTime) {
+        let committed = self.outputs.recorded().unwrap_or(snapshot);
+        self.tell_role(role::Event::Recovered(committed));
+    }
+
+    /// Reports the start, which began at `began_ms`.
+    pub(super) fn started(&mut self, is_new: bool, began_ms: u64, took: Duration) {
+        self.start_took = took;
+        let replayed_batches = self.batches_after(self.journal.manifest.batch);
+        let why = match replayed_batches {
+            _ if is_new => "the first start".into(),
+            0 => "a start with no batch to compute again".into(),
+            _ => "a start after the process had ended without a graceful stop".into(),
+        };
+        let took_ms = took.as_millis() as u64;
+        let directory = self.clock.runtime.has_threads().then(|| self.state.directory.path());
+        let start = Entry { at_ms: began_ms, took_ms, recovered: false, replayed_batches, why };
+        self.reporting.started(directory, start);
+    }
+
+    fn batches_after(&self, batch: BatchTime) -> u64 {
+        self.journal.plans.iter().filter(|plan| plan.last > batch).count() as u64
+    }
+
+    /// Refuses operators and sinks that are in the checkpoint but not in the program, unless the user confirmed their
+    /// removal.
+    fn check_removed(&self, committed: BatchTime) -> Result<()> {
+        // A window stores its panes separately, under `name/panes`.
+        let of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
+        let allowed = |name: &str| self.settings.removed.iter().any(|removed| *removed == of(name));
+        let refuse = |kind: &str, name: &str, what: String| {
+            Err(Error::configuration(format!(
+                "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) on the builder"
+            )))
+        };
+        let store = self.state.store()?;
+        for operator in store.unopened_operators() {
+            if !allowed(&operator.name) {
+                let (keys, directory) = (operator.keys, self.state.directory.name());
+                let what = format!("keeps {keys} keys in {directory}, but is not in the program any more");
+                return refuse("operator", &of(&operator.name), what);
+            }
+            store.remove_operator(&operator.name)?;
+        }
+        let manifest = &self.journal.manifest;
+        // No confirmation is needed for a sink that an earlier start already lacked.
+        let was_there = |sink: &&SinkState| manifest.fingerprint.0.contains_key(&sink.name);
+        let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
+        let mut removed = manifest.sinks.iter().filter(was_there).filter(is_gone);
+        match removed.find(|sink| !allowed(&sink.name)) {
+            Some(sink) if committed > manifest.batch => {
+                let what = format!("is not in the program any more, and may not have committed up to {committed}");
+                refuse("sink", &sink.name, what)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the manifest of S with the new program's fingerprint and sinks.
+    fn manifest_for_new_program(&self) -> Manifest {
+        let manifest = &self.journal.manifest;
+        let sinks = self.outputs.sinks.iter().map(|sink| SinkState {
+            name: sink.name.to_string(),
+            digest: sink.chain,
+            introduced: sink.introduced,
+            // Until the sink has a new cursor, the old one must not be mistaken for lost output.
+            absent: sink.has_returned && sink.cursor.is_none(),
+            may_differ: sink.not_kept.is_some(),
+            remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
+        });
+        Manifest {
+            fingerprint: self.journal.fingerprint.clone(),
+            interval_ms: self.settings.interval_ms(),
+            runs: self.journal.runs.clone(),
+            sinks: sinks.chain(self.journal.absent.sinks.iter().cloned()).collect(),
+            ..manifest.clone()
+        }
+    }
+
+    /// Commits a first cursor at S, without output, to each sink that has none, and then records this in the log (H3).
+    pub(super) fn introduce_sinks(&mut self, snapshot: BatchTime) -> Result<()> {
+        let (manifest, run) = (&self.journal.manifest, self.journal.run);
+        let first = |(number, sink): (usize, &SinkInfo)| {
+            let (deployment, plans) = (manifest.deployment, manifest.plans);
+            (number, Cursor { deployment, run, batch: snapshot, plans, digest: sink.chain, records: 0 })
+        };
+        let sinks = self.outputs.sinks.iter().enumerate();
+        let new = sinks.filter(|(_, sink)| sink.keeps_cursors() && sink.cursor.is_none());
+        let cursors: Vec<(usize, Cursor)> = new.map(first).collect();
+        if !cursors.is_empty() {
+            let joins = cursors.iter().any(|(sink, _)| self.outputs.is_for_records(*sink));
+            if let Some(member) = self.member.as_ref().filter(|_| joins) {
+                self.outputs.record(self.mailbox.incarnation, snapshot, member.without_plan(), Vec::new());
+            }
+            self.outputs.commit(self.mailbox.incarnation, snapshot, cursors.clone(), Vec::new(), None);
+            self.mailbox.await_commit(&self.clock.runtime)?;
+        }
+        for (number, cursor) in cursors {
+            self.outputs.sinks[number].cursor = Some(cursor);
+        }
+        for sink in self.outputs.sinks.iter_mut().filter(|sink| sink.keeps_cursors() && !sink.introduced) {
+            self.journal.log.append(&LogEntry::SinkIntroduced(sink.name.to_string()))?;
+            sink.introduced = true;
+        }
+        Ok(())
+    }
+
+    pub(super) fn create_note(&mut self, committed: BatchTime) {
+        let sinks = self.outputs.sinks.iter().map(|sink| (sink.name.to_string(), sink.description.clone())).collect();
+        let noted = Noted { run: self.journal.run, committed, sinks };
+        self.reporting.create_note(self.state.directory.path(), &noted);
+    }
+}
+
+/// Checks the sinks' cursors, without disturbing a running process.
+pub(super) fn peek_sinks(
+    outputs: &Outputs,
+    journal: &Journal,
+    member: Option<&Member>,
+    settings: &Settings,
+    starts: &[SinkStart],
+) -> Result<()> {
+    let peeked = outputs.cursors(false, starts)?;
+    let mut peeked = outputs.without_taken_over(peeked, &journal.manifest, settings);
+    if member.is_some_and(|member| member.role.is_copy()) {
+        // The owner may be ahead of the copy.
+        for cursor in &mut peeked {
+            cursor.take_if(|cursor| cursor.deployment == journal.manifest.deployment);
+        }
+    }
+    tracing::debug!("cursors read");
+    outputs.check_peeked(&peeked, journal)
+}
+
+/// Shuts out earlier processes, and returns C.
+pub(super) fn fence_sinks(
+    outputs: &mut Outputs,
+    journal: &mut Journal,
+    member: Option<&mut Member>,
+    settings: &Settings,
+    starts: &[SinkStart],
+    wall_ms: u64,
+) -> Result<BatchTime> {
+    journal.log_run()?;
+    fail::fail_point!("recovery-run-logged");
+    let fenced = match member {
+        Some(member) => member.claim(outputs, journal, settings, starts, wall_ms)?,
+        None => outputs.cursors(true, starts)?,
+    };
+    let fenced = outputs.without_taken_over(fenced, &journal.manifest, settings);
+    outputs.check_cursors(&fenced, journal)?;
+    Ok(outputs.take_cursors(fenced, journal.manifest.batch))
+}

@@ -1,0 +1,44 @@
+//! The live objects that a context gets from outside, if it is a task of a cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::settings::Settings;
+use crate::engine::parts::turns::Turns;
+use crate::engine::stored::rescale::Predecessor;
+use crate::engine::task::control::Control;
+use crate::engine::task::join::Joining;
+use crate::exec::Pool;
+use millpond_connector::cluster::TaskStorage;
+use millpond_connector::error::Result;
+
+/// The default is for a context that runs alone.
+#[derive(Clone, Default)]
+pub(crate) struct Resources {
+    /// The threads that compute.
+    pub(crate) pool: Option<Arc<Pool>>,
+    /// Number of contexts that divide the memory among themselves.
+    pub(crate) contexts: Option<Arc<AtomicU64>>,
+    /// The order in which tasks with a backlog compute.
+    pub(crate) turns: Option<Arc<Turns>>,
+    /// The application that this one continues with other tasks.
+    pub(crate) predecessor: Option<Arc<Predecessor>>,
+    /// What the process wants of the task. Each task has its own.
+    pub(crate) control: Arc<Control>,
+    /// Where the task keeps what outlives this machine.
+    pub(crate) storage: Option<TaskStorage>,
+}
+
+impl Resources {
+    pub(crate) fn shared(settings: &Settings) -> Result<Resources> {
+        let pool = Pool::shared(settings.threads(), &settings.application)?;
+        let turns = Some(Arc::new(Turns::new(pool.threads(), settings.batch_interval)));
+        Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), turns, ..Resources::default() })
+    }
+
+    /// Returns what a task needs to join its cluster; `None` for a context that runs alone.
+    pub(crate) fn joining<'a>(&'a self, settings: &'a Settings, runtime: &'a Runtime) -> Option<Joining<'a>> {
+        Some(Joining { storage: self.storage.as_ref()?, settings, control: &self.control, runtime })
+    }
+}

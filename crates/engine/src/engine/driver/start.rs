@@ -1,0 +1,138 @@
+//! Turns an opened context into its driver: creates the owners of its data one after the other, then recovers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Driver;
+use super::replay::Replay;
+use super::resources::Resources;
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::batch_clock::BatchClock;
+use crate::engine::base::machine::{Machine, Schedule};
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::memory::Memory;
+use crate::engine::base::settings::Settings;
+use crate::engine::parts::inputs::Inputs;
+use crate::engine::parts::mailbox::Mailbox;
+use crate::engine::parts::observe::Observer;
+use crate::engine::parts::outputs::Outputs;
+use crate::engine::parts::program_state::ProgramState;
+use crate::engine::parts::questions::Questions;
+use crate::engine::parts::reporting::Reporting;
+use crate::engine::parts::samples::Samples;
+use crate::engine::parts::status::Status;
+use crate::engine::parts::turns::Turn;
+use crate::engine::parts::workers::BatchRunner;
+use crate::engine::stored::directory::Directory;
+use crate::engine::stored::journal::{Found, Journal};
+use crate::engine::task::control::Goal;
+use crate::engine::task::member::Member;
+use crate::listen::Bus;
+use crate::metrics::Metrics;
+use crate::stream::GraphParts;
+use millpond_connector::clock::Clock;
+use millpond_connector::error::Result;
+use millpond_connector::log::BatchLog;
+
+/// An opened context: the directory is locked, and its newest checkpoint S is known.
+pub(crate) struct Opened {
+    pub(crate) runtime: Runtime,
+    pub(crate) settings: Settings,
+    pub(crate) resources: Resources,
+    pub(crate) memory: Memory,
+    pub(crate) parts: GraphParts,
+    pub(crate) directory: Directory,
+    pub(crate) manifest: Manifest,
+    pub(crate) log: Arc<dyn BatchLog>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) status: Arc<Status>,
+    pub(crate) bus: Arc<Bus>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) observer: Observer,
+}
+
+impl Opened {
+    /// Returns the driver of a recovered context. If recovery failed, returns `None` and sets the error in the status.
+    pub(crate) fn recover(self, mailbox: Mailbox) -> Option<Driver> {
+        let (status, listeners) = (self.status.clone(), self.bus.clone());
+        self.into_driver(mailbox).unwrap_or_else(|error| {
+            listeners.close();
+            status.stopped(Some(error));
+            None
+        })
+    }
+
+    /// Recovers the context. Returns `None` if that failed and the status has the error.
+    fn into_driver(self, mailbox: Mailbox) -> Result<Option<Driver>> {
+        let Opened { runtime, settings, resources, memory, mut parts, directory, manifest, log, .. } = self;
+        let Opened { clock, status, bus, metrics, observer, .. } = self;
+        let since = runtime.now();
+        fail::fail_point!("recovery-checkpoint-found");
+        let (journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
+        let Found { introduced, unplanned, saved_records } = found;
+        let manifest = &journal.manifest;
+        if settings.max_missed_batches.is_some() && parts.needs_every_batch {
+            let planned = journal.plans.iter().last().map_or(manifest.batch, |plan| plan.last);
+            settings.check_missed_batches(planned, clock.now_ms())?;
+        }
+
+        let reporter = mailbox.reporter("commits");
+        let at_work = status.read().sink_at_work.clone();
+        let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
+        let (zero, watchers, pool) = (manifest.zero, (bus.clone(), metrics.clone()), resources.pool.clone());
+        let runner = BatchRunner::new(&mut parts, &settings, &directory, zero, clock.clone(), watchers, pool)?;
+        let member =
+            |joining| Member::start(joining, &directory, &journal, &parts, mailbox.reporter("uploads checkpoints"));
+        let member = resources.joining(&settings, &runtime).map(member).transpose()?;
+        let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
+        let inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
+        let schedule = Schedule {
+            zero: manifest.zero,
+            interval_ms: settings.interval_ms(),
+            checkpoint_interval_ms: settings.checkpoint_interval_ms(),
+            checkpoint_lead_ms: resources
+                .storage
+                .as_ref()
+                .map_or(0, |storage| settings.checkpoint_lead_ms(&storage.task)),
+            unsaved_limit_ms: u64::try_from(settings.unsaved_limit.as_millis()).unwrap_or(u64::MAX),
+            max_attempts: settings.task_attempts,
+            max_recoveries: settings.recovery_attempts,
+            shares_commits: outputs.shares_commits,
+        };
+        let mut driver = Driver {
+            machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
+            turn: Turn::new(resources.turns.clone(), mailbox.sender()),
+            settings,
+            clock: BatchClock::new(runtime, clock),
+            mailbox,
+            inputs,
+            outputs,
+            state,
+            journal,
+            member,
+            resources,
+            reporting: Reporting::new(status, observer, bus),
+            samples: Samples::default(),
+            memory,
+            questions: Questions::default(),
+            start_took: Duration::ZERO,
+            is_freezing_next: false,
+            replay: Replay::default(),
+        };
+        let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());
+        let outcome = match driver.resources.control.goal() {
+            Goal::Follow => driver.start_following(),
+            _ => driver.recover_from_outside(schedule, unplanned),
+        };
+        driver.started(is_new, began_ms, driver.clock.now() - since);
+        match outcome {
+            Ok(()) => Ok(Some(driver)),
+            Err(error) => {
+                // Close everything. Nothing is lost, and the next start recovers.
+                let error = driver.blame(error);
+                driver.finish(Some(error));
+                Ok(None)
+            }
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! The thread that owns the sinks. It writes output as tasks finish, and commits the batches in order.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::Sender;
+
+use super::orders::{Order, OrderQueue, Saving, Waiting};
+use crate::engine::base::actor::{Runtime, Worker};
+use crate::engine::base::settings::Settings;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard::{Place, UserCode};
+use millpond_connector::sink::{Cursor, Records, Sink, SinkStart, SourcePositions};
+use millpond_connector::time::BatchTime;
+
+/// Reports that a batch was committed to all its sinks, or that one of them failed.
+pub(crate) struct Outcome {
+    /// Recovery epoch of the order; reports from earlier epochs are ignored.
+    pub(crate) incarnation: u64,
+    pub(crate) batch: BatchTime,
+    pub(crate) result: Result<()>,
+    /// After a commit, how long each sink took for it and for writing the output.
+    pub(crate) busy: Vec<(Arc<str>, Duration)>,
+}
+
+/// The sink that is at work, and since when. The console shows it when the context waits.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AtWork(Arc<Mutex<Option<Call>>>);
+
+/// A call of a sink: its name, and when it began.
+type Call = (Arc<str>, Instant);
+
+impl AtWork {
+    pub(crate) fn now(&self) -> Option<(Arc<str>, Duration)> {
+        let at_work = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        at_work.as_ref().map(|(sink, since)| (sink.clone(), since.elapsed()))
+    }
+
+    fn set(&self, at_work: Option<Call>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = at_work;
+    }
+}
+
+/// A sink with its name.
+pub(crate) struct NamedSink {
+    pub(crate) name: Arc<str>,
+    pub(crate) sink: UserCode<Box<dyn Sink>>,
+    /// Whether it can commit several batches together.
+    pub(crate) shares: bool,
+    /// The open batch, neither committed nor aborted.
+    pub(crate) begun: Option<BatchTime>,
+    /// How long it has worked since its last commit.
+    pub(crate) busy: Duration,
+    pub(crate) at_work: AtWork,
+}
+
+pub(crate) struct Committer {
+    worker: Worker<Order>,
+    /// Output waiting for the sinks, from all batches.
+    waiting: Option<Arc<Waiting>>,
+    remembered: Arc<Mutex<Vec<Vec<u8>>>>,
+}
+
+impl Committer {
+    pub(crate) fn start(
+        runtime: &Runtime,
+        sinks: Vec<NamedSink>,
+        settings: &Settings,
+        report: impl Fn(Outcome) + Send + 'static,
+    ) -> Result<Committer> {
+        let remembered: Arc<Mutex<Vec<Vec<u8>>>> = Arc::default();
+        let mut work = Work { sinks, failed: false, report, remember: remembered.clone() };
+        let worker =
+            Worker::start(runtime, format!("{}-committer", settings.application), move |order| work.carry_out(order))?;
+        Ok(Committer {
+            worker,
+            waiting: runtime.has_threads().then(|| Waiting::new(settings.limits.output as usize)),
+            remembered,
+        })
+    }
+
+    /// Returns the data that each sink stores in the next checkpoint, as of its newest cursor.
+    pub(crate) fn remembered(&self) -> Vec<Vec<u8>> {
+        self.remembered.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the handle for tasks to send output; `None` if the committer is closed.
+    pub(crate) fn queue(&self) -> Option<OrderQueue> {
+        Some(OrderQueue::new(self.worker.sender()?, self.waiting.clone()))
+    }
+
+    pub(crate) fn order(&self, order: Order) {
+        // The thread only ends after `Close`, which is the last order.
+        self.worker.send(order);
+    }
+
+    /// Sends an order and waits for the answer. The sinks' own timeouts limit the wait.
+    pub(crate) fn ask<A>(&self, order: impl FnOnce(Sender<A>) -> Order) -> Result<A> {
+        let died = || Error::new(ErrorKind::Restart, "the thread that commits has died");
+        self.worker.ask(order).ok_or_else(died)
+    }
+
+    pub(crate) fn close(self) {
+        let _ = self.ask(|done| Order::Close { done });
+        self.worker.close();
+    }
+}
+
+impl NamedSink {
+    fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut dyn Sink) -> Result<R>) -> Result<R> {
+        self.at_work.set(Some((self.name.clone(), Instant::now())));
+        let outcome = self.sink.call(place, |sink| run(&mut **sink));
+        self.at_work.set(None);
+        outcome?
+    }
+
+    /// Like [`call`](NamedSink::call), but adds the sink and the batch to the error.
+    fn of_batch(
+        &mut self,
+        batch: BatchTime,
+        place: Place,
+        run: impl FnOnce(&mut dyn Sink) -> Result<()>,
+    ) -> Result<()> {
+        let since = Instant::now();
+        let outcome = self.call(place, run);
+        self.busy += since.elapsed();
+        outcome.map_err(|error| error.context(format!("sink `{}`, batch {batch}", self.name)))
+    }
+}
+
+struct Work<F> {
+    sinks: Vec<NamedSink>,
+    /// After a failure, orders are ignored until `Abort`.
+    failed: bool,
+    report: F,
+    remember: Arc<Mutex<Vec<Vec<u8>>>>,
+}
+
+impl<F: Fn(Outcome)> Work<F> {
+    /// Executes the next order. Returns false after the last one.
+    fn carry_out(&mut self, order: Order) -> bool {
+        match order {
+            Order::Write { .. } | Order::Commit { .. } if self.failed => {}
+            Order::Write { incarnation, batch, of, sink, records, positions, room: _room } => {
+                if let Err(error) = self.write(batch, of, sink, records, &positions) {
+                    self.failed = true;
+                    (self.report)(Outcome { incarnation, batch, result: Err(error), busy: Vec::new() });
+                }
+            }
+            Order::Commit { incarnation, batch, cursors, positions, saving } => {
+                let result = self.commit(batch, &cursors, &positions, saving).and_then(|()| self.remember());
+                self.failed = result.is_err();
+                let busy = self.sinks.iter_mut().map(|sink| (sink.name.clone(), std::mem::take(&mut sink.busy)));
+                let busy = busy.collect();
+                (self.report)(Outcome { incarnation, batch, result, busy });
+            }
+            Order::Append { sink, records, cursor, answer } => {
+                let batch = cursor.batch;
+                let written = self.write(batch, batch, sink, records, &[]);
+                let _ = answer.send(written.and_then(|()| self.commit(batch, &[(sink, cursor)], &[], None)));
+            }
+            Order::Abort { done } => {
+                self.abort();
+                self.failed = false;
+                let _ = done.send(());
+            }
+            Order::Cursors { fence, starts, answer } => {
+                let cursors = self.cursors(fence, &starts);
+                let _ = answer.send(cursors.and_then(|cursors| self.remember().map(|()| cursors)));
+            }
+            Order::Finish { answer } => {
+                let finish = |named: &mut NamedSink| {
+                    let finished =
+                        named.sink.call(Place::SinkClose, |sink| sink.finish()).and_then(|finished| finished);
+                    finished.map_err(|error| error.context(format!("sink `{}`", named.name)))
+                };
+                let _ = answer.send(self.sinks.iter_mut().try_for_each(finish));
+            }
+            Order::Close { done } => {
+                self.abort();
+                for named in &mut self.sinks {
+                    if let Err(error) = named.sink.call(Place::SinkClose, |sink| sink.close()) {
+                        tracing::warn!(sink = %named.name, %error, "a sink could not be closed; all its batches are committed");
+                    }
+                }
+                let _ = done.send(());
+                return false;
+            }
+        }
+        true
+    }
+
+    fn remember(&self) -> Result<()> {
+        let remembered = |named: &NamedSink| {
+            let remembered = named.sink.ask(Place::SinkRemember, |sink| sink.remember());
+            remembered.map_err(|error| error.context(format!("sink `{}`", named.name)))
+        };
+        let remembered = self.sinks.iter().map(remembered).collect::<Result<_>>()?;
+        *self.remember.lock().unwrap_or_else(PoisonError::into_inner) = remembered;
+        Ok(())
+    }
+
+    fn begin(&mut self, batch: BatchTime, sink: usize, positions: &[SourcePositions]) -> Result<()> {
+        let named = &mut self.sinks[sink];
+        let shares = named.begun.is_some() && named.shares;
+        if named.begun != Some(batch) && !shares {
+            named.of_batch(batch, Place::SinkBegin, |sink| sink.begin(batch, positions))?;
+        }
+        named.begun = Some(batch);
+        Ok(())
+    }
+
+    fn write(
+        &mut self,
+        batch: BatchTime,
+        of: BatchTime,
+        sink: usize,
+        records: Records,
+        positions: &[SourcePositions],
+    ) -> Result<()> {
+        self.begin(batch, sink, positions)?;
+        self.sinks[sink].of_batch(of, Place::SinkWrite, |sink| sink.write(of, records))
+    }
+
+    fn commit(
+        &mut self,
+        batch: BatchTime,
+        cursors: &[(usize, Cursor)],
+        positions: &[SourcePositions],
+        saving: Option<Saving>,
+    ) -> Result<()> {
+        // A batch without output has not begun yet. Its cursor must still be committed.
+        cursors.iter().try_for_each(|(sink, _)| self.begin(batch, *sink, positions))?;
+        for (sink, cursor) in cursors {
+            self.sinks[*sink].of_batch(batch, Place::SinkPrepare, |sink| sink.prepare(cursor))?;
+        }
+        // Of a committed batch whose changes are saved, a restart computes nothing again.
+        if let Some(Saving { saved, limit }) = saving {
+            let _ = saved.recv_timeout(limit);
+        }
+        for (sink, _) in cursors {
+            let named = &mut self.sinks[*sink];
+            named.of_batch(batch, Place::SinkCommit, |sink| sink.commit())?;
+            named.begun = None;
+        }
+        Ok(())
+    }
+
+    fn abort(&mut self) {
+        for named in &mut self.sinks {
+            if named.begun.take().is_some()
+                && let Err(error) = named.call(Place::SinkAbort, |sink| sink.abort())
+            {
+                // Fencing will settle the batch.
+                tracing::warn!(sink = %named.name, %error, "a sink could not abort its batch");
+            }
+        }
+    }
+
+    fn cursors(&mut self, fence: bool, starts: &[(usize, SinkStart)]) -> Result<Vec<Option<Cursor>>> {
+        let one = |(sink, start): &(usize, SinkStart)| {
+            let named = &mut self.sinks[*sink];
+            let cursor = match fence {
+                true => named.call(Place::SinkFence, |sink| sink.fence(start)),
+                false => named.call(Place::SinkReadCursor, |sink| sink.read_cursor(start)),
+            };
+            cursor.map_err(|error| error.context(format!("sink `{}`", named.name)))
+        };
+        starts.iter().map(one).collect()
+    }
+}

@@ -1,0 +1,127 @@
+//! The sinks' cursors during a recovery: reading and fencing them, and checking that they belong to this directory.
+
+use super::orders::Order;
+use super::outputs::{Outputs, SinkInfo, not_kept_before};
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::settings::Settings;
+use crate::engine::stored::directory::Directory;
+use crate::engine::stored::journal::Journal;
+use millpond_connector::error::Result;
+use millpond_connector::sink::{Cursor, SinkStart};
+use millpond_connector::time::BatchTime;
+
+impl Outputs {
+    pub(crate) fn starts(&self, application: &str, journal: &Journal, directory: &Directory) -> Vec<SinkStart> {
+        let manifest = &journal.manifest;
+        let start = |sink: &SinkInfo| SinkStart {
+            name: sink.name.to_string(),
+            application: application.to_owned(),
+            deployment: manifest.deployment,
+            run: journal.run,
+            epoch: 0,
+            remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
+            directory: directory.sink_path(&sink.name),
+            shared: self.shared.clone(),
+            buffer_bytes: self.buffer_bytes,
+        };
+        self.sinks.iter().map(start).collect()
+    }
+
+    /// Reads the cursor of every sink. With `fence`, first shuts out earlier processes and epochs.
+    pub(crate) fn cursors(&self, fence: bool, starts: &[SinkStart]) -> Result<Vec<Option<Cursor>>> {
+        self.cursors_of(fence, starts, |_| true)
+    }
+
+    /// Like [`cursors`](Self::cursors), for the chosen sinks. The others get `None`.
+    pub(crate) fn cursors_of(
+        &self,
+        fence: bool,
+        starts: &[SinkStart],
+        is_chosen: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Option<Cursor>>> {
+        let epoch = if fence { self.epoch.get() } else { 0 };
+        let starts = starts
+            .iter()
+            .map(|start| SinkStart { epoch, ..start.clone() })
+            .enumerate()
+            .filter(|(sink, _)| is_chosen(*sink))
+            .collect();
+        let mut found = self.committer.ask(|answer| Order::Cursors { fence, starts, answer })??.into_iter();
+        Ok((0..self.sinks.len()).map(|sink| is_chosen(sink).then(|| found.next()?)?).collect())
+    }
+
+    /// Drops cursors that do not count: those of other deployments in sinks that this one may take over from a
+    /// savepoint (H25), and those from before a sink was removed and added again.
+    pub(crate) fn without_taken_over(
+        &self,
+        cursors: Vec<Option<Cursor>>,
+        manifest: &Manifest,
+        settings: &Settings,
+    ) -> Vec<Option<Cursor>> {
+        let may_take = |sink: &SinkInfo| {
+            let named = settings.taken_over.iter().any(|name| **name == *sink.name);
+            named && settings.savepoint.is_some() && !sink.introduced
+        };
+        let own = |(sink, cursor): (&SinkInfo, Option<Cursor>)| {
+            let is_own = |cursor: &Cursor| cursor.deployment == manifest.deployment;
+            // A sink that returns after an absence starts again at the checkpoint.
+            let is_past = |cursor: &Cursor| sink.has_returned && is_own(cursor) && cursor.batch < manifest.batch;
+            cursor.filter(|cursor| (is_own(cursor) || !may_take(sink)) && !is_past(cursor))
+        };
+        self.sinks.iter().zip(cursors).map(own).collect()
+    }
+
+    /// Returns the sinks that keep cursors, each with its cursor.
+    fn with_cursors<'a>(
+        &'a self,
+        cursors: &'a [Option<Cursor>],
+    ) -> impl Iterator<Item = (&'a SinkInfo, Option<&'a Cursor>)> {
+        let pairs = self.sinks.iter().zip(cursors.iter().map(Option::as_ref));
+        pairs.filter(|(sink, _)| sink.keeps_cursors())
+    }
+
+    /// Checks cursors that were read without fencing.
+    pub(crate) fn check_peeked(&self, cursors: &[Option<Cursor>], journal: &Journal) -> Result<()> {
+        journal.check(|stored| {
+            self.with_cursors(cursors).try_for_each(|(sink, cursor)| stored.check_peeked(&sink.name, cursor))
+        })
+    }
+
+    /// Checks cursors that were read after fencing.
+    pub(crate) fn check_cursors(&self, cursors: &[Option<Cursor>], journal: &Journal) -> Result<()> {
+        journal.check(|stored| {
+            self.with_cursors(cursors).try_for_each(|(sink, cursor)| match cursor {
+                Some(cursor) => stored.check_cursor(&sink.name, cursor),
+                None => stored.check_no_cursor(&sink.name, sink.introduced),
+            })
+        })
+    }
+
+    /// Stores the cursors and returns C, their minimum. A sink without a cursor, either new or at-least-once, counts as
+    /// being at S.
+    pub(crate) fn take_cursors(&mut self, cursors: Vec<Option<Cursor>>, snapshot: BatchTime) -> BatchTime {
+        for (sink, cursor) in self.sinks.iter_mut().zip(cursors) {
+            sink.cursor = cursor.filter(|_| sink.keeps_cursors());
+            sink.is_fenced = true;
+        }
+        let at = |sink: &SinkInfo| sink.cursor.as_ref().map_or(snapshot, |cursor| cursor.batch);
+        // Without sinks, it is unknown what was committed: everything after S runs again, at least once.
+        self.sinks.iter().map(at).min().unwrap_or(snapshot)
+    }
+
+    /// Returns the newest committed batch of any sink, at least C. Each sink's output is compared with the replay up to
+    /// there.
+    pub(crate) fn replayed(&self, committed: BatchTime) -> BatchTime {
+        let cursors = self.sinks.iter().filter_map(|sink| sink.cursor.as_ref());
+        cursors.map(|cursor| cursor.batch).max().unwrap_or(committed).max(committed)
+    }
+
+    /// Returns the digests to those of the checkpoint.
+    pub(crate) fn recover(&mut self, manifest: &Manifest) {
+        for sink in &mut self.sinks {
+            sink.chain = manifest.sink(&sink.name).map_or(0, |kept| kept.digest);
+            sink.not_kept = not_kept_before(manifest.sink(&sink.name));
+            sink.uncommitted_records = 0;
+        }
+    }
+}

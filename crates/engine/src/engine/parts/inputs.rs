@@ -1,0 +1,397 @@
+//! The inputs of a context: its sources with their positions, and the part of planning that concerns them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::mailbox::{Mailbox, Message};
+use super::observe::Observer;
+use crate::engine::base::manifest::{Manifest, SourceState};
+use crate::engine::base::missed::{Extent, Missed};
+use crate::engine::base::pace::Pace;
+use crate::engine::base::plan_rules;
+use crate::engine::base::plans::Plans;
+use crate::engine::base::settings::Settings;
+use crate::stream::{AnySource, GraphParts, Input};
+use millpond_connector::clock::Clock;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, Budget, SourcePlan, Unplanned};
+use millpond_connector::sink::SourcePositions;
+use millpond_connector::source::{
+    BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, SourceEvents, SourceStart,
+};
+use millpond_connector::time::BatchTime;
+
+pub(crate) struct Inputs {
+    pub(crate) sources: Vec<Box<dyn AnySource>>,
+    /// By source: all its positions at a start, and then those that the newest plan lists.
+    positions: Vec<Option<Vec<PartitionPosition>>>,
+    /// Limits the received records that wait for a batch.
+    budget: Arc<Budget>,
+    /// Blocks in the log that are in no plan.
+    unplanned: Arc<Unplanned>,
+    /// A plan that could not be completed or logged.
+    begun: Option<UnloggedPlan>,
+    batch_interval: Duration,
+    missed: Missed,
+    pub(crate) pace: Pace,
+    /// How far a source may be ahead of others.
+    align_ms: Option<u64>,
+    /// The newest plan has no records, so no batch will make room for others.
+    is_idle: bool,
+}
+
+/// A plan that is not in the log yet. After a failure it is completed later with the same batches, because a source
+/// never returns the same records to another plan.
+pub(crate) struct UnloggedPlan {
+    extent: Extent,
+    /// By source, for the sources queried so far.
+    sources: Vec<SourcePlan>,
+}
+
+/// What the next plan may contain.
+pub(crate) struct PlanLimits<'a> {
+    /// Knows the rate limits.
+    pub(crate) observer: &'a Observer,
+    /// Whether the changes of several batches fit in memory.
+    pub(crate) state_fits: bool,
+    /// Number of planned records that wait to be computed.
+    pub(crate) waiting_records: u64,
+    /// During a graceful stop, plans have no limit: additional batches would advance the batch time beyond the clock and
+    /// age the state.
+    pub(crate) is_stopping: bool,
+    /// Other tasks compute before the next plan.
+    pub(crate) has_break: bool,
+}
+
+/// What sources need to start.
+pub(crate) struct SourceContext<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) log: &'a Arc<dyn BatchLog>,
+    pub(crate) clock: &'a Arc<dyn Clock>,
+    /// Zero time of the context.
+    pub(crate) zero: BatchTime,
+    pub(crate) observer: &'a Observer,
+    pub(crate) mailbox: &'a Mailbox,
+    /// The sources only read the plans of another process.
+    pub(crate) follows: bool,
+}
+
+impl Inputs {
+    /// Takes the sources from the graph. Their positions are those of the newest plan, or of the checkpoint, whose batch had
+    /// `saved_records`.
+    pub(crate) fn new(
+        parts: &mut GraphParts,
+        settings: &Settings,
+        plans: &Plans,
+        manifest: &Manifest,
+        saved_records: u64,
+    ) -> Self {
+        let sources = std::mem::take(&mut parts.sources);
+        Inputs {
+            positions: newest_positions(&sources, plans, manifest),
+            sources,
+            budget: Budget::new(settings.limits.input),
+            unplanned: Arc::default(),
+            begun: None,
+            batch_interval: settings.batch_interval,
+            missed: Missed {
+                interval_ms: settings.interval_ms(),
+                slides: settings.missed_slides,
+                needs_every_batch: parts.needs_every_batch,
+                longest_slide_ms: parts.longest_slide_ms,
+            },
+            pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max()),
+            align_ms: settings.align_ms,
+            is_idle: false,
+        }
+    }
+
+    /// Continues after plans that another process has made.
+    pub(crate) fn continue_after(&mut self, plans: &Plans, manifest: &Manifest) {
+        self.positions = newest_positions(&self.sources, plans, manifest);
+    }
+
+    /// Lets the sources begin to fetch what a restart has to compute again.
+    pub(crate) fn prefetch(&mut self, plans: &Plans, application: &str) {
+        let first = plans.iter().find(|plan| plan.records() > 0);
+        for source in &mut self.sources {
+            let name = source.name().clone();
+            let plan = first.and_then(|plan| planned(plan, &name));
+            source.prefetch(&Prefetch::new(&name, application, plan));
+        }
+    }
+
+    /// Starts the sources. `blocks` are those in the log that are in no plan, with their sources.
+    pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
+        let SourceContext { settings, log, clock, zero, observer, mailbox, follows } = context;
+        let mut by_source: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
+        for (block, source) in blocks {
+            self.unplanned.add(block);
+            by_source.entry(source).or_default().push(block);
+        }
+        for (number, (source, positions)) in self.sources.iter_mut().zip(&self.positions).enumerate() {
+            let (driver, name) = (mailbox.sender(), source.name().clone());
+            let watch = observer.source(number).clone();
+            let report = move |event| {
+                if let Some(error) = watch.reports(event) {
+                    let _ = driver.send(Message::SourceFailed { source: name.clone(), error });
+                }
+            };
+            let blocks = BlockLog::tracked((*log).clone(), source.name(), self.budget.clone(), self.unplanned.clone());
+            let start = SourceStart {
+                name: source.name().to_string(),
+                application: settings.application.clone(),
+                positions: positions.clone(),
+                unplanned: by_source.remove(&**source.name()).unwrap_or_default(),
+                blocks: blocks.with_former_names(settings.former_names(source.name())),
+                first_start: *zero,
+                batch_interval: self.batch_interval,
+                clock: (*clock).clone(),
+                events: SourceEvents::new(report),
+            };
+            let started = if *follows { source.follow(start) } else { source.start(start) };
+            started.map_err(|error| error.context(format!("source `{}`", source.name())))?;
+            if !follows {
+                observer.source(number).started();
+            }
+        }
+        // Blocks of removed sources no longer keep log segments alive.
+        by_source.into_values().flatten().for_each(|block| self.unplanned.remove(block));
+        Ok(())
+    }
+
+    /// Returns whether every source has durable positions, from a plan in the log or from the checkpoint (H5).
+    pub(crate) fn have_positions(&self) -> bool {
+        self.positions.iter().all(Option::is_some)
+    }
+
+    /// Requests the parts of the next plan from the sources. The plan starts at `time` and ends at `until` at the latest.
+    /// After an error, the next call completes the same plan.
+    pub(crate) fn plan(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<UnloggedPlan> {
+        self.budget.set_breaks(limits.has_break);
+        let mut plan = match self.begun.take() {
+            Some(begun) => begun,
+            None => {
+                let extent = self.extent(time, until, limits)?;
+                UnloggedPlan { extent, sources: Vec::with_capacity(self.sources.len()) }
+            }
+        };
+        match self.ask_sources(&mut plan, limits) {
+            Ok(()) => Ok(plan),
+            Err(error) => {
+                self.begun = Some(plan);
+                Err(error)
+            }
+        }
+    }
+
+    fn extent(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<Extent> {
+        if until <= time {
+            return Ok(Extent { first: time, last: time, too_early: vec![false; self.sources.len()] });
+        }
+        let mut due = Vec::with_capacity(self.sources.len());
+        for (number, source) in self.sources.iter_mut().enumerate() {
+            let max_records = limits.observer.max_records(number);
+            let request =
+                PlanRequest { time: until, interval: self.batch_interval, max_records, ..PlanRequest::default() };
+            // With a rate limit, each missed batch takes its share of the pending records.
+            let under_rate = max_records.is_some() && source.has_pending();
+            let since = if under_rate { Ok(Some(time)) } else { source.pending_since(&request) };
+            let since = since.map_err(|error| error.context(format!("source `{}`", source.name())))?;
+            due.push(self.missed.due(time, until, since));
+        }
+        // The changed state of all batches of a plan stays in memory until they are committed. If it might not fit, each
+        // batch is planned separately.
+        let limit = if limits.state_fits { self.pace.missed_batches() } else { 1 };
+        Ok(self.missed.extent(time, until, &due, limit))
+    }
+
+    /// Requests the missing parts of a plan from the sources.
+    fn ask_sources(&mut self, plan: &mut UnloggedPlan, limits: &PlanLimits<'_>) -> Result<()> {
+        let UnloggedPlan { extent, sources } = plan;
+        let until_ms = if limits.is_stopping { None } else { self.until_ms() };
+        for number in sources.len()..self.sources.len() {
+            // A source without records for the plan keeps its positions. If it has none yet, it must be queried.
+            let unchanged = self.positions[number].as_deref().filter(|_| extent.too_early[number]).map(unchanged);
+            let request = PlanRequest { until_ms, ..self.request(number, extent.last, limits) };
+            let source = &mut self.sources[number];
+            let plan = unchanged.map_or_else(|| source.plan(&request), Ok).map_err(|error| {
+                // The source may have removed records that are now in no plan. Only a restart returns them.
+                let kind = if error.kind() == ErrorKind::Retry { ErrorKind::Restart } else { error.kind() };
+                Error::new(kind, format!("source `{}`, batch {}: {error}", source.name(), extent.last))
+            })?;
+            sources.push(SourcePlan { source: source.name().to_string(), plan });
+        }
+        Ok(())
+    }
+
+    /// Returns up to which time the next plan may take records, so that no source gets far ahead of the others.
+    fn until_ms(&self) -> Option<u64> {
+        let align_ms = self.align_ms?;
+        let slowest = self.sources.iter().filter_map(|source| source.next_time()).min()?;
+        // Records that are held back could take all memory, and the slowest source would never receive its next one.
+        let is_stuck = slowest.is_awaited && self.is_idle && !self.budget.has_room();
+        (!is_stuck).then(|| slowest.earliest_ms.saturating_add(align_ms))
+    }
+
+    fn request(&self, source: usize, time: BatchTime, limits: &PlanLimits<'_>) -> PlanRequest {
+        let backlog =
+            (self.sources[source].replay() == Replay::ByPosition).then(|| self.pace.records(limits.waiting_records));
+        let max_records = match limits.is_stopping {
+            true => None,
+            false => [limits.observer.max_records(source), backlog].into_iter().flatten().min(),
+        };
+        PlanRequest { time, interval: self.batch_interval, max_records, ..PlanRequest::default() }
+    }
+
+    /// Keeps a plan that the log did not accept.
+    pub(crate) fn keep(&mut self, mut plan: BatchPlan) {
+        plan.sources.pop_if(|last| last.source == plan_rules::NAME);
+        // All sources have been queried.
+        let extent = Extent { first: plan.first, last: plan.last, too_early: Vec::new() };
+        self.begun = Some(UnloggedPlan { extent, sources: plan.sources });
+    }
+
+    /// Continues from the positions of a plan that is in the log.
+    pub(crate) fn planned(&mut self, plan: &BatchPlan) {
+        self.is_idle = plan.records() == 0;
+        for (source, positions) in plan.sources.iter().zip(&mut self.positions) {
+            source.plan.blocks.iter().for_each(|block| self.unplanned.remove(*block));
+            *positions = Some(source.plan.positions.clone());
+        }
+    }
+
+    /// Returns the inputs of a planned batch, and inputs without records.
+    pub(crate) fn read(&mut self, plan: &BatchPlan) -> Result<(Vec<Input>, Vec<Input>)> {
+        let mut inputs = Vec::with_capacity(self.sources.len());
+        let mut empty = Vec::with_capacity(self.sources.len());
+        for source in &mut self.sources {
+            // A source that was added later is missing from older plans. If the source had no records, the plan only
+            // contains its positions.
+            let of_source =
+                planned(plan, source.name()).filter(|plan| !plan.read.is_empty() || !plan.blocks.is_empty());
+            let input = source.read(of_source);
+            let at = || format!("source `{}`, batch {}", source.name(), plan.last);
+            inputs.push(input.map_err(|error| error.context(at()))?);
+            empty.push(source.read(None)?);
+        }
+        Ok((inputs, empty))
+    }
+
+    /// Returns the positions of all sources after a batch. A source without partitions has an empty list, because `None`
+    /// would make its next start a first one.
+    pub(crate) fn states_after(
+        &self,
+        batch: BatchTime,
+        plans: &Plans,
+        manifest: &Manifest,
+    ) -> impl Iterator<Item = SourceState> {
+        self.sources.iter().map(move |source| {
+            let positions = manifest.positions_after(source.name(), plans.iter().filter(|plan| plan.last <= batch));
+            SourceState { name: source.name().to_string(), positions }
+        })
+    }
+
+    /// Returns the positions that sinks see: those that the plan of a batch lists, or else those of the checkpoint.
+    pub(crate) fn positions_after(&self, plan: Option<&BatchPlan>, manifest: &Manifest) -> Vec<SourcePositions> {
+        let of_sources = self.sources.iter().map(|source| {
+            let planned = plan.and_then(|plan| planned(plan, source.name())).map(|plan| &plan.positions);
+            let positions = planned.or_else(|| manifest.positions_of(source.name())).cloned().unwrap_or_default();
+            SourcePositions { source: source.name().to_string(), kind: source.kind(), positions }
+        });
+        of_sources.collect()
+    }
+
+    /// Returns the oldest block in the log that is in no plan.
+    pub(crate) fn oldest_unplanned(&self) -> Option<BlockId> {
+        self.unplanned.oldest()
+    }
+
+    /// Returns whether a source has records that are in no plan.
+    pub(crate) fn have_pending(&self) -> bool {
+        self.sources.iter().any(|source| source.has_pending())
+    }
+
+    /// Returns about how many records of the sources' partitions are in no plan.
+    pub(crate) fn backlog_records(&self) -> u64 {
+        let partitions = self.sources.iter().flat_map(|source| source.status().partitions);
+        partitions.map(|partition| partition.end.saturating_sub(partition.next)).sum()
+    }
+
+    /// Returns whether all sources poll partitions with offsets, so that none gets records while polling is paused.
+    pub(crate) fn have_offsets(&self) -> bool {
+        self.sources.iter().all(|source| !source.status().partitions.is_empty())
+    }
+
+    /// Returns whether the plan of the batch at `time` would get more records if it were made later.
+    pub(crate) fn are_fetching(&self, time: BatchTime, observer: &Observer) -> bool {
+        let limits =
+            PlanLimits { observer, state_fits: true, waiting_records: 0, is_stopping: false, has_break: false };
+        let is_fetching = |number: &usize| self.sources[*number].is_fetching(&self.request(*number, time, &limits));
+        // Each source has to learn its limit.
+        (0..self.sources.len()).filter(is_fetching).count() > 0 && self.budget.has_room()
+    }
+
+    /// Like [`have_pending`](Self::have_pending), but includes records of a plan that is not in the log yet.
+    pub(crate) fn have_unlogged(&self) -> bool {
+        self.begun.is_some() || self.have_pending()
+    }
+
+    pub(crate) fn release(&mut self, committed: BatchTime) {
+        self.sources.iter_mut().for_each(|source| source.release(committed));
+    }
+
+    /// Changes the limit for received records that wait.
+    pub(crate) fn set_limit(&self, bytes: u64) {
+        self.budget.set_limit(bytes);
+    }
+
+    /// Stops sources that poll for records, or lets them continue.
+    pub(crate) fn pause_polling(&self, pause: bool) {
+        self.budget.pause(pause);
+    }
+
+    /// Refuses further records. Threads that wait for space in the budget get an error.
+    pub(crate) fn refuse(&self) {
+        self.budget.close();
+    }
+
+    pub(crate) fn stop(&mut self, observer: &Observer) {
+        for (number, source) in self.sources.iter_mut().enumerate() {
+            source.stop();
+            observer.source(number).stopped();
+        }
+    }
+}
+
+/// Returns the positions of each source after the newest plan, or after the checkpoint.
+fn newest_positions(
+    sources: &[Box<dyn AnySource>],
+    plans: &Plans,
+    manifest: &Manifest,
+) -> Vec<Option<Vec<PartitionPosition>>> {
+    sources.iter().map(|source| manifest.positions_after(source.name(), plans.iter())).collect()
+}
+
+/// Returns a plan without records, which keeps the positions.
+fn unchanged(positions: &[PartitionPosition]) -> Plan {
+    let changes_only = positions.first().filter(|first| first.is_changes_only());
+    Plan { positions: changes_only.map_or(positions, std::slice::from_ref).to_vec(), ..Plan::default() }
+}
+
+/// Returns a source's part of a plan.
+fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
+    plan.sources.iter().find(|planned| planned.source == *source).map(|planned| &planned.plan)
+}
+
+impl UnloggedPlan {
+    /// Returns the plan, whose hash continues that of all earlier plans.
+    pub(crate) fn chained(self, chain: u64) -> BatchPlan {
+        let UnloggedPlan { extent, mut sources } = self;
+        sources.push(plan_rules::newest());
+        let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
+        plan.chain = plan.chain_from(chain);
+        plan
+    }
+}

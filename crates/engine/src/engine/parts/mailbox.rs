@@ -1,0 +1,151 @@
+//! The driver's mailbox: the reports of the other threads, and the requests of the users' handles.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use super::checkpoint_writer::Written;
+use super::committer::Outcome;
+use super::questions::{Question, Reading};
+use super::workers::Computed;
+use crate::engine::base::actor::Runtime;
+use crate::engine::stored::checkpoints::Uploaded;
+use crate::engine::stored::record::TaskRecord;
+use millpond_connector::error::{Error, ErrorKind, Result};
+
+/// Messages to the driver.
+pub(crate) enum Message {
+    /// The clock was changed, or what this process should do with its task.
+    Wake,
+    /// Someone asks for the state.
+    Ask(Box<dyn Question>),
+    /// The compute thread has read the state for some questions.
+    Read(Reading),
+    StopGracefully,
+    /// Stop immediately. The next start recovers what is not committed.
+    StopNow,
+    Computed(u64, Computed),
+    Written(u64, Written),
+    Outcome(Outcome),
+    SourceFailed {
+        source: Arc<str>,
+        error: Error,
+    },
+    /// A checkpoint was uploaded; `None` if there was no newer one.
+    Uploaded(Result<Option<Uploaded>>),
+    /// The owner of the task has committed a record; `None` when the follower first reaches the end of the task log.
+    Followed(Result<Option<TaskRecord>>),
+    /// A thread of the engine has panicked, so its work will never finish.
+    Died(&'static str),
+}
+
+impl Message {
+    /// Returns the recovery epoch of a report; `None` for all other messages.
+    fn epoch(&self) -> Option<u64> {
+        match self {
+            Message::Computed(epoch, _) | Message::Written(epoch, _) => Some(*epoch),
+            Message::Outcome(outcome) => Some(outcome.incarnation),
+            _ => None,
+        }
+    }
+}
+
+/// Sends the reports of a thread to the driver, and notifies it if the thread panics.
+pub(crate) struct Reporter {
+    thread: &'static str,
+    driver: Sender<Message>,
+}
+
+impl Reporter {
+    pub(crate) fn send(&self, message: Message) {
+        // The driver only closes its mailbox when the context stops.
+        let _ = self.driver.send(message);
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.send(Message::Died(self.thread));
+        }
+    }
+}
+
+/// The error reported after such a panic.
+pub(crate) fn died(thread: &str) -> Error {
+    let what = format!(
+        "the thread that {thread} has panicked: the machine is out of memory or of threads, or it is a mistake in Millpond. The directory \
+         is as after a crash: start again"
+    );
+    Error::new(ErrorKind::Restart, what)
+}
+
+pub(crate) struct Mailbox {
+    inbox: Receiver<Message>,
+    outbox: Sender<Message>,
+    /// Recovery epoch; reports from earlier epochs are ignored.
+    pub(crate) incarnation: u64,
+}
+
+impl Mailbox {
+    pub(crate) fn new() -> Self {
+        let (outbox, inbox) = unbounded();
+        Mailbox { inbox, outbox, incarnation: 0 }
+    }
+
+    pub(crate) fn sender(&self) -> Sender<Message> {
+        self.outbox.clone()
+    }
+
+    /// Returns the sender for a thread. `thread` completes "the thread that ...".
+    pub(crate) fn reporter(&self, thread: &'static str) -> Reporter {
+        Reporter { thread, driver: self.sender() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.inbox.is_empty()
+    }
+
+    /// Waits for the next message. Returns `None` if `due` passes first.
+    pub(crate) fn receive(&self, runtime: &Runtime, due: Option<Instant>) -> Option<Message> {
+        runtime.next(&self.inbox, due)
+    }
+
+    /// Returns whether a message is a report from an earlier recovery epoch.
+    pub(crate) fn is_outdated(&self, message: &Message) -> bool {
+        message.epoch().is_some_and(|epoch| epoch != self.incarnation)
+    }
+
+    /// Drops all waiting reports. They belong to dropped state and may keep it open.
+    pub(crate) fn drop_reports(&self) {
+        let waiting: Vec<Message> = self.inbox.try_iter().collect();
+        let others = waiting.into_iter().filter(|message| message.epoch().is_none());
+        others.for_each(|message| drop(self.outbox.send(message)));
+    }
+
+    /// Waits for the outcome of a commit during a start.
+    ///
+    /// # Errors
+    /// Returns the commit's error, or [`ErrorKind::Stopped`] if the user stops the context meanwhile.
+    pub(crate) fn await_commit(&self, runtime: &Runtime) -> Result<()> {
+        loop {
+            match runtime.receive(&self.inbox) {
+                Ok(Message::Outcome(outcome)) => return outcome.result,
+                Ok(Message::StopNow | Message::StopGracefully) => {
+                    return Err(Error::new(ErrorKind::Stopped, "stopped while recovering"));
+                }
+                Ok(_) => {}
+                Err(_) => return Err(Error::new(ErrorKind::Restart, "the thread that commits has died")),
+            }
+        }
+    }
+
+    /// Returns an error that a source reported at the end of a graceful stop.
+    pub(crate) fn source_failure(&self) -> Option<Error> {
+        self.inbox.try_iter().find_map(|message| match message {
+            Message::SourceFailed { source, error } => Some(error.context(format!("source `{source}`"))),
+            _ => None,
+        })
+    }
+}

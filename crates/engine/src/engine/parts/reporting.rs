@@ -1,0 +1,208 @@
+//! What the driver reports to the outside: the status behind the users' handles, events, metrics, the status file, and
+//! the error that stops the context.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::observe::Observer;
+use super::status::{ContextState, Status};
+use crate::engine::base::machine::Machine;
+use crate::engine::stored::history::{Entry, History};
+use crate::engine::stored::status_file::{Note, Noted};
+use crate::listen::{Bus, CheckpointInfo, RecoveryInfo};
+use crate::metrics::{Gauges, OperatorState};
+use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::log::BatchPlan;
+use millpond_connector::source::without_record;
+use millpond_connector::time::BatchTime;
+
+/// Maximum number of durations kept for benchmarks.
+const KEPT_DURATIONS: usize = 1 << 20;
+
+pub(crate) struct Reporting {
+    pub(crate) status: Arc<Status>,
+    pub(crate) observer: Observer,
+    bus: Arc<Bus>,
+    note: Note,
+    history: History,
+    /// The error behind the failure that is being handled.
+    failure: Option<Error>,
+    /// The last error since then.
+    later_failure: Option<Error>,
+    /// The error of a source that did not stop during a graceful stop.
+    stop_failure: Option<Error>,
+}
+
+impl Reporting {
+    pub(crate) fn new(status: Arc<Status>, observer: Observer, bus: Arc<Bus>) -> Self {
+        Reporting {
+            status,
+            observer,
+            bus,
+            note: Note::default(),
+            history: History::default(),
+            failure: None,
+            later_failure: None,
+            stop_failure: None,
+        }
+    }
+
+    /// Creates the status file in the context's directory.
+    pub(crate) fn create_note(&mut self, directory: &Path, noted: &Noted) {
+        self.note = Note::create(directory, noted);
+    }
+
+    /// Reports that the context is live. `ready`: every source has durable positions (H5).
+    pub(crate) fn live(&self, ready: bool) {
+        self.status.update(|shown| {
+            shown.state = ContextState::Active;
+            shown.ready = ready;
+        });
+    }
+
+    /// Publishes the cursors, after every step of the driver.
+    pub(crate) fn show(
+        &self,
+        machine: &Machine,
+        state_bytes: u64,
+        missed_batches: u64,
+        crash_cost: Duration,
+        now_ms: u64,
+    ) {
+        self.status.update(|shown| {
+            shown.active_ms = now_ms;
+            shown.progress.missed_batches = missed_batches;
+            shown.progress.snapshot = machine.snapshot;
+            shown.progress.committed = machine.committed;
+            shown.progress.planned = machine.planned;
+            shown.progress.state_bytes = state_bytes;
+            shown.progress.crash_cost_ms = crash_cost.as_millis() as u64;
+        });
+        self.observer.metrics().gauges(&Gauges {
+            cursors_ms: [machine.snapshot, machine.committed, machine.planned].map(BatchTime::as_ms),
+            waiting_batches: machine.waiting_batches(),
+            missed_batches,
+            state_bytes,
+            crash_cost_ms: crash_cost.as_millis() as u64,
+        });
+    }
+
+    /// Reports that a plan is durable.
+    pub(crate) fn planned(&mut self, plan: &BatchPlan, now_ms: u64) {
+        let behind = {
+            let shown = self.status.read();
+            (!shown.behind.is_empty()).then(|| shown.behind.iter().map(|behind| behind.records).sum())
+        };
+        self.observer.submitted(plan, behind, now_ms);
+        let records = plan.records();
+        self.status.update(|shown| {
+            shown.ready = true;
+            shown.stuck = None;
+            shown.progress.records += records;
+        });
+    }
+
+    pub(crate) fn computed(&self, took: Duration) {
+        self.status.update(|shown| keep(&mut shown.batch_us, took));
+    }
+
+    /// Reports that every sink has committed up to `batch`, which completes `plans` plans.
+    pub(crate) fn committed(&mut self, batch: BatchTime, plans: u64, now_ms: u64) {
+        self.note.committed(batch);
+        self.observer.committed(batch, now_ms);
+        self.status.update(|shown| {
+            shown.progress.batches += plans.max(1);
+        });
+    }
+
+    pub(crate) fn checkpointed(&self, checkpoint: CheckpointInfo) {
+        self.status.update(|shown| {
+            keep(&mut shown.checkpoint_us, checkpoint.took);
+            shown.checkpointed(checkpoint.clone());
+        });
+        self.observer.checkpointed(checkpoint);
+    }
+
+    /// Reports the sizes of the operators' state.
+    pub(crate) fn state(&self, stored: Vec<OperatorState>) {
+        stored.iter().for_each(|state| self.observer.metrics().state(state));
+        self.status.update(|shown| shown.stored = stored);
+    }
+
+    /// Reports the start of the process. `directory` has the list of earlier ones.
+    pub(crate) fn started(&mut self, directory: Option<&Path>, start: Entry) {
+        self.history = directory.map(History::open).unwrap_or_default();
+        self.status.update(|shown| shown.progress.recovery_ms = start.took_ms);
+        self.remember(start);
+    }
+
+    fn remember(&mut self, start: Entry) {
+        self.history.add(start);
+        self.status.update(|shown| shown.starts = self.history.entries().to_vec());
+    }
+
+    /// Reports a recovery inside the process that began at `start_ms`.
+    pub(crate) fn recovered(&mut self, committed: BatchTime, start_ms: u64, replayed_batches: u64, now_ms: u64) {
+        let reason = self.failure.as_ref().map(Error::to_string).unwrap_or_default();
+        let took_ms = now_ms.saturating_sub(start_ms);
+        self.status.update(|shown| shown.progress.recoveries += 1);
+        let why = without_record(&reason);
+        self.remember(Entry { at_ms: start_ms, took_ms, recovered: true, replayed_batches, why });
+        let took = Duration::from_millis(took_ms);
+        self.observer.recovered(committed, RecoveryInfo { start_ms, took, replayed_batches, reason }, now_ms);
+    }
+
+    /// Reports what a stop is waiting for.
+    pub(crate) fn waits_for(&self, what: String) {
+        self.status.update(|shown| shown.waits_for = what);
+    }
+
+    /// Keeps the error behind a failure event. An error that occurs before the context has recovered is often a
+    /// consequence of the first one, and never replaces it.
+    pub(crate) fn failed(&mut self, error: Error) {
+        let place = if self.failure.is_none() { &mut self.failure } else { &mut self.later_failure };
+        *place = Some(error);
+    }
+
+    /// Forgets the failure that the context has recovered from.
+    pub(crate) fn forget_failure(&mut self) {
+        (self.failure, self.later_failure) = (None, None);
+    }
+
+    /// Keeps the first error of a source that did not stop.
+    pub(crate) fn source_did_not_stop(&mut self, error: Error) {
+        self.stop_failure.get_or_insert(error);
+    }
+
+    /// Returns the error that stops the context. Its text includes the last later error.
+    pub(crate) fn take_failure(&mut self) -> Option<Error> {
+        let first = self.failure.take()?;
+        let Some(later) = self.later_failure.take() else { return Some(first) };
+        // Starting again only helps if it helps against both.
+        let kind = match first.kind() {
+            ErrorKind::Retry | ErrorKind::Restart => later.kind(),
+            kind => kind,
+        };
+        Some(Error::new(kind, format!("{first}. After that: {later}")))
+    }
+
+    pub(crate) fn take_stop_failure(&mut self) -> Option<Error> {
+        self.stop_failure.take()
+    }
+
+    pub(crate) fn close_listeners(&self) {
+        self.bus.close();
+    }
+
+    /// Reports that the context has stopped. From then on, the caller may reopen the directory.
+    pub(crate) fn stopped(self, failure: Option<Error>) {
+        self.status.stopped(failure);
+    }
+}
+
+fn keep(durations: &mut Vec<u64>, took: Duration) {
+    if durations.len() < KEPT_DURATIONS {
+        durations.push(took.as_micros() as u64);
+    }
+}

@@ -1,0 +1,220 @@
+//! The status of a running context, shared between the driver and the [`Running`](crate::engine::Running) handles.
+
+use std::collections::VecDeque;
+#[cfg(feature = "console")]
+use std::net::SocketAddr;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::committer::AtWork;
+use super::samples::Behind;
+use crate::engine::stored::history::Entry;
+use crate::fork::ForkMutex;
+use crate::listen::CheckpointInfo;
+use crate::metrics::OperatorState;
+use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::source::PassedOver;
+use millpond_connector::time::BatchTime;
+
+/// Lifecycle state of a context. States only move forward.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ContextState {
+    /// Opened but not started, or recovering.
+    Initialized,
+    /// Processing batches.
+    Active,
+    /// Stopped, for any reason.
+    Stopped,
+}
+
+/// Cursors of a context, and counters since its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// S: the newest batch in a checkpoint.
+    pub snapshot: BatchTime,
+    /// C: the newest batch that every sink has committed.
+    pub committed: BatchTime,
+    /// P: the newest batch whose plan is durable.
+    pub planned: BatchTime,
+    /// Batches that are due but not committed. More than two or three means that the context is catching up after
+    /// downtime or that the pipeline cannot keep up.
+    pub missed_batches: u64,
+    /// Records planned since the start of the process.
+    pub records: u64,
+    /// Batches committed since the start of the process.
+    pub batches: u64,
+    /// Recoveries inside the process.
+    pub recoveries: u64,
+    /// Bytes of decoded state in memory.
+    pub state_bytes: u64,
+    /// Duration of the recovery at the start, in ms.
+    pub recovery_ms: u64,
+    /// Estimated time in ms from the start of a new process to the next committed batch if this process were killed now.
+    pub crash_cost_ms: u64,
+}
+
+/// Maximum number of checkpoints that are remembered.
+const KEPT_CHECKPOINTS: usize = 120;
+
+#[derive(Debug)]
+pub(crate) struct StatusSnapshot {
+    pub(crate) state: ContextState,
+    /// Every input partition has a durable position: records produced from now on cannot be missed.
+    pub(crate) ready: bool,
+    pub(crate) progress: Progress,
+    /// The error that stopped the context, as kind and text because every waiter gets a copy.
+    pub(crate) failure: Option<(ErrorKind, String)>,
+    /// A stop was requested.
+    pub(crate) stopping: bool,
+    /// How long the stop may take.
+    pub(crate) stop_limit: Duration,
+    /// What the stop is waiting for.
+    pub(crate) waits_for: String,
+    /// What keeps the driver from going on, and since when: a full disk.
+    pub(crate) stuck: Option<(String, u64)>,
+    /// Address of the console's server.
+    #[cfg(feature = "console")]
+    pub(crate) console_address: Option<SocketAddr>,
+    /// When the driver did something last.
+    pub(crate) active_ms: u64,
+    /// The newest starts and recoveries, the newest first.
+    pub(crate) starts: Vec<Entry>,
+    /// The newest checkpoints, the oldest first.
+    pub(crate) checkpoints: VecDeque<CheckpointInfo>,
+    /// Size of each operator's state.
+    pub(crate) stored: Vec<OperatorState>,
+    /// How far each input partition is behind.
+    pub(crate) behind: Vec<Behind>,
+    /// The sources that pass over files.
+    pub(crate) passed_over: Vec<(Arc<str>, PassedOver)>,
+    /// The sink that is at work.
+    pub(crate) sink_at_work: AtWork,
+    /// Durations of batches and checkpoints since the start, in µs, for benchmarks.
+    pub(crate) batch_us: Vec<u64>,
+    pub(crate) checkpoint_us: Vec<u64>,
+}
+
+/// The shared status, with a condition variable for changes.
+pub(crate) struct Status {
+    shown: ForkMutex<StatusSnapshot>,
+    changed: Condvar,
+    /// Dropped when the context has stopped.
+    companion: Mutex<Option<Box<dyn Send>>>,
+}
+
+impl Default for StatusSnapshot {
+    fn default() -> Self {
+        let zero = BatchTime::default();
+        let progress = Progress {
+            snapshot: zero,
+            committed: zero,
+            planned: zero,
+            missed_batches: 0,
+            records: 0,
+            batches: 0,
+            recoveries: 0,
+            state_bytes: 0,
+            recovery_ms: 0,
+            crash_cost_ms: 0,
+        };
+        StatusSnapshot {
+            state: ContextState::Initialized,
+            ready: false,
+            progress,
+            failure: None,
+            stopping: false,
+            stop_limit: Duration::from_secs(10),
+            waits_for: "recovery".into(),
+            stuck: None,
+            #[cfg(feature = "console")]
+            console_address: None,
+            active_ms: 0,
+            starts: Vec::new(),
+            checkpoints: VecDeque::new(),
+            stored: Vec::new(),
+            behind: Vec::new(),
+            passed_over: Vec::new(),
+            sink_at_work: AtWork::default(),
+            batch_us: Vec::new(),
+            checkpoint_us: Vec::new(),
+        }
+    }
+}
+
+impl Status {
+    pub(crate) fn new() -> Self {
+        Status { shown: ForkMutex::default(), changed: Condvar::new(), companion: Mutex::default() }
+    }
+
+    pub(crate) fn read(&self) -> MutexGuard<'_, StatusSnapshot> {
+        self.shown.lock()
+    }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut StatusSnapshot)) {
+        change(&mut self.read());
+        self.changed.notify_all();
+    }
+
+    /// Keeps something for as long as the context runs.
+    #[cfg(feature = "console")]
+    pub(crate) fn keep_until_stopped(&self, companion: Box<dyn Send>) {
+        *self.companion.lock().unwrap_or_else(PoisonError::into_inner) = Some(companion);
+    }
+
+    /// Publishes the end of the context, with the error that stopped it, if any.
+    pub(crate) fn stopped(&self, failure: Option<Error>) {
+        // First, so that it is gone when callers see the end.
+        drop(self.companion.lock().unwrap_or_else(PoisonError::into_inner).take());
+        self.update(|shown| {
+            shown.state = ContextState::Stopped;
+            shown.failure = failure.map(|error| (error.kind(), error.to_string()));
+        });
+    }
+
+    /// Blocks until `done` returns a value; returns `None` after `timeout`. A timeout that overflows the clock means no
+    /// timeout.
+    pub(crate) fn wait<R>(
+        &self,
+        timeout: Option<Duration>,
+        mut done: impl FnMut(&StatusSnapshot) -> Option<R>,
+    ) -> Option<R> {
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut shown = self.read();
+        loop {
+            if let Some(result) = done(&shown) {
+                return Some(result);
+            }
+            shown = match deadline {
+                None => self.changed.wait(shown).unwrap_or_else(PoisonError::into_inner),
+                Some(deadline) => {
+                    let left = deadline.saturating_duration_since(Instant::now());
+                    if left.is_zero() {
+                        return None;
+                    }
+                    self.changed.wait_timeout(shown, left).unwrap_or_else(PoisonError::into_inner).0
+                }
+            };
+        }
+    }
+}
+
+impl StatusSnapshot {
+    pub(crate) fn checkpointed(&mut self, checkpoint: CheckpointInfo) {
+        if self.checkpoints.len() == KEPT_CHECKPOINTS {
+            self.checkpoints.pop_front();
+        }
+        self.checkpoints.push_back(checkpoint);
+    }
+
+    /// Returns whether the driver has done nothing for a long time, and nothing is known that it waits for.
+    pub(crate) fn is_hung(&self, now_ms: u64, limit_ms: u64) -> bool {
+        let is_silent = now_ms.saturating_sub(self.active_ms) > limit_ms;
+        is_silent && self.state == ContextState::Active && self.stuck.is_none() && self.sink_at_work.now().is_none()
+    }
+
+    /// Returns the error that stopped the context.
+    pub(crate) fn error(&self) -> Option<Error> {
+        self.failure.as_ref().map(|(kind, text)| Error::new(*kind, text.clone()))
+    }
+}

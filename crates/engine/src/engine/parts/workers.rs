@@ -1,0 +1,305 @@
+//! The compute thread of the driver, which computes batches and freezes state.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use crossbeam_channel::Sender;
+use millpond_state::{Frozen, StateStore};
+
+use super::mailbox::Message;
+use super::questions::Reading;
+use crate::engine::base::BatchTimes;
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::aside::on_threads;
+use crate::engine::base::settings::{SHARDS, Settings};
+use crate::engine::stored::directory::Directory;
+use crate::exec::{Accumulator, Executor, Pool, Reported, accumulator};
+use crate::listen::{Bus, Event, OutputOperationInfo};
+use crate::metrics::{Metrics, OperatorState};
+use crate::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
+use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, Output, OutputTarget};
+use millpond_connector::clock::Clock;
+use millpond_connector::error::{Error, Result};
+use millpond_connector::guard::{self, Place};
+use millpond_connector::rules::Rules;
+use millpond_connector::sink::Digest;
+use millpond_connector::time::BatchTime;
+
+/// Interval between two looks at the sizes of the state.
+const STATE_INTERVAL_MS: u64 = 1000;
+
+/// Messages to the compute thread.
+pub(crate) enum Compute {
+    Batch {
+        /// Recovery epoch; reports from earlier epochs are ignored.
+        incarnation: u64,
+        store: StateStore,
+        times: BatchTimes,
+        rules: Rules,
+        /// The rule that a source could not keep when it read the plan.
+        not_kept: Option<&'static str>,
+        inputs: Vec<Input>,
+        /// Inputs for a batch without records.
+        empty: Vec<Input>,
+        targets: Vec<Arc<OutputTarget>>,
+        /// How to report output operations to listeners; `None` if they are not reported.
+        listener_clock: Option<ListenerClock>,
+    },
+    Freeze {
+        incarnation: u64,
+        store: StateStore,
+        batch: BatchTime,
+    },
+    Read(Reading),
+    /// Answered once all earlier jobs are done and their state is released.
+    Barrier(Sender<()>),
+}
+
+/// Settings for reporting output operations to listeners.
+#[derive(Clone, Copy)]
+pub(crate) struct ListenerClock {
+    /// Offset that the driver adds to the clock.
+    pub(crate) clock_offset_ms: u64,
+}
+
+/// Reports from the compute thread.
+pub(crate) enum Computed {
+    Batch {
+        batch: BatchTime,
+        digests: Vec<Digest>,
+        /// Amounts added by the batch, per accumulator.
+        added: Vec<i64>,
+        over_limit: bool,
+        /// How long a thread would take to read the changed keys that were in memory.
+        unread: Duration,
+        /// What the tasks have reported.
+        reported: Reported,
+        /// Sizes of the operators' state, about once per second.
+        state: Option<Vec<OperatorState>>,
+    },
+    Frozen {
+        batch: BatchTime,
+        frozen: Frozen,
+    },
+    Failed {
+        batch: BatchTime,
+        attempts: u32,
+        error: Error,
+    },
+}
+
+/// The parts of the graph and the settings that the compute thread needs.
+pub(crate) struct BatchRunner {
+    outputs: Vec<Box<dyn Output>>,
+    /// Maintenance of windows and tables, run after the outputs.
+    upkeep: Vec<Box<dyn Output>>,
+    executor: Arc<Executor>,
+    zero: BatchTime,
+    interval_ms: u64,
+    partitions: usize,
+    shards: u16,
+    every_batch: bool,
+    bus: Arc<Bus>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+    accumulators: Arc<[Accumulator]>,
+    storage: Arc<Storage>,
+    /// When the sizes of the state are due again.
+    next_state_ms: AtomicU64,
+}
+
+impl BatchRunner {
+    /// Takes the outputs and the window maintenance from the graph, and starts the task pool.
+    pub(crate) fn new(
+        parts: &mut GraphParts,
+        settings: &Settings,
+        directory: &Directory,
+        zero: BatchTime,
+        clock: Arc<dyn Clock>,
+        (bus, metrics): (Arc<Bus>, Arc<Metrics>),
+        shared: Option<Arc<Pool>>,
+    ) -> Result<Self> {
+        let pool = match shared {
+            Some(shared) => shared,
+            None => Arc::new(Pool::new(settings.threads(), &settings.application)?),
+        };
+        let mut executor = Executor::new(pool, settings.task_attempts);
+        executor.has_accumulators = !parts.accumulators.is_empty();
+        executor.speculation = settings.speculation;
+        Ok(BatchRunner {
+            outputs: std::mem::take(&mut parts.outputs),
+            upkeep: std::mem::take(&mut parts.upkeep),
+            executor: Arc::new(executor),
+            zero,
+            interval_ms: settings.interval_ms(),
+            partitions: directory.partitions(),
+            shards: SHARDS,
+            every_batch: parts.needs_every_batch || parts.longest_slide_ms > 0,
+            bus,
+            metrics,
+            clock,
+            accumulators: parts.accumulators.clone().into(),
+            storage: Arc::new(Storage::new(directory.spill_path(), PERSIST_MEMORY_BYTES)),
+            next_state_ms: AtomicU64::new(0),
+        })
+    }
+
+    /// Does a job, and returns its report for the driver.
+    pub(crate) fn run(&self, job: Compute, runtime: &Runtime) -> Option<Message> {
+        let (incarnation, computed) = match job {
+            Compute::Barrier(done) => {
+                let _ = done.send(());
+                return None;
+            }
+            Compute::Read(reading) => return Some(Message::Read(reading.run(runtime))),
+            Compute::Batch { incarnation, store, times, rules, not_kept, inputs, empty, targets, listener_clock } => {
+                let span = tracing::info_span!("batch", time = %times.last);
+                let _entered = span.enter();
+                let outputs = BatchOutputs { targets };
+                self.accumulators.iter().for_each(Accumulator::begin_batch);
+                // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
+                // planned because they fitted, but the memory limit may have been lowered since.
+                store.hold_changes(self.is_several(times));
+                self.executor.reports.begin(rules);
+                // Dropping the batch's data can run user code too, so it happens inside.
+                let (outcome, outside_tasks) =
+                    rules.apply(|| caught(|| self.compute(times, inputs, empty, &outputs, listener_clock)));
+                self.executor.reports.not_kept(not_kept.or(outside_tasks));
+                store.computed(times.last.as_ms());
+                let reported = self.executor.reports.take();
+                self.metrics.tasks(reported.retries, reported.second_attempts);
+                let report = match outcome {
+                    Ok(()) => Computed::Batch {
+                        batch: times.last,
+                        digests: outputs.targets.iter().map(|target| target.digest()).collect(),
+                        added: self.accumulators.iter().map(Accumulator::added).collect(),
+                        over_limit: store.over_limit(),
+                        unread: store.take_unread_time(),
+                        reported,
+                        state: self.state(&store),
+                    },
+                    Err(error) => {
+                        // A function that failed outside a task, in for_each_rdd, was tried once.
+                        let attempts = self.executor.failed_attempts.swap(0, Ordering::Relaxed).max(1);
+                        Computed::Failed { batch: times.last, attempts, error }
+                    }
+                };
+                (incarnation, report)
+            }
+            Compute::Freeze { incarnation, store, batch } => {
+                let report = match self.freeze(&store, batch) {
+                    Ok(frozen) => Computed::Frozen { batch, frozen },
+                    Err(error) => Computed::Failed { batch, attempts: 1, error },
+                };
+                (incarnation, report)
+            }
+        };
+        Some(Message::Computed(incarnation, computed))
+    }
+
+    /// Returns the sizes of the operators' state if the last ones are a second old. No task is running.
+    fn state(&self, store: &StateStore) -> Option<Vec<OperatorState>> {
+        let now_ms = self.clock.now_ms();
+        if now_ms < self.next_state_ms.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.next_state_ms.store(now_ms + STATE_INTERVAL_MS, Ordering::Relaxed);
+        // Only figures for people: an error will come up where it matters.
+        store.statistics().ok().map(OperatorState::of)
+    }
+
+    fn freeze(&self, store: &StateStore, batch: BatchTime) -> Result<Frozen> {
+        let threads = self.executor.pool.threads();
+        let panic = Mutex::new(None);
+        let frozen = store.freeze(batch.as_ms(), &|count, work| {
+            on_threads(threads, count, &|part| {
+                if let Err(error) = guard::call(Place::Freeze, || work(part)) {
+                    panic.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+                }
+            });
+        });
+        // If a part panicked, the store only reports that it is missing.
+        frozen.map_err(|error| match panic.into_inner().unwrap_or_else(PoisonError::into_inner) {
+            Some(panic) => panic.context(error),
+            None => error.into(),
+        })
+    }
+
+    fn compute(
+        &self,
+        times: BatchTimes,
+        inputs: Vec<Input>,
+        empty: Vec<Input>,
+        outputs: &BatchOutputs,
+        listener_clock: Option<ListenerClock>,
+    ) -> Result<()> {
+        // Listeners get one event for the whole range, with its last time.
+        let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
+        if self.is_several(times) {
+            let mut time = times.first;
+            while time < times.last {
+                self.compute_one(time, empty.clone(), true, outputs, None)?;
+                time = BatchTime::from_ms(time.as_ms() + times.interval_ms);
+            }
+        }
+        self.compute_one(times.last, inputs, false, outputs, listener_clock)
+    }
+
+    /// Returns whether each batch of the range must be computed.
+    fn is_several(&self, times: BatchTimes) -> bool {
+        self.every_batch && times.first < times.last
+    }
+
+    fn compute_one(
+        &self,
+        batch: BatchTime,
+        inputs: Vec<Input>,
+        is_missed: bool,
+        outputs: &BatchOutputs,
+        listener_clock: Option<(ListenerClock, BatchTime)>,
+    ) -> Result<()> {
+        let env = RddEnv {
+            executor: self.executor.clone(),
+            batch,
+            zero: self.zero,
+            interval_ms: self.interval_ms,
+            partitions: self.partitions,
+            shards: self.shards,
+            data_set: false,
+            storage: self.storage.clone(),
+        };
+        let run = BatchRun::new(Arc::new(env), inputs, is_missed);
+        self.outputs.iter().enumerate().try_for_each(|(number, output)| {
+            let span = tracing::info_span!("output", name = output.name());
+            let _entered = span.enter();
+            let operation = listener_clock.map(|(listener_clock, batch)| {
+                let operation = OutputOperationInfo::started(batch, number, output.name(), self.now_ms(listener_clock));
+                self.bus.send(Event::OperationStarted(operation.clone()));
+                (listener_clock, operation)
+            });
+            // Includes additions outside of tasks, in for_each_rdd.
+            let (outcome, added) = accumulator::stage(|| caught(|| output.run(&run, outputs)));
+            let outcome = outcome.map_err(|error| error.context(format!("output `{}`", output.name())));
+            added.keep();
+            if let Some((listener_clock, mut operation)) = operation {
+                operation.end_ms = Some(self.now_ms(listener_clock));
+                operation.failure = outcome.as_ref().err().map(Error::to_string);
+                self.bus.send(Event::OperationCompleted(operation));
+            }
+            outcome
+        })?;
+        self.upkeep.iter().try_for_each(|part| {
+            caught(|| part.run(&run, outputs)).map_err(|error| error.context(format!("operator `{}`", part.name())))
+        })
+    }
+
+    fn now_ms(&self, listener_clock: ListenerClock) -> u64 {
+        self.clock.now_ms() + listener_clock.clock_offset_ms
+    }
+}
+
+/// Runs user functions outside of tasks, such as those of `transform`. A panic fails the batch, not the thread.
+fn caught(run: impl FnOnce() -> Result<()>) -> Result<()> {
+    guard::call(Place::Output, run)?
+}

@@ -1,0 +1,267 @@
+//! The journal of a context: its log, the plans since the newest checkpoint, and the manifest of that checkpoint.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::names::{Absent, Names};
+use crate::engine::base::plan_rules;
+use crate::engine::base::plans::{LogState, Logged, Plans};
+use crate::engine::base::rules::{self, Stored};
+use crate::engine::base::settings::Settings;
+use crate::stream::{Fingerprint, GraphParts};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::{BatchLog, BatchPlan, LogEntry, WholePlan};
+use millpond_connector::source::BlockId;
+use millpond_connector::time::BatchTime;
+
+/// Interval between attempts to append a plan while the disk is full.
+const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
+
+pub(crate) struct Journal {
+    pub(crate) log: Arc<dyn BatchLog>,
+    /// The manifest of the newest checkpoint.
+    pub(crate) manifest: Manifest,
+    pub(crate) plans: Plans,
+    /// The hash over all plans.
+    pub(crate) chain: u64,
+    /// The newest plan in the log with all positions, which later plans refer to. `None` if the next plan must contain
+    /// all of them.
+    whole_plan: Option<WholePlan>,
+    /// Another machine could continue without this log, so nothing waits for its syncs.
+    pub(crate) is_cache: bool,
+    /// An entry that nothing waited for was not written.
+    has_gap: Arc<AtomicBool>,
+    /// The id of this start.
+    pub(crate) run: [u8; 16],
+    /// All runs known to the checkpoint and the log.
+    pub(crate) runs: Vec<[u8; 16]>,
+    pub(crate) fingerprint: Fingerprint,
+    pub(crate) absent: Absent,
+    /// Stored entries were renamed.
+    pub(crate) was_renamed: bool,
+    /// The directory's path, for messages.
+    directory: String,
+}
+
+/// What a start finds in the log about sinks and sources.
+pub(crate) struct Found {
+    /// Sinks whose first cursor is committed.
+    pub(crate) introduced: Vec<String>,
+    /// Blocks that are in no plan, with their sources.
+    pub(crate) unplanned: Vec<(BlockId, String)>,
+    /// Number of records in the batch of the checkpoint, if the log still has its plan.
+    pub(crate) saved_records: u64,
+}
+
+impl Journal {
+    /// Reads the log up to its valid end, which is P.
+    ///
+    /// # Errors
+    /// Fails if the log is corrupt or does not continue from the checkpoint, or if the program has changed in a way that
+    /// would lose data.
+    pub(crate) fn read(
+        log: Arc<dyn BatchLog>,
+        mut manifest: Manifest,
+        parts: &GraphParts,
+        settings: &Settings,
+        directory: String,
+        runtime: &Runtime,
+    ) -> Result<(Journal, Found)> {
+        let mut state = LogState::default();
+        log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
+        fail::fail_point!("recovery-log-read");
+        rules::check_plans(&directory, &manifest, state.plans.iter())?;
+        state.plans.iter().try_for_each(|plan| plan_rules::of(plan).map(drop))?;
+        let sources: Vec<&str> = parts.sources.iter().map(|source| &**source.name()).collect();
+        let sinks: Vec<&str> = parts.sinks.iter().map(|sink| &*sink.name).collect();
+        let names = Names {
+            sources: &sources,
+            sinks: &sinks,
+            removed: &settings.removed,
+            renamed: &settings.renamed,
+            fingerprint: &parts.fingerprint,
+        };
+        names.check()?;
+        let was_renamed = names.apply(&mut manifest, &mut state);
+        let absent = names.absent(&manifest, &state)?;
+        let LogState { plans, runs, introduced, unplanned, saved_records, .. } = state;
+        let mut run = [0; 16];
+        runtime.random(&mut run)?;
+        let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
+        let stretches = plans.iter().filter(|plan| every_batch && plan.first < plan.last);
+        parts.fingerprint.check_placements(&manifest.fingerprint)?;
+        rules::check_event_time(&manifest.fingerprint, &parts.fingerprint)?;
+        rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
+        let journal = Journal {
+            log,
+            chain: plans.iter().last().map_or(manifest.plans, |plan| plan.chain),
+            plans,
+            whole_plan: None,
+            is_cache: false,
+            has_gap: Arc::default(),
+            run,
+            runs: manifest.runs.iter().copied().chain(runs).collect(),
+            fingerprint: parts.fingerprint.clone(),
+            absent,
+            was_renamed,
+            directory,
+            manifest,
+        };
+        Ok((journal, Found { introduced, unplanned, saved_records }))
+    }
+
+    /// Logs the id of this start. From then on, a copy of the directory can detect that this one has run (H2).
+    pub(crate) fn log_run(&mut self) -> Result<()> {
+        self.add_run(self.run)
+    }
+
+    /// Logs the id of a run, unless it is known.
+    pub(crate) fn add_run(&mut self, run: [u8; 16]) -> Result<()> {
+        if !self.runs.contains(&run) {
+            self.write(LogEntry::Run(run))?;
+            self.runs.push(run);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the context waits until each entry is durable. After a gap it waits again, so that it reports the errors of
+    /// the disk.
+    fn awaits_syncs(&self) -> bool {
+        !self.is_cache || self.has_gap.load(Ordering::Relaxed)
+    }
+
+    /// Appends an entry. Returns its position, or an earlier one.
+    fn write(&self, entry: LogEntry) -> Result<BlockId> {
+        if self.awaits_syncs() {
+            return self.log.append(&entry);
+        }
+        // A start that misses the entry fetches the state, as if the directory were lost.
+        let (before, has_gap) = (self.log.end(), self.has_gap.clone());
+        self.log.submit(entry, Box::new(move |outcome| _ = has_gap.fetch_or(outcome.is_err(), Ordering::Relaxed)));
+        Ok(before)
+    }
+
+    /// Appends a plan to the log, without the positions that an earlier plan already contains. Waits up to `limit` while
+    /// the disk is full, and calls `waits` once if it has to.
+    pub(crate) fn append(
+        &mut self,
+        plan: &BatchPlan,
+        runtime: &Runtime,
+        limit: Duration,
+        waits: &dyn Fn(&Error),
+    ) -> Result<Logged> {
+        if !self.awaits_syncs() {
+            // A short plan would need the exact position of a whole one.
+            self.whole_plan = None;
+            return Ok(Logged { at: self.write(LogEntry::Plan(plan.clone()))?, whole: None });
+        }
+        let short = self.whole_plan.as_mut().and_then(|whole| whole.shorten(plan));
+        let whole = short.as_ref().map(|short| short.whole);
+        let entry = short.map_or_else(|| LogEntry::Plan(plan.clone()), LogEntry::ShortPlan);
+        let at = self.append_when_there_is_room(&entry, runtime, limit, waits)?;
+        if whole.is_none() {
+            self.whole_plan = Some(WholePlan::new(at, plan));
+        }
+        Ok(Logged { at, whole })
+    }
+
+    /// Waits for space on a full disk, up to a limit. Nothing is lost, and appends work again once there is space
+    /// (H20).
+    fn append_when_there_is_room(
+        &self,
+        entry: &LogEntry,
+        runtime: &Runtime,
+        limit: Duration,
+        waits: &dyn Fn(&Error),
+    ) -> Result<BlockId> {
+        let since = runtime.now();
+        let mut said = false;
+        loop {
+            match self.log.append(entry) {
+                Err(error) if error.kind() == ErrorKind::Retry => {
+                    if runtime.now() - since >= limit {
+                        // The sources have removed records that are now in no plan. Only a restart returns them.
+                        return Err(Error::new(ErrorKind::Restart, error.to_string()));
+                    }
+                    if !said {
+                        said = true;
+                        tracing::error!(%error, "the log cannot be written; batches wait until it can");
+                        waits(&error);
+                    }
+                    // Blocking is fine: without a plan there is no next batch.
+                    runtime.sleep(FULL_DISK_RETRY);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Adds a plan that is in the log.
+    pub(crate) fn push(&mut self, plan: BatchPlan, logged: Logged) {
+        self.chain = plan.chain;
+        self.plans.push(plan, logged);
+    }
+
+    /// Adds a plan that another process has committed. Returns false if it is known.
+    ///
+    /// # Errors
+    /// Fails if plans before it are missing.
+    pub(crate) fn adopt(&mut self, plan: &BatchPlan) -> Result<bool> {
+        if plan.last <= self.plans.iter().last().map_or(self.manifest.batch, |newest| newest.last) {
+            return Ok(false);
+        }
+        if plan.chain != plan.chain_from(self.chain) {
+            let what =
+                format!("the state in {} is too old: the plans before {} are deleted", self.directory, plan.first);
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
+        let at = self.write(LogEntry::Plan(plan.clone()))?;
+        self.push(plan.clone(), Logged { at, whole: None });
+        Ok(true)
+    }
+
+    /// Returns whether the program differs from that of the checkpoint.
+    pub(crate) fn is_changed(&self, settings: &Settings) -> bool {
+        let is_same = self.fingerprint.difference(&self.manifest.fingerprint).is_empty();
+        !is_same || self.was_renamed || self.manifest.interval_ms != settings.interval_ms()
+    }
+
+    /// Returns the hash over all plans up to `batch`.
+    pub(crate) fn chain_at(&self, batch: BatchTime, otherwise: u64) -> u64 {
+        self.plans.get(batch).map_or(otherwise, |plan| plan.chain)
+    }
+
+    /// Prepares for a checkpoint at `batch`, after which the log may be truncated up to its end. The next plan must not
+    /// refer to an earlier one then.
+    pub(crate) fn begin_checkpoint(&mut self, batch: BatchTime) {
+        if self.plans.needed_after(batch).is_none() {
+            self.whole_plan = None;
+        }
+    }
+
+    /// Adopts the manifest of a published checkpoint.
+    pub(crate) fn checkpointed(&mut self, manifest: Manifest) {
+        self.plans.forget(manifest.batch);
+        self.manifest = manifest;
+    }
+
+    /// Passes the contents of the directory to a check.
+    pub(crate) fn check<R>(&self, check: impl FnOnce(&Stored<'_>) -> R) -> R {
+        let plans: Vec<BatchPlan> = self.plans.iter().cloned().collect();
+        check(&Stored { directory: &self.directory, manifest: &self.manifest, plans: &plans, runs: &self.runs })
+    }
+
+    /// Like [`check`](Self::check), for checks that only need the checkpoint.
+    pub(crate) fn checkpoint(&self) -> Stored<'_> {
+        Stored { directory: &self.directory, manifest: &self.manifest, plans: &[], runs: &[] }
+    }
+
+    pub(crate) fn close(&self) {
+        if let Err(error) = self.log.close() {
+            tracing::warn!(%error, "the log could not be closed");
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Another number of tasks: a new application continues the state of one that has stopped.
+//!
+//! Each new task makes its first checkpoint from the last checkpoints of the old ones, and from the records that were on their way
+//! through a shuffle. From then on it is a task like any other, and does not look at the old application again.
+//!
+//! - `shares` says which old tasks have the keys of a new one, and refuses what cannot be divided
+//! - `seal` ends the old application for good, so that no record is processed by both
+//! - `mark` keeps the new application from beginning a task without state
+//! - `assemble` makes the first checkpoint
+
+mod assemble;
+mod mark;
+mod seal;
+mod shares;
+
+pub(crate) use mark::check_no_predecessor;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::checkpoints::{Checkpoints, Stored};
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::settings::Settings;
+use crate::stream::GraphParts;
+use millpond_connector::cluster::{ClusterStorage, Task, TaskStorage};
+use millpond_connector::error::{Error, Result};
+
+/// The application that this one continues. The tasks of a process share it.
+pub(crate) struct Predecessor {
+    application: String,
+    storage: ClusterStorage,
+    /// Its tasks, once all are sealed.
+    sealed: Mutex<Option<Arc<[OldTask]>>>,
+}
+
+/// A task of the predecessor after its last batch.
+struct OldTask {
+    checkpoint: Stored,
+    manifest: Manifest,
+    is_sealed: bool,
+}
+
+impl Predecessor {
+    pub(crate) fn new(application: &str, storage: ClusterStorage) -> Self {
+        Predecessor { application: application.to_owned(), storage, sealed: Mutex::default() }
+    }
+
+    /// Returns the deployment of a task that continues old ones, of which `first` is the first one's. Its first half says what it
+    /// continues. Processes that assemble the task at the same time make the same state, so they agree on it.
+    fn deployment(&self, task: &Task, first: [u8; 16]) -> [u8; 16] {
+        let mark = xxh3_64(format!("{}\n{}", self.application, task.id()).as_bytes());
+        (u128::from(mark) << 64 | u128::from(xxh3_64(&first))).to_be_bytes()
+    }
+
+    /// Refuses a task that has begun without the state of this application. Both could run otherwise.
+    pub(crate) fn check_continued(&self, task: &Task, manifest: &Manifest) -> Result<()> {
+        if manifest.deployment[..8] == self.deployment(task, [0; 16])[..8] {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "rescale_from(\"{}\", ..): {task} has been started without this call, and has not continued that application. Choose an \
+             application id and a directory that are new",
+            self.application
+        )))
+    }
+
+    /// Connects when it is used, and disconnects when it is dropped.
+    fn storage_of(&self, number: u32) -> TaskStorage {
+        self.storage.of_task(&self.application, number)
+    }
+
+    /// Returns the old tasks, none of which can run again. They are sealed only if this program can continue all of them.
+    fn sealed(&self, storage: &TaskStorage, settings: &Settings, parts: &GraphParts) -> Result<Arc<[OldTask]>> {
+        let task = &storage.task;
+        let mut known = self.sealed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = &*known {
+            return Ok(known.clone());
+        }
+        let look = |number| seal::look(&self.storage_of(number), &task.application);
+        let mut old: Vec<OldTask> = (0..self.storage.count).map(look).collect::<Result<_>>()?;
+        shares::check(&old, task.count, settings, parts)?;
+        if old.iter().any(|old| !old.is_sealed) {
+            Checkpoints::new(&self.storage.checkpoints).check_files(old.iter().map(|old| &old.checkpoint))?;
+            // A sealed task could not catch up.
+            if old.iter().all(|old| !old.is_sealed) {
+                let check = |(number, old)| assemble::check_in_flight(&self.storage_of(number), old, parts);
+                (0..).zip(&old).try_for_each(check)?;
+            }
+            mark::write(storage, &self.application)?;
+            for (number, old) in (0..).zip(&mut old).filter(|(_, old)| !old.is_sealed) {
+                *old = seal::seal(&self.storage_of(number), old, &task.application)?;
+            }
+            tracing::info!(application = self.application, "the application is ended; this one continues it");
+        }
+        Ok(known.insert(old.into()).clone())
+    }
+}

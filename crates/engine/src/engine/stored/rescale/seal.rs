@@ -1,0 +1,87 @@
+//! Ends the tasks of an application: the last record in each task log names the application that continues it.
+//!
+//! The record is committed after a fence, like that of a new owner. A process that starts the task later finds it, and stops.
+
+use std::path::PathBuf;
+
+use super::OldTask;
+use crate::engine::base::manifest::Manifest;
+use crate::engine::stored::checkpoints::{Checkpoints, batch_of};
+use crate::engine::stored::record::{TaskHistory, TaskRecord};
+use crate::engine::stored::refusals::SINK;
+use millpond_connector::cluster::TaskStorage;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::sink::{Cursor, SinkStart};
+
+/// The run of a seal. No process has it, so one that still runs the task notices that it was replaced.
+const RUN: [u8; 16] = [0; 16];
+
+/// Reads how a task has ended. Disturbs no process.
+pub(super) fn look(storage: &TaskStorage, successor: &str) -> Result<OldTask> {
+    ended(storage, TaskHistory::read(&*storage.log)?, successor).map(|(old, _)| old)
+}
+
+/// Seals a task, and returns how it has ended, which may be later than `seen`.
+///
+/// # Errors
+/// [`ErrorKind::Retry`] if another process seals it at the same time.
+pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Result<OldTask> {
+    let start = SinkStart {
+        name: SINK.into(),
+        application: storage.task.id(),
+        deployment: seen.manifest.deployment,
+        run: RUN,
+        epoch: 0,
+        remembered: seen.manifest.sink(SINK).map(|sink| sink.remembered.clone()).unwrap_or_default(),
+        directory: PathBuf::new(),
+        shared: Default::default(),
+        buffer_bytes: 1 << 20,
+    };
+    let mut sink = storage.log.sink();
+    sink.read_cursor(&start)?;
+    let cursor = sink.fence(&start)?.ok_or_else(|| has_not_run(storage))?;
+    let (old, newest) = ended(storage, TaskHistory::read_final(&*storage.log)?, successor)?;
+    if !old.is_sealed {
+        let record = TaskRecord { run: RUN, successor: Some(successor.to_owned()), ..newest };
+        let committed = sink.begin(cursor.batch, &[]).and_then(|()| {
+            sink.write(cursor.batch, record.alone(&start.application))?;
+            sink.prepare(&Cursor { records: 0, ..cursor })?;
+            sink.commit()
+        });
+        // The next attempt finds out whether the record counts.
+        committed.map_err(|error| Error::new(ErrorKind::Retry, format!("cannot end {}: {error}", storage.task)))?;
+    }
+    sink.close();
+    Ok(OldTask { is_sealed: true, ..old })
+}
+
+/// Returns a task whose newest checkpoint is that of its last batch and whose output is complete, and its newest record.
+fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result<(OldTask, TaskRecord)> {
+    let planned = history.end().map(|(batch, _)| batch);
+    let newest = history.newest.ok_or_else(|| has_not_run(storage))?;
+    if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
+        return Err(Error::configuration(format!(
+            "application `{other}` has continued {} already. Rescale from `{other}` instead; or, if that has never started, \
+             give this application its id",
+            storage.task
+        )));
+    }
+    let is_last = |batch| batch >= planned && batch == Some(newest.committed);
+    let Some(name) = newest.checkpoints.last().filter(|name| is_last(batch_of(name))) else {
+        return Err(Error::configuration(format!(
+            "{} still runs, or was not stopped gracefully. Stop all its processes with SIGTERM. If they are gone, start one, with \
+             .only({}..{}) if it says that other tasks were continued, and stop it",
+            storage.task,
+            storage.task.number,
+            storage.task.number + 1
+        )));
+    };
+    let checkpoint = Checkpoints::new(&storage.checkpoints).find(name)?;
+    let manifest = Manifest::decode(&checkpoint.manifest.meta)?;
+    Ok((OldTask { checkpoint, manifest, is_sealed: newest.successor.is_some() }, newest))
+}
+
+fn has_not_run(storage: &TaskStorage) -> Error {
+    let (task, log) = (&storage.task, storage.log.describe());
+    Error::configuration(format!("{task} has never run, says {log}. Is this the id of the application to continue?"))
+}

@@ -1,0 +1,107 @@
+//! What a process wants of one of its tasks, and how far the task has come.
+
+use std::sync::{Arc, Condvar, MutexGuard};
+use std::time::Duration;
+
+use super::heartbeat::{Attempt, Role};
+use crate::fork::ForkMutex;
+use millpond_connector::cluster::MemberLog;
+
+/// What to do with a task. While the task has a thread, its goal only moves down this list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Goal {
+    /// Fetch its checkpoints.
+    StandBy,
+    /// Compute its plans.
+    Follow,
+    /// Take it over, and run it.
+    #[default]
+    Own,
+    /// Stop gracefully, so that the next owner has nothing to compute again.
+    HandOver,
+    /// Stop at once.
+    Drop,
+    /// Delete its directory. Only a task without a thread gets this goal.
+    Delete,
+}
+
+impl Goal {
+    /// Returns what other processes are told about a task with this goal.
+    pub(crate) fn role(self, reached: Option<Goal>) -> Option<Role> {
+        Some(match (self, reached) {
+            (Goal::Drop | Goal::Delete, _) => return None,
+            (Goal::HandOver, _) => Role::Stopping,
+            (Goal::Own, Some(Goal::Own)) => Role::Owner,
+            (Goal::Own, _) => Role::Starting,
+            (_, None) => Role::Fetching,
+            (Goal::Follow, Some(Goal::Follow)) => Role::Follower,
+            (Goal::Follow, _) => Role::CatchingUp,
+            (Goal::StandBy, _) => Role::Standby,
+        })
+    }
+}
+
+/// Shared by the process and one task. The default is for a context that runs alone.
+#[derive(Default)]
+pub(crate) struct Control {
+    state: ForkMutex<ControlState>,
+    changed: Condvar,
+    pub(crate) process: Option<Arc<ProcessLinks>>,
+}
+
+#[derive(Default)]
+pub(crate) struct ControlState {
+    pub(crate) goal: Goal,
+    pub(crate) reached: Option<Goal>,
+    /// 0 until the task is claimed.
+    pub(crate) epoch: u64,
+    /// Another living process owns the task, or is about to take it over.
+    pub(crate) has_other_owner: bool,
+    /// What earlier owners have tried in vain.
+    pub(crate) attempt: Option<Attempt>,
+}
+
+/// What all tasks of a process need for their probation.
+pub(crate) struct ProcessLinks {
+    pub(crate) log: Arc<dyn MemberLog>,
+    pub(crate) version: String,
+    /// Has room for one message. The task that has sent it may compute a suspect batch.
+    pub(crate) turn: (crossbeam_channel::Sender<()>, crossbeam_channel::Receiver<()>),
+}
+
+impl Control {
+    pub(crate) fn new(goal: Goal, process: Arc<ProcessLinks>) -> Self {
+        let state = ForkMutex::new(ControlState { goal, ..ControlState::default() });
+        Control { state, changed: Condvar::new(), process: Some(process) }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ControlState> {
+        self.state.lock()
+    }
+
+    pub(crate) fn goal(&self) -> Goal {
+        self.lock().goal
+    }
+
+    pub(crate) fn set_goal(&self, goal: Goal) {
+        self.lock().goal = goal;
+        self.changed.notify_all();
+    }
+
+    /// Waits up to `limit` while the goal is `goal`.
+    pub(crate) fn await_other_goal(&self, goal: Goal, limit: Duration) {
+        drop(self.changed.wait_timeout_while(self.lock(), limit, |state| state.goal == goal));
+    }
+
+    pub(crate) fn report(&self, reached: Goal) {
+        self.lock().reached = Some(reached);
+    }
+
+    pub(crate) fn claimed(&self, epoch: u64) {
+        self.lock().epoch = epoch;
+    }
+
+    pub(crate) fn has_other_owner(&self) -> bool {
+        self.lock().has_other_owner
+    }
+}

@@ -1,0 +1,266 @@
+//! The beginning of a start in a cluster: is the directory the newest state of the application? If not, it is made again.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+
+use super::control::{Control, Goal};
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::plans::LogState;
+use crate::engine::base::rules::check_plans;
+use crate::engine::base::settings::Settings;
+use crate::engine::stored::checkpoints::{Checkpoints, Need, Stored, batch_of};
+use crate::engine::stored::directory::{CHANGED, RESTORING, TRANSFER, look_for_strangers, open_checkpoints};
+use crate::engine::stored::record::{TaskHistory, TaskRecord};
+use millpond_connector::cluster::TaskStorage;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::{BatchLog, BatchPlan, LogEntry};
+use millpond_connector::source::BlockId;
+use millpond_connector::time::BatchTime;
+use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore};
+use millpond_wal::durable::{delete, failed, sync_directory};
+use millpond_wal::{DirectoryLock, LocalBatchLog};
+
+/// What a directory knows of the application.
+struct Local {
+    manifest: Manifest,
+    runs: Vec<[u8; 16]>,
+    /// P.
+    planned: BatchTime,
+}
+
+impl Local {
+    /// Returns `None` if there is no checkpoint.
+    fn read(path: &Path, log: &dyn BatchLog) -> Result<Option<Local>> {
+        let snapshots = Arc::new(open_checkpoints(path)?);
+        let Some(snapshot) = Snapshot::newest(snapshots)?.snapshot else { return Ok(None) };
+        let manifest = Manifest::decode(snapshot.meta())?;
+        let mut state = LogState::default();
+        log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
+        log.close()?;
+        check_plans(&path.display().to_string(), &manifest, state.plans.iter())?;
+        let planned = state.plans.iter().last().map_or(manifest.batch, |plan| plan.last);
+        Ok(Some(Local { runs: manifest.runs.iter().copied().chain(state.runs).collect(), planned, manifest }))
+    }
+
+    /// Like [`read`](Self::read), and `None` also for a copy or a damaged directory. Refuses the state of another deployment.
+    fn read_own(path: &Path, log: &dyn BatchLog, storage: &TaskStorage, newest: &TaskRecord) -> Result<Option<Local>> {
+        if path.join(RESTORING).exists() {
+            return Ok(None);
+        }
+        let local = Local::read(path, log).unwrap_or_else(|error| {
+            tracing::warn!(%error, directory = %path.display(), "the directory cannot be used; it is made again");
+            None
+        });
+        if local.as_ref().is_none_or(|local| local.manifest.deployment == newest.deployment || local.is_empty()) {
+            return Ok(local);
+        }
+        let (path, application, log) = (path.display(), storage.task.id(), storage.log.describe());
+        let what = format!(
+            "{path} holds other state than that of application `{application}` in {log}. Choose an empty directory to \
+             continue that state; or give this application another id"
+        );
+        Err(Error::new(ErrorKind::Restore, what))
+    }
+
+    /// Whether there is no batch yet: a process that died before it joined leaves such a directory.
+    fn is_empty(&self) -> bool {
+        self.planned == self.manifest.zero
+    }
+
+    /// Whether all that the task log contains comes from this directory.
+    fn has_all(&self, history: &TaskHistory) -> bool {
+        let knows =
+            |newest: &TaskRecord| newest.deployment == self.manifest.deployment && self.runs.contains(&newest.run);
+        // A directory that was restored from a backup knows the run, but not its newest plans.
+        history.newest.as_ref().is_none_or(knows) && history.end().is_none_or(|(batch, _)| batch <= self.planned)
+    }
+}
+
+/// Maximum number of fetches in a row, if the owner uploads newer checkpoints meanwhile.
+const FETCHES: usize = 8;
+
+/// What a task needs to join its cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct Joining<'a> {
+    pub(crate) storage: &'a TaskStorage,
+    pub(crate) settings: &'a Settings,
+    pub(crate) control: &'a Arc<Control>,
+    pub(crate) runtime: &'a Runtime,
+}
+
+impl Joining<'_> {
+    /// Makes the directory a copy of the task if another process has continued it since the directory was used, or if the directory is
+    /// lost. Disturbs no process. The directory must be locked.
+    ///
+    /// Returns what the task log contains then.
+    ///
+    /// # Errors
+    /// Fails if Kafka or the object store cannot be reached, if the state was never uploaded, or if the directory belongs to
+    /// another deployment.
+    pub(crate) fn bring_up_to_date(self, path: &Path) -> Result<TaskHistory> {
+        let Joining { storage, settings, .. } = self;
+        let application = &settings.application;
+        let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
+        delete(&path.join(TRANSFER))?;
+        let mut history = TaskHistory::read(&*storage.log)?;
+        history.check_not_continued(&storage.task)?;
+        let is_current = |history| {
+            if self.control.goal() < Goal::Own {
+                let what = format!("no other process has committed to {} yet", storage.log.describe());
+                return Err(Error::new(ErrorKind::Retry, what));
+            }
+            fail::fail_point!("directory-current");
+            Ok(history)
+        };
+        let Some(newest) = &history.newest else { return is_current(history) };
+        if Local::read_own(path, &log, storage, newest)?.is_some_and(|local| local.has_all(&history)) {
+            return is_current(history);
+        }
+        let mut name = newest_checkpoint(&history, storage, application)?;
+        tracing::debug!(directory = %path.display(), "fetching the state, which another process has continued");
+        mark_as_copy(path)?;
+        // A copy owes no upload, and its checkpoint may be older than the newest when it takes over.
+        delete(&path.join(CHANGED))?;
+        let fetching = Fetching { path, storage, runtime: self.runtime, snapshots: open_checkpoints(path)? };
+        let mut fetches = 0;
+        // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
+        let stored = loop {
+            let need = if self.control.goal() < Goal::Own { Need::Later } else { Need::Now };
+            let fetched = fetching.fetch(&name, need);
+            fetches += 1;
+            history = TaskHistory::read(&*storage.log)?;
+            let newest = newest_checkpoint(&history, storage, application)?;
+            if newest == name {
+                break fetched?;
+            }
+            if fetches == FETCHES {
+                let is_kept = history.newest.iter().any(|record| record.checkpoints.contains(&name));
+                let what = format!("the checkpoints of {} are replaced faster than they can be fetched", storage.task);
+                break fetched.ok().filter(|_| is_kept).ok_or_else(|| Error::new(ErrorKind::Retry, what))?;
+            }
+            name = newest;
+        };
+        fetching.make_again(&stored, &history, &log)?;
+        fail::fail_point!("directory-current");
+        Ok(history)
+    }
+
+    /// Refuses a directory that a start of the task would not replace.
+    pub(crate) fn check_replaceable(self, path: &Path) -> Result<()> {
+        let Joining { storage, settings, .. } = self;
+        look_for_strangers(path)?;
+        let newest = TaskHistory::read(&*storage.log)?.newest.ok_or_else(|| is_gone(storage))?;
+        let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
+        Local::read_own(path, &log, storage, &newest).map(drop)
+    }
+
+    /// Returns whether a task was interrupted in this directory, and nobody has continued it. No other process uses the directory, so the
+    /// last owner is dead. After a graceful stop, the task belongs to whom the group assigns it (CL14).
+    ///
+    /// # Errors
+    /// Fails if the task log cannot be read, or if another process uses the directory.
+    pub(crate) fn is_continued_here(self, path: &Path) -> Result<bool> {
+        let Joining { storage, settings, .. } = self;
+        let _lock = DirectoryLock::acquire(path)?;
+        if path.join(RESTORING).exists() {
+            return Ok(false);
+        }
+        let history = TaskHistory::read(&*storage.log)?;
+        let uploaded =
+            history.newest.iter().flat_map(|newest| &newest.checkpoints).filter_map(|name| batch_of(name)).max();
+        if uploaded.is_some() && history.end().is_none_or(|(planned, _)| uploaded >= Some(planned)) {
+            return Ok(false);
+        }
+        let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
+        // What is wrong with the directory is said when it is opened.
+        let local = Local::read(path, &log).unwrap_or_default();
+        Ok(local.is_some_and(|local| !local.is_empty() && local.has_all(&history)))
+    }
+}
+
+/// From now on, a start uses only the files of the directory, and not its checkpoints or plans.
+pub(crate) fn mark_as_copy(path: &Path) -> Result<()> {
+    mark(path, RESTORING)
+}
+
+/// Creates an empty file in a directory, durably.
+pub(crate) fn mark(path: &Path, name: &str) -> Result<()> {
+    let marker = path.join(name);
+    File::create(&marker).and_then(|file| file.sync_all()).map_err(|error| failed("create", &marker, error))?;
+    sync_directory(path)
+}
+
+fn newest_checkpoint(history: &TaskHistory, storage: &TaskStorage, application: &str) -> Result<String> {
+    let newest = history.newest.as_ref().ok_or_else(|| is_gone(storage))?;
+    newest.checkpoints.last().cloned().ok_or_else(|| never_uploaded(application, &storage.log.describe()))
+}
+
+pub(crate) fn is_gone(storage: &TaskStorage) -> Error {
+    let what = format!("{} is empty now, and was not before. Was it deleted?", storage.log.describe());
+    Error::new(ErrorKind::Restore, what)
+}
+
+/// The error of a start that needs a checkpoint although none was uploaded.
+fn never_uploaded(application: &str, log: &str) -> Error {
+    Error::new(
+        ErrorKind::Restore,
+        format!(
+            "application `{application}` has begun on another machine, which has not uploaded its state yet, says {log}. Start it \
+             with the directory of that machine; or start with a new application id"
+        ),
+    )
+}
+
+struct Fetching<'a> {
+    path: &'a Path,
+    storage: &'a TaskStorage,
+    runtime: &'a Runtime,
+    /// Opened once, because opening deletes the files that no checkpoint of the directory contains.
+    snapshots: LocalSnapshotStore,
+}
+
+impl Fetching<'_> {
+    /// Fetches a checkpoint, without the files that the directory has.
+    fn fetch(&self, name: &str, need: Need) -> Result<Stored> {
+        let checkpoints = Checkpoints::new(&self.storage.checkpoints).on(self.runtime);
+        let stored = checkpoints.find(name)?;
+        checkpoints.fetch(&stored, &self.snapshots, &self.path.join(TRANSFER), need)?;
+        Ok(stored)
+    }
+
+    /// Makes checkpoint and log from what was fetched.
+    fn make_again(&self, stored: &Stored, history: &TaskHistory, log: &LocalBatchLog) -> Result<()> {
+        let manifest = Manifest::decode(&stored.manifest.meta)?;
+        let snapshot = manifest.batch;
+        let plans: Vec<&BatchPlan> =
+            history.plans.iter().map(|(_, plan)| plan).filter(|plan| plan.last > snapshot).collect();
+        check_plans(&self.storage.log.describe(), &manifest, plans.iter().copied())?;
+        // The log begins anew, so the checkpoint needs nothing of the earlier one.
+        let meta = Manifest { log: BlockId([0; 16]), ..manifest }.encode();
+        let snapshots = &self.snapshots;
+        snapshots.publish(snapshot.as_ms(), &millpond_state::Manifest { meta, ..stored.manifest.clone() }.encode()?)?;
+        // Later ones are of batches that were planned here and never committed (CL4).
+        let others = snapshots.batches()?.into_iter().filter(|batch| *batch != snapshot.as_ms());
+        others.into_iter().try_for_each(|batch| snapshots.withdraw(batch))?;
+        delete(&self.path.join("log"))?;
+        let runs = history.runs.iter().copied().map(LogEntry::Run);
+        write_log(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)))?;
+        tracing::debug!(%snapshot, planned = ?history.end().map(|(batch, _)| batch), "state fetched");
+        Ok(())
+    }
+}
+
+/// Writes a new log. All entries share a few syncs.
+fn write_log(log: &LocalBatchLog, entries: impl Iterator<Item = LogEntry>) -> Result<()> {
+    log.recover(&mut |_, _| Ok(()))?;
+    let (written, outcomes) = mpsc::channel();
+    for entry in entries {
+        let written = written.clone();
+        log.submit(entry, Box::new(move |outcome| drop(written.send(outcome))));
+    }
+    drop(written);
+    outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?;
+    log.close()
+}

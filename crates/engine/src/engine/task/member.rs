@@ -1,0 +1,167 @@
+//! Carries out what the role of a task decides, and makes the records of its task log.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::control::Control;
+use super::join::{Joining, mark};
+use super::probation::Probation;
+use super::role::{Command, Event, Role};
+use super::tail;
+use super::uploader::{Job, Uploader};
+use crate::engine::base::actor::{Runtime, Worker};
+use crate::engine::parts::mailbox::{Reporter, died};
+use crate::engine::parts::outputs::Outputs;
+use crate::engine::stored::directory::Directory;
+use crate::engine::stored::journal::Journal;
+use crate::engine::stored::record::TaskRecord;
+use crate::stream::{Epoch, GraphParts};
+use millpond_connector::cluster::TaskStorage;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::BatchPlan;
+use millpond_connector::sink::{Cursor, Records};
+use millpond_connector::time::BatchTime;
+use millpond_wal::durable::delete;
+
+pub(crate) struct Member {
+    pub(crate) role: Role,
+    pub(crate) probation: Probation,
+    pub(super) storage: TaskStorage,
+    pub(super) control: Arc<Control>,
+    pub(super) runtime: Runtime,
+    pub(super) uploader: Worker<Job>,
+    /// Dropping it ends the thread that reads the task log.
+    pub(super) reading: Option<Arc<()>>,
+    directory: PathBuf,
+    deployment: [u8; 16],
+    run: [u8; 16],
+    /// The runs of this directory.
+    pub(super) runs: Vec<[u8; 16]>,
+    pub(super) epoch: Epoch,
+    /// The hash of the fingerprint. The digest in a record is that of the output, xor this.
+    pub(crate) program: u64,
+    /// An output has effects that depend on the bounds of uncommitted batches.
+    has_effects: bool,
+    pub(super) reads_shuffles: bool,
+}
+
+impl Member {
+    pub(crate) fn start(
+        joining: Joining<'_>,
+        directory: &Directory,
+        journal: &Journal,
+        parts: &GraphParts,
+        reporter: Reporter,
+    ) -> Result<Member> {
+        let Joining { storage, settings, control, runtime } = joining;
+        let described: String =
+            journal.fingerprint.0.iter().flat_map(|(name, what)| [name, "\n", what, "\n"]).collect();
+        let is_marked = |name: &str| directory.path().join(name).exists();
+        Ok(Member {
+            role: Role::new(directory.uploaded.clone(), settings.batch_interval, is_marked),
+            probation: Probation::new(storage.task.number, control.clone()),
+            storage: storage.clone(),
+            control: control.clone(),
+            runtime: runtime.clone(),
+            uploader: Uploader::start(joining, directory, journal.run, parts, reporter)?,
+            reading: None,
+            directory: directory.path().to_owned(),
+            deployment: journal.manifest.deployment,
+            run: journal.run,
+            runs: journal.runs.clone(),
+            epoch: parts.epoch.clone(),
+            program: xxhash_rust::xxh3::xxh3_64(described.as_bytes()),
+            has_effects: parts.with_effects.is_some(),
+            reads_shuffles: !parts.inboxes.is_empty(),
+        })
+    }
+
+    /// Passes an event to the role, and executes its commands.
+    pub(crate) fn handle(&mut self, event: Event) -> Result<()> {
+        match event {
+            Event::Computed { .. } => self.probation.passed(),
+            Event::Committed(batch) => self.probation.committed(batch),
+            Event::Recovered(_) => self.probation.interrupted(),
+            _ => {}
+        }
+        for command in self.role.handle(event) {
+            match command {
+                Command::Report(reached) => self.control.report(reached),
+                Command::GiveUp(error) => return Err(error),
+                Command::Mark(name) => mark(&self.directory, name)?,
+                Command::Unmark(name) => delete(&self.directory.join(name))?,
+                Command::AwaitSuccessor(limit) => self.await_successor(limit)?,
+                Command::Upload => self.uploader.send(Job::Upload),
+                Command::UploadNow => {
+                    let mut names = self.uploader.ask(Job::UploadNow).ok_or_else(|| died("uploads checkpoints"))??;
+                    self.handle(Event::Uploaded(names.pop()))?;
+                }
+                Command::Retain(names) => self.uploader.send(Job::Retain(names)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins to follow the owner, from the checkpoint at `snapshot`.
+    pub(crate) fn follow(&mut self, snapshot: BatchTime, reporter: Reporter) -> Result<()> {
+        let name = format!("{}-plans", self.storage.task.id());
+        self.reading = Some(tail::read(self.storage.log.tail()?, name, &self.runtime, reporter)?);
+        self.handle(Event::Follow { snapshot, now: self.runtime.now() })
+    }
+
+    /// Returns a record that belongs to no batch.
+    pub(crate) fn without_plan(&self) -> Records {
+        self.record().alone(&self.storage.task.id())
+    }
+
+    /// Returns the records to commit with a batch: one for each plan up to it that has none yet. `committed` is C, and
+    /// `output` the digest of all output up to the batch.
+    pub(crate) fn records<'p>(
+        &self,
+        batch: BatchTime,
+        plans: impl Iterator<Item = &'p BatchPlan>,
+        committed: BatchTime,
+        output: u64,
+    ) -> Records {
+        let mut records = Records::new();
+        for plan in plans.filter(|plan| self.role.lacks_record(plan.last) && plan.last <= batch) {
+            let digest = if plan.last == batch { self.program ^ output } else { 0 };
+            let record = TaskRecord { committed, digest, plan: Some(plan.clone()), ..self.record() };
+            record.push_to(&mut records, &self.storage.task.id());
+        }
+        records
+    }
+
+    /// Uploads the checkpoint of the last committed batch within `limit`, and names it in a last record, so that the next owner has no
+    /// batch to compute again.
+    pub(crate) fn leave(&mut self, outputs: &Outputs, batch: BatchTime, limit: Duration) -> Result<()> {
+        let Some(cursor) = self.role.leave(batch) else { return Ok(()) };
+        let (done, uploaded) = crossbeam_channel::bounded(1);
+        self.uploader.send(Job::UploadNow(done));
+        let late = || Error::new(ErrorKind::Retry, format!("the upload takes longer than {limit:?}"));
+        let checkpoints = self.runtime.receive_within(&uploaded, limit).ok_or_else(late)??;
+        let finished = outputs.finish().inspect_err(|error| {
+            tracing::warn!(%error, "some committed output is left for the next owner of the task");
+        });
+        let committed = finished.map_or(BatchTime::default(), |()| batch);
+        let record = TaskRecord { committed, checkpoints, ..self.record() };
+        outputs.append_record(record.alone(&self.storage.task.id()), Cursor { records: 0, ..cursor })
+    }
+
+    /// Ends the membership, without waiting for an upload.
+    pub(crate) fn close(mut self, failure: Option<ErrorKind>) {
+        self.probation.end(failure);
+        self.uploader.abandon();
+    }
+
+    pub(super) fn record(&self) -> TaskRecord {
+        let (deployment, run, epoch) = (self.deployment, self.run, self.epoch.get());
+        TaskRecord { deployment, run, epoch, checkpoints: self.role.checkpoints().to_vec(), ..TaskRecord::default() }
+    }
+
+    /// Returns whether the loss of the newest entries of the local log would cost only time.
+    pub(crate) fn can_do_without_log(&self) -> bool {
+        self.role.is_published() && !self.has_effects
+    }
+}

@@ -1,0 +1,304 @@
+//! The life of a task as a state machine: events in, commands out. Uses no clock, file or thread.
+//!
+//! ```text
+//! a fetched directory:  Copy ─▶ Follower ─▶ Claiming ─▶ Owner ─▶ Leaving
+//!                         └──────────────────────────────▲
+//! its own directory:    Returning ───────────────────────┘
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::control::Goal;
+use super::handover::Handover;
+use crate::engine::stored::checkpoints::KEPT;
+use crate::engine::stored::directory::{CHANGED, RESTORING};
+use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::sink::Cursor;
+use millpond_connector::time::BatchTime;
+
+/// Maximum number of plans that a follower has left to compute when it counts as caught up.
+pub(crate) const CAUGHT_UP_PLANS: usize = 1;
+/// Time after which a follower gives up if it has not caught up once. An owner that works off a backlog is as fast as it is.
+const BEHIND_LIMIT: Duration = Duration::from_secs(30);
+/// Time that a successor has from its fence to its first record, before this process fences again.
+const CLAIM_LIMIT: Duration = Duration::from_secs(2);
+
+pub(crate) enum Event {
+    /// The copy begins to compute the plans after its checkpoint.
+    Follow {
+        snapshot: BatchTime,
+        now: Instant,
+    },
+    /// The owner has recorded a plan. All sinks have `committed`, and its next batch is due after `left`.
+    Followed {
+        batch: BatchTime,
+        digest: Option<u64>,
+        committed: BatchTime,
+        left: Duration,
+        now: Instant,
+    },
+    /// The task log is read up to the present.
+    ReachedEnd,
+    /// A batch is computed. `digest` is of the program and all its output.
+    Computed {
+        batch: BatchTime,
+        digest: u64,
+    },
+    /// The driver has done a step, and has `behind` plans left to compute.
+    Stepped {
+        goal: Goal,
+        has_other_owner: bool,
+        behind: usize,
+        now: Instant,
+    },
+    /// This run has committed its first record, or the application joins the cluster and has no cursor yet.
+    Claimed {
+        checkpoints: Vec<String>,
+        cursor: Option<Cursor>,
+    },
+    /// The checkpoint of a changed program is about to be published.
+    Changing,
+    /// The first batch comes next. `is_new`: the task has never had one.
+    Starting {
+        is_new: bool,
+    },
+    /// The plans up to the batch of this cursor are handed to the sink for records.
+    Recorded(Cursor),
+    Committed(BatchTime),
+    SinkFailed,
+    /// The sinks are about to be fenced again.
+    Recovering,
+    /// The sink for records has committed up to this batch.
+    Recovered(BatchTime),
+    /// There is a new full checkpoint.
+    Checkpointed,
+    /// An upload has ended, with the name of its checkpoint if there is a new one.
+    Uploaded(Option<String>),
+}
+
+#[derive(Debug)]
+pub(super) enum Command {
+    Report(Goal),
+    GiveUp(Error),
+    /// Create this file in the directory, durably.
+    Mark(&'static str),
+    Unmark(&'static str),
+    /// Stop if another process commits a record within this time.
+    AwaitSuccessor(Duration),
+    Upload,
+    /// Upload, and wait for it.
+    UploadNow,
+    /// Delete what these checkpoints do not need.
+    Retain(Vec<String>),
+}
+
+pub(crate) struct Role {
+    stage: Stage,
+    interval: Duration,
+    /// The uploaded checkpoints that the next record names, oldest first.
+    checkpoints: Vec<String>,
+    published: Published,
+}
+
+enum Stage {
+    Copy,
+    Returning,
+    Follower(Follower),
+    Claiming,
+    Owner(Owner),
+    Leaving,
+}
+
+/// Which checkpoints the committed records name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Published {
+    None,
+    OfEarlierProgram,
+    OfThisProgram,
+}
+
+struct Follower {
+    has_reached_end: bool,
+    caught_up_at: Instant,
+    /// The newest batch that all sinks are known to have.
+    committed: BatchTime,
+    /// The owner's digests of the batches that are not computed yet.
+    digests: BTreeMap<BatchTime, u64>,
+    handover: Handover,
+}
+
+#[derive(Default)]
+struct Owner {
+    /// The newest cursor that was sent to the sink for records.
+    cursor: Option<Cursor>,
+    /// The newest batch whose plan was handed to that sink.
+    recorded: BatchTime,
+    /// The batch whose record is the first to name the newest checkpoint.
+    names_newest: Option<BatchTime>,
+    /// 1 during an upload, and 2 if there is a newer checkpoint already.
+    due_uploads: u8,
+    /// How long the next recovery waits. After a failure of a sink, a successor may be between its fence and its first record.
+    patience: Duration,
+}
+
+impl Role {
+    /// `is_marked` says whether the directory has a file.
+    pub(super) fn new(checkpoints: Vec<String>, interval: Duration, is_marked: impl Fn(&str) -> bool) -> Role {
+        let published = match checkpoints.is_empty() {
+            true => Published::None,
+            false if is_marked(CHANGED) => Published::OfEarlierProgram,
+            false => Published::OfThisProgram,
+        };
+        Role {
+            stage: if is_marked(RESTORING) { Stage::Copy } else { Stage::Returning },
+            interval,
+            checkpoints,
+            published,
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: Event) -> Vec<Command> {
+        let mut commands = Vec::new();
+        match (&mut self.stage, event) {
+            (Stage::Copy, Event::Follow { snapshot: committed, now: caught_up_at }) => {
+                let (has_reached_end, digests, handover) = Default::default();
+                self.stage = Stage::Follower(Follower { has_reached_end, caught_up_at, committed, digests, handover });
+            }
+            (Stage::Follower(follower), Event::Stepped { goal, has_other_owner, behind, now }) => {
+                if goal != Goal::Own || has_other_owner && follower.handover.waits(now, self.interval) {
+                    commands.push(follower.distance(behind, now));
+                } else {
+                    self.stage = Stage::Claiming;
+                }
+            }
+            (Stage::Follower(follower), event) => commands.extend(follower.handle(event)),
+            (Stage::Copy | Stage::Claiming | Stage::Returning, Event::Claimed { checkpoints, cursor }) => {
+                // Not synced: if it returns after a loss of power, the next start fetches what the directory has already.
+                commands.extend(self.is_copy().then_some(Command::Unmark(RESTORING)));
+                (self.stage, self.checkpoints) = (Stage::Owner(Owner { cursor, ..Owner::default() }), checkpoints);
+            }
+            // Without an earlier checkpoint no other machine can continue yet, and the state may be large.
+            (Stage::Owner(_), Event::Changing) if !self.checkpoints.is_empty() => {
+                self.published = Published::OfEarlierProgram;
+                commands.push(Command::Mark(CHANGED));
+            }
+            (Stage::Owner(_), Event::Starting { is_new }) => {
+                // With the checkpoint of the earlier program, another machine would refuse to compute the next batch again (H12).
+                let is_needed = self.published == Published::OfEarlierProgram || is_new && self.checkpoints.is_empty();
+                commands.extend(is_needed.then_some(Command::UploadNow));
+            }
+            (Stage::Owner(owner), Event::Committed(batch))
+                if owner.names_newest.is_some_and(|first| first <= batch) && !self.checkpoints.is_empty() =>
+            {
+                let before = std::mem::replace(&mut self.published, Published::OfThisProgram);
+                commands.extend((before != self.published).then_some(Command::Unmark(CHANGED)));
+                if self.checkpoints.len() > KEPT {
+                    self.checkpoints.drain(..self.checkpoints.len() - KEPT);
+                    commands.push(Command::Retain(self.checkpoints.clone()));
+                }
+            }
+            (Stage::Owner(owner), Event::Uploaded(name)) => {
+                if let Some(name) = name.filter(|name| !self.checkpoints.contains(name)) {
+                    self.checkpoints.push(name);
+                    owner.names_newest = None;
+                }
+                owner.due_uploads = owner.due_uploads.saturating_sub(1);
+                commands.extend((owner.due_uploads > 0).then_some(Command::Upload));
+            }
+            (Stage::Owner(owner), event) => commands.extend(owner.handle(event)),
+            _ => {}
+        }
+        commands
+    }
+
+    /// Ends the life of the task. Returns the cursor for a last record, if this run has committed up to `batch` and no further.
+    pub(super) fn leave(&mut self, batch: BatchTime) -> Option<Cursor> {
+        let Stage::Owner(owner) = std::mem::replace(&mut self.stage, Stage::Leaving) else { return None };
+        owner.cursor.filter(|cursor| cursor.batch == batch)
+    }
+
+    pub(super) fn checkpoints(&self) -> &[String] {
+        &self.checkpoints
+    }
+
+    /// Returns whether another machine could continue the task.
+    pub(super) fn is_published(&self) -> bool {
+        self.published != Published::None
+    }
+
+    /// Returns whether the plan of a batch has yet to be recorded.
+    pub(super) fn lacks_record(&self, batch: BatchTime) -> bool {
+        matches!(&self.stage, Stage::Owner(owner) if owner.recorded < batch)
+    }
+
+    /// Returns whether the directory was fetched, and this process has not taken over yet.
+    pub(crate) fn is_copy(&self) -> bool {
+        matches!(self.stage, Stage::Copy | Stage::Follower(_) | Stage::Claiming)
+    }
+
+    /// Returns, for a follower, the newest batch that all sinks are known to have.
+    pub(crate) fn followed(&self) -> Option<BatchTime> {
+        if let Stage::Follower(follower) = &self.stage { Some(follower.committed) } else { None }
+    }
+
+    /// Returns when a follower's wait for a commit of the owner ends.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        if let Stage::Follower(follower) = &self.stage { follower.handover.due() } else { None }
+    }
+}
+
+impl Follower {
+    fn handle(&mut self, event: Event) -> Option<Command> {
+        match event {
+            Event::ReachedEnd => self.has_reached_end = true,
+            Event::Followed { batch, digest, committed, left, now } => {
+                self.handover.committed(now, left);
+                self.committed = self.committed.max(committed);
+                self.digests.extend(digest.map(|digest| (batch, digest)));
+            }
+            Event::Computed { batch, digest } if self.digests.remove(&batch).is_some_and(|owners| owners != digest) => {
+                let what = format!(
+                    "the output up to batch {batch} differs from that of the task's owner. Either the pipeline is not deterministic, \
+                     or the two processes run different programs under the same program_version"
+                );
+                return Some(Command::GiveUp(Error::new(ErrorKind::Program, what)));
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn distance(&mut self, behind: usize, now: Instant) -> Command {
+        if self.has_reached_end && behind <= CAUGHT_UP_PLANS {
+            self.caught_up_at = now;
+            return Command::Report(Goal::Follow);
+        }
+        if now - self.caught_up_at <= BEHIND_LIMIT {
+            return Command::Report(Goal::StandBy);
+        }
+        let what = format!("it has not caught up with the owner for {BEHIND_LIMIT:?}, and is {behind} batches behind");
+        Command::GiveUp(Error::new(ErrorKind::Stopped, what))
+    }
+}
+
+impl Owner {
+    fn handle(&mut self, event: Event) -> Option<Command> {
+        match event {
+            Event::Recorded(cursor) => {
+                self.names_newest.get_or_insert(cursor.batch);
+                (self.recorded, self.cursor) = (cursor.batch, Some(cursor));
+            }
+            Event::SinkFailed => self.patience = CLAIM_LIMIT,
+            Event::Recovering => return Some(Command::AwaitSuccessor(std::mem::take(&mut self.patience))),
+            // The record that named the newest checkpoint may have been aborted.
+            Event::Recovered(committed) => (self.recorded, self.names_newest) = (committed, None),
+            Event::Checkpointed => {
+                self.due_uploads = (self.due_uploads + 1).min(2);
+                return (self.due_uploads == 1).then_some(Command::Upload);
+            }
+            _ => {}
+        }
+        None
+    }
+}

@@ -1,0 +1,245 @@
+//! The thread that uploads checkpoints, and deletes what is no longer needed.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crossbeam_channel::Sender;
+
+use super::join::Joining;
+use crate::engine::base::actor::{Runtime, Worker};
+use crate::engine::base::aside::at_low_priority;
+use crate::engine::base::manifest as engine;
+use crate::engine::parts::mailbox::{Message, Reporter};
+use crate::engine::stored::checkpoints::{Checkpoints, Stored, Uploaded, batch_of, make_empty, prefix};
+use crate::engine::stored::directory::{Directory, TRANSFER};
+use crate::engine::stored::record::TaskHistory;
+use crate::stream::GraphParts;
+use millpond_connector::cluster::TaskStorage;
+use millpond_connector::error::Result;
+use millpond_connector::source::PartitionPosition;
+use millpond_connector::time::BatchTime;
+use millpond_state::{LocalSnapshotStore, Manifest, Snapshot, SnapshotStore};
+use millpond_wal::durable::delete;
+
+/// Messages to the thread.
+pub(super) enum Job {
+    /// Upload the newest full checkpoint.
+    Upload,
+    /// The same, and answer with the names of all that exist.
+    UploadNow(Sender<Result<Vec<String>>>),
+    /// A committed record names these checkpoints. Delete earlier ones, and the plans that none of them needs.
+    Retain(Vec<String>),
+    /// This process has taken over. These checkpoints and runs were there before.
+    Inherit { checkpoints: Vec<String>, runs: Vec<[u8; 16]> },
+}
+
+pub(super) struct Uploader {
+    storage: TaskStorage,
+    runtime: Runtime,
+    snapshots: Arc<LocalSnapshotStore>,
+    /// Temporary directory for links to the files that are being uploaded.
+    scratch: PathBuf,
+    run: [u8; 16],
+    /// Earlier runs of this application. Their objects are deleted when no kept checkpoint contains them.
+    earlier_runs: Vec<[u8; 16]>,
+    /// The sources that receive what was shuffled.
+    shuffles: Vec<String>,
+    /// The checkpoints that exist, oldest first.
+    stored: Vec<Stored>,
+    /// Names of those that a record of an earlier run names. They are read before the first upload.
+    unread: Vec<String>,
+}
+
+impl Uploader {
+    pub(super) fn start(
+        Joining { storage, runtime, .. }: Joining<'_>,
+        directory: &Directory,
+        run: [u8; 16],
+        parts: &GraphParts,
+        reporter: Reporter,
+    ) -> Result<Worker<Job>> {
+        let mut uploader = Uploader {
+            storage: storage.clone(),
+            runtime: runtime.clone(),
+            snapshots: directory.snapshots.clone(),
+            // A process that reopens the directory may find a thread that has not ended yet.
+            scratch: directory.path().join(TRANSFER).join(prefix(&run)),
+            run,
+            earlier_runs: Vec::new(),
+            shuffles: parts.inboxes.iter().map(|inbox| inbox.shuffle.clone()).collect(),
+            stored: Vec::new(),
+            unread: Vec::new(),
+        };
+        Worker::start(runtime, format!("{}-uploads", storage.task.id()), move |job| {
+            uploader.work(job, &reporter);
+            true
+        })
+    }
+
+    fn work(&mut self, job: Job, reporter: &Reporter) {
+        match job {
+            Job::Upload => {
+                reporter.send(Message::Uploaded(at_low_priority(self.runtime.has_threads(), || self.upload_newer())))
+            }
+            Job::UploadNow(done) => {
+                let _ =
+                    done.send(self.upload().map(|_| self.stored.iter().map(|stored| stored.name.clone()).collect()));
+            }
+            Job::Retain(names) => {
+                if let Err(error) = self.retain(&names) {
+                    tracing::warn!(%error, "old checkpoints or plans could not be deleted; it is tried again");
+                }
+            }
+            Job::Inherit { checkpoints, runs } => (self.unread, self.earlier_runs) = (checkpoints, runs),
+        }
+    }
+
+    fn checkpoints(&self) -> Checkpoints {
+        Checkpoints::new(&self.storage.checkpoints).on(&self.runtime)
+    }
+
+    /// Uploads the newest full checkpoint. Returns `None` if it is uploaded already.
+    fn upload(&mut self) -> Result<Option<Uploaded>> {
+        let since = self.runtime.now();
+        let checkpoints = self.checkpoints();
+        for name in std::mem::take(&mut self.unread) {
+            match checkpoints.find(&name) {
+                Ok(stored) => self.stored.push(stored),
+                Err(error) => {
+                    tracing::warn!(%error, "an earlier checkpoint cannot be read, so all files are uploaded again")
+                }
+            }
+        }
+        let Some(snapshot) = Snapshot::newest_full(self.snapshots.clone())? else { return Ok(None) };
+        let manifest = snapshot.manifest();
+        if self.stored.last().is_some_and(|newest| newest.manifest == *manifest) {
+            return Ok(None);
+        }
+        self.link(manifest)?;
+        let place = |file: &str| self.scratch.join(file);
+        let stored = checkpoints.upload(&self.run, manifest, &self.stored, &place)?;
+        delete(&self.scratch)?;
+        fail::fail_point!("checkpoint-uploaded");
+        let uploaded = Uploaded {
+            name: stored.name.clone(),
+            batch: BatchTime::from_ms(manifest.batch),
+            bytes: manifest.bytes(),
+            took: self.runtime.now() - since,
+        };
+        self.stored.push(stored);
+        Ok(Some(uploaded))
+    }
+
+    /// Like [`upload`](Self::upload), unless a later checkpoint is uploaded. A follower that has just taken over
+    /// can have an older one, whose plans are deleted.
+    fn upload_newer(&mut self) -> Result<Option<Uploaded>> {
+        let names = self.stored.iter().map(|stored| &stored.name).chain(&self.unread);
+        let uploaded = names.filter_map(|name| batch_of(name)).max();
+        let local = Snapshot::newest_full(self.snapshots.clone())?
+            .map(|snapshot| BatchTime::from_ms(snapshot.manifest().batch));
+        if local < uploaded { Ok(None) } else { self.upload() }
+    }
+
+    /// Links the files of a checkpoint, because the context may delete it before it is uploaded.
+    fn link(&self, manifest: &Manifest) -> Result<()> {
+        make_empty(&self.scratch)?;
+        manifest
+            .files
+            .iter()
+            .try_for_each(|file| Ok(self.snapshots.fetch(&file.name, &self.scratch.join(&file.name), true)?))
+    }
+
+    /// Deletes the checkpoints before the named ones, and the plans and shuffled records that none of the others needs. Later ones stay: the driver
+    /// may not know yet that they are uploaded.
+    fn retain(&mut self, names: &[String]) -> Result<()> {
+        if !names.iter().all(|name| self.stored.iter().any(|stored| stored.name == *name)) {
+            // The objects of a checkpoint that could not be read would count as leftovers.
+            return Ok(());
+        }
+        let first = self.stored.iter().position(|stored| names.contains(&stored.name));
+        self.stored.drain(..first.unwrap_or_default());
+        let Some(oldest) = self.stored.first() else { return Ok(()) };
+        let shuffled = self.shuffled_before(oldest)?;
+        let oldest = BatchTime::from_ms(oldest.manifest.batch);
+        // Only runs that are known to be over, and this one: a successor's objects are not this process's to judge.
+        let runs: Vec<[u8; 16]> = self.earlier_runs.iter().copied().chain([self.run]).collect();
+        let deleted = self.checkpoints().retain(&self.stored, &runs)?;
+        let history = TaskHistory::read(&*self.storage.log)?;
+        let needed = history.plans.iter().find(|(_, plan)| plan.last > oldest);
+        if let Some((position, _)) = needed {
+            self.storage.log.delete_before(*position)?;
+        }
+        for (shuffle, positions) in &shuffled {
+            self.storage.log.delete_shuffled(shuffle, positions)?;
+        }
+        tracing::debug!(%oldest, deleted, "old checkpoints deleted");
+        Ok(())
+    }
+
+    /// Returns how far the tasks have read each shuffle before a checkpoint.
+    fn shuffled_before(&self, stored: &Stored) -> Result<Vec<(String, Vec<PartitionPosition>)>> {
+        if self.shuffles.is_empty() {
+            return Ok(Vec::new());
+        }
+        let sources = engine::Manifest::decode(&stored.manifest.meta)?.sources.into_iter();
+        let is_shuffle = |source: &engine::SourceState| self.shuffles.contains(&source.name);
+        Ok(sources.filter(is_shuffle).filter_map(|source| Some((source.name, source.positions?))).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
+    use millpond_connector::files::MemoryFiles;
+    use millpond_state::{StateStore, StoreOptions, on_this_thread};
+
+    use super::*;
+
+    /// Returns an uploader with four checkpoints, and their names. An earlier run has uploaded the first two.
+    fn with_checkpoints(place: &tempfile::TempDir) -> (Uploader, Vec<String>) {
+        let snapshots = Arc::new(LocalSnapshotStore::open(&place.path().join("checkpoints")).expect("a store"));
+        let store = StateStore::open(&place.path().join("live"), None, StoreOptions::default()).expect("a state");
+        let mut uploader = Uploader {
+            storage: ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()).of_task("test", 0),
+            snapshots: snapshots.clone(),
+            scratch: place.path().join("transfer"),
+            runtime: Runtime::default(),
+            run: [1; 16],
+            earlier_runs: vec![[0; 16]],
+            shuffles: Vec::new(),
+            stored: Vec::new(),
+            unread: Vec::new(),
+        };
+        let mut upload = |batch| {
+            uploader.run = [u8::from(batch > 2); 16];
+            store.write_behind(store.freeze(batch, &on_this_thread).expect("frozen")).expect("written");
+            store.checkpoint(batch, &*snapshots, Vec::new()).expect("a checkpoint");
+            uploader.upload().expect("an upload").expect("a new one").name
+        };
+        let names: Vec<String> = (1..=4).map(&mut upload).collect();
+        (uploader, names)
+    }
+
+    fn existing(uploader: &Uploader, names: &[String]) -> Vec<bool> {
+        names.iter().map(|name| uploader.checkpoints().find(name).is_ok()).collect()
+    }
+
+    #[test]
+    fn cl5_a_checkpoint_that_no_record_names_yet_is_not_deleted_with_the_old_ones() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (mut uploader, names) = with_checkpoints(&place);
+        uploader.retain(&names[1..3]).expect("old ones are deleted");
+        assert_eq!(existing(&uploader, &names), [false, true, true, true]);
+        uploader.stored.remove(1);
+        uploader.retain(&names[2..]).expect("nothing is deleted");
+        assert!(existing(&uploader, &names)[2], "it is named, although it could not be read");
+    }
+
+    #[test]
+    fn what_an_earlier_owner_has_uploaded_is_deleted_even_if_it_outlives_the_first_cleaning() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (mut uploader, names) = with_checkpoints(&place);
+        names.windows(2).for_each(|kept| uploader.retain(kept).expect("old ones are deleted"));
+        assert_eq!(existing(&uploader, &names), [false, false, true, true]);
+    }
+}
