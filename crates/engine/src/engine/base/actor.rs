@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvError, Sender, unbounded};
+use crossbeam_channel::{Receiver, RecvError, Sender, TryRecvError, unbounded};
 
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
@@ -19,6 +19,11 @@ pub trait Actor: Send {
     /// Returns when there will be work to do if no message arrives earlier.
     fn due(&self) -> Option<Instant> {
         None
+    }
+
+    /// Returns whether no more work can arrive, so that a thread would end.
+    fn is_abandoned(&self) -> bool {
+        false
     }
 
     /// Does one step. Returns false if it was the last one.
@@ -80,6 +85,19 @@ impl Runtime {
         std::thread::Builder::new().name(name).spawn(run).map(drop).map_err(no_thread)
     }
 
+    /// Runs a function as an actor with a single step.
+    pub(crate) fn spawn(&self, name: String, run: impl FnOnce() + Send + 'static) -> Result<()> {
+        self.run(name, Once(Some(run)), drop)
+    }
+
+    /// Precedes a wait for `ready` on a condition variable or a channel, and returns its limit. A simulation does the waiting
+    /// here, so that other actors can run.
+    pub(crate) fn before_wait(&self, limit: Duration, ready: impl Fn() -> bool) -> Duration {
+        let Some(simulator) = &self.0 else { return limit };
+        simulator.wait(&ready, simulator.now().checked_add(limit));
+        Duration::ZERO
+    }
+
     /// Returns the current monotonic time.
     pub(crate) fn now(&self) -> Instant {
         self.0.as_ref().map_or_else(Instant::now, |simulator| simulator.now())
@@ -105,9 +123,7 @@ impl Runtime {
 
     /// Blocks until a message arrives, up to `limit`.
     pub(crate) fn receive_within<M>(&self, inbox: &Receiver<M>, limit: Duration) -> Option<M> {
-        let Some(simulator) = &self.0 else { return inbox.recv_timeout(limit).ok() };
-        simulator.wait(&|| !inbox.is_empty(), simulator.now().checked_add(limit));
-        inbox.try_recv().ok()
+        inbox.recv_timeout(self.before_wait(limit, || !inbox.is_empty())).ok()
     }
 
     /// Returns the next message of an actor's step; `None` if `due` passes first. Without a `due`, waits for as long as
@@ -215,13 +231,25 @@ impl<M: Send, W: FnMut(M) -> bool + Send> Actor for Work<M, W> {
         !self.inbox.is_empty()
     }
 
+    fn is_abandoned(&self) -> bool {
+        // No other actor runs meanwhile, so this takes no message.
+        self.inbox.is_empty() && matches!(self.inbox.try_recv(), Err(TryRecvError::Disconnected))
+    }
+
     fn step(&mut self) -> bool {
         self.inbox.try_recv().map_or(true, &mut self.work)
     }
 }
 
-/// Starts a thread that no simulation includes.
-pub(crate) fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<std::thread::JoinHandle<()>> {
-    let cannot = |error| Error::new(ErrorKind::Retry, format!("cannot start the thread `{name}`")).with_source(error);
-    std::thread::Builder::new().name(name.clone()).spawn(run).map_err(cannot)
+struct Once<F>(Option<F>);
+
+impl<F: FnOnce() + Send> Actor for Once<F> {
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn step(&mut self) -> bool {
+        self.0.take().into_iter().for_each(|run| run());
+        false
+    }
 }

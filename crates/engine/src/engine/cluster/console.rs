@@ -64,6 +64,9 @@ impl RunningCluster {
     }
 
     pub(super) fn serve_console(&self) -> Result<Option<Server>> {
+        if !self.0.tasks.runtime.has_threads() {
+            return Ok(None);
+        }
         let server = self.0.tasks.console.listen(self.console(), &self.0.tasks.settings)?;
         self.0.lock().console_address = server.as_ref().map(Server::address);
         Ok(server)

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::placement::Policy;
 use super::process::Process;
 use super::running::RunningCluster;
+use crate::engine::base::actor::Runtime;
 use crate::engine::base::settings::Settings;
 use crate::engine::context::builder::Builder;
 use crate::engine::context::signals::StopSignals;
@@ -140,7 +141,8 @@ impl Builder<InCluster> {
     /// - [`Configuration`](millpond_connector::ErrorKind::Configuration) if a setting or name is invalid, or if an operator would see only the records of
     ///   one task. The message names the operator, and the line to add.
     pub fn open(self, describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static) -> Result<ClusterContext> {
-        let Builder { settings, clock, hooks, listeners, cluster: InCluster { storage, predecessor }, .. } = self;
+        let Builder { settings, clock, hooks, listeners, runtime, cluster: InCluster { storage, predecessor }, .. } =
+            self;
         let storage = storage?;
         settings.validate()?;
         directory::path_of(&settings)?;
@@ -178,6 +180,7 @@ impl Builder<InCluster> {
         }
         let mut tasks = Tasks {
             process: millpond_wal::Process::this(),
+            runtime,
             policy: Policy::default(),
             readable: Vec::new(),
             homes: BTreeMap::new(),
@@ -300,6 +303,7 @@ impl ClusterContext {
 /// What the tasks of this process are made from.
 pub(super) struct Tasks {
     pub(super) process: millpond_wal::Process,
+    pub(super) runtime: Runtime,
     pub(super) settings: Settings,
     pub(super) storage: ClusterStorage,
     pub(super) clock: Arc<dyn Clock>,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
@@ -13,7 +12,7 @@ use super::report::{Report, ThreadState};
 use super::roster::Roster;
 use super::running::{Shared, Slot, State, Stop};
 use super::slot;
-use crate::engine::base::actor::{Runtime, spawn};
+use crate::engine::base::actor::Runtime;
 use crate::engine::stored::directory;
 use crate::engine::task::control::{Control, Goal, ProcessLinks};
 use crate::engine::task::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
@@ -37,12 +36,13 @@ const HEARTBEATS: u64 = 5;
 
 pub(super) struct Process {
     tasks: Arc<Tasks>,
+    runtime: Runtime,
     shared: Arc<Shared>,
     tail: Box<dyn Tail>,
     /// `None` if the program has chosen the tasks, and after the process has begun to leave.
     membership: Option<Box<dyn Membership>>,
-    /// The thread that leaves the group.
-    leaving: Option<JoinHandle<()>>,
+    /// Gets a message when the process has left the group.
+    leaving: Option<Receiver<()>>,
     placement: Placement,
     key: String,
     me: Heartbeat,
@@ -66,8 +66,8 @@ impl Process {
         storage.tasks.create(application, storage.count)?;
         let log = storage.tasks.members(application)?;
         let version = storage.member.program_version.clone().map_or_else(version_of_executable, Ok)?;
-        let mut id = [0; 16];
-        Runtime::default().random(&mut id)?;
+        let (runtime, mut id) = (tasks.runtime.clone(), [0; 16]);
+        runtime.random(&mut id)?;
         let id = format!("{:032x}", u128::from_le_bytes(id));
         let me = Heartbeat {
             address: storage.member.address.clone().unwrap_or_else(host_and_process),
@@ -81,18 +81,19 @@ impl Process {
             tail: log.tail()?,
             shared: Arc::new(Shared::new(
                 tasks.clone(),
-                ProcessLinks { log, version, turn: bounded(1) },
+                ProcessLinks { log, version, turn: bounded(1), runtime: runtime.clone() },
                 Roster::new(&id),
             )),
             membership: None,
             leaving: None,
             placement: Placement::new(tasks.policy),
             key: format!("{MEMBER}{id}"),
-            sent: (me.clone(), Instant::now()),
+            sent: (me.clone(), runtime.now()),
             me,
             parked: BTreeSet::new(),
             report: Report::default(),
-            since: Instant::now(),
+            since: runtime.now(),
+            runtime,
             ended,
             reports,
             _lock: lock,
@@ -110,7 +111,7 @@ impl Process {
     fn await_own_heartbeat(&mut self) -> Result<()> {
         let before_ms = self.tasks.clock.wall_ms();
         while self.shared.lock().roster.now_ms == 0 {
-            if self.since.elapsed() > JOIN_LIMIT {
+            if self.runtime.now() - self.since > JOIN_LIMIT {
                 let what = format!(
                     "this process has not read its own heartbeat within {JOIN_LIMIT:?}. May it write to the member topic?"
                 );
@@ -139,7 +140,7 @@ impl Process {
             Some(only) => self.me.assigned = only.clone().collect(),
             None => self.membership = Some(storage.tasks.join(application, storage.count)?),
         }
-        let (name, shared) = (format!("{application}-tasks"), self.shared());
+        let (name, shared, runtime) = (format!("{application}-tasks"), self.shared(), self.runtime.clone());
         let run = move || {
             let panicked =
                 |text| Err(Error::new(ErrorKind::Restart, format!("the thread that runs tasks panicked: {text}")));
@@ -147,7 +148,7 @@ impl Process {
             drop(console);
             shared.ended(outcome);
         };
-        spawn(name, run).map(drop)
+        runtime.spawn(name, run)
     }
 
     fn run(mut self) -> Result<()> {
@@ -161,7 +162,7 @@ impl Process {
             self.me.last().and_then(|last| serde_json::to_vec(&last).ok()).as_deref(),
             PATIENCE,
         );
-        let _ = self.leaving.map(JoinHandle::join);
+        let _ = self.leaving.map(|left| self.runtime.receive(&left));
         tracing::info!("the process has left");
         outcome.and(stopped)
     }
@@ -182,15 +183,15 @@ impl Process {
     }
 
     fn now_ms(&self) -> u64 {
-        self.since.elapsed().as_millis() as u64
+        (self.runtime.now() - self.since).as_millis() as u64
     }
 
     /// Waits for records of the member log, and reads those that have arrived.
     fn listen(&mut self) -> Result<()> {
-        let (mut limit, until) = (STEP, Instant::now() + STEP);
+        let (mut limit, until) = (STEP, self.runtime.now() + STEP);
         while let Some(record) = self.tail.next(std::mem::take(&mut limit))? {
             self.shared.lock().roster.add(&record);
-            if Instant::now() > until {
+            if self.runtime.now() > until {
                 break;
             }
         }
@@ -253,13 +254,13 @@ impl Process {
             |(task, role): (&u32, &Role)| (*task, if *role == Role::CatchingUp { Role::Follower } else { *role });
         let is_same = me.roles.iter().map(steady).eq(sent.roles.iter().map(steady))
             && (&me.assigned, me.is_leaving) == (&sent.assigned, sent.is_leaving);
-        if !is_same || Instant::now() >= *due {
+        if !is_same || self.runtime.now() >= *due {
             self.shared.links.log.append(&self.key, serde_json::to_vec(me).ok().as_deref(), Duration::ZERO);
             let interval_ms = me.timeout_ms / HEARTBEATS;
             // Only its own heartbeats tell this process that the time of another one is up.
             let is_urgent = self.shared.lock().roster.expects_death_within(2 * interval_ms);
             let interval_ms = if is_urgent { interval_ms / 4 } else { interval_ms };
-            self.sent = (me.clone(), Instant::now() + Duration::from_millis(interval_ms));
+            self.sent = (me.clone(), self.runtime.now() + Duration::from_millis(interval_ms));
         }
     }
 
@@ -293,7 +294,7 @@ impl Process {
         let (tasks, shared, reports, own) = (self.tasks.clone(), self.shared(), self.reports.clone(), control.clone());
         // The process does not listen any more if it has given up waiting.
         let run = move || drop(reports.send((task, slot::run(&tasks, &shared, task, &own, only_if_here))));
-        spawn(format!("{}-task-{task}", self.tasks.settings.application), run)?;
+        self.runtime.spawn(format!("{}-task-{task}", self.tasks.settings.application), run)?;
         state.slots.insert(task, Slot { control, running: None });
         Ok(())
     }
@@ -303,8 +304,13 @@ impl Process {
         tracing::info!(tasks = ?self.me.roles, "leaving the application");
         (self.me.is_leaving, self.me.assigned) = (true, BTreeSet::new());
         // That can take long, and the heartbeats must continue.
-        let membership = self.membership.take();
-        self.leaving = spawn(format!("{}-leaving", self.tasks.settings.application), || drop(membership)).ok();
+        let (membership, (has_left, left)) = (self.membership.take(), bounded(1));
+        let leave = move || {
+            drop(membership);
+            let _ = has_left.send(());
+        };
+        self.leaving =
+            self.runtime.spawn(format!("{}-leaving", self.tasks.settings.application), leave).ok().map(|()| left);
         if has_failed {
             self.shared.lock().stop = Some(Stop::Now);
         }
@@ -313,7 +319,7 @@ impl Process {
         self.placement.leave_by_ms =
             Some(self.now_ms().saturating_add(handover.as_millis().try_into().unwrap_or(u64::MAX)));
         let limit = handover.saturating_add(self.tasks.settings.graceful_stop_timeout()).saturating_add(PATIENCE);
-        let (since, mut outcome) = (Instant::now(), Ok(()));
+        let (since, mut outcome) = (self.runtime.now(), Ok(()));
         let opened_patience = self.tasks.settings.graceful_stop_timeout().clamp(PATIENCE, OPENED_PATIENCE);
         loop {
             outcome = outcome.and(self.step());
@@ -328,11 +334,12 @@ impl Process {
             // One that still fetches or recovers has nothing to finish, and may wait for a server. But if the process exits while
             // a context opens or closes RocksDB, it aborts.
             let patience = |slot: &Slot| if slot.running.is_some() { opened_patience } else { PATIENCE };
-            let is_awaited =
-                |slot: &Slot| since.elapsed() < patience(slot) || slot.control.lock().reached == Some(Goal::Own);
+            let is_awaited = |slot: &Slot| {
+                self.runtime.now() - since < patience(slot) || slot.control.lock().reached == Some(Goal::Own)
+            };
             let left: Vec<u32> =
                 state.slots.iter().filter(|(_, slot)| is_awaited(slot)).map(|(task, _)| *task).collect();
-            if left.is_empty() || since.elapsed() >= limit {
+            if left.is_empty() || self.runtime.now() - since >= limit {
                 state.slots.values().for_each(|slot| slot.direct(Goal::Drop));
                 let what =
                     format!("tasks {left:?} did not stop within {limit:?}. Nothing is lost: the next owner recovers");

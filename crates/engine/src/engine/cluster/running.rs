@@ -194,10 +194,11 @@ impl RunningCluster {
     }
 
     fn wait(&self, timeout: Option<Duration>, is_done: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
+        let limit = self.0.tasks.runtime.before_wait(timeout.unwrap_or(Duration::MAX), || is_done(&self.0.lock()));
         let waits = |state: &mut State| !is_done(state);
         match timeout {
-            Some(timeout) => {
-                let waited = self.0.changed.wait_timeout_while(self.0.lock(), timeout, waits);
+            Some(_) => {
+                let waited = self.0.changed.wait_timeout_while(self.0.lock(), limit, waits);
                 waited.unwrap_or_else(PoisonError::into_inner).0
             }
             None => self.0.changed.wait_while(self.0.lock(), waits).unwrap_or_else(PoisonError::into_inner),

@@ -7,7 +7,6 @@ use super::open::Tasks;
 use super::placement::End;
 use super::running::Shared;
 use super::verdict::{self, Circumstances};
-use crate::engine::base::actor::Runtime;
 use crate::engine::context::exit::stop_at_exit;
 use crate::engine::parts::status::ContextState;
 use crate::engine::stored::directory::Directory;
@@ -33,7 +32,7 @@ pub(super) fn run(
     only_if_here: bool,
 ) -> Result<End> {
     let (settings, storage) = tasks.settings_of(task);
-    let joining = Joining { storage: &storage, settings: &settings, control, runtime: &Runtime::default() };
+    let joining = Joining { storage: &storage, settings: &settings, control, runtime: &tasks.runtime };
     let mut has_followed = false;
     let outcome = guard::caught(|| {
         if control.goal() == Goal::Delete {
@@ -51,7 +50,8 @@ pub(super) fn run(
                 fetched = uploaded(joining.bring_up_to_date(&path)?);
                 control.report(Goal::StandBy);
             }
-            control.await_other_goal(Goal::StandBy, STANDBY_STEP);
+            let limit = tasks.runtime.before_wait(STANDBY_STEP, || control.goal() != Goal::StandBy);
+            control.await_other_goal(Goal::StandBy, limit);
         }
         if control.goal() > Goal::Own {
             return Ok(());
@@ -64,6 +64,7 @@ pub(super) fn run(
         }
         let running = context.spawn()?;
         shared.update(|state| state.slots.get_mut(&task).map(|slot| slot.opened(running.clone())));
+        tasks.runtime.before_wait(Duration::MAX, || running.status.read().state == ContextState::Stopped);
         running.status.wait(None, |shown| (shown.state != ContextState::Initialized).then_some(()));
         stop_at_exit(&running);
         running.await_termination().inspect_err(|_| has_followed &= running.progress().batches == 0)

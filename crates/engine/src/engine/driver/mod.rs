@@ -187,7 +187,8 @@ impl Driver {
     fn ask_role(&mut self, event: role::Event) -> Result<()> {
         let Some(member) = &mut self.member else { return Ok(()) };
         let outcome = member.handle(event);
-        self.journal.is_cache = member.can_do_without_log();
+        // No seed determines how far the thread of the log has come.
+        self.journal.is_cache = member.can_do_without_log() && self.clock.runtime.has_threads();
         outcome
     }
 

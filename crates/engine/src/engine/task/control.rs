@@ -4,6 +4,7 @@ use std::sync::{Arc, Condvar, MutexGuard};
 use std::time::Duration;
 
 use super::heartbeat::{Attempt, Role};
+use crate::engine::base::actor::Runtime;
 use crate::fork::ForkMutex;
 use millpond_connector::cluster::MemberLog;
 
@@ -67,6 +68,7 @@ pub(crate) struct ProcessLinks {
     pub(crate) version: String,
     /// Has room for one message. The task that has sent it may compute a suspect batch.
     pub(crate) turn: (crossbeam_channel::Sender<()>, crossbeam_channel::Receiver<()>),
+    pub(crate) runtime: Runtime,
 }
 
 impl Control {

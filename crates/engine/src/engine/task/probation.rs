@@ -56,7 +56,8 @@ impl Probation {
         }
         let earlier = self.control.lock().attempt.as_ref().map_or(0, |earlier| earlier.attempts);
         // Suspects take turns, so that the next death counts against only one of them.
-        self.has_turn = earlier > 0 && process.turn.0.send_timeout((), TURN_LIMIT).is_ok();
+        let limit = || process.runtime.before_wait(TURN_LIMIT, || process.turn.0.is_empty());
+        self.has_turn = earlier > 0 && process.turn.0.send_timeout((), limit()).is_ok();
         let attempt =
             Attempt { attempts: earlier + 1, version: process.version.clone(), batch_ms: plan.last.as_ms(), input };
         self.announce(Some(&attempt), ANNOUNCE_LIMIT);
