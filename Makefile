@@ -138,6 +138,11 @@ simulate: setup-prebuilt ## simulated lives with faults from seeds; SECONDS=600,
 	"$${CARGO_TARGET_DIR:-target}/debug/simulate" \
 		$(if $(SECONDS),--seconds $(SECONDS)) $(if $(FROM),--from $(FROM)) $(if $(SEED),--seed $(SEED))
 
+simulate-cluster: setup-prebuilt ## simulated clusters with faults from seeds; RUNS=10000, FROM=1 (the first seed), SEED=1 (that one alone)
+	$(LINT) $(CARGO) build --workspace --all-features --bin simulate
+	"$${CARGO_TARGET_DIR:-target}/debug/simulate" --cluster \
+		--runs $(or $(RUNS),10000) --from $(or $(FROM),1) $(if $(SEED),--seed $(SEED)) $(ARGS)
+
 fuzz: setup-build ## coverage-guided fuzzing of a decoder; TARGET=cursors (or all), SECONDS=60
 	scripts/fuzz $(or $(TARGET),all) $(or $(SECONDS),60)
 

@@ -6,7 +6,7 @@
 use std::process::Command;
 
 use millpond::failpoints;
-use millpond_fault_injection::simulation;
+use millpond_fault_injection::simulation::Subject;
 use millpond_test_support::in_own_process;
 
 /// More runs than it takes to detect any control.
@@ -27,7 +27,7 @@ const SEEDS: [u64; 9] = [1, 2, 3, 4, 5, 6, 3280419785579333347, 7339676780713299
 fn simulated_applications_come_through_every_sequence_of_faults() {
     in_own_process(|| {
         for seed in SEEDS {
-            simulation::run(seed).unwrap_or_else(|broken| panic!("{broken}"));
+            Subject::Application.run(seed).unwrap_or_else(|broken| panic!("{broken}"));
         }
         search(crate::repetitions(16), crate::seed());
     });
@@ -42,7 +42,7 @@ fn replay_seeds() {
     let first = crate::seed();
     for seed in (0..crate::repetitions(4)).map(|number| first.wrapping_add(number.into())) {
         let run = || {
-            let (outcome, events) = simulation::replay(seed);
+            let (outcome, events) = Subject::Application.replay(seed);
             (outcome.unwrap_or_else(|broken| panic!("{broken}")), events)
         };
         let ((first, events), (second, others)) = (run(), run());
@@ -63,7 +63,7 @@ fn search_with_a_control() {
 
 fn search(runs: u32, first_seed: u64) {
     for run in 0..u64::from(runs) {
-        simulation::run(first_seed.wrapping_add(run)).unwrap_or_else(|broken| panic!("in run {}: {broken}", run + 1));
+        Subject::Application.run(first_seed.wrapping_add(run)).unwrap_or_else(|broken| panic!("in run {}: {broken}", run + 1));
     }
 }
 

@@ -2,12 +2,13 @@
 //! thread, under a virtual clock, with faults derived from a seed. The same seed always replays the same run, so every
 //! finding can be reproduced.
 //!
-//! docs/testing.md describes what is simulated. [`run`] runs one application with its directory, input
+//! docs/testing.md describes what is simulated. A run has one application with its directory, input
 //! and sinks, and restarts it repeatedly. The process dies, the machine loses power, the disk fails, requests are lost
 //! or delayed, user functions panic and the clock jumps. At the end all faults are removed, and the output must match
-//! the input.
+//! the input. `cluster` does the same for several processes.
 
 mod changes;
+mod cluster;
 mod copies;
 mod events;
 mod judge;
@@ -23,12 +24,12 @@ mod start;
 mod world;
 
 use std::fmt;
-use std::sync::Once;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, Once};
 
 use millpond::sink::{Cursor, Sink};
 
+pub use cluster::requests_per_second;
 pub use scheduler::{Scheduler, point};
 
 /// The external system that sinks write to.
@@ -92,6 +93,8 @@ impl Outcome {
 /// A guarantee that was violated in a run.
 #[derive(Debug)]
 pub struct Broken {
+    /// What was simulated.
+    pub subject: Subject,
     /// Seed to replay the run.
     pub seed: u64,
     /// The violation.
@@ -100,58 +103,74 @@ pub struct Broken {
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SEED={}: {} (make simulate SEED={} shows how)", self.seed, self.what, self.seed)
+        let Broken { subject, seed, what } = self;
+        let goal = if *subject == Subject::Cluster { "simulate-cluster" } else { "simulate" };
+        write!(f, "SEED={seed}: {what} (make {goal} SEED={seed} shows how)")
     }
 }
 
-/// Runs the application of this seed.
-///
-/// # Errors
-/// A violated guarantee.
-pub fn run(seed: u64) -> Result<Outcome, Broken> {
-    arm();
-    world::run(seed, false).0
+/// What a run simulates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// One application with its directory.
+    Application,
+    /// Several processes that share an application.
+    Cluster,
 }
 
-/// Like [`run`], but also returns a log of all events.
-pub fn replay(seed: u64) -> (Result<Outcome, Broken>, Vec<String>) {
-    arm();
-    world::run(seed, true)
+/// The result of many runs.
+#[derive(Debug, Default)]
+pub struct Search {
+    /// Number of runs that passed.
+    pub passed: u64,
+    /// Their combined statistics.
+    pub sum: Outcome,
+    /// The other runs.
+    pub broken: Vec<Broken>,
 }
 
-/// Runs consecutive seeds for the given time on `workers` threads. Returns the number of runs and their combined
-/// statistics.
-///
-/// # Errors
-/// A violated guarantee. If several are found at once, the one with the smallest seed.
-pub fn run_for(time: Duration, first_seed: u64, workers: usize) -> Result<(u64, Outcome), Broken> {
-    let (since, next, stopped) = (Instant::now(), AtomicU64::new(0), AtomicBool::new(false));
-    let work = || {
-        let mut sum = Outcome::default();
-        while since.elapsed() < time && !stopped.load(Ordering::Relaxed) {
-            let nth = next.fetch_add(1, Ordering::Relaxed);
-            let outcome = run(first_seed.wrapping_add(nth)).inspect_err(|_| stopped.store(true, Ordering::Relaxed));
-            sum.add(&outcome.map_err(|broken| (nth, broken))?);
-        }
-        Ok(sum)
-    };
-    let ends: Vec<Result<Outcome, (u64, Broken)>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
+impl Subject {
+    /// Runs this seed.
+    ///
+    /// # Errors
+    /// A violated guarantee.
+    pub fn run(self, seed: u64) -> Result<Outcome, Broken> {
+        self.play(seed, false).0
+    }
+
+    /// Like [`run`](Self::run), but also returns a log of all events.
+    pub fn replay(self, seed: u64) -> (Result<Outcome, Broken>, Vec<String>) {
+        self.play(seed, true)
+    }
+
+    fn play(self, seed: u64, logs: bool) -> (Result<Outcome, Broken>, Vec<String>) {
+        arm();
+        let (outcome, events) = match self {
+            Subject::Application => world::run(seed, logs),
+            Subject::Cluster => cluster::run(seed, logs),
+        };
+        (outcome.map_err(|what| Broken { subject: self, seed, what }), events)
+    }
+
+    /// Runs consecutive seeds on `workers` threads. Before each, `continues` gets the numbers of begun runs and of violations.
+    pub fn search(self, first_seed: u64, workers: usize, continues: impl Fn(u64, usize) -> bool + Sync) -> Search {
         // Violations are returned as results, so a panic is an error in the test suite.
-        threads.into_iter().map(|thread| thread.join().expect("a worker has panicked")).collect()
-    });
-    let mut sum = Outcome::default();
-    let mut first: Option<(u64, Broken)> = None;
-    for end in ends {
-        match end {
-            Ok(outcome) => sum.add(&outcome),
-            Err(broken) if first.as_ref().is_none_or(|first| broken.0 < first.0) => first = Some(broken),
-            Err(_) => {}
-        }
-    }
-    match first {
-        None => Ok((next.into_inner(), sum)),
-        Some((_, broken)) => Err(broken),
+        const PANICKED: &str = "a worker has panicked";
+        let (next, search) = (AtomicU64::new(0), Mutex::new(Search::default()));
+        let work = || {
+            let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            for nth in numbers.take_while(|nth| continues(*nth, search.lock().expect(PANICKED).broken.len())) {
+                let outcome = self.run(first_seed.wrapping_add(nth));
+                let mut search = search.lock().expect(PANICKED);
+                search.passed += u64::from(outcome.is_ok());
+                match outcome {
+                    Ok(outcome) => search.sum.add(&outcome),
+                    Err(broken) => search.broken.push(broken),
+                }
+            }
+        };
+        std::thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(work))));
+        search.into_inner().expect(PANICKED)
     }
 }
 
@@ -161,7 +180,10 @@ fn arm() {
     ARMED.call_once(|| {
         for (name, _) in millpond::failpoints::NAMES.iter().filter(|(name, _)| !name.starts_with("break-")) {
             // Configuring a callback cannot fail.
-            let _ = fail::cfg_callback(*name, || point(name));
+            let _ = fail::cfg_callback(*name, || {
+                point(name);
+                cluster::point(name);
+            });
         }
     });
 }

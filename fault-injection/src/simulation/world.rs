@@ -20,7 +20,7 @@ use super::plan::Plan;
 use super::scheduler::Scheduler;
 use super::sinks::MemorySinks;
 use super::sources::{Input, Producers};
-use super::{Broken, Outcome, Outside};
+use super::{Outcome, Outside};
 use crate::program::{Name, Operator, Program};
 
 /// Number of input partitions.
@@ -78,7 +78,7 @@ pub(super) struct World {
     pub(super) snapshot: (u64, Option<u64>),
 }
 
-pub(super) fn run(seed: u64, log: bool) -> (Result<Outcome, Broken>, Vec<String>) {
+pub(super) fn run(seed: u64, log: bool) -> (Result<Outcome, String>, Vec<String>) {
     let scheduler = Scheduler::new(seed, log);
     let outcome = scheduler.within(|| {
         let mut world = World::new(seed, &scheduler).map_err(|error| error.to_string())?;
@@ -91,11 +91,11 @@ pub(super) fn run(seed: u64, log: bool) -> (Result<Outcome, Broken>, Vec<String>
         scheduler.finding().map_or(ran, Err)?;
         Ok(Outcome { steps: scheduler.steps(), trace: scheduler.trace(), ..world.outcome })
     });
-    (outcome.map_err(|what: String| Broken { seed, what }), scheduler.take_log())
+    (outcome, scheduler.take_log())
 }
 
 /// Returns a directory on a fast file system.
-fn quick_directory() -> PathBuf {
+pub(super) fn quick_directory() -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() }
 }

@@ -1,0 +1,217 @@
+//! What happens to a cluster in a run. It must settle after each episode.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::process::Process;
+use super::program::Program;
+use super::sink::CommitFault;
+use super::store::Damage;
+use super::threads::{Trap, Until, lock};
+use super::world::{Checked, World};
+
+/// Maximum duration of a fault.
+const FAULT_MS: u64 = 7_000;
+/// Where a single thread can hang.
+const STALLS: [&str; 8] = [
+    "directory-current",
+    "recovery-run-logged",
+    "task-claimed",
+    "checkpoint-uploaded",
+    "broker: fence",
+    "broker: commit",
+    "store: read",
+    "store: delete",
+];
+const DAMAGES: [Damage; 3] = [Damage::Lost, Damage::CutOff, Damage::BitFlipped];
+
+impl World {
+    pub(super) fn play(&mut self) -> Checked {
+        self.fill();
+        if self.time.one_in(8) {
+            self.storm()?;
+        }
+        loop {
+            self.settle()?;
+            match self.time.below(10) {
+                0..4 => self.storm(),
+                4..7 => self.deploy(),
+                7 => self.lose_objects(),
+                8 => self.damage_checkpoints(),
+                _ => self.outdate_copies(),
+            }?;
+            if !self.time.one_in(4) {
+                return self.settle();
+            }
+        }
+    }
+
+    /// Injects faults that overlap.
+    fn storm(&mut self) -> Checked {
+        for _ in 0..2 + self.time.below(5) {
+            self.run(self.time.below(2_000))?;
+            self.fault();
+        }
+        Ok(())
+    }
+
+    fn count_fault(&mut self, what: &str) {
+        self.time.note(what);
+        (self.faults, self.recent_faults) = (self.faults + 1, self.recent_faults + 1);
+    }
+
+    fn begin<'u>(&mut self, what: &str, faults: impl IntoIterator<Item = &'u Until>) {
+        let until_ms = self.time.ms() + self.time.below(FAULT_MS);
+        self.time.note(&format!("until {until_ms} ms: {what}"));
+        faults.into_iter().for_each(|fault| fault.extend(until_ms));
+        self.healed_ms = self.healed_ms.max(until_ms);
+    }
+
+    fn set_trap(&mut self, process: &Process, trap: Trap) {
+        *lock(&process.link.host.trap) = Some(trap);
+        self.begin(&format!("{trap:?} awaits process {}", process.number()), []);
+    }
+
+    fn fault(&mut self) {
+        let (time, servers, living) = (self.time.clone(), self.servers.clone(), self.living.clone());
+        let Some(process) = time.one_of(&living) else { return self.fill() };
+        self.count_fault(&format!("a fault, which may hit process {}", process.number()));
+        let link = &process.link;
+        match time.below(18) {
+            0 => self.kill(&process),
+            1 | 2 => self.replace(&process, time.one_in(2)),
+            3 => living.iter().for_each(|process| self.replace(process, time.one_in(2))),
+            4 => process.stop(),
+            5 => self.start(self.program, None),
+            6 => self.set_trap(&process, Trap::Death(time.below(60))),
+            7 => self.set_trap(&process, Trap::Stall(STALLS[time.below(8) as usize], time.below(FAULT_MS))),
+            8 | 9 => self.begin("it is paused", [&link.host.paused]),
+            10 => self.begin("it is cut off", [&link.cut_off]),
+            11 => self.begin("it hears nothing of the group", [&link.without_group]),
+            12 => self.begin("the broker is away", living.iter().map(|process| &process.link.cut_off)),
+            13 => self.begin("the store is away", [&servers.store.away]),
+            14 => self.begin("the store refuses writes", [&servers.store.read_only]),
+            15 => self.begin("the store is slow", [&servers.store.slow]),
+            16 => {
+                *lock(&link.commit_fault) = time.one_of(&[CommitFault::LeftOpen, CommitFault::AnswerLost]);
+                self.begin("its next commit fails", []);
+            }
+            _ => {
+                self.may_need_help = true;
+                time.one_of(&servers.store.names()).iter().for_each(|name| self.damage(name, &DAMAGES));
+            }
+        }
+    }
+
+    /// Kills a process, and starts the same version again.
+    fn replace(&mut self, process: &Process, keeps_disk: bool) {
+        self.kill(process);
+        self.start(process.program, keeps_disk.then(|| process.directory.clone()));
+    }
+
+    fn lose_machines(&mut self) {
+        self.count_fault("all machines are lost");
+        self.living.clone().iter().for_each(|process| self.replace(process, false));
+    }
+
+    fn damage(&self, name: &str, kinds: &[Damage]) {
+        let damage = kinds[self.time.below(kinds.len() as u64) as usize];
+        self.time.note(&format!("an object is {damage:?}"));
+        self.time.remark(name);
+        self.servers.store.damage(name, damage);
+    }
+
+    /// Deploys another version, and sometimes goes back, also halfway.
+    fn deploy(&mut self) -> Checked {
+        let old = self.program;
+        let new = match self.time.below(4) {
+            0 => Program { is_renamed: Some(old.is_renamed != Some(true)), ..old },
+            1 => Program { has_extra: Some(old.has_extra != Some(true)), ..old },
+            _ => Program { label: old.label + 1, ..old },
+        };
+        if self.time.one_in(3) {
+            self.roll(new, 1 + self.time.below(self.living.len() as u64) as usize)?;
+            self.run(self.time.below(4_000))?;
+            return self.roll(old.after(new), usize::MAX);
+        }
+        self.roll(new, usize::MAX)
+    }
+
+    /// Replaces up to `most` processes, one by one or all at once. The new ones start before, or afterwards on the same disks.
+    fn roll(&mut self, program: Program, most: usize) -> Checked {
+        self.time.note(&format!("{program:?} is deployed"));
+        self.program = program;
+        let old = Vec::from_iter(self.living.iter().filter(|process| process.program != program).take(most).cloned());
+        let (starts_first, has_faults) = (self.time.one_in(2), !self.time.one_in(3));
+        for group in old.chunks(if self.time.one_in(3) { usize::MAX } else { 1 }) {
+            group.iter().filter(|_| starts_first).for_each(|_| self.start(program, None));
+            self.run(self.time.below(1_500))?;
+            group.iter().for_each(Process::stop);
+            if has_faults {
+                self.run(self.time.below(500))?;
+                self.fault();
+            }
+            self.wait(|_| {
+                let left = group.iter().find(|process| process.is_alive());
+                left.map_or(Ok(()), |process| Err(format!("process {} does not stop", process.number())))
+            })?;
+            for process in group.iter().filter(|_| !starts_first) {
+                let is_free = self.living.iter().all(|other| other.directory != process.directory);
+                self.start(program, is_free.then(|| process.directory.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until each task has uploaded two more checkpoints.
+    fn await_uploads(&mut self) -> Checked {
+        let known = BTreeSet::from_iter((0..self.shape.tasks).flat_map(|task| self.checkpoints(task)));
+        self.wait(|world| {
+            let is_late =
+                |task: &u32| world.checkpoints(*task).iter().filter(|name| !known.contains(*name)).count() < 2;
+            (0..world.shape.tasks).find(is_late).map_or(Ok(()), |task| Err(format!("task {task} uploads nothing")))
+        })
+    }
+
+    /// The store loses objects while the owners have all files. Their later checkpoints must be whole.
+    fn lose_objects(&mut self) -> Checked {
+        self.await_uploads()?;
+        let share = 1 + self.time.below(2);
+        for name in self.servers.store.names().iter().filter(|_| self.time.one_in(share)) {
+            self.damage(name, &[Damage::Lost, Damage::CutOff]);
+        }
+        self.await_uploads()?;
+        self.lose_machines();
+        Ok(())
+    }
+
+    /// The newest checkpoint of a task is damaged, so it must use the older one. Or all are, so it alone must be parked.
+    fn damage_checkpoints(&mut self) -> Checked {
+        self.await_uploads()?;
+        let (task, is_ruined) = (self.time.below(self.shape.tasks.into()) as u32, self.time.one_in(2));
+        let damaged = if is_ruined { usize::MAX } else { 1 };
+        self.checkpoints(task).iter().rev().take(damaged).for_each(|name| self.damage(name, &DAMAGES));
+        self.lose_machines();
+        if !is_ruined || std::mem::replace(&mut self.may_need_help, true) {
+            return Ok(());
+        }
+        self.wait(|world| {
+            let is_parked = world.shown().iter().any(|shown| shown.number == task && shown.parked.is_some());
+            let others_run = (0..world.shape.tasks).all(|other| other == task || world.owner(other).is_some());
+            if is_parked && others_run { Ok(()) } else { Err(format!("task {task} is not parked alone")) }
+        })
+    }
+
+    /// The others take a process for dead, and hang with their copies while it continues and uploads.
+    fn outdate_copies(&mut self) -> Checked {
+        self.count_fault("copies get old");
+        let (servers, living) = (self.servers.clone(), self.living.clone());
+        let Some(paused) = self.time.one_of(&living) else { return Ok(()) };
+        for other in living.iter().filter(|other| !Arc::ptr_eq(other, &paused)) {
+            self.set_trap(other, Trap::Stall("recovery-run-logged", self.time.below(2 * FAULT_MS)));
+        }
+        self.begin("the store is slow", [&servers.store.slow]);
+        self.begin(&format!("process {} is paused", paused.number()), [&paused.link.host.paused]);
+        Ok(())
+    }
+}
