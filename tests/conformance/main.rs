@@ -9,6 +9,7 @@ mod cluster_log;
 mod cluster_store;
 mod console;
 mod crashes;
+mod deployments;
 mod edges;
 mod event_align;
 mod event_cases;

@@ -63,7 +63,9 @@ fn search_with_a_control() {
 
 fn search(runs: u32, first_seed: u64) {
     for run in 0..u64::from(runs) {
-        Subject::Application.run(first_seed.wrapping_add(run)).unwrap_or_else(|broken| panic!("in run {}: {broken}", run + 1));
+        Subject::Application
+            .run(first_seed.wrapping_add(run))
+            .unwrap_or_else(|broken| panic!("in run {}: {broken}", run + 1));
     }
 }
 

@@ -108,6 +108,11 @@ pub trait ClusterMember: Send + Sync + 'static {
 
     /// Returns whether the process has begun to stop.
     fn is_leaving(&self) -> bool;
+
+    /// Returns what the start of the process still lacks.
+    fn why_not_ready(&self) -> Option<String> {
+        None
+    }
 }
 
 /// What the page of a cluster shows.
@@ -223,7 +228,7 @@ impl Console {
             Subject::Application(application) => ready(&application.status()),
             Subject::Cluster(member) if is_liveness => member.tasks().values().try_for_each(|task| task.probe(true)),
             Subject::Cluster(member) if member.is_leaving() => Err("the process is leaving the cluster".into()),
-            Subject::Cluster(_) => Ok(()),
+            Subject::Cluster(member) => member.why_not_ready().map_or(Ok(()), Err),
         }
     }
 

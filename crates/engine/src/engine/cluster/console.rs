@@ -34,6 +34,10 @@ impl ClusterMember for Shown {
         self.0.prometheus()
     }
 
+    fn why_not_ready(&self) -> Option<String> {
+        self.0.missing(&self.0.0.lock())
+    }
+
     fn is_leaving(&self) -> bool {
         self.0.0.lock().stop.is_some()
     }

@@ -7,7 +7,7 @@
 //! - `open` checks a pipeline, and opens its tasks
 //! - `report` fills in what a process says of itself, and `roster` is what it knows of all others
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
-//! - `verdict` decides what the error of a task means for the process
+//! - `verdict` decides what the error of a task means for the process, and `ready` when the process is ready
 //! - `running` is the handle to the process, `state` reads keys, `status` describes the application, `console` shows it
 
 #[cfg(feature = "console")]
@@ -15,6 +15,7 @@ mod console;
 mod open;
 mod placement;
 mod process;
+mod ready;
 mod report;
 mod roster;
 mod running;

@@ -18,6 +18,7 @@ use crate::engine::driver::resources::Resources;
 use crate::engine::stored::directory::{self, RESTORING};
 use crate::engine::stored::rescale::Predecessor;
 use crate::engine::task::join::Joining;
+use crate::engine::task::throttle::Throttle;
 use crate::listen::{BatchInfo, CheckpointInfo, OutputOperationInfo, ReceiverInfo, RecoveryInfo, StreamingListener};
 use crate::stream::{Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
@@ -115,6 +116,20 @@ impl Builder<InCluster> {
         self
     }
 
+    /// Limits the uploads of checkpoints, of all tasks of this process together. An upload that a task waits for, such as the last one
+    /// of a graceful stop, is not limited. Default: 64 MiB per second.
+    ///
+    /// ```
+    /// # use millpond::{Builder, InCluster, mebibytes};
+    /// # fn f(builder: Builder<InCluster>) -> Builder<InCluster> {
+    /// builder.upload_bytes_per_second(mebibytes(200))
+    /// # }
+    /// ```
+    pub fn upload_bytes_per_second(mut self, bytes: u64) -> Self {
+        self.resources.throttle = Arc::new(Throttle::new(bytes));
+        self
+    }
+
     /// Checks the pipeline. `describe` runs once for each task that this process starts, so it may not give away what it has captured:
     /// clone it inside.
     ///
@@ -167,7 +182,9 @@ impl Builder<InCluster> {
                 "from_savepoint: a savepoint has the state of one task, and this application has several",
             ));
         }
-        let mut resources = Resources::shared(&settings)?;
+        let mut resources = Resources { throttle: self.resources.throttle, ..Resources::shared(&settings)? };
+        resources.throttle.check()?;
+        resources.handover_timeout = storage.member.handover_timeout;
         if let Some((application, before)) = predecessor {
             let before = before?;
             if count == 1 || application == settings.application || !(1..=shards).contains(&before.count) {
@@ -255,12 +272,14 @@ impl ClusterContext {
         process.start(running.serve_console()?)?;
         #[cfg(not(feature = "console"))]
         process.start(())?;
+        let (name, probing) = (format!("{}-probe", running.0.tasks.settings.application), running.clone());
+        running.0.tasks.runtime.spawn(name, move || probing.probe_store()).inspect_err(|_| drop(running.stop()))?;
         Ok(running)
     }
 
     /// Starts the context and blocks until it stops. SIGTERM and SIGINT stop it gracefully: other processes continue its tasks.
     ///
-    /// Tells systemd when the process has joined and when it stops (`Type=notify`).
+    /// Tells systemd when the process is ready and when it stops (`Type=notify`).
     ///
     /// ```
     /// # fn f(context: millpond::ClusterContext) -> millpond::Result<()> {
@@ -274,7 +293,7 @@ impl ClusterContext {
         self.run_until_signal_with(|_| ())
     }
 
-    /// Like [`run_until_signal`](Self::run_until_signal), and calls `ready` once, when the process has joined the others.
+    /// Like [`run_until_signal`](Self::run_until_signal), and calls `ready` once, when the process is [ready](RunningCluster::await_ready).
     ///
     /// ```
     /// # fn f(context: millpond::ClusterContext) -> millpond::Result<()> {
@@ -291,9 +310,11 @@ impl ClusterContext {
             supervisor::notify("STOPPING=1");
             stopper.ask_to_stop();
         })?;
-        supervisor::notify("READY=1");
         running.watch();
-        ready(&running);
+        if running.await_ready(Duration::MAX).is_ok() {
+            supervisor::notify("READY=1");
+            ready(&running);
+        }
         let outcome = running.await_termination();
         drop(signals);
         outcome

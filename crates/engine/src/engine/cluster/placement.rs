@@ -12,8 +12,11 @@ use crate::engine::task::heartbeat::{Heartbeat, Role};
 
 /// Pause after a task has ended against the will of this process.
 const REST_MS: u64 = 1_000;
-/// Limit of the pause before this process takes a task back from a living owner (CL2). It doubles each time.
+/// Limit of the pause before this process takes a task back from a living owner (CL2), or hands it over again after
+/// that has failed. It doubles each time.
 const LONGEST_PAUSE_MS: u64 = 60_000;
+/// Limit of the pause before this process tries a task again that it could not continue. It doubles each time.
+const LONGEST_REST_MS: u64 = 30_000;
 /// Time in which a task is not followed after that has failed. Other pauses are forgotten after it.
 const MEMORY_MS: u64 = 300_000;
 /// Time after the loss of a process in which no new copies start. Their fetches would slow down the takeovers.
@@ -46,6 +49,8 @@ pub(super) enum End {
     Failed,
     /// The follower has computed other output than the owner, or was too slow.
     CannotFollow,
+    /// The task cannot be restored, or needs another version. Another process may be able to continue it.
+    Unable,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -68,7 +73,7 @@ struct Task {
     follow_from_ms: u64,
     failed_followers: u32,
     pause_ms: u64,
-    take_back_from_ms: u64,
+    move_from_ms: u64,
     /// When its directory was last used. `None` if it has none.
     used_ms: Option<u64>,
     /// Since when it has no owner, by the clock of the roster, which stands still while this process is cut off.
@@ -76,10 +81,10 @@ struct Task {
 }
 
 impl Task {
-    fn was_taken(&mut self, now_ms: u64) {
-        let is_again = now_ms < self.take_back_from_ms + MEMORY_MS;
+    fn back_off(&mut self, now_ms: u64) {
+        let is_again = now_ms < self.move_from_ms + MEMORY_MS;
         self.pause_ms = (self.pause_ms * 2 * u64::from(is_again)).clamp(REST_MS, LONGEST_PAUSE_MS);
-        self.take_back_from_ms = now_ms + self.pause_ms;
+        self.move_from_ms = now_ms + self.pause_ms;
     }
 }
 
@@ -119,10 +124,25 @@ impl Placement {
             (Some(Goal::Drop), _) | (_, End::Stopped) => return,
             (Some(Goal::Follow), End::Failed) if task.failed_followers < FOLLOW_RETRIES => task.failed_followers += 1,
             (Some(Goal::Follow), _) => (task.follow_from_ms, task.failed_followers) = (now_ms + MEMORY_MS, 0),
-            (_, End::TakenOver) if me.assigned.contains(&number) => task.was_taken(now_ms),
+            (_, End::TakenOver) if me.assigned.contains(&number) => task.back_off(now_ms),
+            (Some(Goal::HandOver), _) | (_, End::Unable) => task.back_off(now_ms),
             _ => {}
         }
-        task.rest_until_ms = now_ms + REST_MS;
+        task.rest_until_ms = now_ms + if end == End::Unable { task.pause_ms.min(LONGEST_REST_MS) } else { REST_MS };
+    }
+
+    /// Forgets the obstacles of tasks that run again.
+    pub(super) fn forget_obstacles(&self, me: &mut Heartbeat, roster: &Roster, now_ms: u64) {
+        let mut obstacles = std::mem::take(&mut me.obstacles);
+        obstacles.retain(|number, _| {
+            let runs = |owner: &Heartbeat| {
+                owner.role(*number) >= Some(Role::Owner)
+                    && owner.progress.get(number).is_some_and(|progress| !progress.lacks_offsets)
+            };
+            let rests = self.tasks.get(number).is_some_and(|task| now_ms < task.rest_until_ms);
+            rests || !(runs(me) || roster.owner(*number).is_some_and(runs))
+        });
+        me.obstacles = obstacles;
     }
 
     /// Returns the tasks that have a new goal. `me` is the state of this process.
@@ -130,6 +150,8 @@ impl Placement {
         let members = roster.peers().filter(|(_, peer)| !peer.is_leaving).count();
         if std::mem::replace(&mut self.members, members) > members {
             self.copy_from_ms = now_ms + TAKEOVER_MS;
+            // The process that has left may have removed an obstacle.
+            me.obstacles.keys().for_each(|number| self.tasks.entry(*number).or_default().rest_until_ms = now_ms);
         }
         let mut changes = Vec::new();
         for number in 0..me.task_count {
@@ -150,7 +172,7 @@ impl Placement {
             // A thread cannot go back to an earlier goal. A new one starts when it has ended.
             let goal = wanted.filter(|_| wanted > task.goal).unwrap_or(Goal::Drop);
             if (task.goal, goal) == (Some(Goal::Own), Goal::Drop) && me.assigned.contains(&number) {
-                task.was_taken(now_ms);
+                task.back_off(now_ms);
             }
             self.tasks.insert(number, Task { goal: Some(goal), ..task });
             changes.push((number, goal));
@@ -158,7 +180,7 @@ impl Placement {
         changes
     }
 
-    fn as_owner(&self, &Case { number, me, roster, now_ms, .. }: &Case<'_>) -> Goal {
+    fn as_owner(&self, &Case { number, task, me, roster, now_ms }: &Case<'_>) -> Goal {
         if (1..roster.epoch(number)).contains(&me.epoch(number)) {
             return Goal::Drop;
         }
@@ -174,6 +196,7 @@ impl Placement {
         let successor = staying().find(|peer| peer.assigned.contains(&number));
         // A successor that cannot follow needs a last checkpoint (CL14).
         let is_awaited = me.role(number) == Some(Role::Owner)
+            && now_ms >= task.move_from_ms
             && successor.is_some_and(|peer| peer.role(number) == Some(Role::Standby));
         let expects_one = successor.is_some() || self.policy.session_ms.is_some() && staying().next().is_some();
         let must_go = self.leave_by_ms.is_some_and(|by_ms| now_ms >= by_ms || !expects_one);
@@ -191,7 +214,7 @@ impl Placement {
         let warmest = if can_follow { Goal::Follow } else { Goal::StandBy };
         if me.assigned.contains(&number) {
             // If two processes have the same assignment, the first keeps the task (CL16).
-            let is_free = !owner.assigned.contains(&number) && now_ms >= task.take_back_from_ms;
+            let is_free = !owner.assigned.contains(&number) && now_ms >= task.move_from_ms;
             return Some(if can_follow && is_free && me.role(number) == Some(Role::Follower) {
                 Goal::Own
             } else {
@@ -226,15 +249,21 @@ impl Case<'_> {
     /// Decides about a task that no living process owns: the one that is best prepared takes it.
     fn without_owner(&self, policy: &Policy) -> Option<Goal> {
         let &Case { number, task, roster, .. } = self;
-        let willing = || self.members().filter(|(_, member)| !roster.is_parked(number, &member.version));
+        let unparked = || self.members().filter(|(_, member)| !roster.is_parked(number, &member.version));
+        let willing = || unparked().filter(|(_, member)| !member.obstacles.contains_key(&number));
+        if willing().next().is_none() && unparked().any(|(id, _)| id == roster.me) {
+            return Some(Goal::Own);
+        }
         // Only the version that has committed the batches after the checkpoint can compute them again (CL14).
         let needed =
             roster.interrupted_by(number).filter(|version| willing().any(|(_, member)| member.version == *version));
-        let is_able = |member: &Heartbeat| needed.is_none_or(|version| member.version == version);
+        let is_able = |member: &Heartbeat| {
+            !member.obstacles.contains_key(&number) && needed.is_none_or(|version| member.version == version)
+        };
         let orphaned_for_ms = task.orphaned_ms.map_or(0, |since_ms| roster.now_ms.saturating_sub(since_ms));
         let is_overdue = policy.session_ms.is_some_and(|session_ms| orphaned_for_ms / ORPHAN_SESSIONS >= session_ms);
         let needs_substitute =
-            is_overdue || willing().any(|(_, member)| member.assigned.contains(&number) && !is_able(member));
+            is_overdue || unparked().any(|(_, member)| member.assigned.contains(&number) && !is_able(member));
         let candidates = willing().filter(|(_, member)| is_able(member)).filter_map(|(id, member)| {
             let copy = member.role(number).filter(|role| (Role::Standby..=Role::Follower).contains(role));
             let is_assigned = member.assigned.contains(&number);

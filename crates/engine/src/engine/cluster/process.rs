@@ -156,7 +156,7 @@ impl Process {
         while outcome.is_ok() && self.shared.lock().stop.is_none() {
             outcome = self.step();
         }
-        let stopped = self.stop(outcome.is_err());
+        let stopped = self.stop(outcome.as_ref().err().map(Error::kind));
         self.shared.links.log.append(
             &self.key,
             self.me.last().and_then(|last| serde_json::to_vec(&last).ok()).as_deref(),
@@ -206,7 +206,9 @@ impl Process {
         self.shared().update(|state| {
             while let Ok((task, end)) = self.ended.try_recv() {
                 tracing::debug!(task, ?end, "the thread of a task has ended");
-                let goal = state.slots.remove(&task).map(|slot| slot.control.goal());
+                let control = state.slots.remove(&task).map(|slot| slot.control);
+                let goal = control.as_ref().map(|control| control.goal());
+                self.me.obstacles.extend(control.and_then(|control| Some((task, control.lock().obstacle.take()?))));
                 let how = *end.as_ref().unwrap_or(&End::Failed);
                 self.report.ended(task, goal, how, &self.me);
                 self.placement.ended(task, how, &self.me, self.now_ms());
@@ -240,10 +242,13 @@ impl Process {
             });
             slot.set_other_owner(state.roster.owner(*task).is_some());
             let control = slot.control.lock();
-            let progress = TaskProgress { epoch: control.epoch, committed_ms, lag_records };
+            let progress =
+                TaskProgress { epoch: control.epoch, committed_ms, lag_records, lacks_offsets: !control.has_offsets };
             (*task, ThreadState { goal: control.goal, reached: control.reached, progress })
         });
         self.report.describe(&mut self.me, &state.roster, threads);
+        let now_ms = self.now_ms();
+        self.placement.forget_obstacles(&mut self.me, &state.roster, now_ms);
     }
 
     /// Sends a heartbeat if one is due, or if others wait for what has changed.
@@ -252,7 +257,9 @@ impl Process {
         // A follower falls behind and catches up many times per second.
         let steady =
             |(task, role): (&u32, &Role)| (*task, if *role == Role::CatchingUp { Role::Follower } else { *role });
-        let is_same = me.roles.iter().map(steady).eq(sent.roles.iter().map(steady))
+        let starting = |of: &Heartbeat| of.progress.values().filter(|progress| progress.lacks_offsets).count();
+        let is_same = starting(me) == starting(sent)
+            && me.roles.iter().map(steady).eq(sent.roles.iter().map(steady))
             && (&me.assigned, me.is_leaving) == (&sent.assigned, sent.is_leaving);
         if !is_same || self.runtime.now() >= *due {
             self.shared.links.log.append(&self.key, serde_json::to_vec(me).ok().as_deref(), Duration::ZERO);
@@ -300,7 +307,7 @@ impl Process {
     }
 
     /// Leaves the group, and waits until the tasks are taken over or have stopped.
-    fn stop(&mut self, has_failed: bool) -> Result<()> {
+    fn stop(&mut self, failure: Option<ErrorKind>) -> Result<()> {
         tracing::info!(tasks = ?self.me.roles, "leaving the application");
         (self.me.is_leaving, self.me.assigned) = (true, BTreeSet::new());
         // That can take long, and the heartbeats must continue.
@@ -311,10 +318,15 @@ impl Process {
         };
         self.leaving =
             self.runtime.spawn(format!("{}-leaving", self.tasks.settings.application), leave).ok().map(|()| left);
-        if has_failed {
-            self.shared.lock().stop = Some(Stop::Now);
+        match failure {
+            None => {}
+            // The corrected program needs a last checkpoint of the other tasks too.
+            Some(ErrorKind::Program | ErrorKind::Configuration) => {
+                _ = self.shared.lock().stop.get_or_insert(Stop::Gracefully)
+            }
+            Some(_) => self.shared.lock().stop = Some(Stop::Now),
         }
-        let is_graceful = self.shared.lock().stop == Some(Stop::Gracefully);
+        let is_graceful = failure.is_none() && self.shared.lock().stop == Some(Stop::Gracefully);
         let handover = if is_graceful { self.tasks.storage.member.handover_timeout } else { Duration::ZERO };
         self.placement.leave_by_ms =
             Some(self.now_ms().saturating_add(handover.as_millis().try_into().unwrap_or(u64::MAX)));

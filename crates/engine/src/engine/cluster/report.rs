@@ -24,7 +24,7 @@ pub(super) struct Report {
 impl Report {
     /// Notes the end of a thread that had this goal.
     pub(super) fn ended(&mut self, task: u32, goal: Option<Goal>, end: End, me: &Heartbeat) {
-        if (goal, end) != (Some(Goal::HandOver), End::Stopped) {
+        if (goal, end) != (Some(Goal::HandOver), End::Stopped) && end != End::Unable {
             self.unfinished.extend(me.progress.get_key_value(&task));
         }
     }

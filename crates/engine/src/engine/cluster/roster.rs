@@ -3,9 +3,9 @@
 //! Time is that of the log, and advances only with the heartbeats of this process. So a process that is paused or cut off takes no
 //! other one for dead.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::engine::task::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER};
+use crate::engine::task::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER, Role};
 use millpond_connector::cluster::TailRecord;
 
 /// Time that other processes have to reconnect after this one was not heard either.
@@ -26,6 +26,10 @@ pub(super) struct Roster {
     owners: BTreeMap<u32, Owner>,
     /// Task, old owner and new owner; the newest first.
     pub(super) moves: VecDeque<(u32, Owner, Owner)>,
+    /// The tasks that have run with committed starting offsets while this process has lived.
+    pub(super) with_offsets: BTreeSet<u32>,
+    /// The versions that have run them.
+    versions: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +78,10 @@ impl Roster {
             self.now_ms = time_ms;
         }
         for (task, progress) in &heartbeat.progress {
+            if self.now_ms > 0 && heartbeat.role(*task) >= Some(Role::Owner) && !progress.lacks_offsets {
+                self.with_offsets.insert(*task);
+                self.versions.insert(heartbeat.version.clone());
+            }
             if progress.epoch > self.epoch(*task) {
                 let new = Owner { address: heartbeat.address.clone(), epoch: progress.epoch };
                 if let Some(old) = self.owners.insert(*task, new.clone()) {
@@ -128,6 +136,24 @@ impl Roster {
 
     pub(super) fn is_parked(&self, task: u32, version: &str) -> bool {
         self.attempt(task, version).is_some_and(Attempt::parks)
+    }
+
+    /// Returns why no living process runs a task, if none can.
+    pub(super) fn why_parked(&self, task: u32) -> Option<String> {
+        let living = || self.all().filter(|(.., is_alive)| *is_alive).map(|(_, member, _)| member);
+        if living().any(|member| member.owns(task) && !member.obstacles.contains_key(&task)) {
+            return None;
+        }
+        let attempt = self.attempts.get(&task).filter(|attempt| attempt.parks());
+        let is_stuck =
+            |member: &Heartbeat| member.obstacles.contains_key(&task) || self.is_parked(task, &member.version);
+        let obstacle = living().find_map(|member| member.obstacles.get(&task)).filter(|_| living().all(is_stuck));
+        obstacle.cloned().or(attempt.map(ToString::to_string))
+    }
+
+    /// Returns whether this process has seen tasks run both in its version and in another one.
+    pub(super) fn has_seen_deployment(&self, version: &str) -> bool {
+        self.versions.contains(version) && self.versions.len() > 1
     }
 
     /// Removes a process that has been dead for long, and returns its id.

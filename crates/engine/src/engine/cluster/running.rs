@@ -69,6 +69,8 @@ impl Slot {
 pub(super) struct State {
     pub(super) slots: BTreeMap<u32, Slot>,
     pub(super) roster: Roster,
+    /// The newest attempt to use the store for checkpoints. The first success stays.
+    pub(super) probe: Option<Result<(), String>>,
     #[cfg(feature = "console")]
     pub(super) console_address: Option<std::net::SocketAddr>,
     pub(super) stop: Option<Stop>,
@@ -108,7 +110,7 @@ impl State {
         self.slots.iter().filter_map(|(task, slot)| Some((*task, slot.owned()?.clone()))).collect()
     }
 
-    fn outcome(&self) -> Option<Result<()>> {
+    pub(super) fn outcome(&self) -> Option<Result<()>> {
         let outcome = self.outcome.as_ref()?;
         Some(outcome.clone().map_or(Ok(()), |(kind, message)| Err(Error::new(kind, message))))
     }
@@ -189,11 +191,12 @@ impl RunningCluster {
         if state.tasks().len() >= count {
             return Ok(());
         }
-        let what = format!("waited {timeout:?} for {count} tasks, this process has {}", state.tasks().len());
+        let verdict = ClusterStatus::of(&self.0.tasks.settings.application, &state.roster).verdict();
+        let what = format!("waited {timeout:?} for {count} tasks, this process has {}. {verdict}", state.tasks().len());
         state.outcome().unwrap_or(Err(Error::new(ErrorKind::Retry, what)))
     }
 
-    fn wait(&self, timeout: Option<Duration>, is_done: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
+    pub(super) fn wait(&self, timeout: Option<Duration>, is_done: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
         let limit = self.0.tasks.runtime.before_wait(timeout.unwrap_or(Duration::MAX), || is_done(&self.0.lock()));
         let waits = |state: &mut State| !is_done(state);
         match timeout {

@@ -72,7 +72,9 @@ pub(super) fn run(
     let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its thread panicked: {text}")));
     let Err(error) = outcome.unwrap_or_else(panicked) else { return Ok(End::Stopped) };
     let is_leaving = shared.lock().stop.is_some();
-    verdict::of(error, joining, Circumstances { has_followed, is_leaving })
+    let is_deployment = shared.lock().roster.has_seen_deployment(&shared.links.version);
+    let is_alone = tasks.storage.count == 1 && tasks.storage.only.is_some();
+    verdict::of(error, joining, Circumstances { has_followed, is_leaving, is_deployment, is_alone })
 }
 
 /// Renames the directory first, so that a crash leaves no part of it for a start to find.

@@ -118,8 +118,7 @@ impl ClusterStatus {
             };
             let owner = living().find(|member| runs(member, number));
             let progress = owner.and_then(|owner| owner.progress.get(&number)).copied().unwrap_or_default();
-            let attempt = roster.attempts.get(&number).filter(|_| !living().any(|member| member.owns(number)));
-            let parked = attempt.filter(|attempt| attempt.parks()).map(ToString::to_string);
+            let parked = roster.why_parked(number).filter(|_| owner.is_none());
             let comes = |member: &Heartbeat| {
                 !runs(member, number)
                     && (member.assigned.contains(&number) || member.role(number) == Some(Role::Starting))

@@ -7,16 +7,23 @@ use crate::engine::task::join::{Joining, mark_as_copy};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
 
+/// Maximum length of the reason in a heartbeat. The log has all of it.
+const OBSTACLE_CHARS: usize = 600;
+
 pub(super) struct Circumstances {
     /// The task began as a follower, and has not committed a batch since.
     pub(super) has_followed: bool,
     /// The process was asked to stop.
     pub(super) is_leaving: bool,
+    /// Tasks have run in this version and in another one. Otherwise a refused program is refused for all tasks.
+    pub(super) is_deployment: bool,
+    /// The application has one task and no group, so the process has nothing else to live for.
+    pub(super) is_alone: bool,
 }
 
 /// Returns how a task has ended, or the error that ends the process.
 pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstances) -> Result<End> {
-    let Circumstances { has_followed, is_leaving } = circumstances;
+    let Circumstances { has_followed, is_leaving, is_deployment, is_alone } = circumstances;
     let (control, task) = (joining.control, joining.storage.task.number);
     // The process may have asked a follower to take over after that had failed.
     let is_follower = has_followed && control.lock().epoch == 0;
@@ -25,6 +32,11 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
         goal => goal,
     };
     let was_live = control.lock().reached == Some(Goal::Own);
+    let is_about_task = match error.kind() {
+        ErrorKind::Restore => true,
+        ErrorKind::Configuration | ErrorKind::Program => control.lock().cannot_replay || is_deployment && !was_live,
+        _ => false,
+    };
     match (error.kind(), goal) {
         (ErrorKind::TakenOver, _) => return Ok(End::TakenOver),
         // What is left to recover is for the next owner.
@@ -44,9 +56,25 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
             tracing::warn!(task, %error, "a follower could not continue its task, which starts again from its checkpoint");
             mark_as_copy(&path_of(joining.settings)?)?;
         }
+        (_, Goal::Own | Goal::HandOver) if is_about_task && !is_alone && !is_leaving && is_known(joining) => {
+            tracing::error!(
+                error = %printable::lines(&error),
+                "task {task} is parked unless another process can continue it: one with its newest directory, or with the version that \
+                 ran it last. This process tries again at intervals"
+            );
+            control.lock().obstacle = Some(error.to_string().chars().take(OBSTACLE_CHARS).collect());
+            return Ok(End::Unable);
+        }
+        (_, Goal::HandOver | Goal::Drop) if control.lock().cannot_replay && is_about_task => return Ok(End::Unable),
         _ => return Err(error.context(format!("task {task}"))),
     }
     // The owner may have deleted input that a newer checkpoint does not need.
     let may_pass = matches!(error.kind(), ErrorKind::Retry | ErrorKind::Restore);
     Ok(if goal == Goal::Follow && !may_pass { End::CannotFollow } else { End::Failed })
+}
+
+/// Returns whether the task has run before, and its directory has no other state. If not, this process is set up wrongly.
+fn is_known(joining: Joining<'_>) -> bool {
+    let checked = path_of(joining.settings).and_then(|path| joining.check_replaceable(&path));
+    checked.err().is_none_or(|error| error.kind() == ErrorKind::Retry)
 }

@@ -1,14 +1,18 @@
 //! Executes the machine's commands for checkpoints, and truncates the log after them.
 
-use millpond_state::Frozen;
+use std::time::Duration;
+
+use millpond_state::{Frozen, Snapshot};
 
 use super::Driver;
 use crate::engine::base::machine::Event;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::parts::checkpoint_writer::Written;
+use crate::engine::stored::directory::publish;
+use crate::engine::task::control::Goal;
 use crate::engine::task::role;
 use crate::listen::CheckpointInfo;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
 impl Driver {
@@ -61,7 +65,10 @@ impl Driver {
                 if !written.incremental && !self.is_following() {
                     let took = self.state.writing_for(self.clock.now());
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
-                    self.tell_role(role::Event::Checkpointed);
+                    // The last upload would wait for one with a low priority.
+                    if !self.clock.is_stopping() {
+                        self.tell_role(role::Event::Checkpointed);
+                    }
                 }
                 if let Err(error) = self.checkpointed(batch) {
                     // The checkpoint is valid; only disk space was not freed.
@@ -70,6 +77,28 @@ impl Driver {
                 Event::Written { batch }
             }
         }
+    }
+
+    /// Returns the time for a last upload, if a task has ended with a checkpoint of all that it has committed: after a graceful stop, or
+    /// after a failure that a corrected program should continue from.
+    pub(super) fn prepare_last_upload(&self, failure: Option<&Error>) -> Option<Result<Duration>> {
+        let (machine, snapshots) = (&self.machine, &self.state.directory.snapshots);
+        let limit = match failure.map(Error::kind) {
+            None => self.clock.stop_time_left().filter(|_| machine.snapshot == machine.planned)?,
+            Some(ErrorKind::Program | ErrorKind::Configuration) => self.settings.graceful_stop_timeout(),
+            Some(_) => return None,
+        };
+        let is_owner = self.member.is_some() && self.resources.control.lock().reached == Some(Goal::Own);
+        let is_saved = machine.computing.is_none() && [machine.computed, machine.committed] == [machine.snapshot; 2];
+        let store = self.state.store().ok().filter(|_| is_owner && is_saved)?;
+        let make_full = || {
+            let full = Snapshot::newest_full(snapshots.clone())?;
+            if full.is_none_or(|full| full.batch() != machine.snapshot.as_ms()) {
+                publish(&store, &**snapshots, &self.journal.manifest)?;
+            }
+            Ok(limit.saturating_add(self.resources.handover_timeout))
+        };
+        Some(make_full())
     }
 
     /// Adopts a checkpoint that this process published but did not report before a failure.

@@ -177,6 +177,7 @@ impl Driver {
             }
         }
         self.show();
+        self.report_offsets();
         if let Some(batch) = self.machine.visible_batch() {
             self.state.show(batch);
         }
@@ -220,6 +221,14 @@ impl Driver {
         // An earlier process may not have uploaded it.
         self.tell_role(role::Event::Checkpointed);
         self.resources.control.report(Goal::Own);
+    }
+
+    /// Tells the process whether another owner would begin to read where this one has.
+    fn report_offsets(&self) {
+        let committed = self.machine.committed;
+        let is_replayed = self.machine.is_live() && self.machine.computed >= committed;
+        self.resources.control.lock().has_offsets |=
+            is_replayed && committed > self.journal.manifest.zero && self.inputs.have_positions();
     }
 
     fn stop_took_too_long(&mut self) -> Error {
@@ -312,6 +321,7 @@ impl Driver {
         } else {
             tracing::error!(error = %printable::lines(&error), hopeless, "a batch or a part of the context failed");
         }
+        self.resources.control.lock().cannot_replay = self.machine.computed < self.machine.committed;
         self.reporting.failed(error);
         Event::Failed(Failure { batch, attempts, hopeless })
     }
@@ -335,18 +345,19 @@ impl Driver {
     }
 
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
-    pub(crate) fn finish(self, failure: Option<Error>) {
+    pub(crate) fn finish(self, mut failure: Option<Error>) {
         let now_ms = self.clock.now_ms();
-        let time_left =
-            self.clock.stop_time_left().filter(|_| failure.is_none() && self.machine.snapshot == self.machine.planned);
+        let last_upload = self.prepare_last_upload(failure.as_ref());
         let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, turn, .. } = self;
         drop(turn);
         reporting.observer.stopped(failure.as_ref(), now_ms);
         inputs.refuse();
         let directory = state.close(mailbox);
         if let Some(mut member) = member {
-            if let Some(Err(error)) = time_left.map(|limit| member.leave(&outputs, self.machine.snapshot, limit)) {
-                tracing::warn!(%error, "the last checkpoint was not uploaded; another machine would compute some batches again");
+            let leave = |limit: Result<Duration>| member.leave(&outputs, self.machine.snapshot, limit?);
+            if let Some(Err(error)) = last_upload.map(leave) {
+                tracing::warn!(%error, "the next owner has to compute some batches again");
+                failure.get_or_insert(error);
             }
             member.close(failure.as_ref().map(Error::kind));
         }

@@ -46,11 +46,12 @@ impl Driver {
         fail::fail_point!("recovery-sinks-fenced");
 
         let accepted = self.settings.accept_changed_program;
-        self.journal.absent.check(&self.journal.plans, committed, accepted)?;
+        let needs_old = |_: &Error| self.resources.control.lock().cannot_replay = true;
+        self.journal.absent.check(&self.journal.plans, committed, accepted).inspect_err(needs_old)?;
         // The maximum of all sinks, because each sink's output is compared with the replay.
         let replayed = self.outputs.replayed(committed);
         let fingerprint = &self.journal.fingerprint;
-        self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted)?;
+        self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted).inspect_err(needs_old)?;
         opened?;
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");
@@ -246,9 +247,10 @@ impl Driver {
         let new = sinks.filter(|(_, sink)| sink.keeps_cursors() && sink.cursor.is_none());
         let cursors: Vec<(usize, Cursor)> = new.map(first).collect();
         if !cursors.is_empty() {
-            let joins = cursors.iter().any(|(sink, _)| self.outputs.is_for_records(*sink));
-            if let Some(member) = self.member.as_ref().filter(|_| joins) {
+            let joins = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
+            if let Some((member, (_, cursor))) = self.member.as_ref().zip(joins) {
                 self.outputs.record(self.mailbox.incarnation, snapshot, member.without_plan(), Vec::new());
+                self.tell_role(role::Event::Recorded(cursor.clone()));
             }
             self.outputs.commit(self.mailbox.incarnation, snapshot, cursors.clone(), Vec::new(), None);
             self.mailbox.await_commit(&self.clock.runtime)?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::settings::Settings;
@@ -9,6 +10,7 @@ use crate::engine::parts::turns::Turns;
 use crate::engine::stored::rescale::Predecessor;
 use crate::engine::task::control::Control;
 use crate::engine::task::join::Joining;
+use crate::engine::task::throttle::Throttle;
 use crate::exec::Pool;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::Result;
@@ -22,6 +24,10 @@ pub(crate) struct Resources {
     pub(crate) contexts: Option<Arc<AtomicU64>>,
     /// The order in which tasks with a backlog compute.
     pub(crate) turns: Option<Arc<Turns>>,
+    /// Limits the uploads of all tasks.
+    pub(crate) throttle: Arc<Throttle>,
+    /// Time that the last upload may take beyond the limit of a graceful stop.
+    pub(crate) handover_timeout: Duration,
     /// The application that this one continues with other tasks.
     pub(crate) predecessor: Option<Arc<Predecessor>>,
     /// What the process wants of the task. Each task has its own.

@@ -81,8 +81,16 @@ impl Opened {
         let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
         let (zero, watchers, pool) = (manifest.zero, (bus.clone(), metrics.clone()), resources.pool.clone());
         let runner = BatchRunner::new(&mut parts, &settings, &directory, zero, clock.clone(), watchers, pool)?;
-        let member =
-            |joining| Member::start(joining, &directory, &journal, &parts, mailbox.reporter("uploads checkpoints"));
+        let member = |joining| {
+            Member::start(
+                joining,
+                &directory,
+                &journal,
+                &parts,
+                resources.throttle.clone(),
+                mailbox.reporter("uploads checkpoints"),
+            )
+        };
         let member = resources.joining(&settings, &runtime).map(member).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
         let inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);

@@ -10,7 +10,7 @@
 //!
 //! A checkpoint exists when a record of the task log names it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::files::FileStore;
+use millpond_connector::files::{FileStore, FileVersion, Finished};
 use millpond_connector::time::BatchTime;
 use millpond_state::{LocalSnapshotStore, Manifest, SnapshotFile, SnapshotStore};
 use millpond_wal::durable::{create_private, delete, failed};
@@ -37,6 +37,9 @@ const LARGEST_DESCRIPTION_BYTES: u64 = 1 << 30;
 const STEP_BYTES: usize = 1 << 20;
 /// Bytes after which a file is synced if it is needed later.
 const SYNC_BYTES: usize = 4 << 20;
+
+/// Waits until a number of bytes may be transferred.
+pub(crate) type Pace<'a> = &'a (dyn Fn(usize) + Sync);
 
 /// When the files of a checkpoint are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +63,7 @@ pub(crate) struct Stored {
     pub(crate) name: String,
     pub(crate) manifest: Manifest,
     /// The object of each file, by the file's name.
-    objects: BTreeMap<String, String>,
+    pub(crate) objects: BTreeMap<String, String>,
 }
 
 /// Reports an uploaded checkpoint.
@@ -74,11 +77,6 @@ pub(crate) struct Uploaded {
 /// Returns the beginning of the names of all objects of a run.
 pub(crate) fn prefix(run: &[u8; 16]) -> String {
     run.iter().map(|byte| format!("{byte:02x}")).chain([".".to_owned()]).collect()
-}
-
-/// Returns the name of a checkpoint.
-fn name_of(run: &[u8; 16], batch_ms: u64) -> String {
-    format!("{}{batch_ms:020}.checkpoint", prefix(run))
 }
 
 /// Returns the batch of the checkpoint with this name.
@@ -96,32 +94,53 @@ impl Checkpoints {
         Checkpoints { runtime: runtime.clone(), ..self }
     }
 
-    /// Uploads a checkpoint, without the files that an `earlier` one contains. `place` returns where a file is on the disk.
-    pub(crate) fn upload(
-        &self,
-        run: &[u8; 16],
-        manifest: &Manifest,
-        earlier: &[Stored],
-        place: &(dyn Fn(&str) -> PathBuf + Sync),
-    ) -> Result<Stored> {
-        let known =
-            |file: &SnapshotFile| earlier.iter().rev().find_map(|stored| stored.objects.get(&file.name)).cloned();
-        let object = |file: &SnapshotFile| (file.name.clone(), known(file).unwrap_or_else(|| prefix(run) + &file.name));
-        let objects: BTreeMap<String, String> = manifest.files.iter().map(object).collect();
-        let new: Vec<&SnapshotFile> = manifest.files.iter().filter(|file| known(file).is_none()).collect();
-        self.in_parallel(&new, &|file| self.put(&objects[&file.name], file, &place(&file.name)))?;
-        let stored = Stored { name: name_of(run, manifest.batch), manifest: manifest.clone(), objects };
-        // The name says what it contains, so an object that is there already is the same.
-        let _ = self.store.write_once(Path::new(&stored.name), &stored.encode()?)?;
-        Ok(stored)
+    /// Uploads files from a directory, each with the name of its object. `pace` hears of all bytes before they are sent.
+    pub(crate) fn put(&self, files: &[(&String, &SnapshotFile)], from: &Path, pace: Pace<'_>) -> Result<()> {
+        self.in_parallel(files, &|(object, file)| {
+            let from = from.join(&file.name);
+            let mut content = std::fs::File::open(&from).map_err(|error| failed("read", &from, error))?;
+            let mut writer = self.store.create(Path::new(object))?;
+            copy(&mut content, file, &from, &mut |bytes| {
+                pace(bytes.len());
+                writer.write(bytes)
+            })?;
+            writer.finish().map(drop)
+        })
     }
 
-    fn put(&self, object: &str, file: &SnapshotFile, from: &Path) -> Result<()> {
-        let cannot = |error| failed("read", from, error);
-        let mut content = std::fs::File::open(from).map_err(cannot)?;
-        let mut writer = self.store.create(Path::new(object))?;
-        copy(&mut content, file, from, &mut |bytes| writer.write(bytes))?;
-        writer.finish().map(drop)
+    /// Writes the description of a checkpoint. One that this run has written before may name objects that are lost.
+    pub(crate) fn describe(&self, stored: &Stored) -> Result<()> {
+        let (path, content) = (Path::new(&stored.name), stored.encode()?);
+        if self.store.write_once(path, &content)? == Finished::Exists && self.read(path)?.as_ref() != Some(&content) {
+            self.store.delete(path)?;
+            let _ = self.store.write_once(path, &content)?;
+        }
+        Ok(())
+    }
+
+    /// Reads an object, and returns whether it has the content of a file.
+    pub(crate) fn is_sound(&self, object: &str, file: &SnapshotFile, pace: Pace<'_>) -> Result<bool> {
+        let Some(mut content) = self.open(object, file)? else { return Ok(false) };
+        let copied = copy(&mut content, file, &self.store.root().join(object), &mut |bytes| {
+            pace(bytes.len());
+            Ok(())
+        });
+        copied.map(|()| true).or_else(|error| if error.kind() == ErrorKind::Restore { Ok(false) } else { Err(error) })
+    }
+
+    fn open(&self, object: &str, file: &SnapshotFile) -> Result<Option<Box<dyn Read>>> {
+        Ok(match file.bytes {
+            0 => Some(Box::new(std::io::empty())),
+            bytes => self.store.open(Path::new(object), 0..bytes)?.map(|content| Box::new(content) as _),
+        })
+    }
+
+    /// Lists the wanted objects.
+    pub(crate) fn list(&self, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, FileVersion>> {
+        let files = self.store.list(&mut |path| !path.to_str().is_some_and(&is_wanted))?.into_iter();
+        Ok(files
+            .map(|file| (file.path.display().to_string(), FileVersion { size: file.size, mtime_ns: file.mtime_ns }))
+            .collect())
     }
 
     /// Reads the description of an uploaded checkpoint.
@@ -143,13 +162,11 @@ impl Checkpoints {
 
     /// Refuses checkpoints of which a file is missing.
     pub(crate) fn check_files<'s>(&self, checkpoints: impl Iterator<Item = &'s Stored>) -> Result<()> {
-        let sizes: BTreeMap<PathBuf, u64> =
-            self.store.list(&mut |_| false)?.into_iter().map(|file| (file.path, file.size)).collect();
-        let mut files =
-            checkpoints.flat_map(|stored| stored.manifest.files.iter().map(|file| (&stored.objects[&file.name], file)));
-        let Some((object, _)) = files.find(|(object, file)| sizes.get(Path::new(object)) != Some(&file.bytes)) else {
-            return Ok(());
+        let listed = self.list(|_| true)?;
+        let is_lost = |(object, file): &(&String, &SnapshotFile)| {
+            listed.get(*object).is_none_or(|found| found.size != file.bytes)
         };
+        let Some((object, _)) = checkpoints.flat_map(Stored::files).find(is_lost) else { return Ok(()) };
         Err(Error::new(
             ErrorKind::Restore,
             format!("{} is missing or cut off. Was it deleted?", self.store.root().join(object).display()),
@@ -179,17 +196,13 @@ impl Checkpoints {
         if need == Need::Later { at_low_priority(self.runtime.has_threads(), fetch) } else { fetch() }?;
         delete(scratch)?;
         let missing =
-            |path: PathBuf| Error::new(ErrorKind::Retry, format!("{} is missing. Was it deleted?", path.display()));
+            |path: PathBuf| Error::new(ErrorKind::Restore, format!("{} is missing. Was it deleted?", path.display()));
         deleted.into_inner().map(missing).map_or(Ok(()), Err)
     }
 
     /// Copies an object to a file. Returns false if it does not exist. With `disk`, one file is written at a time, in steps.
     fn get(&self, object: &str, file: &SnapshotFile, to: &Path, disk: Option<&Mutex<()>>) -> Result<bool> {
-        let content: Option<Box<dyn Read>> = match file.bytes {
-            0 => Some(Box::new(std::io::empty())),
-            bytes => self.store.open(Path::new(object), 0..bytes)?.map(|content| Box::new(content) as _),
-        };
-        let Some(mut content) = content else { return Ok(false) };
+        let Some(mut content) = self.open(object, file)? else { return Ok(false) };
         let cannot = |error| failed("write", to, error);
         let (mut out, mut unsynced) = (std::fs::File::create(to).map_err(cannot)?, 0);
         copy(&mut content, file, &self.store.root().join(object), &mut |bytes| {
@@ -206,17 +219,8 @@ impl Checkpoints {
         out.sync_all().map_err(cannot).map(|()| true)
     }
 
-    /// Deletes all objects of the given runs, except those of the checkpoints in `kept`.
-    pub(crate) fn retain(&self, kept: &[Stored], runs: &[[u8; 16]]) -> Result<usize> {
-        let named: BTreeSet<&str> =
-            kept.iter().flat_map(|stored| stored.objects.values().chain([&stored.name])).map(String::as_str).collect();
-        let prefixes: Vec<String> = runs.iter().map(prefix).collect();
-        let is_dead =
-            |name: &str| !named.contains(name) && prefixes.iter().any(|prefix| name.starts_with(prefix.as_str()));
-        let all = self.store.list(&mut |path| !path.to_str().is_some_and(is_dead))?;
-        let dead: Vec<&Path> = all.iter().map(|file| file.path.as_path()).collect();
-        self.in_parallel(&dead, &|path| self.store.delete(path))?;
-        Ok(dead.len())
+    pub(crate) fn delete(&self, objects: &[&String]) -> Result<()> {
+        self.in_parallel(objects, &|object| self.store.delete(Path::new(object)))
     }
 
     /// Calls a function for all elements, several at a time. Returns the first error.
@@ -235,7 +239,20 @@ impl Checkpoints {
 }
 
 impl Stored {
-    fn encode(&self) -> Result<Vec<u8>> {
+    /// Names a checkpoint and its objects. `known` returns the object that has a file already.
+    pub(crate) fn new(run: &[u8; 16], manifest: &Manifest, known: impl Fn(&str) -> Option<String>) -> Stored {
+        let object =
+            |file: &SnapshotFile| (file.name.clone(), known(&file.name).unwrap_or_else(|| prefix(run) + &file.name));
+        let name = format!("{}{:020}.checkpoint", prefix(run), manifest.batch);
+        Stored { name, manifest: manifest.clone(), objects: manifest.files.iter().map(object).collect() }
+    }
+
+    /// Returns each file with the name of its object.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&String, &SnapshotFile)> {
+        self.manifest.files.iter().map(|file| (&self.objects[&file.name], file))
+    }
+
+    pub(crate) fn encode(&self) -> Result<Vec<u8>> {
         let mut out = Writer::new();
         out.u32(VERSION);
         out.bytes(&self.manifest.encode()?);
@@ -248,7 +265,7 @@ impl Stored {
         Ok(out.into_bytes())
     }
 
-    fn decode(name: &str, bytes: &[u8]) -> Result<Stored> {
+    pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<Stored> {
         let body = bytes.len().saturating_sub(4);
         let mut checksum = Reader::new("the checksum of an uploaded checkpoint", &bytes[body..]);
         let mut reader = Reader::new("an uploaded checkpoint", &bytes[..body]);
@@ -286,7 +303,10 @@ fn copy(
     let mut buffer = vec![0; (file.bytes as usize).clamp(1, STEP_BYTES)];
     let (mut checksum, mut bytes) = (crc32fast::Hasher::new(), 0);
     loop {
-        let read = content.read(&mut buffer).map_err(|error| failed("read", from, error))?;
+        let read = match content.read(&mut buffer) {
+            Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => 0,
+            read => read.map_err(|error| failed("read", from, error))?,
+        };
         if read == 0 {
             break;
         }
@@ -331,13 +351,14 @@ mod tests {
         };
         manifest.files = vec![file("small", 10), file("large", 2 * SYNC_BYTES + 1)];
         let checkpoints = Checkpoints::new(&(Arc::new(MemoryFiles::new()) as _));
-        let stored = checkpoints.upload(&[1; 16], &manifest, &[], &path).expect("uploaded");
+        let stored = Stored::new(&[1; 16], &manifest, |_| None);
+        checkpoints.put(&Vec::from_iter(stored.files()), place.path(), &|_| ()).expect("uploaded");
         checkpoints.store.delete(Path::new(&stored.objects["small"])).expect("deleted");
 
         for (need, name) in [(Need::Now, "successor"), (Need::Later, "follower")] {
             let into = LocalSnapshotStore::open(&path(name)).expect("a store");
             let error = checkpoints.fetch(&stored, &into, &path("scratch"), need).expect_err("one is missing");
-            assert!(error.kind() == ErrorKind::Retry && error.to_string().contains("small is missing"), "{error}");
+            assert!(error.kind() == ErrorKind::Restore && error.to_string().contains("small is missing"), "{error}");
             assert_eq!(into.size("large").expect("known"), Some(manifest.files[1].bytes));
         }
     }

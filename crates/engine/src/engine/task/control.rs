@@ -60,6 +60,12 @@ pub(crate) struct ControlState {
     pub(crate) has_other_owner: bool,
     /// What earlier owners have tried in vain.
     pub(crate) attempt: Option<Attempt>,
+    /// The task runs, and a committed plan says where each source begins.
+    pub(crate) has_offsets: bool,
+    /// The newest failure was in batches that an earlier run has committed.
+    pub(crate) cannot_replay: bool,
+    /// Why this process cannot continue the task.
+    pub(crate) obstacle: Option<String>,
 }
 
 /// What all tasks of a process need for their probation.

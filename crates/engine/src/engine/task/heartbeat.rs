@@ -52,6 +52,8 @@ pub(crate) struct Heartbeat {
     pub(crate) roles: BTreeMap<u32, Role>,
     /// Of the tasks that it has claimed.
     pub(crate) progress: BTreeMap<u32, TaskProgress>,
+    /// The tasks that it has tried to continue in vain, and why.
+    pub(crate) obstacles: BTreeMap<u32, String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +62,7 @@ pub(crate) struct TaskProgress {
     pub(crate) epoch: u64,
     pub(crate) committed_ms: u64,
     pub(crate) lag_records: u64,
+    pub(crate) lacks_offsets: bool,
 }
 
 impl Heartbeat {

@@ -10,7 +10,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::plans::LogState;
 use crate::engine::base::rules::check_plans;
 use crate::engine::base::settings::Settings;
-use crate::engine::stored::checkpoints::{Checkpoints, Need, Stored, batch_of};
+use crate::engine::stored::checkpoints::{Checkpoints, KEPT, Need, Stored, batch_of};
 use crate::engine::stored::directory::{CHANGED, RESTORING, TRANSFER, look_for_strangers, open_checkpoints};
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use millpond_connector::cluster::TaskStorage;
@@ -133,7 +133,7 @@ impl Joining<'_> {
             history = TaskHistory::read(&*storage.log)?;
             let newest = newest_checkpoint(&history, storage, application)?;
             if newest == name {
-                break fetched?;
+                break fetched.or_else(|error| fetching.fall_back(&history, need, error))?;
             }
             if fetches == FETCHES {
                 let is_kept = history.newest.iter().any(|record| record.checkpoints.contains(&name));
@@ -185,10 +185,15 @@ pub(crate) fn mark_as_copy(path: &Path) -> Result<()> {
     mark(path, RESTORING)
 }
 
-/// Creates an empty file in a directory, durably.
+/// Creates a file in a directory, durably, unless it exists.
 pub(crate) fn mark(path: &Path, name: &str) -> Result<()> {
     let marker = path.join(name);
-    File::create(&marker).and_then(|file| file.sync_all()).map_err(|error| failed("create", &marker, error))?;
+    File::options()
+        .create(true)
+        .append(true)
+        .open(&marker)
+        .and_then(|file| file.sync_all())
+        .map_err(|error| failed("create", &marker, error))?;
     sync_directory(path)
 }
 
@@ -225,8 +230,29 @@ impl Fetching<'_> {
     /// Fetches a checkpoint, without the files that the directory has.
     fn fetch(&self, name: &str, need: Need) -> Result<Stored> {
         let checkpoints = Checkpoints::new(&self.storage.checkpoints).on(self.runtime);
-        let stored = checkpoints.find(name)?;
+        let stored = self.described(name).map_or_else(|| checkpoints.find(name), Ok)?;
         checkpoints.fetch(&stored, &self.snapshots, &self.path.join(TRANSFER), need)?;
+        let marker = self.path.join(RESTORING);
+        std::fs::write(&marker, [name.as_bytes(), &stored.encode()?].concat())
+            .map_err(|error| failed("write", &marker, error))?;
+        Ok(stored)
+    }
+
+    /// Returns a checkpoint if the last fetch has left its description and all its files, so that the store is not needed.
+    fn described(&self, name: &str) -> Option<Stored> {
+        let marker = std::fs::read(self.path.join(RESTORING)).ok()?;
+        let stored = Stored::decode(name, marker.strip_prefix(name.as_bytes())?).ok()?;
+        let is_whole =
+            stored.files().all(|(_, file)| self.snapshots.size(&file.name).ok().flatten() == Some(file.bytes));
+        is_whole.then_some(stored)
+    }
+
+    /// Fetches the checkpoint before the newest one, which is damaged or out of reach. Its plans and shuffled records are kept too.
+    fn fall_back(&self, history: &TaskHistory, need: Need, error: Error) -> Result<Stored> {
+        let older = history.newest.as_ref().and_then(|newest| newest.checkpoints.iter().nth_back(KEPT - 1));
+        let older = older.filter(|older| error.kind() == ErrorKind::Restore || self.described(older).is_some());
+        let Some(Ok(stored)) = older.map(|older| self.fetch(older, need)) else { return Err(error) };
+        tracing::error!(%error, older = stored.name, "the newest checkpoint cannot be fetched; falling back to an older one");
         Ok(stored)
     }
 

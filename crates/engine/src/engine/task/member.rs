@@ -2,16 +2,18 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::control::Control;
 use super::join::{Joining, mark};
 use super::probation::Probation;
-use super::role::{Command, Event, Role};
+use super::role::{CLAIM_LIMIT, Command, Event, Role};
 use super::tail;
-use super::uploader::{Job, Uploader};
+use super::throttle::Throttle;
+use super::uploader::{Job, Speed, Uploader};
 use crate::engine::base::actor::{Runtime, Worker};
-use crate::engine::parts::mailbox::{Reporter, died};
+use crate::engine::parts::mailbox::Reporter;
 use crate::engine::parts::outputs::Outputs;
 use crate::engine::stored::directory::Directory;
 use crate::engine::stored::journal::Journal;
@@ -33,6 +35,7 @@ pub(crate) struct Member {
     pub(super) uploader: Worker<Job>,
     /// Dropping it ends the thread that reads the task log.
     pub(super) reading: Option<Arc<()>>,
+    speed: Arc<Speed>,
     directory: PathBuf,
     deployment: [u8; 16],
     run: [u8; 16],
@@ -52,19 +55,22 @@ impl Member {
         directory: &Directory,
         journal: &Journal,
         parts: &GraphParts,
+        throttle: Arc<Throttle>,
         reporter: Reporter,
     ) -> Result<Member> {
         let Joining { storage, settings, control, runtime } = joining;
         let described: String =
             journal.fingerprint.0.iter().flat_map(|(name, what)| [name, "\n", what, "\n"]).collect();
         let is_marked = |name: &str| directory.path().join(name).exists();
+        let speed = Arc::new(Speed { throttle, ..Speed::default() });
         Ok(Member {
             role: Role::new(directory.uploaded.clone(), settings.batch_interval, is_marked),
             probation: Probation::new(storage.task.number, control.clone()),
             storage: storage.clone(),
             control: control.clone(),
             runtime: runtime.clone(),
-            uploader: Uploader::start(joining, directory, journal.run, parts, reporter)?,
+            uploader: Uploader::start(joining, directory, journal.run, parts, speed.clone(), reporter)?,
+            speed,
             reading: None,
             directory: directory.path().to_owned(),
             deployment: journal.manifest.deployment,
@@ -94,7 +100,7 @@ impl Member {
                 Command::AwaitSuccessor(limit) => self.await_successor(limit)?,
                 Command::Upload => self.uploader.send(Job::Upload),
                 Command::UploadNow => {
-                    let mut names = self.uploader.ask(Job::UploadNow).ok_or_else(|| died("uploads checkpoints"))??;
+                    let mut names = self.upload_now(Duration::MAX)?;
                     self.handle(Event::Uploaded(names.pop()))?;
                 }
                 Command::Retain(names) => self.uploader.send(Job::Retain(names)),
@@ -133,18 +139,36 @@ impl Member {
         records
     }
 
+    /// Uploads the newest full checkpoint at full speed. Returns the names of all that exist.
+    fn upload_now(&self, limit: Duration) -> Result<Vec<String>> {
+        let (done, uploaded) = crossbeam_channel::bounded(1);
+        self.speed.is_urgent.store(true, Ordering::Relaxed);
+        self.uploader.send(Job::UploadNow(done));
+        let uploaded = self.runtime.receive_within(&uploaded, limit);
+        self.speed.is_urgent.store(false, Ordering::Relaxed);
+        uploaded
+            .ok_or_else(|| Error::new(ErrorKind::Retry, "the upload has not ended in time. Raise handover_timeout"))?
+    }
+
     /// Uploads the checkpoint of the last committed batch within `limit`, and names it in a last record, so that the next owner has no
     /// batch to compute again.
     pub(crate) fn leave(&mut self, outputs: &Outputs, batch: BatchTime, limit: Duration) -> Result<()> {
         let Some(cursor) = self.role.leave(batch) else { return Ok(()) };
-        let (done, uploaded) = crossbeam_channel::bounded(1);
-        self.uploader.send(Job::UploadNow(done));
-        let late = || Error::new(ErrorKind::Retry, format!("the upload takes longer than {limit:?}"));
-        let checkpoints = self.runtime.receive_within(&uploaded, limit).ok_or_else(late)??;
+        let Err(error) = self.name_last_checkpoint(outputs, cursor, limit) else { return Ok(()) };
+        if self.await_successor(CLAIM_LIMIT).is_err_and(|found| found.kind() == ErrorKind::TakenOver) {
+            return Ok(());
+        }
+        let what = "the last checkpoint was not uploaded. Nothing is lost, but another machine can continue only with this version of \
+                    the program. Before you change the program, start this version again and stop it gracefully";
+        Err(Error::new(ErrorKind::Retry, what).with_source(error))
+    }
+
+    fn name_last_checkpoint(&self, outputs: &Outputs, cursor: Cursor, limit: Duration) -> Result<()> {
+        let checkpoints = self.upload_now(limit)?;
         let finished = outputs.finish().inspect_err(|error| {
             tracing::warn!(%error, "some committed output is left for the next owner of the task");
         });
-        let committed = finished.map_or(BatchTime::default(), |()| batch);
+        let committed = finished.map_or(BatchTime::default(), |()| cursor.batch);
         let record = TaskRecord { committed, checkpoints, ..self.record() };
         outputs.append_record(record.alone(&self.storage.task.id()), Cursor { records: 0, ..cursor })
     }

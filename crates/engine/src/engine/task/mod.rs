@@ -15,4 +15,5 @@ pub(crate) mod ownership;
 pub(crate) mod probation;
 pub(crate) mod role;
 pub(crate) mod tail;
+pub(crate) mod throttle;
 pub(crate) mod uploader;

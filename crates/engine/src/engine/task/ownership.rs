@@ -70,7 +70,7 @@ impl Member {
     fn complete_copy(&self, history: &TaskHistory, journal: &mut Journal, settings: &Settings) -> Result<Vec<String>> {
         let newest = history.newest.as_ref().filter(|newest| newest.deployment == journal.manifest.deployment);
         let newest = newest.ok_or_else(|| is_gone(&self.storage))?;
-        let mut is_outdated = newest.checkpoints.last().and_then(|name| batch_of(name)) > Some(journal.manifest.batch);
+        let mut is_outdated = newest.checkpoints.last() != self.role.checkpoints().last();
         // The plans may be complete all the same, because they run ahead of the uploads (CL8).
         let oldest_kept = newest.checkpoints.iter().rev().take(KEPT).filter_map(|name| batch_of(name)).min();
         if self.reads_shuffles && oldest_kept > Some(journal.manifest.batch) {

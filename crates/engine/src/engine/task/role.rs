@@ -22,7 +22,7 @@ pub(crate) const CAUGHT_UP_PLANS: usize = 1;
 /// Time after which a follower gives up if it has not caught up once. An owner that works off a backlog is as fast as it is.
 const BEHIND_LIMIT: Duration = Duration::from_secs(30);
 /// Time that a successor has from its fence to its first record, before this process fences again.
-const CLAIM_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const CLAIM_LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) enum Event {
     /// The copy begins to compute the plans after its checkpoint.

@@ -1,11 +1,15 @@
 //! The thread that uploads checkpoints, and deletes what is no longer needed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
 use super::join::Joining;
+use super::throttle::Throttle;
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::aside::at_low_priority;
 use crate::engine::base::manifest as engine;
@@ -15,11 +19,27 @@ use crate::engine::stored::directory::{Directory, TRANSFER};
 use crate::engine::stored::record::TaskHistory;
 use crate::stream::GraphParts;
 use millpond_connector::cluster::TaskStorage;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::files::FileVersion;
 use millpond_connector::source::PartitionPosition;
 use millpond_connector::time::BatchTime;
 use millpond_state::{LocalSnapshotStore, Manifest, Snapshot, SnapshotStore};
 use millpond_wal::durable::delete;
+
+/// Bytes of objects of earlier runs that one upload reads to verify them. It reads at least one object, unless it is urgent.
+const VERIFIED_BYTES: u64 = 64 << 20;
+/// Number of times that one upload replaces lost objects.
+const REPAIRS: usize = 2;
+/// Maximum time until an upload that waits for the throttle notices that it is urgent.
+const THROTTLE_STEP: Duration = Duration::from_millis(50);
+
+/// How fast the uploads of a task may be.
+#[derive(Default)]
+pub(super) struct Speed {
+    pub(super) throttle: Arc<Throttle>,
+    /// The task stands still until the upload has ended, so the throttle does not apply.
+    pub(super) is_urgent: AtomicBool,
+}
 
 /// Messages to the thread.
 pub(super) enum Job {
@@ -48,6 +68,11 @@ pub(super) struct Uploader {
     stored: Vec<Stored>,
     /// Names of those that a record of an earlier run names. They are read before the first upload.
     unread: Vec<String>,
+    speed: Arc<Speed>,
+    /// The objects of the task at the last upload.
+    listed: BTreeMap<String, FileVersion>,
+    /// The objects that this run has written or read, as they were listed then.
+    sound: BTreeMap<String, FileVersion>,
 }
 
 impl Uploader {
@@ -56,6 +81,7 @@ impl Uploader {
         directory: &Directory,
         run: [u8; 16],
         parts: &GraphParts,
+        speed: Arc<Speed>,
         reporter: Reporter,
     ) -> Result<Worker<Job>> {
         let mut uploader = Uploader {
@@ -69,6 +95,9 @@ impl Uploader {
             shuffles: parts.inboxes.iter().map(|inbox| inbox.shuffle.clone()).collect(),
             stored: Vec::new(),
             unread: Vec::new(),
+            listed: BTreeMap::new(),
+            sound: BTreeMap::new(),
+            speed,
         };
         Worker::start(runtime, format!("{}-uploads", storage.task.id()), move |job| {
             uploader.work(job, &reporter);
@@ -78,9 +107,10 @@ impl Uploader {
 
     fn work(&mut self, job: Job, reporter: &Reporter) {
         match job {
-            Job::Upload => {
-                reporter.send(Message::Uploaded(at_low_priority(self.runtime.has_threads(), || self.upload_newer())))
-            }
+            Job::Upload => reporter
+                .send(Message::Uploaded(at_low_priority(self.runtime.has_threads() && !self.is_urgent(), || {
+                    self.upload_newer()
+                }))),
             Job::UploadNow(done) => {
                 let _ =
                     done.send(self.upload().map(|_| self.stored.iter().map(|stored| stored.name.clone()).collect()));
@@ -98,7 +128,7 @@ impl Uploader {
         Checkpoints::new(&self.storage.checkpoints).on(&self.runtime)
     }
 
-    /// Uploads the newest full checkpoint. Returns `None` if it is uploaded already.
+    /// Uploads the newest full checkpoint. Returns `None` if it is uploaded already, and still whole.
     fn upload(&mut self) -> Result<Option<Uploaded>> {
         let since = self.runtime.now();
         let checkpoints = self.checkpoints();
@@ -112,13 +142,15 @@ impl Uploader {
         }
         let Some(snapshot) = Snapshot::newest_full(self.snapshots.clone())? else { return Ok(None) };
         let manifest = snapshot.manifest();
-        if self.stored.last().is_some_and(|newest| newest.manifest == *manifest) {
+        self.link(manifest)?;
+        let stored = self.upload_files(manifest)?;
+        delete(&self.scratch)?;
+        let same = self.stored.last().filter(|newest| newest.manifest == *manifest && newest.objects == stored.objects);
+        if same.is_some_and(|newest| checkpoints.find(&newest.name).is_ok()) {
             return Ok(None);
         }
-        self.link(manifest)?;
-        let place = |file: &str| self.scratch.join(file);
-        let stored = checkpoints.upload(&self.run, manifest, &self.stored, &place)?;
-        delete(&self.scratch)?;
+        checkpoints.describe(&stored)?;
+        self.stored.retain(|earlier| earlier.name != stored.name);
         fail::fail_point!("checkpoint-uploaded");
         let uploaded = Uploaded {
             name: stored.name.clone(),
@@ -128,6 +160,73 @@ impl Uploader {
         };
         self.stored.push(stored);
         Ok(Some(uploaded))
+    }
+
+    /// Uploads the files that no earlier checkpoint contains, and those that the store has lost, until a listing shows all.
+    fn upload_files(&mut self, manifest: &Manifest) -> Result<Stored> {
+        let (checkpoints, own) = (self.checkpoints(), prefix(&self.run));
+        let mut known: BTreeMap<String, String> =
+            self.stored.iter().flat_map(|stored| stored.objects.clone()).collect();
+        for _ in 0..=REPAIRS {
+            let stored = Stored::new(&self.run, manifest, |file| known.get(file).cloned());
+            let new: Vec<_> = stored.files().filter(|(_, file)| !known.contains_key(&file.name)).collect();
+            checkpoints.put(&new, &self.scratch, &|bytes| self.pace(bytes))?;
+            let lost = self.find_lost(&stored)?;
+            let Some(first) = lost.first() else { return Ok(stored) };
+            tracing::warn!(
+                objects = lost.len(),
+                first = %self.storage.checkpoints.root().join(first).display(),
+                "objects of the checkpoints are missing or damaged, and are uploaded again. Remove any rule that deletes there"
+            );
+            checkpoints.delete(&Vec::from_iter(lost.iter().filter(|object| object.starts_with(&own))))?;
+            known = stored.objects.into_iter().filter(|(_, object)| !lost.contains(object)).collect();
+        }
+        let root = self.storage.checkpoints.root().display();
+        Err(Error::new(ErrorKind::Retry, format!("objects vanish from {root} as soon as they are uploaded")))
+    }
+
+    /// Returns the objects of a checkpoint that are missing or damaged. Reads those that have changed, and some of earlier runs.
+    fn find_lost(&mut self, stored: &Stored) -> Result<BTreeSet<String>> {
+        let (checkpoints, needed) =
+            (self.checkpoints(), BTreeSet::from_iter(stored.objects.values().map(String::as_str)));
+        let (is_ours, own) = (self.is_ours(), prefix(&self.run));
+        self.listed = checkpoints.list(|name| needed.contains(name) || is_ours(name))?;
+        self.sound.retain(|object, _| needed.contains(object.as_str()));
+        let (mut lost, mut read) = (BTreeSet::new(), 0);
+        for (object, file) in stored.files() {
+            let mut found = self.listed.get(object).copied().filter(|found| found.size == file.bytes);
+            let before = self.sound.get(object).copied();
+            if found.is_some() && before != found && (before.is_some() || !object.starts_with(&own)) {
+                if before.is_none() && read + file.bytes > VERIFIED_BYTES && (read > 0 || self.is_urgent()) {
+                    continue;
+                }
+                read += file.bytes;
+                let is_sound = checkpoints.is_sound(object, file, &|bytes| self.pace(bytes))?;
+                found = found.filter(|_| is_sound);
+            }
+            match found {
+                Some(found) => _ = self.sound.insert(object.clone(), found),
+                None => _ = lost.insert(object.clone()),
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Recognizes the objects of this run, and of runs that are known to be over. A successor's are not this process's to judge.
+    fn is_ours(&self) -> impl Fn(&str) -> bool + use<> {
+        let prefixes: Vec<String> = self.earlier_runs.iter().chain([&self.run]).map(prefix).collect();
+        move |name| prefixes.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.speed.is_urgent.load(Ordering::Relaxed)
+    }
+
+    fn pace(&self, bytes: usize) {
+        let turn = (!self.is_urgent()).then(|| self.speed.throttle.book(bytes, self.runtime.now()));
+        while let Some(turn) = turn.filter(|turn| *turn > self.runtime.now() && !self.is_urgent()) {
+            self.runtime.sleep((turn - self.runtime.now()).min(THROTTLE_STEP));
+        }
     }
 
     /// Like [`upload`](Self::upload), unless a later checkpoint is uploaded. A follower that has just taken over
@@ -161,9 +260,11 @@ impl Uploader {
         let Some(oldest) = self.stored.first() else { return Ok(()) };
         let shuffled = self.shuffled_before(oldest)?;
         let oldest = BatchTime::from_ms(oldest.manifest.batch);
-        // Only runs that are known to be over, and this one: a successor's objects are not this process's to judge.
-        let runs: Vec<[u8; 16]> = self.earlier_runs.iter().copied().chain([self.run]).collect();
-        let deleted = self.checkpoints().retain(&self.stored, &runs)?;
+        let named =
+            BTreeSet::from_iter(self.stored.iter().flat_map(|stored| stored.objects.values().chain([&stored.name])));
+        let is_ours = self.is_ours();
+        let dead: Vec<&String> = self.listed.keys().filter(|name| is_ours(name) && !named.contains(name)).collect();
+        self.checkpoints().delete(&dead)?;
         let history = TaskHistory::read(&*self.storage.log)?;
         let needed = history.plans.iter().find(|(_, plan)| plan.last > oldest);
         if let Some((position, _)) = needed {
@@ -172,7 +273,7 @@ impl Uploader {
         for (shuffle, positions) in &shuffled {
             self.storage.log.delete_shuffled(shuffle, positions)?;
         }
-        tracing::debug!(%oldest, deleted, "old checkpoints deleted");
+        tracing::debug!(%oldest, deleted = dead.len(), "old checkpoints deleted");
         Ok(())
     }
 
@@ -209,6 +310,9 @@ mod tests {
             shuffles: Vec::new(),
             stored: Vec::new(),
             unread: Vec::new(),
+            listed: BTreeMap::new(),
+            sound: BTreeMap::new(),
+            speed: Arc::default(),
         };
         let mut upload = |batch| {
             uploader.run = [u8::from(batch > 2); 16];
