@@ -13,6 +13,14 @@ fn read<T: serde::Serialize + serde::de::DeserializeOwned + Send + 'static>(path
     BatchContext::new().object_file::<T>(path)?.collect()
 }
 
+#[test]
+fn saved_lines_that_look_like_another_format_come_back() {
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let (path, lines) = (place.path().join("saved"), ["\u{feff}a", "a\0b\0", "\0\0\0\0a", "BZh91AY&SY", "a\rb"]);
+    BatchContext::new().parallelize(lines, lines.len()).save_as_text_file(&path).expect("saved");
+    assert_eq!(BatchContext::new().text_file(&path).expect("it is there").collect().expect("read"), lines);
+}
+
 proptest! {
     #![proptest_config(millpond_test_support::cases(25))]
 

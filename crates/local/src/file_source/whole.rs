@@ -10,7 +10,7 @@ use super::place::Place;
 use super::plan::Part;
 use super::take::split;
 use super::text::{Parked, Text, unreadable};
-use crate::formats::{Compression, DecodePiece, Format};
+use crate::formats::{Compression, DecodePiece, Encoding, Format, Framing};
 use crate::local_files::{LocalFiles, stored};
 use millpond_connector::Result;
 use millpond_connector::batch::{BatchContent, BatchInput, BatchSource};
@@ -28,7 +28,8 @@ type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
 ///
 /// The path can be a file, a directory (hidden files are skipped), or a pattern such as `logs/2024-*/*.txt`. Files are
 /// read in path order, and split into partitions of about 4 MiB. Text that is not valid UTF-8, or a line longer than 16
-/// MiB, fails the task that reads it.
+/// MiB, fails the task that reads it. Files such as `part-00000`, which `save_as_text_file` writes, are read exactly: no
+/// encoding or compression is guessed from their content.
 ///
 /// ```
 /// use millpond::source::TextFiles;
@@ -65,10 +66,14 @@ impl BatchSource for TextFiles {
 /// Returns the partitions of the files at a path, and the files in order.
 pub(super) fn whole_files<T: Send + 'static>(
     path: &Path,
-    format: Format,
+    mut format: Format,
     decoder: Arc<dyn DecodePiece<T>>,
 ) -> Result<(Partitions<T>, Vec<PathBuf>)> {
     let (store, files) = find(path)?;
+    let is_text = matches!(format.framing, Framing::Lines { .. }) && format.encoding == Encoding::default();
+    if is_text && files.iter().all(|file| is_saved_part(&file.path)) {
+        format.encoding = Encoding::BINARY;
+    }
     let place = Place::local(store);
     let mut partitions = Vec::new();
     for file in &files {
@@ -90,6 +95,12 @@ pub(super) fn whole_files<T: Send + 'static>(
     let reading =
         Reading { place, format, decoder, on_malformed: OnMalformed::Stop, losses: None, parked: Parked::default() };
     Ok((reading.partitions(partitions), paths))
+}
+
+/// Recognizes the files of `save_as_text_file`. What looks like a byte order mark or a signature there is part of a record.
+fn is_saved_part(path: &Path) -> bool {
+    let number = path.file_name().and_then(|name| name.to_str()?.strip_prefix("part-"));
+    number.is_some_and(|number| number.len() >= 5 && number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 /// Finds the files in path order, and the store that they are in.
