@@ -4,6 +4,7 @@
 
 mod cases;
 mod examples;
+mod layers;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
