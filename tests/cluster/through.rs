@@ -33,6 +33,21 @@ fn records_that_a_process_without_tasks_has_pushed_count_once_and_in_order() {
 }
 
 #[test]
+fn a_pushed_record_has_the_layout_of_older_members_and_still_its_shape() {
+    let (app, input, output) = (TwoTasks::new(), topic(1), topic(1));
+    let (pusher, old) = channel::<u64>();
+    let _old = old.through(KafkaTopic::on(brokers(), input));
+    pusher.push_blocking(10).unwrap();
+    assert_eq!(values(input, 1), ["\x02\x01\x01\0\0\0\x0A"]);
+    // Without their shape, these bytes would be 5.
+    let new = channel::<i64>().1.convert_from(u64::cast_signed).through(KafkaTopic::on(brokers(), input));
+    let running =
+        app.start(move |graph| graph.source("numbers", new.clone()).sink("out", KafkaSink::to(brokers(), output)));
+    assert_eq!(values(output, 1), ["10"]);
+    running.stop().unwrap();
+}
+
+#[test]
 fn h26_an_id_counts_once_whichever_process_pushes_it_and_after_the_loss_of_a_machine() {
     let (app, input, output) = (TwoTasks::new(), topic(4), topic(1));
     let process = |numbers: std::ops::Range<u64>| {

@@ -45,4 +45,9 @@ pub trait RelayWriter: Send {
     /// # Errors
     /// After an error the outcome is unknown. [`TakenOver`](crate::ErrorKind::TakenOver) if a later writer has fenced this one.
     fn write(&mut self, values: &[Vec<u8>], positions: &[u8]) -> Result<()>;
+
+    /// Gives all later records this header. Returns false if the log has no headers, which is the default.
+    fn set_header(&mut self, _name: &'static str, _value: &'static str) -> bool {
+        false
+    }
 }

@@ -54,6 +54,7 @@ pub(super) struct ExclusiveWriter {
     cursors: OwnTopic,
     /// That of the current write, or of the last one.
     cursor: Cursor,
+    header: Option<(&'static str, &'static str)>,
     /// `None` after an error.
     producer: Option<TransactionalProducer>,
 }
@@ -75,7 +76,8 @@ impl ExclusiveWriter {
         let place = Place { topic: format!("{name}.receiver{CURSOR_TOPIC_SUFFIX}"), partition: 0, partitions: 1 };
         let (cursors, _) = OwnTopic::connect(&CURSOR_TOPIC, &clients, brokers, place, &id, settings, *broker_timeout)?;
         cursors.create(cursors.describe(name)?.map_or(1, |found| found.replicas.max(1)))?;
-        let mut writer = ExclusiveWriter { topic, clients, id, cursors, cursor: Cursor::default(), producer: None };
+        let mut writer =
+            ExclusiveWriter { topic, clients, id, cursors, cursor: Cursor::default(), header: None, producer: None };
         let producer = writer.fence()?;
         let positions = writer.stored(true)?.positions;
         // Tells earlier writers that they were replaced.
@@ -150,10 +152,18 @@ impl ExclusiveWriter {
 }
 
 impl RelayWriter for ExclusiveWriter {
+    fn set_header(&mut self, name: &'static str, value: &'static str) -> bool {
+        self.header = Some((name, value));
+        true
+    }
+
     fn write(&mut self, values: &[Vec<u8>], positions: &[u8]) -> Result<()> {
         let mut records = Records::new();
-        // A fixed partition needs a key.
-        values.iter().for_each(|value| records.push(Some(&[0]), Some(value)));
+        for value in values {
+            // A fixed partition needs a key.
+            let record = records.record().key([0]).value(value);
+            self.header.iter().fold(record, |record, (name, value)| record.header(name, value)).end();
+        }
         self.cursor.number += 1;
         self.cursor.positions = positions.to_vec();
         let mut deadline = None;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use millpond_connector::source::RelayWriter;
 use millpond_connector::{Error, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use super::{KafkaTopic, random_id};
@@ -21,13 +22,14 @@ pub(super) struct SharedWriter {
     key: [u8; 8],
     /// Without it, the key chooses the partition.
     partition: Option<i32>,
+    header: Option<(&'static str, &'static str)>,
     /// Replaced after an error.
     producer: Option<Connected<BaseProducer<Reports>>>,
 }
 
 impl SharedWriter {
     pub(super) fn new(topic: KafkaTopic, partition: Option<i32>) -> Self {
-        SharedWriter { topic, key: random_id(), partition, producer: None }
+        SharedWriter { topic, key: random_id(), partition, header: None, producer: None }
     }
 
     fn connect(&self) -> Result<Connected<BaseProducer<Reports>>> {
@@ -46,7 +48,12 @@ impl SharedWriter {
             producer.poll(Duration::ZERO);
             if Instant::now() < deadline { Ok(()) } else { Err(Code::MessageTimedOut) }
         };
-        let record = || BaseRecord { partition: self.partition, ..BaseRecord::to(&self.topic.name).key(&self.key[..]) };
+        let headers = |(key, value): (_, &str)| OwnedHeaders::new().insert(Header { key, value: Some(value) });
+        let record = || BaseRecord {
+            partition: self.partition,
+            headers: self.header.map(headers),
+            ..BaseRecord::to(&self.topic.name).key(&self.key[..])
+        };
         for value in values {
             while let Err((error, _)) = producer.send(record().payload(value)) {
                 match error.rdkafka_error_code() {
@@ -65,6 +72,11 @@ impl SharedWriter {
 }
 
 impl RelayWriter for SharedWriter {
+    fn set_header(&mut self, name: &'static str, value: &'static str) -> bool {
+        self.header = Some((name, value));
+        true
+    }
+
     fn write(&mut self, values: &[Vec<u8>], _: &[u8]) -> Result<()> {
         let producer = self.producer.take().map_or_else(|| self.connect(), Ok)?;
         self.send(&producer, values).map_err(|code| {

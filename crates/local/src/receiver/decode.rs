@@ -162,7 +162,7 @@ mod tests {
     fn values_have_their_shape_in_the_log_and_in_a_topic_and_another_type_is_never_skipped() {
         let block = payload(Encoder::values(), &[10_u64]);
         assert_eq!(block, b"\x02\x04\x03\0\0\0u64\x01\0\0\0\x0A");
-        let relayed = Encoder::<u64>::values().layout().split(&block, &[]).unwrap();
+        let relayed = Encoder::<u64>::values().layout().split(&block, &[], false).unwrap();
         assert_eq!(relayed, [b"\x02\x05\x0E\0\0\0\xFF\xC1mshap\x01\0\x03u64\x0A"]);
         for bytes in [&block, &relayed[0]] {
             assert_eq!(decode::<u64>(Values::new(), bytes, OnMalformed::Stop).unwrap().records, [10]);
@@ -177,7 +177,7 @@ mod tests {
             (payload(Encoder::values(), &[7_u64, 8]), b"\x01\0\0\0\0\0\0\0\x01\0\0\0a\x09\0\0\0\0\0\0\0");
         let logged = super::super::payload::with_ids(ids, block.clone());
         assert_eq!(logged, [&b"\x02\x06\x2C\0\0\0\x15\0\0\0"[..], ids, &block].concat());
-        let relayed = Encoder::<u64>::values().layout().split(&block, ids).unwrap();
+        let relayed = Encoder::<u64>::values().layout().split(&block, ids, false).unwrap();
         let open = |bytes| Payload::open("s", BlockId([0; 16]), bytes);
         let repeated = [&logged, &relayed[0], &relayed[1]]
             .map(|bytes| open(bytes).unwrap().without(&mut &[true][..]).unwrap().repeated);

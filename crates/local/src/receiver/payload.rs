@@ -6,7 +6,7 @@
 
 use super::ids;
 use super::records::{Details, Stored};
-use millpond_connector::codec::{Shape, Shaped};
+use millpond_connector::codec::{Shape, Shaped, is_named};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, Chunks, Decode, MalformedRecord, OwnedRecord, RecordId, RecordRef};
 
@@ -15,13 +15,15 @@ const VERSION: u8 = 2;
 const HEADER: usize = 2;
 /// In the place of the codec: the only record has ids, and then the block that they belong to.
 const WITH_IDS: u8 = 6;
+/// The header with the shape of a value in the topic of a relay. Members of an older release ignore it.
+pub(crate) const SHAPE_HEADER: &str = "shape";
 /// Marks a truncated record.
 const CUT: u32 = 1 << 31;
 
 /// How the records of a block are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Codec {
-    /// Values of a serde type without their shape. No longer written.
+    /// Values of a serde type without their shape. Written only together with [`SHAPE_HEADER`].
     Values = 1,
     /// Lines of text. No longer written.
     Lines = 2,
@@ -54,10 +56,13 @@ impl Layout {
         4 + shape.text().len()
     }
 
-    /// Divides a block that this process has built into blocks of one record each.
-    pub(crate) fn split(self, payload: &[u8], ids: &[u8]) -> Result<Vec<Vec<u8>>> {
+    /// Divides a block that this process has built into blocks of one record each. With `has_header`, the relay adds their shape.
+    pub(crate) fn split(self, payload: &[u8], ids: &[u8], has_header: bool) -> Result<Vec<Vec<u8>>> {
         let block = |record: &[u8]| {
             let Layout::Values(shape) = self else { return Ok([&payload[..HEADER], record].concat()) };
+            if has_header && !is_named(&record[4..]) {
+                return Ok([&[VERSION, Codec::Values as u8], record].concat());
+            }
             let mut block = vec![VERSION, Codec::ShapedValue as u8];
             append(false, &mut block, |out| Shaped::write(None, shape, &record[4..], out)).map(|()| block)
         };
@@ -168,7 +173,9 @@ impl<'a> Payload<'a> {
         let Some((_, [])) = first_record(records) else { return Ok(None) };
         let payload =
             Payload::open(&record.topic, BlockId([0; 16]), value).map_err(|error| error.context(origin_of(record)))?;
-        Ok(Some(Payload { relayed: Some(record), ..payload }))
+        let header = record.headers.iter().find(|(name, _)| name == SHAPE_HEADER);
+        let shape = header.and_then(|(_, text)| str::from_utf8(text.as_deref()?).ok()).unwrap_or(payload.shape);
+        Ok(Some(Payload { shape, relayed: Some(record), ..payload }))
     }
 
     /// Fails if the program reads records of another kind from this source than an earlier program stored.

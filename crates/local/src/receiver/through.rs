@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::decode::Decoder;
 use super::intake::Intake;
-use super::payload::Payload;
+use super::payload::{Layout, Payload, SHAPE_HEADER};
 use super::positions::{self, Positions};
 use super::{ChannelSource, Receiver, ReceiverSource, partition};
 use millpond_connector::clock::SystemClock;
@@ -123,11 +123,12 @@ fn forward(
 ) -> Result<()> {
     intake.open(start)?;
     let (intake, layout) = (Arc::clone(intake), intake.lock().layout);
+    let has_header = matches!(layout, Layout::Values(shape) if writer.set_header(SHAPE_HEADER, shape.text()));
     let run = move || {
         while let Some((block, outside)) = intake.next_block() {
             let passed = stored.iter_mut().try_for_each(|stored| stored.pass(&block.position()));
             let all = positions::encode(&stored.iter().flat_map(Positions::iter).collect::<Vec<_>>());
-            let write = || writer.write(&layout.split(&block.payload, &block.ids)?, &all);
+            let write = || writer.write(&layout.split(&block.payload, &block.ids, has_header)?, &all);
             let panicked = |text| Error::new(ErrorKind::Restart, format!("the writer of the topic panicked: {text}"));
             match passed.and_then(|()| guard::caught(write).map_err(panicked)?) {
                 Ok(()) => intake.block_relayed(&block, stored.clone().unwrap_or_default()),
