@@ -6,6 +6,7 @@ mod deployment;
 mod events;
 mod machine;
 mod network;
+mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use self::events::{KINDS, OUTAGE};
 pub use self::machine::MachineFault;
 use self::machine::{Ailment, Course};
 use self::network::Network;
+pub use self::store::StoreFault;
 use crate::victim::{Pipeline, Poison, Setup};
 
 /// How long the counts may take to be complete after the last fault. A lost process is noticed after 6 s.
@@ -65,6 +67,7 @@ pub struct Processes {
     report: Report,
     has_poison: bool,
     loses_directories: bool,
+    has_long_events: bool,
 }
 
 impl Processes {
@@ -126,6 +129,7 @@ impl Processes {
             report,
             has_poison: false,
             loses_directories: false,
+            has_long_events: false,
         };
         (0..processes).try_for_each(|_| all.add_member())?;
         Ok(all)
@@ -134,6 +138,16 @@ impl Processes {
     /// Deletes the directory at every kill from now on, except after a loss of power, which is about what the directory keeps.
     pub fn lose_directories(&mut self) {
         self.loses_directories = true;
+    }
+
+    /// Adds the events that take long: whole deployments, rollbacks, and damage to the store.
+    pub fn allow_long_events(&mut self) {
+        self.has_long_events = true;
+    }
+
+    /// Returns the directory that a failed run leaves.
+    pub fn directory(&self) -> PathBuf {
+        self.place.path().to_owned()
     }
 
     /// Returns the settings and the log file for another process of a member.
@@ -200,7 +214,11 @@ impl Processes {
             // From the middle of a start to long after it.
             let time = Duration::from_millis(self.dice.below(4_000));
             self.calm(time)?;
-            let event = events::draw(&mut self.dice, self.members[0].network.is_some(), self.broker.proxy().is_some());
+            let (has_network, has_all) = (self.members[0].network.is_some(), self.broker.proxy().is_some());
+            let event = events::draw(&mut self.dice, has_network, has_all, self.has_long_events);
+            if events::LONG_EVENTS.contains(&event) {
+                self.await_end_of_faults()?;
+            }
             let at = self.dice.below(self.members.len() as u64) as usize;
             if self.is_possible(event, at) {
                 let (now, directory) = (BatchTime::from_ms(wall_ms()), &self.members[at].directory);
@@ -328,6 +346,9 @@ impl Processes {
                 self.setup.graph_version += u32::from(event == Event::Changed);
                 self.stop(at)?;
             }
+            Event::Deployed => return self.deploy(self.setup.program_version + 1, self.members.len()),
+            Event::RolledBack => return self.roll_back(at),
+            Event::Store(fault) => return self.damage_store(fault, at),
             Event::Added => return self.add_member(),
             Event::Removed => return self.stop(at).map(|()| drop(self.members.remove(at))),
             Event::Paused => {
@@ -398,15 +419,20 @@ impl Processes {
         Ok(())
     }
 
+    fn await_end_of_faults(&mut self) -> Result<()> {
+        while self.members.iter().any(|member| member.lasting().next().is_some()) {
+            self.look()?;
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+
     /// Waits until every line is counted, and stops the processes.
     ///
     /// # Errors
     /// If a result is missing or came twice, or if a process does not stop gracefully.
     pub fn finish(mut self) -> Result<Report> {
-        while self.members.iter().any(|member| member.lasting().next().is_some()) {
-            self.look()?;
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        self.await_end_of_faults()?;
         self.write(COMMON)?;
         let wanted = self.wanted();
         let newest = wait_until(PATIENCE, "complete counts", || {

@@ -61,7 +61,8 @@ fn main() -> ExitCode {
     } = Arguments::parse();
     let seed = seed.unwrap_or_else(Dice::seed_of_now);
     println!("seed {seed}");
-    let run = || {
+    let mut broker_log = None;
+    let mut run = || {
         let store = network.then(S3Server::shared);
         let broker = match all_faults {
             true => Box::leak(Box::new(KafkaBroker::builder().with_proxy().start()?)),
@@ -71,6 +72,8 @@ fn main() -> ExitCode {
         if lose_directories {
             processes.lose_directories();
         }
+        processes.allow_long_events();
+        broker_log = Some((broker, processes.directory().join("broker.log")));
         for _ in 0..pauses {
             println!(
                 "longest pause: {:?} after SIGKILL, {:?} after SIGTERM",
@@ -88,6 +91,12 @@ fn main() -> ExitCode {
         }
         Err(finding) => {
             println!("{finding}");
+            if let Some((broker, path)) = broker_log {
+                match std::fs::write(&path, broker.log().unwrap_or_else(|error| error.to_string())) {
+                    Ok(()) => println!("the broker's log is in {}", path.display()),
+                    Err(error) => println!("cannot write {}: {error}", path.display()),
+                }
+            }
             ExitCode::FAILURE
         }
     }

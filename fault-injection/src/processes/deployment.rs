@@ -33,6 +33,27 @@ impl Processes {
         self.launch(self.members.len() - 1)
     }
 
+    /// Replaces the processes of the first members with this version, one after the other.
+    pub(super) fn deploy(&mut self, version: u32, members: usize) -> Result<()> {
+        self.setup.program_version = version;
+        (0..members).try_for_each(|at| {
+            self.happen(Event::Replaced, at)?;
+            let time = Duration::from_millis(self.dice.below(4_000));
+            self.calm(time)
+        })
+    }
+
+    /// Deploys another version up to the member `last`, kills that one in half of the cases, and goes back.
+    pub(super) fn roll_back(&mut self, last: usize) -> Result<()> {
+        let version = self.setup.program_version;
+        self.deploy(version + 1, last + 1)?;
+        self.setup.program_version = version;
+        if self.dice.below(2) == 0 {
+            self.happen(Event::MachineLost, last)?;
+        }
+        self.deploy(version, last + 1)
+    }
+
     /// Stops the process of a member gracefully.
     pub(super) fn stop(&mut self, at: usize) -> Result<()> {
         self.ask_to_stop(at).and_then(|()| self.await_stop(at)).or_else(|finding| self.expect_outdated(at, finding))

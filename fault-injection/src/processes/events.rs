@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond_chaos::Dice;
 
-use super::{BrokerFault, MachineFault};
+use super::{BrokerFault, MachineFault, StoreFault};
 
 /// What happens to one of the processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +22,12 @@ pub enum Event {
     /// The same, and the new program has another operator with state instead of its last one. The other processes get it at their
     /// next start.
     Changed,
+    /// All processes are replaced with another version, one after the other.
+    Deployed,
+    /// Such a deployment is given up, and the earlier version returns.
+    RolledBack,
+    /// The uploaded checkpoints are damaged.
+    Store(StoreFault),
     /// A process starts on a new machine.
     Added,
     /// SIGTERM, and the machine never returns.
@@ -57,6 +63,16 @@ const EVENTS: [Event; 8] = [
     Event::Away,
 ];
 
+/// Events of several steps, which begin when all other faults are over.
+pub(super) const LONG_EVENTS: [Event; 4] = [
+    Event::Deployed,
+    Event::RolledBack,
+    Event::Store(StoreFault::ObjectsLost),
+    Event::Store(StoreFault::CheckpointsCut),
+];
+/// Mean number of events between two of them.
+const LONG_EVERY: u64 = 10;
+
 /// In addition, if the processes have links of their own.
 const NETWORK_EVENTS: [Event; 3] = [Event::CutFromKafka, Event::CutFromKafka, Event::CutFromStore];
 /// Mean number of events between outages of the object store, and the length of an outage.
@@ -64,8 +80,11 @@ pub(super) const OUTAGE: (u64, Duration) = (150, Duration::from_secs(120));
 /// Maximum number of kinds of events that last at the same time.
 pub(super) const KINDS: usize = 3;
 
-/// Returns the next event. `has_network` allows those that cut links, and `has_all` all others.
-pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool) -> Event {
+/// Returns the next event. `has_network` allows those that cut links, `has_long` the long ones, and `has_all` all others.
+pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool, has_long: bool) -> Event {
+    if has_long && dice.below(LONG_EVERY) == 0 {
+        return *dice.one_of(&LONG_EVENTS);
+    }
     if has_network && dice.below(OUTAGE.0) == 0 {
         return Event::StoreAway;
     }
