@@ -2,6 +2,7 @@
 //! the public conformance suites of the traits.
 
 mod accumulators;
+mod changed_clusters;
 mod changed_programs;
 mod chunks;
 mod cluster;

@@ -9,6 +9,7 @@ use millpond_connector::{Datum, codec};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::rows::SHARD_BYTES;
+use crate::schema::TRACER;
 use crate::shared::OperatorShared;
 use crate::snapshot::OperatorRecord;
 
@@ -59,7 +60,7 @@ impl OperatorShared {
 impl OperatorRecord {
     /// Records whether it is known that no key has a class.
     pub(crate) fn with_plain_keys(self, are_plain: bool) -> Self {
-        let end = if are_plain { PLAIN } else { "" };
+        let end = if are_plain && self.schema.tracer == TRACER { PLAIN } else { "" };
         OperatorRecord { key_shape: self.key_shape.map(|text| [text.trim_end_matches(PLAIN), end].concat()), ..self }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millpond_connector::codec::{Codec, Conversion, KeyCodec};
+use millpond_connector::rules::Rules;
 use serde::de::DeserializeOwned;
 
 use crate::StateValue;
@@ -190,6 +191,15 @@ impl<V: StateValue> OperatorSpec<V> {
         self.migrations.insert((kind.into(), version), (describe::<Old>, self.conversions.len()));
         self.conversions.push(migrate);
         self
+    }
+
+    /// Returns whether the types stay described in the words of an older release, because its members may continue this state.
+    pub(crate) fn keeps_description(&self, stored: &OperatorRecord) -> bool {
+        let tracer = stored.schema.tracer;
+        Rules::of_batch() == Rules::First
+            && tracer < TRACER
+            && self.keys.is_none_or(|describe| stored.key_shape == Some(describe(tracer)))
+            && self.key_codec.is_none_or(|keys| keys.could_be_bincode())
     }
 
     /// Checks the spec against the stored state, and returns what must be done with the values, if anything.

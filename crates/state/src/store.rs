@@ -207,6 +207,7 @@ impl StateStore {
         };
         let mut keys = stored.map_or(0, |record| record.keys);
         let work = spec.check(&schema, stored)?;
+        let kept = stored.filter(|stored| work.is_none() && spec.keeps_description(stored)).cloned();
         if keys > 0 {
             check_keys(&operator)?;
         }
@@ -245,7 +246,7 @@ impl StateStore {
             table_bytes: 0,
             is_hidden,
         };
-        operators.stored.insert(spec.name, record);
+        operators.stored.insert(spec.name, kept.unwrap_or(record));
         operators.open.push(core.clone());
         shared.operators.fetch_add(1, Ordering::Relaxed);
         Ok(Operator { core })

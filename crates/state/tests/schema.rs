@@ -3,7 +3,8 @@
 mod common;
 
 use common::*;
-use millpond_state::{ErrorKind, OperatorSpec, Result};
+use millpond_connector::rules::Rules;
+use millpond_state::{ErrorKind, OperatorSpec, Result, SnapshotStore};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,6 +35,24 @@ fn pond_with_counts() -> Pond {
     put(&store, &counts, &changes);
     pond.checkpoint(&store, 1);
     pond
+}
+
+#[test]
+fn types_stay_described_for_an_older_release_while_its_rules_apply() {
+    let pond = pond_with_counts();
+    let newest = || pond.newest().snapshot.unwrap().manifest().clone();
+    let mut old = newest();
+    (old.operators[0].schema.tracer, old.operators[0].key_shape) = (2, Some("String".into()));
+    pond.snapshots.publish(1, &old.encode().unwrap()).unwrap();
+    let cases = [(2, Rules::First, 2, "String"), (3, Rules::NEWEST, 3, "String declared as exact declared as plain")];
+    for (batch, rules, tracer, keys) in cases {
+        let spec = OperatorSpec::<u64>::new("counts", "test").keys::<String>().exact_decimals(true);
+        let store = pond.open();
+        rules.apply(|| store.operator(spec.check_key_classes(Some(|_, _| Ok(()))))).0.unwrap();
+        pond.checkpoint(&store, batch);
+        let record = newest().operators.remove(0);
+        assert_eq!((record.schema.tracer, record.key_shape.as_deref()), (tracer, Some(keys)));
+    }
 }
 
 #[test]

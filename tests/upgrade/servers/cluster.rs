@@ -114,11 +114,38 @@ pub(crate) fn resume(fixture: &Fixture, brokers: &str) {
         assert!(waiting_in(cluster, "by-key").iter().all(|line| !before.contains(line)), "{before:?}");
         assert!(!more().iter().any(|line| line.starts_with("window") || line == "gathered 17"));
 
+        // After a kill, the count of the waiting records would wait for an open transaction.
+        if cluster.name == LOST && cluster.fixture.ending == Ending::Stopped {
+            assert_refused(cluster, &SHUFFLES[1..], "shuffle `by-key` is not in the program any more");
+            assert_refused(cluster, &SHUFFLES, "are divided among the tasks in another way");
+        }
         cluster.finish(|child| child.wait_for(expected_more().len(), more));
         assert_eq!(more(), expected_more(), "{}", cluster.name);
     });
     assert_eq!(lines_in(&bucket.path("text")), expected(80));
     assert_eq!(database.output(), expected(80));
+}
+
+/// Starts a program that computes the sums without their shuffle.
+fn assert_refused(of: &Pipeline<'_>, removed: &[&str], words: &str) {
+    let (brokers, store) = (of.servers[0].clone(), bucket::files(&of.servers[1], &format!("{}-checkpoints", of.name)));
+    let cluster = Cluster::on(&brokers).tasks(2).only(0..1).checkpoints_in(store).program_version(words);
+    let builder = StreamingContext::builder(of.name).directory(of.fixture.path("changed"));
+    let builder = removed.iter().fold(builder, |builder, name| builder.removed(*name));
+    let context = builder.cluster(cluster).open(move |graph| {
+        let numbers = graph.source("in", KafkaSource::subscribe(&brokers, ["lost-in"]).json::<u64>());
+        sums(numbers.map(|number| (number % KEYS, number)).per_task()).print();
+        Ok(())
+    });
+    let running = context.unwrap().start().unwrap();
+    let refusal = || {
+        let ended = running.await_tasks(1, milliseconds(50)).expect_err("the task must not run");
+        let ended = (ended.kind() != millpond::ErrorKind::Retry).then(|| ended.to_string());
+        Ok(ended.or_else(|| running.status().tasks[0].parked.clone()))
+    };
+    let error = millpond_chaos::wait_until(LIMIT, "a refusal", refusal).unwrap();
+    assert!(error.contains(words), "{error}");
+    let _ = running.stop();
 }
 
 fn each_cluster(fixture: &Fixture, brokers: &str, bucket: &Bucket, database: &Database, step: Step) {

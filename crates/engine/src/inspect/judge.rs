@@ -11,6 +11,7 @@ use super::positions::{self, hex};
 use super::report::{Committed, CommittedFrom, InspectedOperator, InspectedSink, InspectedSource, Inspection, Process};
 use crate::engine::base::manifest::{Manifest, SinkState};
 use crate::engine::base::plan_rules;
+use crate::engine::base::routes;
 use crate::engine::base::rules::Stored;
 use crate::engine::stored::status_file::Noted;
 use millpond_connector::error::Result;
@@ -135,7 +136,8 @@ fn sinks(
         let explained = connectors.iter().find_map(|connector| connector.sink(&description, &sink.remembered));
         explained.unwrap_or(description)
     };
-    let of_manifest = manifest.sinks.iter().zip(cursors).map(|(sink, cursor)| InspectedSink {
+    let of_manifest = manifest.sinks.iter().zip(cursors).filter(|(sink, _)| sink.name != routes::NAME);
+    let of_manifest = of_manifest.map(|(sink, cursor)| InspectedSink {
         name: sink.name.clone(),
         description: explained(sink),
         committed: match cursor {

@@ -1,6 +1,6 @@
 //! The description of a program's graph in the checkpoint, used to detect changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_connector::error::{Error, Result};
 
@@ -57,11 +57,28 @@ impl Fingerprint {
     pub(crate) fn check_placements(&self, earlier: &Fingerprint) -> Result<()> {
         let has_moved =
             |name: &&String| earlier.0.contains_key(*name) && self.placement_of(name) != earlier.placement_of(name);
-        let Some(name) = self.0.keys().find(has_moved) else { return Ok(()) };
-        Err(Error::configuration(format!(
-            "the keys of `{name}` are divided among the tasks in another way than its state, because co_partitioned() or gather() was \
-             added or removed. To begin it anew, give it another name, and call .removed(\"{name}\") on the builder"
-        )))
+        self.0.keys().find(has_moved).map_or(Ok(()), |name| Err(keys_have_moved(name)))
+    }
+
+    /// Returns the sources of a part, each with the last shuffle on every way from it; `None` for a way without one.
+    pub(crate) fn ways_to<'a>(
+        &'a self,
+        name: &'a str,
+        shuffles: &BTreeSet<String>,
+    ) -> BTreeMap<&'a str, BTreeSet<Option<&'a str>>> {
+        let (mut ways, mut seen) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
+        let mut open = vec![(name, None)];
+        while let Some((name, last)) = open.pop() {
+            let writer = self.0.get(&format!("{name}.out")).filter(|_| shuffles.contains(name));
+            let last = last.or(writer.map(|_| name));
+            match writer.or(self.0.get(name)).and_then(|what| what.rsplit_once(" of ")) {
+                Some((_, parts)) => {
+                    open.extend(parts.split(", ").map(|part| (part, last)).filter(|way| seen.insert(*way)))
+                }
+                None => _ = ways.entry(name).or_default().insert(last),
+            }
+        }
+        ways
     }
 
     /// Returns the differences from `earlier`, one per line; empty if there are none.
@@ -78,6 +95,15 @@ impl Fingerprint {
         lines.extend(added.map(|(name, is)| format!("`{name}` ({is}) was added")));
         lines
     }
+}
+
+/// Returns the error for an operator whose keys would reach other tasks than those with their state.
+pub(crate) fn keys_have_moved(name: &str) -> Error {
+    Error::configuration(format!(
+        "the keys of `{name}` are divided among the tasks in another way than its state, because a shuffle(), gather() or \
+         co_partitioned() before it was added or removed. Undo that; or, to begin it anew, give it another name, and call \
+         .removed(\"{name}\")"
+    ))
 }
 
 /// Returns whether two descriptions mean the same part. `was` may be in the words of an earlier release.

@@ -89,8 +89,12 @@ pub(crate) struct GraphParts {
     pub(crate) readable: Vec<Readable>,
     pub(crate) key_types: Vec<Arc<super::state::KeyType>>,
     pub(crate) sinks: Vec<SinkEntry>,
+    /// The application has several tasks.
+    pub(crate) is_divided: bool,
     /// The reading ends of the shuffles.
     pub(crate) inboxes: Vec<Arc<super::Inbox>>,
+    /// The names that renamed shuffles keep, by those that programs have given them since.
+    pub(crate) first_names: BTreeMap<String, String>,
     /// Which task of a cluster has a key, for each operator that has every key in only one.
     pub(crate) homes: BTreeMap<String, super::Home>,
     /// Parts whose results can differ between machines. `finish` adds all parts downstream.
@@ -157,6 +161,7 @@ impl Graph<'_> {
         for (name, placement) in self.described.placements.take() {
             parts.fingerprint.place(&name, placement);
         }
+        parts.is_divided = self.cluster().is_some();
         for part in &parts.named {
             if part.upstream.iter().any(|name| parts.machine_dependent.contains(name)) {
                 parts.machine_dependent.push(part.name.clone());

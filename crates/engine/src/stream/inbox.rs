@@ -1,6 +1,7 @@
 //! The reading end of a shuffle. If the application continues one with other tasks, it first yields the records that were on their
 //! way there. They are part of the task's first checkpoint, so every replay yields them in the same batch.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use millpond_connector::cluster::Shuffled;
@@ -120,6 +121,15 @@ impl AnyOperator for Inbox {
 }
 
 impl<'g> Graph<'g> {
+    pub(crate) fn set_first_names(&self, names: &BTreeMap<String, String>) {
+        self.with_parts(|parts| parts.first_names.clone_from(names));
+    }
+
+    /// Returns the name that a shuffle has in its topic and in checkpoints.
+    pub(super) fn first_name(&self, shuffle: &str) -> String {
+        self.with_parts(|parts| parts.first_names.get(shuffle).map_or(shuffle, String::as_str).to_owned())
+    }
+
     /// Returns the records that a shuffle brings to this task.
     pub(super) fn add_shuffle(
         &self,

@@ -53,7 +53,8 @@ pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 
 pub(crate) use as_table::TABLE;
-pub(crate) use fingerprint::Fingerprint;
+pub(crate) use event::shuffle::route as route_of_event;
+pub(crate) use fingerprint::{Fingerprint, keys_have_moved};
 pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntry};
 pub(crate) use output::{BatchOutputs, Output, OutputTarget};
 pub(crate) use run::BatchRun;

@@ -56,6 +56,7 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
     pub fn shuffle(self, name: &str) -> DStream<'g, (K, V)> {
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self.in_scope(Scope::WholeKeys) };
+        let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
         let (scope, upstream) = (self.scope_of_shuffled(), self.in_scope(Scope::Own));
         let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
@@ -89,6 +90,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
     pub fn gather(self, name: &str) -> DStream<'g, T> {
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self };
+        let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
         let wire = Wire::new();
         self.sink_encoded(
@@ -194,15 +196,32 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
             codec::encode(head, whole)?;
             encoded.extend_from_slice(whole);
             self.0.encode_stable(value, encoded)?;
-            let value = &encoded[whole.len()..];
+            let (original, value) = (value, &encoded[whole.len()..]);
             if codec::is_named(value) {
                 Rules::First.cannot_keep("shuffled values that bincode can change are now written with names");
             }
-            Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), value, whole)?;
+            if Rules::of_batch() > Rules::First || !self.append_bare(original, value, whole) {
+                Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), value, whole)?;
+            }
             // A replay by a program with one more variant must have the same digest.
             out.push_described(Some(key), encoded, whole);
             Ok(())
         })
+    }
+
+    /// Appends a value as the members of an older release read it: in bincode, without its shape. Returns false if that would change it.
+    fn append_bare(self, value: &V, stable: &[u8], out: &mut Vec<u8>) -> bool {
+        if !codec::is_named(stable) {
+            out.extend_from_slice(stable);
+            return true;
+        }
+        let (mut bare, mut again) = (Vec::new(), Vec::new());
+        let read = codec::encode(value, &mut bare).and_then(|()| self.0.decode(&bare));
+        let is_same = read.and_then(|read| self.0.encode_stable(&read, &mut again)).is_ok() && again == stable;
+        if is_same {
+            out.append(&mut bare);
+        }
+        is_same
     }
 
     /// Reads what follows the head of a record without a key.

@@ -13,6 +13,7 @@ pub(crate) mod names;
 pub(crate) mod pace;
 pub(crate) mod plan_rules;
 pub(crate) mod plans;
+pub(crate) mod routes;
 pub(crate) mod rules;
 pub(crate) mod settings;
 

@@ -11,9 +11,13 @@ use millpond_connector::source::Plan;
 /// No source can have this name.
 pub(crate) const NAME: &str = "/rules";
 
-/// Returns the entry that ends the sources of a new plan.
-pub(crate) fn newest() -> SourcePlan {
-    SourcePlan { source: NAME.into(), plan: Plan { read: vec![2], ..Plan::default() } }
+/// The number of the newest rules, in plans and heartbeats.
+pub(crate) const NEWEST: u8 = 2;
+
+/// Returns the entry that ends the sources of a new plan. The first rules have none.
+pub(crate) fn entry(rules: Rules) -> Option<SourcePlan> {
+    (rules > Rules::First)
+        .then(|| SourcePlan { source: NAME.into(), plan: Plan { read: vec![NEWEST], ..Plan::default() } })
 }
 
 /// Returns the rules of the release that made a plan.

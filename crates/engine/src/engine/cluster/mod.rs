@@ -4,7 +4,7 @@
 //! a task log, and its checkpoints in an object store, so its directory is a cache. The directory is used if the newest record of the
 //! task log comes from a run that it knows. Otherwise another process has continued the task, and the directory is made again.
 //!
-//! - `open` checks a pipeline, and opens its tasks
+//! - `open` checks a pipeline, and opens its tasks; `shuffles` sees that a changed program leaves no record behind
 //! - `report` fills in what a process says of itself, and `roster` is what it knows of all others
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
 //! - `verdict` decides what the error of a task means for the process, and `ready` when the process is ready
@@ -19,6 +19,7 @@ mod ready;
 mod report;
 mod roster;
 mod running;
+mod shuffles;
 mod slot;
 mod state;
 mod status;

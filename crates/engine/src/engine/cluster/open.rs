@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::placement::Policy;
 use super::process::Process;
 use super::running::RunningCluster;
+use super::shuffles;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::settings::Settings;
 use crate::engine::context::builder::Builder;
@@ -386,7 +387,7 @@ impl Tasks {
         &self,
         Joining { storage, settings, control, runtime }: Joining<'_>,
     ) -> Result<StreamingContext> {
-        let builder = Builder {
+        let builder = || Builder {
             settings: settings.clone(),
             resources: Resources { control: control.clone(), storage: Some(storage.clone()), ..self.resources.clone() },
             clock: Some(self.clock.clone()),
@@ -397,7 +398,12 @@ impl Tasks {
             #[cfg(feature = "console")]
             console: self.console.of_task(),
         };
-        builder.open(|graph| (self.describe)(graph))
+        shuffles::open_task(&self.storage, &self.settings.application, |first_names| {
+            builder().open(|graph| {
+                graph.set_first_names(first_names);
+                (self.describe)(graph)
+            })
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use super::roster::Roster;
 use super::running::{Shared, Slot, State, Stop};
 use super::slot;
 use crate::engine::base::actor::Runtime;
+use crate::engine::base::plan_rules;
 use crate::engine::stored::directory;
 use crate::engine::task::control::{Control, Goal, ProcessLinks};
 use crate::engine::task::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
@@ -72,6 +73,7 @@ impl Process {
         let me = Heartbeat {
             address: storage.member.address.clone().unwrap_or_else(host_and_process),
             version: version.clone(),
+            rules: plan_rules::NEWEST,
             timeout_ms: tasks.heartbeat_timeout().as_millis() as u64,
             task_count: storage.count,
             ..Heartbeat::default()
@@ -81,7 +83,13 @@ impl Process {
             tail: log.tail()?,
             shared: Arc::new(Shared::new(
                 tasks.clone(),
-                ProcessLinks { log, version, turn: bounded(1), runtime: runtime.clone() },
+                ProcessLinks {
+                    log,
+                    version,
+                    has_older_member: false.into(),
+                    turn: bounded(1),
+                    runtime: runtime.clone(),
+                },
                 Roster::new(&id),
             )),
             membership: None,
@@ -195,6 +203,7 @@ impl Process {
                 break;
             }
         }
+        self.shared.links.set_older_member(self.shared.lock().roster.has_member_before(self.me.rules));
         Ok(())
     }
 

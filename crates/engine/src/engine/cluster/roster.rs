@@ -156,6 +156,12 @@ impl Roster {
         self.versions.contains(version) && self.versions.len() > 1
     }
 
+    /// Returns whether a process does not know these rules. One that has just died counts, because it may start again.
+    pub(super) fn has_member_before(&self, rules: u8) -> bool {
+        let counts = |seen: &&Seen| (1..=seen.alive_until_ms.saturating_add(FORGET_MS)).contains(&self.now_ms);
+        self.members.values().filter(counts).any(|seen| seen.heartbeat.rules < rules)
+    }
+
     /// Removes a process that has been dead for long, and returns its id.
     pub(super) fn forget_one(&mut self) -> Option<String> {
         let is_old = |seen: &Seen| seen.alive_until_ms.saturating_add(FORGET_MS) < self.now_ms;

@@ -310,7 +310,7 @@ impl<C> Builder<C> {
         self
     }
 
-    /// Moves the positions of a source, or the state of an operator, to a new name. To rename a sink, stop the
+    /// Moves the positions of a source or a shuffle, or the state of an operator, to a new name. To rename a sink, stop the
     /// application gracefully and change the name; no call is needed. Keep the call in the program until its next
     /// graceful stop, as with [`removed`](Self::removed).
     ///

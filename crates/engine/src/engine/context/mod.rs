@@ -222,7 +222,7 @@ fn check_guarantees(parts: &GraphParts) -> Result<()> {
 /// An opened pipeline that has not started yet.
 #[must_use = "a context does nothing before `start`"]
 pub struct StreamingContext {
-    opened: Opened,
+    pub(super) opened: Opened,
     /// The process that locked the directory.
     process: Process,
     #[cfg(feature = "console")]

@@ -55,7 +55,7 @@ impl Driver {
             is_stopping: self.clock.is_stopping(),
             has_break: self.turn.has_break(),
         };
-        let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain);
+        let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, self.resources.control.rules());
         fail::fail_point!("plan-appended");
         let (status, now_ms) = (self.reporting.status.clone(), self.clock.now_ms());
         let waits = |error: &Error| status.update(|shown| shown.stuck = Some((format!("the log: {error}"), now_ms)));

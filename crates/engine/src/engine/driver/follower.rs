@@ -27,7 +27,7 @@ impl Driver {
         // Connects the sinks, so that a takeover need not.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
         peek_sinks(&self.outputs, &self.journal, Some(member), &self.settings, &starts)?;
-        self.state.open(snapshot, &[])?;
+        self.resources.control.rules().apply(|| self.state.open(snapshot, &[])).0?;
         member.follow(snapshot, self.mailbox.reporter("reads the task log"))?;
         self.start_sources(Vec::new())?;
         self.machine.follow();

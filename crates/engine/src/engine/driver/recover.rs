@@ -30,11 +30,12 @@ impl Driver {
         self.inputs.prefetch(&self.journal.plans, &self.settings.application);
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
+        let rules = self.resources.control.rules();
         let Driver { outputs, journal, state, settings, member, .. } = self;
         let (has_threads, wall_ms) = (self.clock.runtime.has_threads(), self.clock.clock.wall_ms());
         let (committed, opened) = beside(
             has_threads,
-            || state.open(snapshot, &settings.renamed),
+            || rules.apply(|| state.open(snapshot, &settings.renamed)).0,
             || {
                 peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
                 fence_sinks(outputs, journal, member.as_mut(), settings, &starts, wall_ms)
@@ -120,7 +121,7 @@ impl Driver {
         self.check_owner()?;
         self.outputs.check_cursors(&fenced, &self.journal)?;
         let manifest = &self.journal.manifest;
-        self.state.open(manifest.batch, &self.settings.renamed)?;
+        self.resources.control.rules().apply(|| self.state.open(manifest.batch, &self.settings.renamed)).0?;
         self.state.set_limit(self.settings.limits.state);
         self.state.totals.recover(&manifest.accumulators);
         self.outputs.recover(manifest);

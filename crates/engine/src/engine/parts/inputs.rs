@@ -16,6 +16,7 @@ use crate::stream::{AnySource, GraphParts, Input};
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, Budget, SourcePlan, Unplanned};
+use millpond_connector::rules::Rules;
 use millpond_connector::sink::SourcePositions;
 use millpond_connector::source::{
     BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, SourceEvents, SourceStart,
@@ -387,9 +388,9 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
-    pub(crate) fn chained(self, chain: u64) -> BatchPlan {
+    pub(crate) fn chained(self, chain: u64, rules: Rules) -> BatchPlan {
         let UnloggedPlan { extent, mut sources } = self;
-        sources.push(plan_rules::newest());
+        sources.extend(plan_rules::entry(rules));
         let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
         plan.chain = plan.chain_from(chain);
         plan

@@ -9,6 +9,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
 use crate::engine::base::plan_rules;
 use crate::engine::base::plans::{LogState, Logged, Plans};
+use crate::engine::base::routes::{self, Routes};
 use crate::engine::base::rules::{self, Stored};
 use crate::engine::base::settings::Settings;
 use crate::stream::{Fingerprint, GraphParts};
@@ -85,8 +86,18 @@ impl Journal {
             fingerprint: &parts.fingerprint,
         };
         names.check()?;
-        let was_renamed = names.apply(&mut manifest, &mut state);
-        let absent = names.absent(&manifest, &state)?;
+        let mut was_renamed = names.apply(&mut manifest, &mut state);
+        let mut absent = names.absent(&manifest, &state)?;
+        if parts.is_divided {
+            let stored = Routes::stored(&manifest)?;
+            // Before its first run, a task has at most what a rescale has divided for this program.
+            if !manifest.runs.is_empty() {
+                stored.check_keys(&manifest.fingerprint, &|name| names.renamed(name), parts)?;
+            }
+            was_renamed |= stored.first_names != parts.first_names;
+            absent.sinks.retain(|sink| sink.name != routes::NAME);
+            absent.sinks.push(Routes::of(parts).entry());
+        }
         let LogState { plans, runs, introduced, unplanned, saved_records, .. } = state;
         let mut run = [0; 16];
         runtime.random(&mut run)?;

@@ -1,5 +1,6 @@
 //! What a process wants of one of its tasks, and how far the task has come.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, MutexGuard};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use super::heartbeat::{Attempt, Role};
 use crate::engine::base::actor::Runtime;
 use crate::fork::ForkMutex;
 use millpond_connector::cluster::MemberLog;
+use millpond_connector::rules::Rules;
 
 /// What to do with a task. While the task has a thread, its goal only moves down this list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,9 +74,26 @@ pub(crate) struct ControlState {
 pub(crate) struct ProcessLinks {
     pub(crate) log: Arc<dyn MemberLog>,
     pub(crate) version: String,
+    /// A process of a release with the first rules belongs to the application.
+    pub(crate) has_older_member: AtomicBool,
     /// Has room for one message. The task that has sent it may compute a suspect batch.
     pub(crate) turn: (crossbeam_channel::Sender<()>, crossbeam_channel::Receiver<()>),
     pub(crate) runtime: Runtime,
+}
+
+impl ProcessLinks {
+    pub(crate) fn set_older_member(&self, exists: bool) {
+        match (self.has_older_member.swap(exists, Ordering::Relaxed), exists) {
+            (false, true) => {
+                tracing::info!("a member has an older release of Millpond, so batches keep its rules and layouts")
+            }
+            (true, false) => tracing::warn!(
+                "no member has an older release of Millpond any more, so the new layouts are written. A rollback to that release is no \
+                 longer possible"
+            ),
+            _ => {}
+        }
+    }
 }
 
 impl Control {
@@ -85,6 +104,12 @@ impl Control {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, ControlState> {
         self.state.lock()
+    }
+
+    /// Returns the newest rules that every member knows, and whose layouts it can therefore read.
+    pub(crate) fn rules(&self) -> Rules {
+        let is_mixed = self.process.as_ref().is_some_and(|process| process.has_older_member.load(Ordering::Relaxed));
+        if is_mixed { Rules::First } else { Rules::NEWEST }
     }
 
     pub(crate) fn goal(&self) -> Goal {

@@ -43,6 +43,8 @@ impl Role {
 pub(crate) struct Heartbeat {
     pub(crate) address: String,
     pub(crate) version: String,
+    /// The number of the newest rules that its release knows; 0 for the first.
+    pub(crate) rules: u8,
     /// The process counts as dead if no other heartbeat follows within this time.
     pub(crate) timeout_ms: u64,
     pub(crate) task_count: u32,

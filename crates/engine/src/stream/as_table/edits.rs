@@ -46,6 +46,7 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
 ) -> DStream<'g, TableEdit<K, R>> {
     let graph = edits.graph();
     let Some(storage) = graph.cluster() else { return edits.in_scope(Scope::WholeKeys) };
+    let name = &graph.first_name(name);
     let Shuffle { sink, source } = storage.log.shuffle(name);
     let mut first_shards: Vec<u8> = (0..=u8::MAX).collect();
     first_shards.dedup_by_key(|shard| task_of_shard(*shard, storage.task.count));

@@ -29,7 +29,7 @@ mod reading;
 mod safeguards;
 mod schema;
 mod session;
-mod shuffle;
+pub(super) mod shuffle;
 mod watermarks;
 mod window;
 mod with_state;

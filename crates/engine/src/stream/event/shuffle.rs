@@ -41,7 +41,7 @@ fn newer_or(error: Error, mut value: &[u8]) -> Error {
 }
 
 /// Reports name their writers, so other tasks have no use for them.
-fn route(record: &Shuffled) -> Route {
+pub(crate) fn route(record: &Shuffled) -> Route {
     match codec::take(&mut record.value.as_slice()) {
         Some(Sent::<()>::Report { .. }) => Route::Nowhere,
         _ => Route::ByShard,
@@ -101,6 +101,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
         let Some(storage) = graph.cluster() else { return self.apply(|records| records) };
         let (writer, tasks) = (storage.task.number, storage.task.count);
         let readers = if scope == Scope::Gathered { 1 } else { tasks };
+        let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
 
         let (inputs, state) =

@@ -9,6 +9,7 @@ use millpond_wal::durable::delete;
 use super::shares::{self, Heirs, Shards, base_of, heirs_of, overlap, shards_of, tasks_with};
 use super::{OldTask, Predecessor};
 use crate::engine::base::manifest::Manifest;
+use crate::engine::base::routes::Routes;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::checkpoints::{Checkpoints, Need, make_empty};
 use crate::stream::{GraphParts, Inbox, Route, is_by_partition};
@@ -138,13 +139,15 @@ impl Assembly<'_> {
     fn manifest(&self, task: &Task) -> Result<Manifest> {
         let first = &self.old[self.parents.start as usize].manifest;
         let batches = self.parents.clone().map(|parent| self.old[parent as usize].manifest.batch);
+        let routes = Routes::stored(first)?;
+        let fingerprint = first.fingerprint.renamed(&|stored| routes.name_in(self.parts, stored));
         Ok(Manifest {
             application: task.id(),
             deployment: self.predecessor.deployment(task, first.deployment),
             batch: batches.max().unwrap_or(first.batch),
             zero: first.zero,
             interval_ms: first.interval_ms,
-            fingerprint: first.fingerprint.placed_like(&self.parts.fingerprint),
+            fingerprint: fingerprint.placed_like(&self.parts.fingerprint),
             plans: 0,
             log: BlockId([0; 16]),
             runs: Vec::new(),
@@ -180,10 +183,12 @@ fn read_in_flight(
     inbox: &Inbox,
     visit: &mut dyn FnMut(Shuffled) -> Result<()>,
 ) -> Result<()> {
+    let routes = Routes::stored(&old.manifest)?;
+    let shuffle = routes.first_name(&inbox.shuffle);
     // A single task has no shuffles.
-    if storage.task.count == 1 || !old.manifest.fingerprint.0.contains_key(&inbox.shuffle) {
+    if storage.task.count == 1 || !old.manifest.fingerprint.0.contains_key(shuffle) {
         return Ok(());
     }
-    let positions = old.manifest.positions_of(&inbox.shuffle).map_or(&[][..], Vec::as_slice);
-    storage.log.read_shuffled(&inbox.shuffle, positions, visit)
+    let positions = old.manifest.positions_of(shuffle).map_or(&[][..], Vec::as_slice);
+    storage.log.read_shuffled(shuffle, positions, visit)
 }

@@ -7,6 +7,7 @@ use millpond_state::OperatorRecord;
 
 use super::OldTask;
 use crate::engine::base::manifest::SourceState;
+use crate::engine::base::routes::Routes;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::partitions_of;
@@ -67,6 +68,11 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         // The start would refuse these too, but only after the old application is sealed.
         let earlier = task.manifest.fingerprint.placed_like(&parts.fingerprint);
         parts.fingerprint.check_placements(if old.len() == 1 { &earlier } else { &task.manifest.fingerprint })?;
+        let routes = Routes::stored(&task.manifest)?;
+        let shuffle_of = |stored: &str| routes.name_in(parts, stored);
+        if old.len() > 1 {
+            routes.check_keys(&earlier.renamed(&shuffle_of), &shuffle_of, parts)?;
+        }
         rules::check_event_time(&earlier, &parts.fingerprint)?;
         rules::check_interval(&parts.windows, std::iter::empty(), task.manifest.interval_ms, settings.interval_ms())?;
         partitions_of(task.checkpoint.manifest.partitions as usize, settings, "the old tasks have")?;
@@ -80,7 +86,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         for operator in task.checkpoint.manifest.operators.iter().filter(|operator| operator.keys > 0) {
             let name = base_of(&operator.name);
             // The watermark of a shuffle's writer follows from the next records.
-            let is_needless = is_shuffle(name, parts) && !operator.name.ends_with(INHERITED);
+            let is_needless = shuffle_of(name).is_some() && !operator.name.ends_with(INHERITED);
             if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle(), or any \
@@ -91,7 +97,8 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         let is_in_program = |name: &str| parts.sources.iter().any(|source| **source.name() == *name);
         let was_read = |source: &&SourceState| task.manifest.fingerprint.0.contains_key(&source.name);
         let mut sources = task.manifest.sources.iter().filter(was_read).map(|source| &source.name);
-        if let Some(name) = sources.find(|name| !is_in_program(name) && !is_removed(name)) {
+        if let Some(name) = sources.find(|name| !is_in_program(name) && shuffle_of(name).is_none() && !is_removed(name))
+        {
             return Err(Error::configuration(format!(
                 "source `{name}` is not in the program any more. Keep its name until the tasks have started, or call \
                  .removed(\"{name}\") on the builder"

@@ -1,0 +1,153 @@
+//! The ways of records between the tasks of a cluster, as a checkpoint records them, and what a changed program must keep of them.
+//!
+//! A shuffle keeps its first name for good. Its topic, positions and cursors then stay as they are, and tasks with the old and the
+//! new program can run side by side.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::manifest::{Manifest, SinkState};
+use super::settings::Settings;
+use crate::stream::{Fingerprint, GraphParts, keys_have_moved};
+use millpond_connector::error::{Error, ErrorKind, Result};
+
+/// The routes take the place of a sink that the program no longer has, so a release that does not know them keeps them.
+pub(crate) const NAME: &str = "cluster/routes";
+
+/// What follows a name in that of the shuffle that belongs to it: nothing, or the ending for an operator of Python or for a table.
+const ENDINGS: [&str; 4] = ["", "-keys", ".edits", ".table.edits"];
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Routes {
+    /// The first names of the program's shuffles.
+    pub(crate) shuffles: BTreeSet<String>,
+    /// The first name for each later one.
+    pub(crate) first_names: BTreeMap<String, String>,
+    /// The operators in which a key alone decides about its task. `None` if the release has not recorded them.
+    by_key: Option<BTreeSet<String>>,
+}
+
+impl Routes {
+    pub(crate) fn of(parts: &GraphParts) -> Routes {
+        Routes {
+            shuffles: parts.inboxes.iter().map(|inbox| inbox.shuffle.clone()).collect(),
+            first_names: parts.first_names.clone(),
+            by_key: Some(parts.homes.keys().cloned().collect()),
+        }
+    }
+
+    /// Returns the routes of a checkpoint. For that of an older release, they follow from its sources.
+    pub(crate) fn stored(manifest: &Manifest) -> Result<Routes> {
+        if let Some(entry) = manifest.sink(NAME) {
+            let damaged =
+                |error| Error::new(ErrorKind::Restore, format!("`{NAME}` of a checkpoint is damaged: {error}"));
+            return serde_json::from_slice(&entry.remembered).map_err(damaged);
+        }
+        let parts = &manifest.fingerprint;
+        let is_shuffle = |name: &&String| {
+            let topic = format!(".{name}/");
+            (parts.kind_of(name), parts.kind_of(&format!("{name}.out"))) == (Some("kafka"), Some("sink"))
+                && manifest.positions_of(name).is_none_or(|all| all.iter().any(|one| one.partition.contains(&topic)))
+        };
+        Ok(Routes { shuffles: parts.0.keys().filter(is_shuffle).cloned().collect(), ..Routes::default() })
+    }
+
+    /// Returns the entry for a manifest.
+    pub(crate) fn entry(&self) -> SinkState {
+        let remembered = serde_json::to_vec(self).expect("all keys are texts");
+        SinkState { name: NAME.into(), digest: 0, introduced: false, absent: true, may_differ: false, remembered }
+    }
+
+    pub(crate) fn first_name<'a>(&'a self, shuffle: &'a str) -> &'a str {
+        self.first_names.get(shuffle).map_or(shuffle, String::as_str)
+    }
+
+    /// Returns what a program calls the source or the sink of a stored shuffle.
+    pub(crate) fn name_in(&self, parts: &GraphParts, stored: &str) -> Option<String> {
+        parts.inboxes.iter().find_map(|inbox| {
+            let rest = stored.strip_prefix(self.first_name(&inbox.shuffle))?;
+            ["", ".out"].contains(&rest).then(|| format!("{}{rest}", inbox.shuffle))
+        })
+    }
+
+    /// Finds the first name of each shuffle in `parts`. Returns whether any has another name now.
+    pub(crate) fn name_shuffles(
+        &mut self,
+        parts: &GraphParts,
+        manifest: &Manifest,
+        settings: &Settings,
+    ) -> Result<bool> {
+        let is_in_program = |name: &str| parts.fingerprint.0.contains_key(name);
+        let former = |name: &String| {
+            let mut names = settings.renamed.iter().filter_map(|(old, new)| {
+                name.strip_prefix(new).filter(|rest| ENDINGS.contains(rest)).map(|rest| format!("{old}{rest}"))
+            });
+            names.find(|old| !is_in_program(old))
+        };
+        let mut taken = BTreeSet::new();
+        for name in parts.inboxes.iter().map(|inbox| &inbox.shuffle) {
+            let names = std::iter::successors(Some(name.clone()), former).take(settings.renamed.len() + 1);
+            let names: Vec<String> = names.map(|name| self.first_name(&name).to_owned()).collect();
+            let running = names.iter().find(|name| manifest.fingerprint.0.contains_key(*name));
+            let known = running.or_else(|| names.iter().find(|name| manifest.positions_of(name).is_some()));
+            // A task that has never run must agree with those that have.
+            let Some(first) = known.or(names.last()).filter(|first| *first != name) else { continue };
+            if is_in_program(first) || !taken.insert(first.clone()) {
+                return Err(Error::configuration(format!(
+                    "shuffle `{name}` keeps its first name `{first}` for its topic, so no other part can have one of its former \
+                     names. Choose another name for the new part"
+                )));
+            }
+            self.first_names.insert(name.clone(), first.clone());
+        }
+        Ok(!taken.is_empty())
+    }
+
+    /// Takes shuffles out of the builder's renames, and adds to its removals the stored names of the shuffles that they mean.
+    pub(crate) fn translate(&self, settings: &mut Settings, parts: &GraphParts) {
+        let is_later_name = |name: &str| self.first_names.contains_key(name.trim_end_matches(".out"));
+        settings.renamed.retain(|(_, new)| !is_later_name(new) || parts.fingerprint.0.contains_key(new));
+        let meant = settings.removed.iter().flat_map(|name| ENDINGS.map(|ending| format!("{name}{ending}")));
+        let meant = meant.map(|name| self.first_name(&name).to_owned()).filter(|name| self.shuffles.contains(name));
+        let meant: Vec<String> = meant.flat_map(|name| [format!("{name}.out"), name]).collect();
+        settings.removed.extend(meant);
+    }
+
+    /// Refuses an operator whose keys would reach other tasks than those with their state, because of a shuffle before it.
+    /// `earlier` is the stored fingerprint, after `new_name` has been applied to it.
+    pub(crate) fn check_keys(
+        &self,
+        earlier: &Fingerprint,
+        new_name: &dyn Fn(&str) -> Option<String>,
+        parts: &GraphParts,
+    ) -> Result<()> {
+        let renamed = |names: &BTreeSet<String>| -> BTreeSet<String> {
+            names.iter().map(|name| new_name(name).unwrap_or_else(|| name.clone())).collect()
+        };
+        let (now, by_key) = (&parts.fingerprint, self.by_key.as_ref().map(renamed));
+        let mut shuffles = Routes::of(parts).shuffles;
+        shuffles.extend(renamed(&self.shuffles).into_iter().filter(|name| !now.0.contains_key(name)));
+        let has_moved = |name: &&str| {
+            let (was, is) = (earlier.ways_to(name, &shuffles), now.ways_to(name, &shuffles));
+            let is_by_key = parts.homes.contains_key(*name);
+            let was_shuffled = was.values().flatten().any(Option::is_some);
+            let was_by_key = by_key.as_ref().map_or(is_by_key && was_shuffled, |by_key| by_key.contains(*name));
+            match (was_by_key, is_by_key, now.kind_of(name)) {
+                (true, true, _) => false,
+                (true, false, _) | (false, true, _) => was != is,
+                // It has no keys itself, but after a shuffle the next operator can take its records for all those of a key.
+                (_, _, Some("window")) => !was_shuffled && is.values().flatten().all(Option::is_some),
+                (_, _, Some("global_state")) => false,
+                _ => was.iter().any(|(source, ways)| is.get(source).is_some_and(|now| now.is_disjoint(ways))),
+            }
+        };
+        // `check_placements` is about those with a mark.
+        let is_kept = |name: &&str| {
+            earlier.0.contains_key(*name) && !shuffles.contains(*name) && now.placement_of(name).is_none()
+        };
+        let operators = parts.operators.iter().filter_map(|operator| operator.name().split('/').next());
+        operators.filter(is_kept).find(has_moved).map_or(Ok(()), |name| Err(keys_have_moved(name)))
+    }
+}

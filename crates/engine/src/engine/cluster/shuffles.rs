@@ -1,0 +1,79 @@
+//! Opens a task whose program may have renamed or removed a shuffle. What waits in a shuffle is state.
+
+use std::collections::BTreeMap;
+
+use millpond_state::Snapshot;
+
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::routes::Routes;
+use crate::engine::context::StreamingContext;
+use crate::engine::driver::start::Opened;
+use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::record::TaskHistory;
+use crate::stream::{Route, route_of_event};
+use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
+use millpond_connector::error::{Error, Result};
+use millpond_connector::source::PartitionPosition;
+
+/// Calls `open` with the first names of the renamed shuffles. Only the task's checkpoint has them, so that can take two calls.
+///
+/// # Errors
+/// Fails if records wait in a shuffle that the program no longer has. The task is not claimed yet.
+pub(super) fn open_task(
+    cluster: &ClusterStorage,
+    application: &str,
+    open: impl Fn(&BTreeMap<String, String>) -> Result<StreamingContext>,
+) -> Result<StreamingContext> {
+    let mut context = open(&BTreeMap::new())?;
+    if cluster.count == 1 {
+        return Ok(context);
+    }
+    let Opened { parts, manifest, settings, .. } = &context.opened;
+    let mut routes = Routes::stored(manifest)?;
+    if routes.name_shuffles(parts, manifest, settings)? {
+        drop(context);
+        context = open(&routes.first_names)?;
+    }
+    let Opened { parts, settings, directory, .. } = &mut context.opened;
+    parts.first_names.clone_from(&routes.first_names);
+    routes.translate(settings, parts);
+    let is_gone = |name: &&String| parts.sources.iter().all(|source| **source.name() != ***name);
+    for name in routes.shuffles.iter().filter(is_gone) {
+        if settings.removed.contains(name) {
+            tracing::warn!(shuffle = name, "a shuffle is removed on purpose, with any records that wait in it");
+            continue;
+        }
+        let snapshot = Snapshot::newest(directory.snapshots.clone())?.snapshot;
+        let mut operators = snapshot.iter().flat_map(|snapshot| &snapshot.manifest().operators);
+        let has_watermarks = operators.any(|operator| operator.name == format!("{name}/progress"));
+        // Those for all tasks count. In a rolling deployment, the last writer thus finds what it has sent to tasks that no longer read.
+        let mut waiting = 0;
+        let mut count = |record: Shuffled| {
+            waiting += u64::from(!has_watermarks || route_of_event(&record) != Route::Nowhere);
+            Ok(())
+        };
+        for task in (0..cluster.count).map(|number| cluster.of_task(application, number)) {
+            task.log.read_shuffled(name, &committed_positions(&task, name)?, &mut count)?;
+        }
+        if waiting > 0 {
+            return Err(Error::configuration(format!(
+                "shuffle `{name}` is not in the program any more, but {waiting} records wait in it. If it has another name now, call \
+                 .renamed(\"{name}\", new_name). To let it run empty, first deploy a program that has a filter before it which passes \
+                 nothing, and after it a union with the unfiltered stream. To drop these records, call .removed(\"{name}\")"
+            )));
+        }
+    }
+    Ok(context)
+}
+
+/// Returns how far a task has read a shuffle.
+fn committed_positions(task: &TaskStorage, shuffle: &str) -> Result<Vec<PartitionPosition>> {
+    let history = TaskHistory::read(&*task.log)?;
+    let mut planned = history.plans.into_iter().rev().flat_map(|(_, plan)| plan.sources);
+    if let Some(newest) = planned.find(|planned| planned.source == shuffle) {
+        return Ok(newest.plan.positions);
+    }
+    let Some(name) = history.newest.and_then(|mut newest| newest.checkpoints.pop()) else { return Ok(Vec::new()) };
+    let manifest = Manifest::decode(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest.meta)?;
+    Ok(manifest.positions_of(shuffle).cloned().unwrap_or_default())
+}

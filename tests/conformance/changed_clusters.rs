@@ -1,0 +1,289 @@
+//! Another program, or another release, continues an application with two tasks.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::{Deref, Range};
+use std::time::Duration;
+
+use millpond::event::Watermarks;
+use millpond::prelude::*;
+use millpond::source::PartitionedSource;
+use millpond::{Builder, InCluster, RunningCluster, StateBackend};
+use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
+use millpond_connector::codec::{self, Shaped};
+use millpond_connector::files::MemoryFiles;
+use millpond_testkit::Collection;
+use tempfile::TempDir;
+
+use crate::support::{LIMIT, until};
+use crate::task_times::{Click, Clicks};
+
+const KEYS: u64 = 40;
+const PARTITIONS: u64 = 8;
+const HOUR: u64 = 3_600_000;
+
+type Pairs<'g> = DStream<'g, Click>;
+type Program = fn(Pairs<'_>) -> Pairs<'_>;
+type Calls<'a> = &'a dyn Fn(Builder<InCluster>) -> Builder<InCluster>;
+
+const NO_CALLS: Calls<'_> = &|builder| builder;
+
+fn counted<'g>(pairs: Pairs<'g>, name: &str) -> Pairs<'g> {
+    pairs.fold_state(name, 0, |count, _| count + 1)
+}
+
+/// A process on a machine of its own. Dropping it is like a kill.
+struct Process {
+    running: RunningCluster,
+    _disk: TempDir,
+}
+
+impl Deref for Process {
+    type Target = RunningCluster;
+
+    fn deref(&self) -> &RunningCluster {
+        &self.running
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.running.stop();
+    }
+}
+
+struct Application {
+    id: String,
+    storage: ClusterStorage,
+    clicks: Clicks,
+    out: Collection,
+}
+
+impl Application {
+    fn new(count: u32) -> Self {
+        let storage = ClusterStorage { count, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
+        let clicks = Clicks::of((0..PARTITIONS).map(|number| format!("clicks-{number}")));
+        Application { id: format!("clicks-in-{count}"), storage, clicks, out: Collection::new() }
+    }
+
+    /// Runs a program, and stops task 0 before task 1 sends its second clicks. Returns the process of task 1 too.
+    fn half_stopped(program: Program) -> (Self, Process) {
+        let app = Application::new(2);
+        let (first, second) = (app.start(0..1, program, NO_CALLS), app.start(1..2, program, NO_CALLS));
+        app.write(1);
+        until("the first clicks", || app.output("read").len() as u64 == KEYS);
+        first.stop_gracefully().unwrap();
+        let share = app.output_of("read", 1).len();
+        app.write(2);
+        until("the second clicks", || app.output_of("read", 1).len() == 2 * share);
+        (app, second)
+    }
+
+    fn stopped(program: Program) -> Self {
+        let (app, second) = Application::half_stopped(program);
+        second.stop_gracefully().unwrap();
+        app
+    }
+
+    fn try_start(&self, tasks: Range<u32>, program: Program, calls: Calls<'_>) -> millpond::Result<Process> {
+        let (disk, clicks, out) = (TempDir::new().unwrap(), self.clicks.clone(), self.out.clone());
+        let builder = StreamingContext::builder(&self.id).directory(disk.path()).batch_interval(milliseconds(50));
+        let builder = builder.threads(1).partitions(4).state_backend(StateBackend::Memory);
+        let only = (tasks != (0..self.storage.count)).then(|| tasks.clone());
+        let builder = builder.cluster(ClusterStorage { only, ..self.storage.clone() });
+        let context = calls(builder).open(move |graph| {
+            let clicks = clicks.clone();
+            let clicks = graph.source("clicks", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json());
+            program(clicks.clone()).sink("out", out.sink());
+            clicks.sink("read", out.sink());
+            Ok(())
+        });
+        let process = Process { running: context.unwrap().start()?, _disk: disk };
+        process.await_tasks(tasks.len(), LIMIT).map(|()| process)
+    }
+
+    fn start(&self, tasks: Range<u32>, program: Program, calls: Calls<'_>) -> Process {
+        self.try_start(tasks, program, calls).unwrap()
+    }
+
+    #[track_caller]
+    fn assert_refuses(&self, program: Program, calls: Calls<'_>, words: &str) {
+        let error = self.try_start(1..2, program, calls).err().expect("it is refused").to_string();
+        assert!(error.contains(words), "{error}");
+    }
+
+    /// Adds a click of every key. Each key has its partition.
+    fn write(&self, time_ms: u64) {
+        (0..KEYS).for_each(|key| self.clicks.add(&format!("clicks-{}", key % PARTITIONS), (key, time_ms)));
+    }
+
+    fn output_of(&self, sink: &str, task: u32) -> Vec<Click> {
+        let records = self.out.committed(&format!("{sink}/{task}")).into_iter().flat_map(|batch| batch.records);
+        records.map(|record| serde_json::from_slice(&record.value.unwrap()).unwrap()).collect()
+    }
+
+    fn output(&self, sink: &str) -> Vec<Click> {
+        (0..self.storage.count).flat_map(|task| self.output_of(sink, task)).collect()
+    }
+
+    fn await_counts(&self, count: u64) {
+        let wanted: BTreeMap<u64, u64> = (0..KEYS).map(|key| (key, count)).collect();
+        until(&format!("counts of {count}"), || BTreeMap::from_iter(self.output("out")) == wanted);
+    }
+
+    /// Runs all tasks, until one more click has brought each key to `count`.
+    fn counts_to(&self, count: u64, program: Program, calls: Calls<'_>) -> Process {
+        let process = self.start(0..self.storage.count, program, calls);
+        self.write(count);
+        self.await_counts(count);
+        process
+    }
+}
+
+const COUNTS: Program = |pairs| counted(pairs.shuffle("counts-keys"), "counts");
+const TOTALS: Program = |pairs| counted(pairs.shuffle("totals-keys"), "totals");
+const TO_TOTALS: Calls<'_> = &|builder| builder.renamed("counts", "totals");
+
+#[test]
+fn a_renamed_shuffle_loses_nothing_in_a_rolling_deployment_or_on_the_way_back() {
+    let calls: Calls<'_> = &|builder| TO_TOTALS(builder).renamed("counts-keys", "totals-keys");
+    let (app, old) = Application::half_stopped(COUNTS);
+    let new = app.start(0..1, TOTALS, calls);
+    app.write(3);
+    app.await_counts(3);
+    old.stop_gracefully().unwrap();
+    drop(new);
+    app.counts_to(4, TOTALS, calls).stop_gracefully().unwrap();
+    app.counts_to(5, TOTALS, NO_CALLS).stop_gracefully().unwrap();
+    app.assert_refuses(|pairs| TOTALS(pairs.shuffle("counts-keys")), NO_CALLS, "keeps its first name `counts-keys`");
+    app.counts_to(6, COUNTS, &|builder| builder.renamed("totals", "counts"));
+}
+
+#[test]
+fn the_shuffle_of_an_operator_is_renamed_with_it_and_can_be_rescaled() {
+    let old = Application::stopped(COUNTS);
+    old.start(0..1, TOTALS, TO_TOTALS).stop_gracefully().unwrap();
+    old.write(3);
+    old.start(1..2, TOTALS, TO_TOTALS).stop_gracefully().unwrap();
+    let new = Application { clicks: old.clicks.clone(), ..Application::new(4) };
+    new.counts_to(4, TOTALS, &|builder| TO_TOTALS(builder).rescale_from(&old.id, old.storage.clone()));
+}
+
+fn timed(pairs: Pairs<'_>) -> millpond::event::EventStream<'_, Click> {
+    pairs.event_time("time", |click| click.1, Watermarks::ascending().wait_for_idle())
+}
+
+#[test]
+fn a_gather_with_event_time_can_be_renamed_after_a_kill() {
+    fn hours<'g>(pairs: Pairs<'g>, gather: &str) -> Pairs<'g> {
+        let ones = timed(pairs).map_values(|_| 1_u64).gather(gather);
+        ones.tumbling(minutes(60)).reduce("hours", |a, b| a + b).map(|((key, _), count)| (key, count)).into_stream()
+    }
+    let (app, old) = Application::half_stopped(|pairs| hours(pairs, "all"));
+    drop(old);
+    let _new = app.start(0..2, |pairs| hours(pairs, "together"), &|builder| builder.renamed("all", "together"));
+    app.write(HOUR);
+    app.await_counts(2);
+}
+
+fn refused_without_its_shuffle(program: Program) -> Application {
+    let app = Application::stopped(program);
+    let waiting = app.output("read").len() - app.output("out").len();
+    let words = format!("`spread` is not in the program any more, but {waiting} records wait");
+    app.assert_refuses(|pairs| pairs, NO_CALLS, &words);
+    app
+}
+
+#[test]
+fn a_shuffle_can_be_removed_when_it_has_run_empty() {
+    let app = refused_without_its_shuffle(|pairs| pairs.shuffle("spread"));
+    let bypass: Program = |pairs| pairs.clone().filter(|_| false).shuffle("spread").union(pairs);
+    for (round, program) in [(3, bypass), (4, |pairs| pairs)] {
+        let process = app.start(0..2, program, NO_CALLS);
+        app.write(round);
+        until("all clicks", || app.output("out").len() as u64 >= round * KEYS);
+        process.stop_gracefully().unwrap();
+    }
+    let mut out = app.output("out");
+    out.sort_unstable();
+    assert_eq!(out, Vec::from_iter((0..KEYS).flat_map(|key| [1, 2, 3, 4].map(|round| (key, round)))));
+}
+
+#[test]
+fn watermarks_do_not_count_as_waiting_records_and_removed_drops_the_others() {
+    let app = refused_without_its_shuffle(|pairs| timed(pairs).gather("spread").into_stream());
+    app.start(0..2, |pairs| pairs, &|builder| builder.removed("spread"));
+    Application::stopped(COUNTS).start(0..2, |pairs| pairs.shuffle("other"), &|builder| builder.removed("counts"));
+}
+
+const MOVED: &str = "the keys of `counts` are divided among the tasks in another way";
+
+#[test]
+fn a_shuffle_cannot_send_keys_away_from_their_state() {
+    let own: Program = |pairs| counted(pairs.per_task(), "counts");
+    let app = Application::stopped(own);
+    app.assert_refuses(COUNTS, NO_CALLS, MOVED);
+    app.assert_refuses(|pairs| counted(pairs.shuffle("spread").per_task(), "counts"), NO_CALLS, MOVED);
+    app.assert_refuses(TOTALS, TO_TOTALS, "the keys of `totals`");
+    Application::new(4).assert_refuses(COUNTS, &|builder| builder.rescale_from(&app.id, app.storage.clone()), MOVED);
+    app.counts_to(3, own, NO_CALLS).stop_gracefully().unwrap();
+    app.start(0..2, TOTALS, &|builder| builder.removed("counts"));
+}
+
+#[test]
+fn keys_cannot_stay_away_from_their_state_but_may_reach_it_through_another_shuffle() {
+    let app = Application::stopped(COUNTS);
+    app.assert_refuses(|pairs| counted(pairs.per_task(), "counts"), &|builder| builder.removed("counts-keys"), MOVED);
+    app.counts_to(3, |pairs| counted(pairs.shuffle("counts-keys").shuffle("again"), "counts"), NO_CALLS);
+}
+
+#[test]
+fn shuffled_records_have_the_old_layout_while_a_member_has_an_old_release() {
+    let app = Application::new(2);
+    let members = app.storage.tasks.members(&app.id).unwrap();
+    members.append("member/old", Some(br#"{"version":"old","timeout_ms":3600000,"task_count":2}"#), Duration::ZERO);
+    // This release would sort such a map, and write it with names.
+    let maps: Program = |pairs| {
+        pairs.map(|(key, at)| HashMap::from([(0, key), (1_u8, at)])).gather("all").map(|map| (map[&0], map[&1]))
+    };
+    let _writer = app.start(1..2, maps, NO_CALLS);
+    let sent = || {
+        let mut values = Vec::new();
+        let mut keep = |record: millpond_connector::cluster::Shuffled| {
+            values.push(record.value);
+            Ok(())
+        };
+        app.storage.of_task(&app.id, 0).log.read_shuffled("all", &[], &mut keep).unwrap();
+        values
+    };
+    app.write(1);
+    until("records", || !sent().is_empty());
+    for value in sent() {
+        assert_eq!((value.len(), codec::decode::<HashMap<u8, u64>>(&value).unwrap()[&1]), (5, 1));
+    }
+    members.append("member/old", None, Duration::ZERO);
+    until("records with their shape", || {
+        app.write(2);
+        !Shaped::open(sent().last().unwrap()).unwrap().shape.is_empty()
+    });
+    let _reader = app.start(0..1, maps, NO_CALLS);
+    app.await_counts(2);
+}
+
+#[test]
+fn a_task_does_not_go_back_to_an_old_release_while_its_owner_stays() {
+    let app = Application::new(2);
+    let (owner, members) = (app.start(0..2, COUNTS, NO_CALLS), app.storage.tasks.members(&app.id).unwrap());
+    let _in_group = app.storage.tasks.join(&app.id, 2).unwrap();
+    let stand_by = |rules: &str| {
+        let heartbeat = format!(r#"{{{rules}"timeout_ms":3600000,"assigned":[1],"roles":{{"1":"standby"}}}}"#);
+        members.append("member/other", Some(heartbeat.as_bytes()), Duration::ZERO);
+    };
+    stand_by("");
+    for count in 1..=4 {
+        app.write(count);
+        app.await_counts(count);
+    }
+    assert_eq!(owner.tasks().len(), 2);
+    stand_by(r#""rules":2,"#);
+    until("the handover", || owner.tasks().len() == 1);
+}
