@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millpond::prelude::{KafkaSink, KafkaSource, StreamingContext};
 use millpond_chaos::broker::{KafkaCluster, unique_name};
 use millpond_chaos::{Outgoing, Producer};
 use millpond_fault_injection::kafka::Kafka;
@@ -80,6 +81,30 @@ fn a_slow_broker_makes_results_late_and_none_wrong() {
     assert!(slow.stops() > 5, "{slow:?}");
     drop(slow);
     lineage.finish(&mut world).unwrap();
+}
+
+#[test]
+fn the_topics_of_an_application_in_a_cluster_get_as_many_replicas_as_its_output() {
+    let (cluster, place) = (cluster(), tempfile::tempdir().unwrap());
+    let [application, input, output] = ["copies", "in", "out"].map(unique_name);
+    cluster.create_topic(&input, 2, 1, &[]).unwrap();
+    cluster.create_topic(&output, 1, 2, &[]).unwrap();
+    let brokers = cluster.bootstrap_servers();
+    let tasks =
+        millpond::Cluster::on(&brokers).tasks(2).only(0..1).checkpoints(format!("{}/store", place.path().display()));
+    let opened = StreamingContext::builder(&application).directory(place.path().join("machine")).cluster(tasks).open(
+        move |graph| {
+            let lines = graph.source("in", KafkaSource::subscribe(&brokers, [&input]).utf8());
+            lines.gather("all").sink("out", KafkaSink::to(&brokers, &output));
+            Ok(())
+        },
+    );
+    let running = opened.unwrap().start().unwrap();
+    running.await_tasks(1, LIMIT).unwrap();
+    running.stop().unwrap();
+    for topic in ["millpond-tasks", "millpond-members", "all"] {
+        assert_eq!(admin::replicas(&cluster.bootstrap_servers(), &format!("{application}.{topic}")), 2, "{topic}");
+    }
 }
 
 /// Returns the maximum memory usage of a process, in MiB.

@@ -98,6 +98,10 @@ impl<D: Decode> Input<D> {
     }
 
     pub(crate) fn start_again(&mut self) -> Result<()> {
+        self.source.start(self.starting())
+    }
+
+    pub(crate) fn starting(&self) -> SourceStart {
         let events = Arc::clone(&self.events);
         let disk = SmallDisk { log: self.log.clone(), room: Arc::clone(&self.room) };
         let report = move |event| {
@@ -108,7 +112,7 @@ impl<D: Decode> Input<D> {
             };
             events.lock().expect("no panic").push(text);
         };
-        self.source.start(SourceStart {
+        SourceStart {
             name: "in".into(),
             application: "test".into(),
             positions: self.plans.last().map(|plan| plan.positions.clone()),
@@ -118,7 +122,7 @@ impl<D: Decode> Input<D> {
             batch_interval: INTERVAL,
             clock: Arc::new(SystemClock::new()),
             events: SourceEvents::new(report),
-        })
+        }
     }
 
     fn unplanned(&self) -> Vec<BlockId> {

@@ -1,8 +1,8 @@
 //! Creates Kafka clients: checks that the machine can start their threads, and keeps them in touch with their cluster.
 
 use std::ops::Deref;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use rustix::process::{Resource, getrlimit};
 use crate::client::Reports;
 use crate::error::refused_setting;
 use crate::native::{HasHandle, knows_no_broker, tell_brokers};
+use crate::registry::Registry;
 
 /// Number of threads that a client of a small cluster starts, immediately or soon after creation: its own, and one for
 /// each bootstrap server, each broker those servers name, and the coordinator. One more than that: with as many, a client
@@ -28,12 +29,10 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 ///
 /// A broker whose session with the controller has ended answers so if there is no other broker. librdkafka (2.10 to
 /// 2.16) then forgets all brokers, bootstrap servers included, and may never connect again. A call that adds offsets to
-/// a transaction even ignores its time limit. A thread of this client therefore tells it the bootstrap servers again.
+/// a transaction even ignores its time limit. A [`Keeper`] therefore tells it the bootstrap servers again.
 pub(crate) struct Connected<T> {
     client: Arc<T>,
-    /// `None` once dropped, which ends the thread.
-    to_thread: Option<Sender<Arc<T>>>,
-    thread: Option<JoinHandle<()>>,
+    keeper: Arc<Keeper>,
 }
 
 impl<T> Deref for Connected<T> {
@@ -46,9 +45,9 @@ impl<T> Deref for Connected<T> {
 
 impl<T> Drop for Connected<T> {
     fn drop(&mut self) {
-        drop(self.to_thread.take());
-        // The thread also holds the client. After this, the client is closed here, and not some time later.
-        let _ = self.thread.take().map(JoinHandle::join);
+        // After this, the client is closed here, and not some time later.
+        lock(&self.keeper.clients)
+            .retain(|kept| !std::ptr::addr_eq(Arc::as_ptr(&kept.client), Arc::as_ptr(&self.client)));
     }
 }
 
@@ -72,29 +71,64 @@ where
         let advice = "List only hosts and ports, and use the settings `sasl.username` and `sasl.password`";
         return Err(Error::configuration(format!("{of}: the list of Kafka brokers contains a login. {advice}")));
     }
-    let (to_thread, client) = channel();
+    static KEEPER: Registry<(), Keeper> = Registry::new();
     // Started first, so that it takes no thread from the client.
-    let thread = thread::Builder::new().name("kafka brokers".into()).spawn(move || keep_connected(&client, &brokers));
-    let thread = thread.map_err(no_thread)?;
+    let keeper = KEEPER.get((), Keeper::start).map_err(no_thread)?;
     try_threads().map_err(no_thread)?;
-    let client = Arc::new(config.create_with_context(reports).map_err(|error| refused_setting(&of, error))?);
-    // The thread is waiting for it.
-    let _ = to_thread.send(Arc::clone(&client));
-    Ok(Connected { client, to_thread: Some(to_thread), thread: Some(thread) })
+    let client: Arc<T> = Arc::new(config.create_with_context(reports).map_err(|error| refused_setting(&of, error))?);
+    lock(&keeper.clients).push(Kept { client: client.clone(), brokers, pause: CHECK, waited: Duration::ZERO });
+    Ok(Connected { client, keeper })
 }
 
-/// Waits for a client, and tells it its brokers whenever it knows none. Returns when the sender is dropped.
-fn keep_connected<T: HasHandle>(from_owner: &Receiver<Arc<T>>, brokers: &str) {
-    let Ok(client) = from_owner.recv() else { return };
-    let mut pause = CHECK;
-    while let Err(RecvTimeoutError::Timeout) = from_owner.recv_timeout(pause) {
-        if !knows_no_broker(&*client) {
-            pause = CHECK;
-            continue;
-        }
-        tell_brokers(&*client, brokers);
-        pause = (pause * 2).min(MAX_PAUSE);
+/// The thread that checks all clients of the process. It ends with the last one.
+struct Keeper {
+    clients: Arc<Mutex<Vec<Kept>>>,
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Kept {
+    client: Arc<dyn HasHandle + Send + Sync>,
+    brokers: String,
+    pause: Duration,
+    /// Time since the client last got its bootstrap servers.
+    waited: Duration,
+}
+
+impl Keeper {
+    fn start() -> std::io::Result<Keeper> {
+        let (clients, (stop, stopped)) = (Arc::new(Mutex::new(Vec::new())), channel());
+        let checked = Arc::clone(&clients);
+        let thread = thread::Builder::new().name("kafka brokers".into()).spawn(move || {
+            while stopped.recv_timeout(CHECK) == Err(RecvTimeoutError::Timeout) {
+                lock(&checked).iter_mut().for_each(Kept::check);
+            }
+        })?;
+        Ok(Keeper { clients, stop, thread: Some(thread) })
     }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Kept {
+    fn check(&mut self) {
+        if !knows_no_broker(&*self.client) {
+            self.pause = CHECK;
+        } else if self.waited >= self.pause {
+            tell_brokers(&*self.client, &self.brokers);
+            (self.pause, self.waited) = ((self.pause * 2).min(MAX_PAUSE), Duration::ZERO);
+        }
+        self.waited += CHECK;
+    }
+}
+
+fn lock(clients: &Mutex<Vec<Kept>>) -> MutexGuard<'_, Vec<Kept>> {
+    clients.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn try_threads() -> std::io::Result<()> {

@@ -15,6 +15,7 @@ mod formats_tests;
 mod messages;
 mod native;
 mod position;
+mod registry;
 mod relay;
 mod settings;
 #[doc(hidden)]

@@ -189,6 +189,11 @@ impl Settings {
         settings
     }
 
+    /// Returns a copy without `client.id`, in which the tasks of an application differ.
+    pub(crate) fn without_client_id(&self) -> Settings {
+        Settings(self.0.iter().filter(|(key, _)| key != "client.id").cloned().collect())
+    }
+
     /// Builds a client configuration. The program's properties override `ours`; `must` overrides both.
     pub(crate) fn client(&self, brokers: &str, ours: &[(&str, &str)], must: &[(&str, &str)]) -> ClientConfig {
         let mut config = ClientConfig::new();

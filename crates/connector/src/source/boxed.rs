@@ -32,6 +32,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn reads(&self, partition: &str) -> Result<bool> {
         (**self).reads(partition)
     }
+    fn join_cluster(&mut self) {
+        (**self).join_cluster();
+    }
     fn divide(&mut self, task: &Task) -> Result<()> {
         (**self).divide(task)
     }

@@ -96,6 +96,10 @@ pub trait Source: Send + 'static {
         None
     }
 
+    /// Notes that the application runs in a cluster, with any number of tasks, so other machines may read its plans again. Called
+    /// before the source starts. Default: does nothing.
+    fn join_cluster(&mut self) {}
+
     /// Limits the source to the share of a task. Called before all other methods, if the application has several tasks, each with
     /// its own copy of this source. Every record must belong to exactly one of them.
     ///

@@ -262,6 +262,9 @@ impl<'g> Graph<'g> {
         {
             self.fail(format!("source `{name}`: {error}"));
         }
+        if self.storage().is_some() {
+            source.join_cluster();
+        }
         self.add_stream(name, source, Scope::Gathered)
     }
 

@@ -33,13 +33,13 @@ impl<C: ClientContext> HasHandle for AdminClient<C> {
 
 /// Whether the cluster's last answer named no controller, which is so if it named no broker; also before the first
 /// answer. Makes no request.
-pub(crate) fn knows_no_broker(client: &impl HasHandle) -> bool {
+pub(crate) fn knows_no_broker(client: &dyn HasHandle) -> bool {
     // SAFETY: the client outlives the call, so its handle is valid.
     unsafe { rd::rd_kafka_controllerid(client.handle(), 0) == -1 }
 }
 
 /// Adds brokers that a client does not know, such as bootstrap servers that it has forgotten.
-pub(crate) fn tell_brokers(client: &impl HasHandle, brokers: &str) {
+pub(crate) fn tell_brokers(client: &dyn HasHandle, brokers: &str) {
     let Ok(brokers) = CString::new(brokers) else { return };
     // SAFETY: as above. The text is copied.
     unsafe { rd::rd_kafka_brokers_add(client.handle(), brokers.as_ptr()) };

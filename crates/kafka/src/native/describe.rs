@@ -1,5 +1,7 @@
-//! librdkafka calls that rdkafka does not wrap: topic ids, cluster ids, consumer groups and cached partition ends.
+//! librdkafka calls that rdkafka does not wrap, or only for an admin client with threads of its own: topic ids and settings, cluster
+//! ids, consumer groups, cached partition ends, and the deletion of records.
 
+use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
 use std::ptr;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use rdkafka::bindings as rd;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaRespErr;
 
 use crate::position::TopicId;
@@ -72,6 +75,8 @@ fn ask<C: ClientContext>(
         let options = Options(rd::rd_kafka_AdminOptions_new(handle, operation));
         let code = rd::rd_kafka_AdminOptions_set_request_timeout(options.0, limit_ms, text.as_mut_ptr(), text.len());
         debug_assert_eq!(code, RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR);
+        // How long a broker may wait for its replicas. Requests that change nothing refuse the option.
+        rd::rd_kafka_AdminOptions_set_operation_timeout(options.0, limit_ms, text.as_mut_ptr(), text.len());
         (options, AnswerQueue(rd::rd_kafka_queue_new(handle)))
     };
     request(handle, options.0, queue.0);
@@ -83,9 +88,12 @@ fn ask<C: ClientContext>(
     }
     let answer = Answer(event);
     // SAFETY: the event lives as long as `answer`.
-    let code = unsafe { rd::rd_kafka_event_error(answer.0) };
+    outcome(unsafe { rd::rd_kafka_event_error(answer.0) }).map(|()| answer)
+}
+
+fn outcome(code: RDKafkaRespErr) -> KafkaResult<()> {
     if code == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
-        Ok(answer)
+        Ok(())
     } else {
         // `AdminOp` would hide the code.
         Err(KafkaError::Global(code.into()))
@@ -189,6 +197,75 @@ unsafe fn topic_info(topic: *const rd::rd_kafka_TopicDescription_t) -> TopicInfo
         info.partitions.sort_unstable();
         info.error = (code != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).then(|| code.into());
         info
+    }
+}
+
+/// The settings of a topic by name, defaults included.
+pub(crate) type TopicSettings = BTreeMap<String, String>;
+
+/// Returns the settings of a topic that exists. Needs the right DescribeConfigs.
+pub(crate) fn topic_settings<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    limit: Duration,
+) -> KafkaResult<TopicSettings> {
+    let (name, operation) = (CString::new(topic)?, rd::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS);
+    if topic.is_empty() {
+        return Err(KafkaError::Global(Code::InvalidTopic));
+    }
+    // SAFETY: a resource with a name is never null. The call copies it, and it is destroyed once, after the call.
+    let answer = ask(client, operation, limit, |handle, options, queue| unsafe {
+        let mut resource =
+            rd::rd_kafka_ConfigResource_new(rd::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC, name.as_ptr());
+        rd::rd_kafka_DescribeConfigs(handle, &mut resource, 1, options, queue);
+        rd::rd_kafka_ConfigResource_destroy(resource);
+    })?;
+    let (mut settings, mut count) = (TopicSettings::new(), 0);
+    // SAFETY: a successful answer to DescribeConfigs contains its result. The arrays have the returned counts. A name is never null,
+    // and a value may be. Everything lives as long as the event and is copied here.
+    unsafe {
+        let result = rd::rd_kafka_event_DescribeConfigs_result(answer.0);
+        let resources = rd::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
+        for resource in (0..count).map(|at| *resources.add(at)) {
+            let code = rd::rd_kafka_ConfigResource_error(resource);
+            if code != RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART {
+                outcome(code)?;
+            }
+            let entries = rd::rd_kafka_ConfigResource_configs(resource, &mut count);
+            for entry in (0..count).map(|at| *entries.add(at)) {
+                let text = |text| CStr::from_ptr(text).to_string_lossy().into_owned();
+                let value = rd::rd_kafka_ConfigEntry_value(entry);
+                if !value.is_null() {
+                    settings.insert(text(rd::rd_kafka_ConfigEntry_name(entry)), text(value));
+                }
+            }
+        }
+    }
+    // The broker does not know the new topic yet, and can be asked again.
+    if settings.is_empty() { Err(KafkaError::Global(Code::LeaderNotAvailable)) } else { Ok(settings) }
+}
+
+/// Deletes the records of a partition before an offset.
+pub(crate) fn delete_records<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    limit: Duration,
+) -> KafkaResult<()> {
+    let mut list = TopicPartitionList::new();
+    list.add_partition_offset(topic, partition, Offset::Offset(offset))?;
+    let operation = rd::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DELETERECORDS;
+    // SAFETY: the request copies the list, and the call copies the request, which is destroyed once, after the call.
+    let answer = ask(client, operation, limit, |handle, options, queue| unsafe {
+        let mut request = rd::rd_kafka_DeleteRecords_new(list.ptr());
+        rd::rd_kafka_DeleteRecords(handle, &mut request, 1, options, queue);
+        rd::rd_kafka_DeleteRecords_destroy(request);
+    })?;
+    // SAFETY: a successful answer to DeleteRecords contains a list with `cnt` elements, which lives as long as the event.
+    unsafe {
+        let deleted = &*rd::rd_kafka_DeleteRecords_result_offsets(rd::rd_kafka_event_DeleteRecords_result(answer.0));
+        (0..deleted.cnt as usize).try_for_each(|at| outcome((*deleted.elems.add(at)).err))
     }
 }
 

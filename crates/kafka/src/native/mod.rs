@@ -3,7 +3,7 @@
 //!
 //! - `brokers`: the brokers that a client knows
 //! - `fetch`: fetches in batches
-//! - `describe`: topic ids, cluster ids and consumer groups
+//! - `describe`: topic ids and settings, cluster ids, consumer groups, and the deletion of records
 //! - `produce`: produces in batches
 
 #![allow(unsafe_code)]
@@ -14,6 +14,9 @@ mod fetch;
 mod produce;
 
 pub(crate) use brokers::{HasHandle, knows_no_broker, tell_brokers};
-pub(crate) use describe::{TopicInfo, cached_high_watermark, describe_cluster, describe_topics, has_members};
+pub(crate) use describe::{
+    TopicInfo, TopicSettings, cached_high_watermark, delete_records, describe_cluster, describe_topics, has_members,
+    topic_settings,
+};
 pub(crate) use fetch::{FetchQueue, Fetched};
 pub(crate) use produce::Outputs;

@@ -8,7 +8,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::cluster::ModelCluster;
 use crate::client::Time;
-use crate::native::TopicInfo;
+use crate::native::{TopicInfo, TopicSettings};
 use crate::sink::client::{CallError, GroupMetadata, Isolation, Polled, TopicReader};
 
 /// Pause between attempts to reach the broker.
@@ -51,8 +51,8 @@ impl TopicReader for ModelReader {
         Ok(vec![if found { info } else { TopicInfo { error: Some(Code::UnknownTopicOrPartition), ..info } }])
     }
 
-    fn cleanup_policy(&self, _: &str, _: Duration) -> Result<Option<String>, CallError> {
-        self.cluster.ask("DescribeConfigs", |_| Some("compact".into()))
+    fn topic_settings(&self, _: &str, _: Duration) -> Result<TopicSettings, CallError> {
+        self.cluster.ask("DescribeConfigs", |_| [("cleanup.policy".into(), "compact".into())].into())
     }
 
     fn group_has_members(&self, _: Duration) -> Result<bool, CallError> {
@@ -102,10 +102,6 @@ impl TopicReader for ModelReader {
     }
 
     fn serve(&self) {}
-
-    fn move_to(&mut self, partition: i32) {
-        assert_eq!(partition, 0, "the model has one partition per topic");
-    }
 
     fn group(&self) -> Option<GroupMetadata> {
         Some(GroupMetadata::Named(self.group.clone()))

@@ -14,7 +14,7 @@ use super::client::CallError;
 use super::on_demand::OnDemand;
 use crate::client::{REQUEST_LIMIT, Reports};
 
-/// An admin client that is recreated after each failure. librdkafka (2.12) keeps sending requests to the first
+/// An admin client that is created for each request. librdkafka (2.12) keeps sending requests to the first
 /// controller that it knew, and waits forever if that one has died.
 pub(super) type Admin = OnDemand<AdminClient<Reports>>;
 
@@ -31,7 +31,9 @@ impl Admin {
         let options = AdminOptions::new().request_timeout(Some(limit)).operation_timeout(Some(REQUEST_LIMIT));
         let client = self.get()?;
         let result = block_on(limit, request(&client, &options));
-        Ok(result.inspect_err(|_| self.close())?)
+        drop(client);
+        self.close();
+        Ok(result?)
     }
 }
 

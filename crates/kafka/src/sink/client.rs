@@ -14,7 +14,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
 use super::partitioner::Placement;
 use crate::client::{HasCode, Reports, Time};
-use crate::native::TopicInfo;
+use crate::native::{TopicInfo, TopicSettings};
 use crate::settings::Settings;
 
 /// Creates clients of a Kafka cluster.
@@ -82,7 +82,7 @@ pub(crate) trait TopicReader: Send + Sync {
     fn wait_for_cluster(&self, limit: Duration) -> Result<String>;
     /// Describes a topic.
     fn describe(&self, topic: &str, limit: Duration) -> Result<Vec<TopicInfo>, CallError>;
-    fn cleanup_policy(&self, topic: &str, limit: Duration) -> Result<Option<String>, CallError>;
+    fn topic_settings(&self, topic: &str, limit: Duration) -> Result<TopicSettings, CallError>;
     /// Returns whether the group that offsets are committed to has members.
     fn group_has_members(&self, limit: Duration) -> Result<bool, CallError>;
     /// Creates a topic with the given numbers of partitions and replicas, and settings.
@@ -104,10 +104,6 @@ pub(crate) trait TopicReader: Send + Sync {
     fn poll(&self, limit: Duration) -> Option<Polled>;
     /// Handles all pending events of the clients.
     fn serve(&self);
-    /// Continues with another partition of the topic. Nothing is assigned.
-    fn move_to(&mut self, partition: i32);
-    /// Closes the clients. The next call creates those that it needs.
-    fn rest(&self) {}
     /// Returns the group that offsets are committed to. The reader has not joined it.
     fn group(&self) -> Option<GroupMetadata>;
 }

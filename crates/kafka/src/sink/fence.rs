@@ -11,7 +11,7 @@ use millpond_connector::{Error, ErrorKind, Result, controls};
 
 /// Number of producers that ask one after the other whether the last transaction has ended, before one waits for it.
 const QUICK_PRODUCERS: usize = 4;
-/// Number of them that connect while a start reads the cursors, or a follower waits. The second one usually finds the transaction aborted.
+/// Number of them that connect before the first fence. The second one usually finds the transaction aborted.
 const SPARE_PRODUCERS: usize = 2;
 /// Time after which no further one asks. librdkafka lets the first one ask again after half a second.
 const QUICK_LIMIT: Duration = Duration::from_millis(250);
@@ -54,6 +54,7 @@ impl Group {
             && matches!(state.transaction, Transaction::None | Transaction::Committed(..));
         if !is_new {
             if state.generation == 0 {
+                self.add_spares(&mut state, SPARE_PRODUCERS);
                 self.cursors.check_group(&self.offsets_group)?;
             }
             self.replace_producer(&mut state)?;
@@ -100,9 +101,18 @@ impl Group {
     /// Creates the producers of the first fence. They connect in the background, and do not affect a running process.
     pub(super) fn connect_ahead(&self) {
         let mut state = self.state();
-        if state.generation == 0 && state.spare.is_empty() {
-            // What fails here fails again in the fence, and is reported then.
-            state.spare = (0..SPARE_PRODUCERS).map_while(|_| self.new_producer(&state).ok()).collect();
+        if state.generation == 0 {
+            // A follower can wait for weeks. Its second producer connects while the first one asks.
+            self.add_spares(&mut state, if self.is_in_cluster { 1 } else { SPARE_PRODUCERS });
+        }
+    }
+
+    fn add_spares(&self, state: &mut State, count: usize) {
+        // What fails here fails again in the fence, and is reported then.
+        while state.spare.len() < count
+            && let Ok(producer) = self.new_producer(state)
+        {
+            state.spare.insert(0, producer);
         }
     }
 

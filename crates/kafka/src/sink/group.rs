@@ -247,10 +247,6 @@ impl Group {
             Ok(()) => {
                 fail::fail_point!(crate::failpoint::AFTER_COMMIT);
                 state.fenced_in_a_row = 0;
-                if self.is_in_cluster {
-                    // The cursors are read again only after a failure.
-                    self.cursors.rest();
-                }
                 let mut left = open.sinks;
                 left.remove(sink);
                 state.transaction = Transaction::Committed(open.batch, left);

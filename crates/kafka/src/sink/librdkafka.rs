@@ -3,14 +3,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use millpond_connector::Result;
 use millpond_connector::sink::Records;
 use rdkafka::Message as _;
-use rdkafka::admin::{ConfigResourceResult, NewTopic, ResourceSpecifier, TopicReplication};
+use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
@@ -20,9 +20,10 @@ use super::admin::Admin;
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, Producer, TopicReader};
 use super::on_demand::OnDemand;
 use super::partitioner::Placement;
-use crate::client::{Reports, Time, client_of, serve, wait_for_cluster};
+use crate::client::{Consumer, REQUEST_LIMIT, Reports, Time, client_of, serve, wait_for_cluster};
 use crate::create::create;
-use crate::native::{Outputs, TopicInfo, describe_topics, has_members};
+use crate::native::{Outputs, TopicInfo, TopicSettings, delete_records, describe_topics, has_members, topic_settings};
+use crate::registry::Registry;
 use crate::settings::Settings;
 
 /// Time for the result of a call to arrive after the time limit of the call.
@@ -89,11 +90,17 @@ impl Cluster for Librdkafka {
             ];
             settings.client(brokers, &ours, &must)
         };
-        let uncommitted = OnDemand::new(config("read_uncommitted"), Reports::new(of.clone()));
-        let committed = OnDemand::new(config("read_committed"), Reports::new(of.clone()));
+        static CLIENTS: Registry<(String, String, Settings), Clients> = Registry::new();
+        let consumer = |isolation| create(&config(isolation), Reports::new(of.clone()));
+        let shared =
+            CLIENTS.get((brokers.to_owned(), group.to_owned(), settings.without_client_id()), || -> Result<_> {
+                let (uncommitted, committed) = (consumer("read_uncommitted")?, Arc::new(consumer("read_committed")?));
+                Ok(Clients { uncommitted, committed, is_reading: AtomicBool::new(false), metadata: OnceLock::new() })
+            })?;
+        let own = OnDemand::new(config("read_committed"), Reports::new(of.clone()));
         let admin = Admin::new(settings.client(brokers, &[], &[]), Reports::new(of));
         let (place, brokers, group) = (place.clone(), brokers.to_owned(), group.to_owned());
-        Ok(Box::new(Reader { uncommitted, committed, admin, place, brokers, group, metadata: OnceLock::new() }))
+        Ok(Box::new(Reader { shared, own, reading: Mutex::default(), admin, place, brokers, group }))
     }
 
     fn write_outside(&self, brokers: &str, topic: &str, records: &Records) -> Result<(), CallError> {
@@ -206,40 +213,62 @@ fn within<T: Send + Sync + 'static>(
     }
 }
 
-/// The clients that read a partition and query the cluster.
-struct Reader {
+/// The clients that all readers of an application share in a process.
+struct Clients {
     /// Sees the high watermark. Its consumer group is the one that offsets are committed to.
-    uncommitted: OnDemand<BaseConsumer<Reports>>,
+    uncommitted: Consumer,
     /// Sees committed records only.
-    committed: OnDemand<BaseConsumer<Reports>>,
+    committed: Arc<Consumer>,
+    /// A reader has assigned its partition to `committed`.
+    is_reading: AtomicBool,
+    metadata: OnceLock<Option<GroupMetadata>>,
+}
+
+/// Reads a partition and queries the cluster.
+struct Reader {
+    shared: Arc<Clients>,
+    /// Reads while another reader uses the shared consumer.
+    own: OnDemand<BaseConsumer<Reports>>,
+    /// The consumer that has the partition.
+    reading: Mutex<Option<Arc<Consumer>>>,
     admin: Admin,
     place: Place,
     brokers: String,
     group: String,
-    metadata: OnceLock<GroupMetadata>,
+}
+
+impl Reader {
+    fn reading(&self) -> MutexGuard<'_, Option<Arc<Consumer>>> {
+        self.reading.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a consumer that no other reader uses.
+    fn reserve(&self) -> Result<Arc<Consumer>> {
+        if !self.shared.is_reading.swap(true, Ordering::Acquire) {
+            return Ok(Arc::clone(&self.shared.committed));
+        }
+        let own = self.own.get()?;
+        // Finds the leader, which a fetch would do only after a pause. The fetch reports what fails here.
+        let _ = own.fetch_watermarks(&self.place.topic, self.place.partition, REQUEST_LIMIT);
+        Ok(own)
+    }
 }
 
 impl TopicReader for Reader {
     fn wait_for_cluster(&self, limit: Duration) -> Result<String> {
-        let consumer = &self.uncommitted.get()?;
-        // They connect meanwhile.
-        self.committed.get()?;
-        self.admin.get()?;
-        wait_for_cluster(client_of(consumer), &self.brokers, limit, || serve(consumer), || true)
+        wait_for_cluster(client_of(&self.shared.uncommitted), &self.brokers, limit, || self.serve(), || true)
     }
 
     fn describe(&self, topic: &str, limit: Duration) -> Result<Vec<TopicInfo>, CallError> {
-        Ok(describe_topics(client_of(&*self.uncommitted.get()?), &[topic.to_owned()], limit)?)
+        Ok(describe_topics(client_of(&self.shared.uncommitted), &[topic.to_owned()], limit)?)
     }
 
-    fn cleanup_policy(&self, topic: &str, limit: Duration) -> Result<Option<String>, CallError> {
-        let resource = [ResourceSpecifier::Topic(topic)];
-        let found = self.admin.ask(limit, |client, options| client.describe_configs(&resource, options))?;
-        cleanup_policy_in(found).map(Some).map_err(CallError::from)
+    fn topic_settings(&self, topic: &str, limit: Duration) -> Result<TopicSettings, CallError> {
+        Ok(topic_settings(client_of(&self.shared.uncommitted), topic, limit)?)
     }
 
     fn group_has_members(&self, limit: Duration) -> Result<bool, CallError> {
-        Ok(has_members(client_of(&*self.uncommitted.get()?), &self.group, limit)?)
+        Ok(has_members(client_of(&self.shared.uncommitted), &self.group, limit)?)
     }
 
     fn create_topic(
@@ -263,32 +292,37 @@ impl TopicReader for Reader {
 
     fn watermarks(&self, isolation: Isolation, limit: Duration) -> Result<(i64, i64), CallError> {
         let consumer = match isolation {
-            Isolation::Uncommitted => &self.uncommitted,
-            Isolation::Committed => &self.committed,
+            Isolation::Uncommitted => &self.shared.uncommitted,
+            Isolation::Committed => &*self.shared.committed,
         };
-        Ok(consumer.get()?.fetch_watermarks(&self.place.topic, self.place.partition, limit)?)
+        Ok(consumer.fetch_watermarks(&self.place.topic, self.place.partition, limit)?)
     }
 
     fn delete_before(&self, topic: &str, partition: i32, offset: i64, limit: Duration) -> Result<(), CallError> {
-        let mut list = TopicPartitionList::new();
-        list.add_partition_offset(topic, partition, Offset::Offset(offset))?;
-        let deleted = self.admin.ask(limit, |client, options| client.delete_records(&list, options))?;
-        let refused = deleted.elements().into_iter().find_map(|partition| partition.error().err());
-        refused.map_or(Ok(()), |error| Err(error.into()))
+        Ok(delete_records(client_of(&self.shared.uncommitted), topic, partition, offset, limit)?)
     }
 
     fn assign(&self, offset: i64) -> Result<(), CallError> {
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(&self.place.topic, self.place.partition, Offset::Offset(offset))?;
-        Ok(self.committed.get()?.assign(&list)?)
+        match &mut *self.reading() {
+            Some(consumer) => Ok(consumer.assign(&list)?),
+            none => Ok(none.insert(self.reserve()?).assign(&list)?),
+        }
     }
 
     fn unassign(&self) -> Result<(), CallError> {
-        Ok(self.committed.get()?.unassign()?)
+        let shared = self.reading().take().filter(|consumer| Arc::ptr_eq(consumer, &self.shared.committed));
+        if let Some(consumer) = shared {
+            consumer.unassign()?;
+            self.shared.is_reading.store(false, Ordering::Release);
+        }
+        self.own.close();
+        Ok(())
     }
 
     fn poll(&self, limit: Duration) -> Option<Polled> {
-        Some(match self.committed.open()?.poll(limit)? {
+        Some(match self.reading().as_ref()?.poll(limit)? {
             Ok(message) => Polled::Record {
                 offset: message.offset(),
                 key: message.key().unwrap_or_default().to_vec(),
@@ -300,54 +334,11 @@ impl TopicReader for Reader {
     }
 
     fn serve(&self) {
-        self.uncommitted.open().iter().for_each(|consumer| serve(consumer));
-    }
-
-    fn move_to(&mut self, partition: i32) {
-        self.place.partition = partition;
-    }
-
-    fn rest(&self) {
-        // Transactions need it.
-        self.group();
-        self.uncommitted.close();
-        self.committed.close();
-        self.admin.close();
+        serve(&self.shared.uncommitted);
     }
 
     fn group(&self) -> Option<GroupMetadata> {
-        let ask = || Some(GroupMetadata::Librdkafka(Arc::new(self.uncommitted.get().ok()?.group_metadata()?)));
-        self.metadata.get().cloned().or_else(|| ask().inspect(|metadata| drop(self.metadata.set(metadata.clone()))))
-    }
-}
-
-/// Returns the cleanup policy from a topic's settings. Without the right DescribeConfigs, the broker returns an error
-/// instead.
-///
-/// Every topic has a cleanup policy. If it is missing, the broker does not know the new topic yet, and can be asked
-/// again.
-fn cleanup_policy_in(found: Vec<ConfigResourceResult>) -> Result<String, Code> {
-    let settings = found.into_iter().collect::<Result<Vec<_>, Code>>()?;
-    let policy = settings.iter().find_map(|config| config.get("cleanup.policy")?.value.clone());
-    policy.ok_or(Code::LeaderNotAvailable)
-}
-
-#[cfg(test)]
-mod tests {
-    use millpond_connector::ErrorKind;
-
-    use super::*;
-    use crate::error::kind_of;
-
-    #[test]
-    fn settings_that_may_not_be_read_are_not_taken_for_missing_ones() {
-        let refused = cleanup_policy_in(vec![Err(Code::TopicAuthorizationFailed)]);
-        assert_eq!(refused, Err(Code::TopicAuthorizationFailed));
-    }
-
-    #[test]
-    fn a_broker_that_does_not_know_a_new_topic_yet_is_asked_again() {
-        let none = cleanup_policy_in(Vec::new()).expect_err("no settings");
-        assert_eq!(kind_of(Some(none)), ErrorKind::Retry);
+        let ask = || Some(GroupMetadata::Librdkafka(Arc::new(self.shared.uncommitted.group_metadata()?)));
+        self.shared.metadata.get_or_init(ask).clone()
     }
 }

@@ -91,6 +91,15 @@ pub(crate) fn is_cursor_topic(name: &str) -> bool {
     named_cursor_topics().contains(name)
 }
 
+/// The applications of this process that run in a cluster, each with the topics of its sinks.
+static OUTPUTS: Mutex<BTreeSet<(String, String)>> = Mutex::new(BTreeSet::new());
+
+/// Returns the output topics of an application in a cluster. Its own topics are created before any sink starts.
+pub(crate) fn output_topics(application: &str) -> Vec<String> {
+    let outputs = OUTPUTS.lock().unwrap_or_else(PoisonError::into_inner);
+    outputs.iter().filter(|(of, _)| of == application).map(|(_, topic)| topic.clone()).collect()
+}
+
 /// A started sink.
 struct Joined {
     name: String,
@@ -307,6 +316,10 @@ impl Sink for KafkaSink {
 
     fn join(&mut self, task: &Task) {
         self.options.task = Some(task.clone());
+        if matches!(self.options.placement, Placement::By(_)) && is_topic_name(&self.options.topic) {
+            let output = (task.application.clone(), self.options.topic.clone());
+            OUTPUTS.lock().unwrap_or_else(PoisonError::into_inner).insert(output);
+        }
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {

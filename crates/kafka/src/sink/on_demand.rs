@@ -1,6 +1,6 @@
 //! Clients that are created by their first request, and can be closed while they are idle.
 //!
-//! An idle client has five threads that wake up several times per second. A process with many tasks would have hundreds.
+//! An idle client has four threads that wake up several times per second. A process with many tasks would have hundreds.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -44,11 +44,6 @@ impl<T: FromClientConfigAndContext<Reports> + HasHandle + Send + Sync + 'static>
         }))
     }
 
-    /// Returns the client if there is one.
-    pub(super) fn open(&self) -> Option<Arc<Connected<T>>> {
-        self.state().client.clone()
-    }
-
     /// Closes the client on another thread, because that takes a tenth of a second.
     pub(super) fn close(&self) {
         let mut state = self.state();
@@ -77,11 +72,11 @@ mod tests {
     fn a_client_lives_from_its_first_use_until_it_is_closed() {
         let config = Settings::default().client("127.0.0.1:1", &[], &[]);
         let clients = OnDemand::<AdminClient<Reports>>::new(config, Reports::new("test"));
-        assert!(clients.open().is_none());
+        assert!(clients.state().client.is_none());
         let first = Arc::downgrade(&clients.get().expect("created"));
         assert!(first.ptr_eq(&Arc::downgrade(&clients.get().expect("kept"))));
         clients.close();
-        assert!(clients.open().is_none());
+        assert!(clients.state().client.is_none());
         assert!(!first.ptr_eq(&Arc::downgrade(&clients.get().expect("created again"))));
         drop(clients);
         assert_eq!(first.strong_count(), 0);

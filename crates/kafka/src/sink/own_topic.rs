@@ -10,7 +10,7 @@ use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled,
 use super::partitioner::Placement;
 use crate::client::{REQUEST_LIMIT, retry_by};
 use crate::error::failed;
-use crate::native::TopicInfo;
+use crate::native::{TopicInfo, TopicSettings};
 use crate::settings::Settings;
 
 /// What a topic is for, and the settings that it needs.
@@ -24,6 +24,13 @@ pub(crate) struct Purpose {
     /// Settings of a new topic.
     pub(crate) settings: &'static [(&'static str, &'static str)],
 }
+
+/// The settings of a [`Purpose`] that an existing topic should have too, with what another value would do.
+const EXPECTED: [(&str, &str); 3] = [
+    ("retention.ms", "records that are still needed expire during a long downtime"),
+    ("retention.bytes", "records that are still needed are deleted during a backlog"),
+    ("message.timestamp.type", "processes can count as dead because their clocks differ"),
+];
 
 /// Time limit of the request for the members of the offsets group.
 const GROUP_LIMIT: Duration = Duration::from_secs(3);
@@ -61,17 +68,6 @@ impl OwnTopic {
         self.reader.wait_for_cluster(self.limit)
     }
 
-    /// Continues with the partition of another task.
-    pub(crate) fn move_to(&mut self, partition: i32) {
-        self.place.partition = partition;
-        self.reader.move_to(partition);
-    }
-
-    /// Closes the clients until the next request.
-    pub(crate) fn rest(&self) {
-        self.reader.rest();
-    }
-
     /// Retries a request until it succeeds, fails permanently, or the time limit is reached.
     fn retry<T>(&self, request: impl FnMut(Duration) -> Result<T, CallError>) -> Result<T, CallError> {
         retry_by(&*self.cluster, self.limit, request, || self.reader.serve())
@@ -93,10 +89,10 @@ impl OwnTopic {
 
     /// Rejects a topic that could lose records; `None` if the topic does not exist yet.
     pub(crate) fn check(&self) -> Result<Option<TopicInfo>> {
-        self.check_other(self.purpose, &self.place)
+        Ok(self.check_other(self.purpose, &self.place)?.map(|(found, _)| found))
     }
 
-    fn check_other(&self, purpose: &Purpose, place: &Place) -> Result<Option<TopicInfo>> {
+    fn check_other(&self, purpose: &Purpose, place: &Place) -> Result<Option<(TopicInfo, TopicSettings)>> {
         let Place { topic, partitions, .. } = place;
         let Some(found) = self.describe(topic)? else { return Ok(None) };
         let Purpose { name, policy: needed, otherwise, .. } = purpose;
@@ -111,15 +107,15 @@ impl OwnTopic {
             };
             return Err(Error::new(ErrorKind::Configuration, what));
         }
-        let policy = self.retry(|limit| self.reader.cleanup_policy(topic, limit)).map_err(|error| {
+        let settings = self.retry(|limit| self.reader.topic_settings(topic, limit)).map_err(|error| {
             let hint = match error.code {
                 Some(Code::TopicAuthorizationFailed) => ": grant DescribeConfigs on it",
                 _ => "",
             };
             failed(format!("cannot read the settings of {name} {topic}{hint}"), error)
         })?;
-        match policy.as_deref() {
-            Some(policy) if policy == *needed => Ok(Some(found)),
+        match settings.get("cleanup.policy").map(String::as_str) {
+            Some(policy) if policy == *needed => Ok(Some((found, settings))),
             policy => Err(Error::new(
                 ErrorKind::Configuration,
                 format!(
@@ -157,12 +153,19 @@ impl OwnTopic {
     /// Like [`create`](Self::create), for another topic of the application.
     pub(crate) fn create_other(&self, purpose: &Purpose, place: &Place, replicas: usize) -> Result<()> {
         let Place { topic, partitions, .. } = place;
-        if let Some(found) = self.check_other(purpose, place)? {
+        if let Some((found, settings)) = self.check_other(purpose, place)? {
+            for (key, otherwise) in EXPECTED {
+                if let Some((_, needed)) = purpose.settings.iter().find(|(name, _)| *name == key)
+                    && let Some(value) = settings.get(key).filter(|value| value != needed)
+                {
+                    tracing::warn!("{} {topic} has {key}={value}: {otherwise}. Set {key}={needed}", purpose.name);
+                }
+            }
             if found.replicas < replicas {
                 tracing::warn!(
                     topic,
                     "the {} has {} replicas, but the output has {replicas}: if all its brokers are down, \
-                     nothing can be committed, and if their disks fail, the cursor is lost. Add replicas to it \
+                     nothing can be committed, and if their disks fail, its records are lost. Add replicas to it \
                      (kafka-reassign-partitions.sh)",
                     purpose.name,
                     found.replicas

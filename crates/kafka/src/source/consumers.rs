@@ -56,6 +56,11 @@ impl Consumers {
         Ok(())
     }
 
+    /// Returns a sender that ends the wait in [`fetch`](Self::fetch).
+    pub(super) fn waker(&self) -> SyncSender<()> {
+        self.arrivals.0.clone()
+    }
+
     /// Returns the consumer that asks for topics and offsets.
     pub(super) fn first(&self) -> &Consumer {
         &self.open[0].0

@@ -2,9 +2,11 @@
 //! for partitions that appear, disappear, end or are held back.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use millpond_connector::clock::Clock;
 use millpond_connector::log::{BlockLog, Budget};
 use millpond_connector::source::partitioned::run::{Buffer, Lease};
 use millpond_connector::source::{BlockId, SourceEvents};
@@ -29,9 +31,13 @@ use crate::position::{Next, Position, TopicId, cluster_hash, partition_name};
 const FETCH: usize = 2048;
 /// Maximum wait for the first message of a fetch. Also the interval of the thread's other checks.
 const FETCH_WAIT: Duration = Duration::from_millis(50);
+/// Number of such waits without a message after which they last [`IDLE_WAIT`].
+const IDLE_FETCHES: u32 = 100;
+/// A message and a stop end it early.
+const IDLE_WAIT: Duration = Duration::from_millis(500);
 /// Shortest and longest pause while enough records wait. A plan and a commit end it early.
 const FULL_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
-/// Both waits are multiplied by the number of tasks divided by this, rounded up.
+/// [`FETCH_WAIT`] and the longest pause are multiplied by the number of tasks divided by this, rounded up.
 const TASKS_PER_STRETCH: u32 = 8;
 /// Maximum of that factor.
 const STRETCH_LIMIT: u32 = 4;
@@ -39,6 +45,9 @@ const STRETCH_LIMIT: u32 = 4;
 const REPLAY_WAIT: Duration = Duration::from_millis(5);
 /// Minimum interval between reports of the same client error.
 const REPORT_EVERY: Duration = Duration::from_secs(30);
+
+/// Ends the wait for messages, once there are consumers.
+pub(super) type Waker = Arc<Mutex<Option<SyncSender<()>>>>;
 
 /// Everything that a source passes to its thread.
 #[derive(Clone)]
@@ -52,8 +61,10 @@ pub(crate) struct Task {
     pub(crate) known_topics: HashSet<String>,
     /// Start time in milliseconds since the epoch.
     pub(crate) started_ms: u64,
+    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) batch_interval: Duration,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) waker: Waker,
     pub(crate) blocks: BlockLog,
     pub(crate) events: SourceEvents,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
@@ -100,6 +111,8 @@ pub(crate) struct Fetcher {
     pub(super) told_unreadable: Option<u64>,
     /// Partitions that begin at the starting offsets when they are added.
     pub(super) by_starting_offsets: HashSet<Key>,
+    /// In a cluster, `min.compaction.lag.ms` of the compacted topics.
+    pub(super) compaction_lags_ms: HashMap<String, u64>,
     pub(super) refusal: Refusal,
     pub(super) next_discovery: Instant,
     pub(super) next_look: Instant,
@@ -148,6 +161,7 @@ impl Fetcher {
             damaged: HashMap::new(),
             told_unreadable: None,
             by_starting_offsets: HashSet::new(),
+            compaction_lags_ms: HashMap::new(),
             refusal: Refusal::default(),
             next_discovery: after(options.discovery_interval),
             next_look: Instant::now(),
@@ -199,7 +213,7 @@ impl Fetcher {
     /// Fetches until the source is stopped or an error occurs.
     pub(crate) fn run(mut self) -> Result<()> {
         let budget = Arc::clone(self.task.blocks.budget());
-        let mut wait = FULL_WAIT.0;
+        let (mut wait, mut empty_fetches) = (FULL_WAIT.0, 0);
         while self.task.shared.goes_on() {
             self.report_errors();
             self.look_after()?;
@@ -214,7 +228,10 @@ impl Fetcher {
                 let postponed = std::mem::take(&mut self.postponed);
                 self.assign(&postponed)?;
             }
-            let fetched = self.consumers.fetch(FETCH, self.task.stretched(FETCH_WAIT));
+            let is_idle = empty_fetches == IDLE_FETCHES && !self.partitions.values().any(|watched| watched.paused);
+            let fetched =
+                self.consumers.fetch(FETCH, if is_idle { IDLE_WAIT } else { self.task.stretched(FETCH_WAIT) });
+            empty_fetches = if fetched.is_empty() { IDLE_FETCHES.min(empty_fetches + 1) } else { 0 };
             self.hand_over(fetched, &budget)?;
         }
         Ok(())
@@ -238,6 +255,7 @@ impl Fetcher {
                 }
             }
         }
+        runs.iter().for_each(|(topic, _, messages)| self.check_age(topic, messages));
         if !self.damaged.is_empty() {
             runs.iter().for_each(|(topic, partition, _)| self.is_whole_again(&(topic.as_str().into(), *partition)));
         }
@@ -390,7 +408,15 @@ impl Fetcher {
 }
 
 fn open(task: &Task) -> Result<Consumers> {
-    Consumers::new(&task.options, &task.name, &task.group, task.blocks.budget().limit_bytes() / 8, task.consumer_wait())
+    let consumers = Consumers::new(
+        &task.options,
+        &task.name,
+        &task.group,
+        task.blocks.budget().limit_bytes() / 8,
+        task.consumer_wait(),
+    )?;
+    *task.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(consumers.waker());
+    Ok(consumers)
 }
 
 /// Adds fetched records to the queue of their partition.

@@ -151,7 +151,7 @@ impl<D: Decode> BatchSource for KafkaRanges<D> {
                 keyed_tasks: None,
                 key,
                 records: range.until - range.from,
-                content: Content::AtBroker { replayer: Arc::clone(&replayer), wanted, replayed: Replayed::unlimited() },
+                content: Content::AtBroker { replayer: replayer.clone(), wanted, replayed: Replayed::unlimited() },
                 decoder: Arc::clone(&source.decoder),
                 on_malformed: options.on_malformed,
                 metrics: Arc::clone(&source.metrics),

@@ -43,9 +43,14 @@ impl<D: Decode> KafkaSource<D> {
     /// ```
     pub fn co_partitioned(self) -> KafkaSource<WithKey<D>> {
         let decoder = WithKey(Arc::clone(&self.decoder));
-        let mut source = self.with_decoder(decoder);
-        source.options.is_co_partitioned = true;
-        source
+        self.with_decoder(decoder).keyed_by_decoder()
+    }
+
+    /// Like [`co_partitioned`](Self::co_partitioned), for a decoder that returns the pairs itself.
+    #[doc(hidden)]
+    pub fn keyed_by_decoder(mut self) -> Self {
+        self.options.is_co_partitioned = true;
+        self
     }
 }
 

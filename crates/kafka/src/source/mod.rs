@@ -1,11 +1,13 @@
 //! [`KafkaSource`]: records of Kafka topics, replayed by offset or from the log.
 
 mod blocks;
+mod compaction;
 mod consumers;
 pub(crate) mod content;
 mod damage;
 mod discovery;
 mod fetcher;
+mod follow;
 mod given;
 mod keyed;
 mod metrics;
@@ -178,6 +180,8 @@ impl<D> KafkaSource<D> {
     ///
     /// Use it for compacted topics, where a record may be gone when its batch has to be recomputed. Every record is
     /// written to the local disk. Default: the log holds offsets only.
+    ///
+    /// A cluster refuses it. There, a compacted topic needs `min.compaction.lag.ms`.
     pub fn keep_records_in_log(mut self) -> Self {
         self.options.keep_records_in_log = true;
         self
@@ -309,6 +313,10 @@ impl<D: Decode> Source for KafkaSource<D> {
         if self.options.is_co_partitioned { Division::Keys } else { Division::Partitions }
     }
 
+    fn join_cluster(&mut self) {
+        self.options.is_in_cluster = true;
+    }
+
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.options.task = Some(task.clone());
         Ok(())
@@ -332,7 +340,7 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn follow(&mut self, start: SourceStart) -> Result<()> {
         self.options.check()?;
-        self.running = Some(Running::idle(Arc::new(self.options.clone()), &start));
+        self.running = Some(Running::following(Arc::new(self.options.clone()), &start));
         Ok(())
     }
 
@@ -340,11 +348,11 @@ impl<D: Decode> Source for KafkaSource<D> {
     fn start(&mut self, start: SourceStart) -> Result<()> {
         let prefetched = self.prefetched.take();
         // A follower has fetched ahead what it has not computed yet.
-        let replayer = self.running.as_mut().and_then(|running| running.replayer.take());
+        let follower = self.running.as_mut().and_then(|running| running.follower.take());
         self.stop();
         self.options.check()?;
         let running = Running::start(Arc::new(self.options.clone()), start, &self.metrics, prefetched)?;
-        self.running.insert(running).replayer = replayer;
+        self.running.insert(running).follower = follower;
         Ok(())
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct Options {
     pub(crate) consumers: Option<usize>,
     /// Whose partitions are read. `None`: all are.
     pub(crate) task: Option<Task>,
+    /// Also with a single task.
+    pub(crate) is_in_cluster: bool,
     pub(crate) is_co_partitioned: bool,
     /// Watermarks follow the partitions.
     pub(crate) surveys: bool,
@@ -91,6 +93,7 @@ impl Options {
             lost: DataLoss::default(),
             consumers: None,
             task: None,
+            is_in_cluster: false,
             is_co_partitioned: false,
             surveys: false,
         }

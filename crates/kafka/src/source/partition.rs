@@ -15,7 +15,7 @@ use super::content::{StoredRecord, decode_records, wrong_count};
 use super::keyed::misplaced;
 use super::metrics::KafkaSourceMetrics;
 use super::queues::{DECODED_BYTES, Held, Key};
-use super::replay::{Replayer, Wanted};
+use super::replay::{ReadRange, Wanted};
 use crate::messages::MessageView;
 use crate::position::partition_name;
 
@@ -28,7 +28,7 @@ pub(crate) enum Content {
     /// In log blocks.
     Logged { log: BlockLog, blocks: Vec<BlockId> },
     /// On the broker.
-    AtBroker { replayer: Arc<Replayer>, wanted: Wanted, replayed: Replayed },
+    AtBroker { replayer: Arc<dyn ReadRange>, wanted: Wanted, replayed: Replayed },
     /// Fed by a test.
     Fed(Vec<FedRecord>),
 }
@@ -78,7 +78,7 @@ impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
             }
             Content::AtBroker { replayer, wanted, replayed } => {
                 let mut count = replayed.counter();
-                let found = replayer.read(wanted, |message| {
+                let found = replayer.read(wanted, &mut |message| {
                     count(message.content_bytes() + DECODED_BYTES);
                     decoding.message(message)
                 })?;

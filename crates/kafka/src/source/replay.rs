@@ -30,21 +30,28 @@ use millpond_connector::source::DataLoss;
 
 /// Time that a fetch waits at the end of a partition. A broker answers requests in order, so this delays all others.
 pub(super) const REPLAY_WAIT_MS: u32 = 10;
-/// The same for a follower, which is at the end most of the time.
-pub(super) const FOLLOW_WAIT_MS: u32 = 200;
 /// How much of each partition is fetched ahead.
 const QUEUE_BYTES: u64 = 8 << 20;
 /// Maximum number of messages per fetch.
-const FETCH: usize = 4096;
+pub(super) const FETCH: usize = 4096;
 /// Maximum wait for the first message of a fetch.
-const FETCH_WAIT: Duration = Duration::from_millis(100);
+pub(super) const FETCH_WAIT: Duration = Duration::from_millis(100);
 /// Maximum number of partitions that keep fetching ahead after their ranges are complete. librdkafka limits its queue
 /// per partition.
 pub(super) const FETCHED_AHEAD: usize = 8;
 /// Maximum gap between two ranges, such as commit markers, that is read through without a seek.
 const NEAR: i64 = 100;
 /// Maximum time of a seek before the partition is reassigned instead.
-const SEEK_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const SEEK_LIMIT: Duration = Duration::from_secs(5);
+
+/// Receives a record.
+pub(crate) type Visit<'a> = dyn FnMut(MessageView<'_>) -> Result<()> + 'a;
+
+/// Reads planned ranges from the brokers.
+pub(crate) trait ReadRange: Send + Sync {
+    /// Passes the records of a range to `each` in order. Returns their number.
+    fn read(&self, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64>;
+}
 
 /// Replays planned ranges of one source.
 pub(crate) struct Replayer {
@@ -118,7 +125,7 @@ impl Replayer {
         })
     }
 
-    /// Begins to fetch a range, so that [`read`](Self::read) need not wait for it.
+    /// Begins to fetch a range, so that [`read`](ReadRange::read) need not wait for it.
     pub(crate) fn prefetch(&self, wanted: &Wanted) -> Result<()> {
         if wanted.start == wanted.end || wanted.position.cluster != self.cluster {
             return Ok(());
@@ -132,9 +139,10 @@ impl Replayer {
         }
         Ok(())
     }
+}
 
-    /// Passes the records of a range to `each` in order. Returns their number.
-    pub(crate) fn read(&self, wanted: &Wanted, mut each: impl FnMut(MessageView<'_>) -> Result<()>) -> Result<u64> {
+impl ReadRange for Replayer {
+    fn read(&self, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
         if wanted.start == wanted.end {
             return Ok(0);
         }
@@ -155,7 +163,7 @@ impl Replayer {
                 None => return Ok(0),
             }
         }
-        let found = self.read_on(&mut partition, wanted, &mut each)?;
+        let found = self.read_on(&mut partition, wanted, each)?;
         partition.at = Some(wanted.end);
         if self.partitions.lock().unwrap_or_else(PoisonError::into_inner).len() > FETCHED_AHEAD {
             self.pause(&mut partition, wanted, true)?;
@@ -173,14 +181,17 @@ impl Replayer {
                     "{}: {missing} of the {records} records that were planned between offsets {start} and {end} are \
                      missing ({found} found): they were deleted by compaction or retention, or the plan belongs to \
                      another topic. To continue without them, set on_data_loss(DataLoss::Skip) and \
-                     accept_changed_program(); keep_records_in_log() keeps a copy, which compacted topics need",
-                    wanted.name()
+                     accept_changed_program(); {}",
+                    wanted.name(),
+                    prevention(&self.options)
                 ),
             ));
         }
         Ok(found)
     }
+}
 
+impl Replayer {
     /// Pauses or resumes fetching from a partition.
     fn pause(&self, partition: &mut Partition, wanted: &Wanted, pause: bool) -> Result<()> {
         if partition.paused == pause {
@@ -213,10 +224,10 @@ impl Replayer {
     fn begins_late(&self, wanted: &Wanted, low: i64) -> Error {
         let (name, start) = (wanted.name(), wanted.start);
         let what = format!("{name} now begins at offset {low}, but a batch must be replayed from offset {start}");
-        lost(&what, (low.min(wanted.end) - start) as u64, "offsets")
+        lost(&self.options, &what, (low.min(wanted.end) - start) as u64, "offsets")
     }
 
-    pub(crate) fn consumer(&self) -> &Consumer {
+    pub(crate) fn consumer(&self) -> &Arc<Consumer> {
         &self.consumer
     }
 
@@ -240,7 +251,7 @@ impl Replayer {
     }
 
     /// Checks that the topic was not recreated. The same offsets would then be different records.
-    fn check_topic(&self, wanted: &Wanted) -> Result<()> {
+    pub(super) fn check_topic(&self, wanted: &Wanted) -> Result<()> {
         let topic = &*wanted.key.0;
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         let id = match topics.get(topic) {
@@ -253,7 +264,7 @@ impl Replayer {
                 let found = found.into_iter().find(|found| found.error.is_none());
                 let id = found.map(|found| found.id).ok_or_else(|| {
                     let what = format!("topic {topic} is gone");
-                    lost(&what, wanted.records_or_offsets(), "records of a batch that must be replayed")
+                    lost(&self.options, &what, wanted.records_or_offsets(), "records of a batch that must be replayed")
                 })?;
                 topics.insert(topic.to_owned(), id);
                 id
@@ -261,7 +272,12 @@ impl Replayer {
         };
         if wanted.position.topic_id.is_another(id) {
             let what = format!("topic {topic} was deleted and recreated");
-            return Err(lost(&what, wanted.records_or_offsets(), "records of a batch that must be replayed"));
+            return Err(lost(
+                &self.options,
+                &what,
+                wanted.records_or_offsets(),
+                "records of a batch that must be replayed",
+            ));
         }
         Ok(())
     }
@@ -282,7 +298,7 @@ impl Replayer {
             found = ends(&self.consumer, keys, limit)?[0];
         }
         if found.high < wanted.start {
-            self.accept(out_of_reach(wanted, found))?;
+            self.accept(out_of_reach(&self.options, wanted, found))?;
             return Ok(None);
         }
         // The deleted offsets may only have been markers. Reading compares the number of records with the plan.
@@ -311,17 +327,15 @@ impl Replayer {
         Ok(Some(start))
     }
 
-    fn read_on(
-        &self,
-        partition: &mut Partition,
-        wanted: &Wanted,
-        each: &mut impl FnMut(MessageView<'_>) -> Result<()>,
-    ) -> Result<u64> {
+    fn read_on(&self, partition: &mut Partition, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
         let mut found = 0;
         let mut deadline = after(self.options.broker_timeout);
         let mut arrived: Vec<Fetched> = Vec::new();
+        let mut met_end = false;
         loop {
-            let (mut complete, mut met_end) = (false, false);
+            // The queue can hold ends that the partition has passed since. Only the last one is worth a request.
+            let (mut complete, has_stalled) = (false, met_end && arrived.is_empty());
+            met_end = false;
             let ahead = partition.ahead.take();
             let messages = ahead.into_iter().map(Ok).chain(arrived.drain(..).map(|fetched| match fetched {
                 Fetched::Messages { messages, .. } => Ok(messages),
@@ -351,7 +365,7 @@ impl Replayer {
                     Err((code, _, text)) => self.bearable(wanted, code, &text)?,
                 }
             }
-            if complete || partition.end_met >= wanted.end || (met_end && self.has_ended(wanted)?) {
+            if complete || partition.end_met >= wanted.end || (has_stalled && self.has_ended(wanted)?) {
                 return Ok(found);
             }
             if Instant::now() >= deadline {
@@ -379,14 +393,14 @@ impl Replayer {
         }
         let what =
             format!("{} ends at offset {}, but a batch was planned up to {}", wanted.name(), found.high, wanted.end);
-        Err(lost(&what, (wanted.end - found.high.max(wanted.start)) as u64, "offsets"))
+        Err(lost(&self.options, &what, (wanted.end - found.high.max(wanted.start)) as u64, "offsets"))
     }
 
     fn bearable(&self, wanted: &Wanted, code: Code, text: &str) -> Result<()> {
         match code {
             Code::AutoOffsetReset => {
                 let found = ends(&self.consumer, std::slice::from_ref(&wanted.key), self.options.broker_timeout)?[0];
-                let error = out_of_reach(wanted, found);
+                let error = out_of_reach(&self.options, wanted, found);
                 // The next attempt starts at the first remaining offset.
                 Err(if self.options.lost == DataLoss::Stop {
                     error
@@ -413,12 +427,20 @@ impl Replayer {
     }
 }
 
+/// Returns how to prevent the next loss.
+fn prevention(options: &Options) -> &'static str {
+    match options.is_in_cluster {
+        true => "retention.ms and min.compaction.lag.ms of the topic must exceed the longest downtime",
+        false => "keep_records_in_log() keeps a copy of what was received, which compacted topics need",
+    }
+}
+
 /// Error for a range that the broker has only partly or not at all.
-fn out_of_reach(wanted: &Wanted, found: Ends) -> Error {
+fn out_of_reach(options: &Options, wanted: &Wanted, found: Ends) -> Error {
     let (name, Ends { low, high }, Wanted { start, end, .. }) = (wanted.name(), found, wanted);
     let what = format!("{name} now contains offsets {low} to {high}, but a batch was planned from {start} to {end}");
     let missing = if high < *start { end - start } else { (low.min(*end) - start).max(0) };
-    lost(&what, missing as u64, "offsets")
+    lost(options, &what, missing as u64, "offsets")
 }
 
 fn all_done(list: &TopicPartitionList) -> bool {
@@ -426,12 +448,13 @@ fn all_done(list: &TopicPartitionList) -> bool {
 }
 
 /// Error for a range that is no longer available.
-pub(crate) fn lost(what: &str, count: u64, of: &str) -> Error {
+pub(crate) fn lost(options: &Options, what: &str, count: u64, of: &str) -> Error {
     Error::new(
         ErrorKind::Restore,
         format!(
-            "{what}: {count} {of} are lost. Restore the topic, or accept the loss with on_data_loss(DataLoss::Skip); \
-             keep_records_in_log() keeps a copy of what was received"
+            "{what}: {count} {of} are lost. Restore the topic, or accept the loss with on_data_loss(DataLoss::Skip); {}. If their output \
+             is committed, skipping them also needs accept_changed_program()",
+            prevention(options)
         ),
     )
 }

@@ -14,13 +14,14 @@ use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceEvents, Sourc
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use super::blocks;
-use super::fetcher::{Fetcher, Task};
+use super::fetcher::{Fetcher, Task, Waker};
+use super::follow::Follower;
 use super::metrics::KafkaSourceMetrics;
 use super::options::Options;
 use super::partition::Content;
 use super::prefetch::{Prefetched, replay_of};
 use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, stored};
-use super::replay::{FOLLOW_WAIT_MS, REPLAY_WAIT_MS, Replayer, Wanted};
+use super::replay::{REPLAY_WAIT_MS, ReadRange, Replayer, Wanted};
 use super::starting::absent_partitions;
 use super::survey::surveyor;
 use crate::position::{Position, decode_all, parse_partition_name};
@@ -32,10 +33,13 @@ pub(super) struct Running {
     group: String,
     pub(super) shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    waker: Waker,
     surveyor: Option<Surveyor<Key>>,
     blocks: BlockLog,
     batches: LiveBatches,
-    pub(super) replayer: Option<Arc<Replayer>>,
+    replayer: Option<Arc<Replayer>>,
+    /// Reads the plans of another process.
+    pub(super) follower: Option<Follower>,
     prefetched: Option<Prefetched>,
     /// Remaining time that missed batches may wait for their records.
     patience: Duration,
@@ -48,18 +52,26 @@ impl Drop for Running {
 }
 
 impl Running {
-    /// Returns a source that can replay, and fetches nothing.
-    pub(super) fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
+    /// Returns a source that reads the plans of another process, and makes none.
+    pub(super) fn following(options: Arc<Options>, start: &SourceStart) -> Self {
+        let mut running = Running::idle(Arc::clone(&options), start);
+        running.follower = Some(Follower::new(options, start));
+        running
+    }
+
+    fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
         Running {
             options,
             name: start.name.clone(),
             group: start.application.clone(),
             shared: Arc::default(),
             thread: None,
+            waker: Waker::default(),
             surveyor: None,
             blocks: start.blocks.clone(),
             batches: LiveBatches::default(),
             replayer: None,
+            follower: None,
             prefetched: None,
             patience: BACKLOG_PATIENCE,
         }
@@ -84,8 +96,10 @@ impl Running {
             first_start,
             known_topics: names.map(|(topic, _)| topic.to_owned()).collect(),
             started_ms: start.clock.wall_ms(),
+            clock: Arc::clone(&start.clock),
             batch_interval: start.batch_interval,
             shared: Arc::clone(&shared),
+            waker: Arc::clone(&running.waker),
             blocks: start.blocks.clone(),
             events: start.events.clone(),
             metrics: Arc::clone(metrics),
@@ -125,6 +139,17 @@ impl Running {
         let (mut blocks, replayed) = (plan.blocks.iter().copied(), Replayed::within(self.blocks.budget()));
         let mut parts = Vec::with_capacity(plan.positions.len());
         let partitions = with_ranges(decode_all(&plan.positions)?, decode_ranges(&plan.read)?)?;
+        let followed = self.follower.as_mut().map(|follower| {
+            let ranges = partitions.iter().map(|((topic, partition, position), range)| {
+                let empty = (position.next, position.next, 0);
+                let (start, end, records) =
+                    range.as_ref().map_or(empty, |range| (range.start, range.end, range.records));
+                Wanted::new((topic[..].into(), *partition), *position, start, end, records)
+            });
+            let batch = follower.batch(ranges.collect());
+            close(follower.take_idle());
+            batch
+        });
         for ((topic, partition, position), range) in partitions {
             let (key, is_at_end): (Key, bool) = ((topic.into(), partition), position.is_caught_up());
             let Some(range) = range else {
@@ -132,7 +157,7 @@ impl Running {
                 continue;
             };
             let of_range = blocks.by_ref().take(range.blocks as usize).collect();
-            let content = self.content(&key, position, &range, of_range, &replayed)?;
+            let content = self.content(&key, position, &range, of_range, &replayed, followed.clone())?;
             parts.push((key, range.records, is_at_end, content));
         }
         Ok(parts)
@@ -145,6 +170,7 @@ impl Running {
         range: &PlannedRange,
         blocks: Vec<BlockId>,
         replayed: &Replayed,
+        followed: Option<Arc<dyn ReadRange>>,
     ) -> Result<Content> {
         if let Some(held) = self.batches.take(key, range) {
             return Ok(Content::Held(held));
@@ -155,19 +181,20 @@ impl Running {
         }
         let PlannedRange { start, end, records, .. } = *range;
         let wanted = Wanted::new(key.clone(), position, start, end, records);
-        Ok(Content::AtBroker { replayer: self.replayer()?, wanted, replayed: replayed.clone() })
+        let replayer = followed.map_or_else(|| self.replayer(), Ok)?;
+        Ok(Content::AtBroker { replayer, wanted, replayed: replayed.clone() })
     }
 
-    fn replayer(&mut self) -> Result<Arc<Replayer>> {
+    fn replayer(&mut self) -> Result<Arc<dyn ReadRange>> {
         if let Some(replayer) = &self.replayer {
-            return Ok(Arc::clone(replayer));
+            return Ok(replayer.clone());
         }
         let prefetched = self.prefetched.take().and_then(Prefetched::replayer);
         let replayer = match prefetched {
             Some(replayer) => replayer,
             None => {
-                let wait = if self.thread.is_some() { REPLAY_WAIT_MS } else { FOLLOW_WAIT_MS };
-                Arc::new(Replayer::new(Arc::clone(&self.options), replay_of(&self.name), &self.group, wait, || true)?)
+                let (options, of) = (Arc::clone(&self.options), replay_of(&self.name));
+                Arc::new(Replayer::new(options, of, &self.group, REPLAY_WAIT_MS, || true)?)
             }
         };
         self.replayer = Some(Arc::clone(&replayer));
@@ -176,7 +203,9 @@ impl Running {
 
     pub(super) fn release(&mut self, committed: BatchTime) {
         if self.batches.release(committed) {
-            close(self.replayer.take(), self.prefetched.take());
+            close(self.replayer.take());
+            close(self.prefetched.take());
+            close(self.follower.take());
         }
         self.wake_fetcher();
     }
@@ -192,6 +221,9 @@ impl Running {
         self.shared.stop();
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
+            if let Ok(Some(waker)) = self.waker.lock().as_deref() {
+                let _ = waker.try_send(());
+            }
             // The thread reports its own panic.
             let _ = thread.join();
         }
@@ -203,10 +235,10 @@ impl Running {
 }
 
 /// Closes the client of a replay on a thread of its own. That takes a tenth of a second, in which the driver could not commit.
-fn close(replayer: Option<Arc<Replayer>>, prefetched: Option<Prefetched>) {
-    if replayer.is_some() || prefetched.is_some() {
-        // Without a thread, they are dropped here.
-        let _ = std::thread::Builder::new().name("kafka replay ends".into()).spawn(|| drop((replayer, prefetched)));
+fn close(client: Option<impl Send + 'static>) {
+    if client.is_some() {
+        // Without a thread, it is dropped here.
+        let _ = std::thread::Builder::new().name("kafka replay ends".into()).spawn(|| drop(client));
     }
 }
 

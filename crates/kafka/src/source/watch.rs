@@ -57,6 +57,7 @@ impl Fetcher {
 
     /// Checks the known positions, and resolves those of new partitions.
     fn settle(&mut self, topics: &[TopicInfo], known: &[(Key, Position)]) -> Result<()> {
+        self.check_compaction(topics)?;
         // Finds topics that were deleted or recreated.
         self.check_all_known(topics, known)?;
         self.note_leaderless(topics);
@@ -208,7 +209,7 @@ impl Fetcher {
     /// Applies the data loss policy.
     pub(super) fn lose(&mut self, what: &str, count: Option<u64>) -> Result<()> {
         let error = match count {
-            Some(count) => lost(what, count, "offsets"),
+            Some(count) => lost(&self.task.options, what, count, "offsets"),
             None => lost_unseen(what),
         };
         match self.task.options.lost {

@@ -7,7 +7,7 @@ use millpond_connector::{Error, Result};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use super::members_name;
-use super::tail::KafkaTail;
+use super::tail::{KafkaTail, Tails};
 use crate::client::{Reports, after, retry, wait_for_cluster};
 use crate::create::{Connected, create};
 use crate::error::failed;
@@ -36,12 +36,13 @@ const UNKNOWN_TOPIC_LIMIT: Duration = Duration::from_secs(2);
 pub(super) struct Heartbeats {
     producer: Connected<BaseProducer<Reports>>,
     options: Options,
+    tails: Tails,
     application: String,
     topic: String,
 }
 
 impl Heartbeats {
-    pub(super) fn connect(options: &Options, application: &str) -> Result<Self> {
+    pub(super) fn connect(options: &Options, tails: &Tails, application: &str) -> Result<Self> {
         let Options { brokers, broker_timeout, .. } = options;
         let topic = members_name(application);
         // An old heartbeat is worthless, and must not overtake a newer one.
@@ -63,7 +64,13 @@ impl Heartbeats {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        Ok(Heartbeats { producer, options: options.clone(), application: application.to_owned(), topic })
+        Ok(Heartbeats {
+            producer,
+            options: options.clone(),
+            tails: tails.clone(),
+            application: application.to_owned(),
+            topic,
+        })
     }
 }
 
@@ -88,6 +95,6 @@ impl MemberLog for Heartbeats {
     }
 
     fn tail(&self) -> Result<Box<dyn Tail>> {
-        KafkaTail::open(&self.options, &self.application, self.topic.clone(), 0)
+        KafkaTail::open(&self.tails, &self.options, &self.application, (self.topic.clone(), 0))
     }
 }

@@ -1,7 +1,6 @@
 //! The plans of a task, in its partition of the task topic, from which another machine continues; and the topics of shuffles.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_connector::cluster::{Shuffle, Shuffled, Tail, Task, TaskLog, Visit};
@@ -9,12 +8,12 @@ use millpond_connector::sink::Sink;
 use millpond_connector::source::{PartitionPosition, RecordRef};
 use millpond_connector::{Error, ErrorKind, Result};
 
-use super::tail::KafkaTail;
+use super::tail::{KafkaTail, Tails};
 use super::{place, task_topic};
 use crate::position::decode_all;
 use crate::sink::client::Cluster;
 use crate::sink::own_topic::{OwnTopic, Purpose};
-use crate::sink::{KafkaSink, Options, Placement, hide_from_patterns};
+use crate::sink::{KafkaSink, Options, Placement, hide_from_patterns, output_topics};
 use crate::source::KafkaSource;
 
 /// What it keeps is deleted by the application, when no checkpoint needs it.
@@ -35,32 +34,26 @@ const SHUFFLE_TOPIC: Purpose = Purpose {
     settings: KEPT,
 };
 
-/// The clients that the running tasks of a process share, to find and delete old records.
-pub(super) type SharedTopic = Arc<Mutex<Option<OwnTopic>>>;
-
 /// The log of one task.
 pub(super) struct KafkaTaskLog {
     options: Options,
     clients: Arc<dyn Cluster>,
     task: Task,
     topic: Mutex<Option<OwnTopic>>,
-    shared: SharedTopic,
-    /// The task has been claimed, so its own clients are closed.
-    is_claimed: AtomicBool,
+    tails: Tails,
     /// The topics that have yet to be created, before the first sink starts.
     shuffles: Mutex<Vec<String>>,
 }
 
 impl KafkaTaskLog {
-    pub(super) fn new(options: &Options, clients: &Arc<dyn Cluster>, shared: &SharedTopic, task: Task) -> Self {
+    pub(super) fn new(options: &Options, clients: &Arc<dyn Cluster>, tails: &Tails, task: Task) -> Self {
         let options = Options { task: Some(task.clone()), ..options.clone() };
         KafkaTaskLog {
             options,
             clients: Arc::clone(clients),
             task,
             topic: Mutex::default(),
-            shared: Arc::clone(shared),
-            is_claimed: AtomicBool::new(false),
+            tails: Arc::clone(tails),
             shuffles: Mutex::default(),
         }
     }
@@ -72,7 +65,7 @@ impl KafkaTaskLog {
         let topic = self.connected(&mut known)?;
         let mut shuffles = self.shuffles.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(shuffle) = shuffles.last() {
-            topic.create_other(&SHUFFLE_TOPIC, &place(shuffle.clone(), &self.task)?, 1)?;
+            topic.create_other(&SHUFFLE_TOPIC, &place(shuffle.clone(), &self.task)?, self.replicas(topic))?;
             shuffles.pop();
         }
         work(topic)
@@ -99,16 +92,14 @@ impl KafkaTaskLog {
         let place_of = place(topic, &self.task)?;
         let (topic, _) =
             OwnTopic::connect(purpose, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
-        topic.create(1)?;
+        topic.create(self.replicas(&topic))?;
         Ok(topic)
     }
 
-    /// Like [`with_topic`](Self::with_topic), with the shared clients.
-    fn with_shared<R>(&self, work: impl FnOnce(&OwnTopic) -> Result<R>) -> Result<R> {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let topic = self.connected(&mut shared)?;
-        topic.move_to(self.task.number as i32);
-        work(topic)
+    /// Returns the largest replica count of the output topics. The sinks report those that cannot be described.
+    pub(super) fn replicas(&self, own: &OwnTopic) -> usize {
+        let outputs = output_topics(&self.task.application);
+        outputs.iter().filter_map(|topic| Some(own.describe(topic).ok()??.replicas)).max().unwrap_or(1)
     }
 
     fn sink_to(&self, topic: String, placement: Placement) -> Box<dyn Sink> {
@@ -131,23 +122,16 @@ impl TaskLog for KafkaTaskLog {
     }
 
     fn read(&self, visit: &mut Visit<'_>) -> Result<()> {
-        let read =
-            |topic: &OwnTopic| topic.read_committed(&mut |offset, _, record| visit(offset.unsigned_abs(), record));
-        if self.is_claimed.load(Ordering::Relaxed) { self.with_shared(read) } else { self.with_topic(read) }
+        self.with_topic(|topic| topic.read_committed(&mut |offset, _, record| visit(offset.unsigned_abs(), record)))
     }
 
     fn read_final(&self, visit: &mut Visit<'_>) -> Result<()> {
-        self.with_topic(|topic| {
-            topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record))?;
-            // An owner does this again only after a failure.
-            self.is_claimed.store(true, Ordering::Relaxed);
-            topic.rest();
-            Ok(())
-        })
+        self.with_topic(|topic| topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record)))
     }
 
     fn tail(&self) -> Result<Box<dyn Tail>> {
-        KafkaTail::open(&self.options, &self.task.id(), task_topic(&self.task.application), self.task.number as i32)
+        let Task { application, number, .. } = &self.task;
+        KafkaTail::open(&self.tails, &self.options, application, (task_topic(application), *number as i32))
     }
 
     fn sink(&self) -> Box<dyn Sink> {
@@ -156,7 +140,7 @@ impl TaskLog for KafkaTaskLog {
 
     fn delete_before(&self, position: u64) -> Result<()> {
         let offset = i64::try_from(position).unwrap_or(i64::MAX);
-        self.with_shared(|topic| topic.delete_before(topic.topic(), self.task.number as i32, offset))
+        self.with_topic(|topic| topic.delete_before(topic.topic(), self.task.number as i32, offset))
     }
 
     fn shuffle(&self, name: &str) -> Shuffle {
@@ -168,6 +152,7 @@ impl TaskLog for KafkaTaskLog {
             Ok::<_, Infallible>(Shuffled { key: bytes(record.key()), value: bytes(record.value()) })
         };
         let mut source = KafkaSource::assign(&self.options.brokers, [(&topic, self.task.number as i32)]).decode(decode);
+        source.options.is_in_cluster = true;
         source.options.settings = self.options.settings.common();
         source.options.broker_timeout = self.options.broker_timeout;
         Shuffle { sink: self.sink_to(topic, Placement::ByShard { tasks: self.task.count }), source: Box::new(source) }
@@ -191,7 +176,7 @@ impl TaskLog for KafkaTaskLog {
         let shuffle = self.shuffle_topic(name);
         for (topic, partition, position) in decode_all(positions)? {
             if topic == shuffle {
-                self.with_shared(|shared| shared.delete_before(&topic, partition, position.next))?;
+                self.with_topic(|own| own.delete_before(&topic, partition, position.next))?;
             }
         }
         Ok(())

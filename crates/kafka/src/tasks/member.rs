@@ -22,7 +22,7 @@ use crate::error::failed;
 use crate::sink::Options;
 
 /// How long to poll at a time. A member that leaves waits for the end of a poll.
-const STEP: Duration = Duration::from_millis(50);
+const STEP: Duration = Duration::from_millis(200);
 /// Number of sessions that a rebalance waits for a member. With the default of five minutes, no task could move for that long.
 const REBALANCE_SESSIONS: u32 = 3;
 
@@ -115,8 +115,9 @@ fn poll(consumer: &Consumer, shared: &Shared) {
             return;
         }
         // Nobody needs the records of the task topic here.
-        if let Ok(assigned) = consumer.assignment()
-            && numbers(&assigned) != paused
+        let has_changed = shared.lock().assignment != paused;
+        if has_changed
+            && let Ok(assigned) = consumer.assignment()
             && consumer.pause(&assigned).is_ok()
         {
             paused = numbers(&assigned);

@@ -18,8 +18,10 @@ use millpond_connector::cluster::{MemberLog, Membership, Task, TaskLog, Tasks};
 use millpond_connector::{Error, ErrorKind, Result};
 
 use self::heartbeats::{Heartbeats, MEMBER_TOPIC};
-use self::log::{KafkaTaskLog, SharedTopic};
+use self::log::KafkaTaskLog;
 use self::member::Member;
+use self::tail::Tails;
+use crate::registry::Registry;
 use crate::sink::client::{Cluster, Place};
 use crate::sink::{KafkaSink, Librdkafka, Options};
 use crate::source::{MEMBERS_SUFFIX, TASK_TOPIC_SUFFIX, is_topic_name};
@@ -34,14 +36,14 @@ pub struct KafkaTasks {
     options: Options,
     session: Duration,
     clients: Arc<dyn Cluster>,
-    shared: SharedTopic,
+    tails: Tails,
 }
 
 impl KafkaTasks {
     /// Names the cluster: a comma-separated list of `host:port`. Does not connect.
     pub fn on(brokers: impl Into<String>) -> Self {
         let options = KafkaSink::to(brokers, "").options;
-        KafkaTasks { options, session: SESSION, clients: Arc::new(Librdkafka), shared: SharedTopic::default() }
+        KafkaTasks { options, session: SESSION, clients: Arc::new(Librdkafka), tails: Arc::new(Registry::new()) }
     }
 
     /// Sets a librdkafka property, as [`KafkaSink::setting`] does.
@@ -73,19 +75,19 @@ impl KafkaTasks {
 
 impl Tasks for KafkaTasks {
     fn log(&self, task: &Task) -> Arc<dyn TaskLog> {
-        Arc::new(KafkaTaskLog::new(&self.options, &self.clients, &self.shared, task.clone()))
+        Arc::new(KafkaTaskLog::new(&self.options, &self.clients, &self.tails, task.clone()))
     }
 
     fn create(&self, application: &str, tasks: u32) -> Result<()> {
         let first = Task { application: application.to_owned(), number: 0, count: tasks };
         let members = place(members_name(application), &Task::only(application))?;
         // Connecting creates the task topic, and checks the number of tasks.
-        let log = KafkaTaskLog::new(&self.options, &self.clients, &self.shared, first);
-        log.with_topic(|topic| topic.create_other(&MEMBER_TOPIC, &members, 1))
+        let log = KafkaTaskLog::new(&self.options, &self.clients, &self.tails, first);
+        log.with_topic(|topic| topic.create_other(&MEMBER_TOPIC, &members, log.replicas(topic)))
     }
 
     fn members(&self, application: &str) -> Result<Arc<dyn MemberLog>> {
-        Ok(Arc::new(Heartbeats::connect(&self.options, application)?))
+        Ok(Arc::new(Heartbeats::connect(&self.options, &self.tails, application)?))
     }
 
     fn session_timeout(&self) -> Duration {

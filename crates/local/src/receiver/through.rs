@@ -203,6 +203,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.channel.as_deref()?.as_ref().ok()?.id_retention
     }
 
+    fn join_cluster(&mut self) {
+        self.reader().join_cluster();
+    }
+
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.receiver().take_if(|_| task.number != 0);
         self.reader().divide(task)

@@ -17,7 +17,7 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<(
     if let Some(source) = parts.sources.iter().find(|source| source.replay() != Replay::ByPosition) {
         let name = source.name();
         let advice = match (source.kind(), source.replay()) {
-            ("kafka", _) => "Remove .keep_records_in_log()".to_owned(),
+            ("kafka", _) => "Remove .keep_records_in_log(). If the topic is compacted, set its min.compaction.lag.ms above your longest downtime".to_owned(),
             (_, Replay::FromLog) => {
                 format!("Add a Kafka topic to the source: .through(KafkaTopic::on(brokers, \"{name}\"))")
             }
