@@ -7,6 +7,7 @@ use millpond::inspect::{CommittedFrom, InspectedSink, InspectedSource, Inspectio
 use millpond::{BatchTime, Error, ErrorKind, Result};
 use millpond_connector::printable;
 
+use crate::cluster;
 use crate::human::{count, counted, date_and_time, size};
 use crate::output::{print, print_exactly};
 
@@ -14,10 +15,9 @@ use crate::output::{print, print_exactly};
 const LISTED_PARTITIONS: usize = 8;
 
 pub(crate) fn run(place: &Path, json: bool, settings: &[String]) -> Result<ExitCode> {
-    let has_port = |brokers: &str| brokers.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    match place.to_str().and_then(|place| place.split_once('/')) {
-        Some((brokers, application)) if has_port(brokers) && !place.exists() => {
-            cluster(brokers, application, json, settings)?
+    match place.to_str().and_then(cluster::split) {
+        Some((brokers, application)) if !place.exists() => {
+            show(&cluster::status(brokers, application, settings)?, json, ToString::to_string)?
         }
         _ => show(&inspect(place)?, json, text)?,
     }
@@ -31,21 +31,6 @@ fn show<T: serde::Serialize>(found: &T, json: bool, text: fn(&T) -> String) -> R
     } else {
         print(&text(found))
     }
-}
-
-#[cfg(feature = "kafka")]
-fn cluster(brokers: &str, application: &str, json: bool, settings: &[String]) -> Result<()> {
-    let mut cluster = millpond::Cluster::on(brokers).broker_timeout(millpond::seconds(10));
-    for setting in settings {
-        let (key, value) = setting.split_once('=').ok_or_else(|| Error::configuration("--setting needs KEY=VALUE"))?;
-        cluster = cluster.setting(key, value);
-    }
-    show(&cluster.inspect(application)?, json, ToString::to_string)
-}
-
-#[cfg(not(feature = "kafka"))]
-fn cluster(brokers: &str, _: &str, _: bool, _: &[String]) -> Result<()> {
-    Err(Error::configuration(format!("cannot ask Kafka at {brokers}: build this command with its feature `kafka`")))
 }
 
 /// Lines with a label in the first column.

@@ -1,7 +1,8 @@
 //! The `millpond` command. `demo` demonstrates exactly-once processing; `top` shows what a
 //! running application does; `inspect`, `verify`, `savepoint` and `state` work on the
-//! directory of an application that is running or has stopped.
+//! directory of an application that is running or has stopped; `unpark` works on a cluster.
 
+mod cluster;
 mod demo;
 mod human;
 mod inspect;
@@ -82,6 +83,17 @@ enum Command {
     State(state::Options),
     /// Show in the terminal what a running application does, and whether it keeps up
     Top(top::Options),
+    /// Let the processes of a cluster try a parked task again
+    Unpark {
+        /// The Kafka brokers and the application's id
+        #[arg(value_name = "HOST:PORT/APPLICATION")]
+        cluster: String,
+        /// The number of the task
+        task: u32,
+        /// A property of the Kafka client, for example for TLS
+        #[arg(long, value_name = "KEY=VALUE")]
+        setting: Vec<String>,
+    },
     /// The process that the demo kills
     #[command(hide = true)]
     DemoWorker(demo::WorkerOptions),
@@ -95,6 +107,7 @@ fn main() -> ExitCode {
         Command::Savepoint { directory, target } => savepoint::run(&directory, &target),
         Command::State(options) => state::run(&options),
         Command::Top(options) => top::run(options),
+        Command::Unpark { cluster, task, setting } => cluster::unpark(&cluster, task, &setting),
         Command::DemoWorker(options) => demo::work(options),
     };
     done.unwrap_or_else(|error| {

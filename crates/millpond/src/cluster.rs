@@ -198,6 +198,20 @@ impl Cluster {
         ClusterStatus::read(&self.kafka, application)
     }
 
+    /// Lets the processes of an application try a [parked](crate::TaskStatus::parked) task again, without joining it. Returns whether
+    /// the task was parked. No process has to run.
+    ///
+    /// ```no_run
+    /// millpond::Cluster::on("kafka:9092").unpark("word-count", 7)?;
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if Kafka cannot be reached or does not store the request, or if the application has never run there.
+    pub fn unpark(&self, application: &str, task: u32) -> Result<bool> {
+        ClusterStatus::unpark(&self.kafka, application, task)
+    }
+
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.
     ///
     /// It is a URL that `ObjectFiles` accepts, such as `s3://bucket/prefix`,

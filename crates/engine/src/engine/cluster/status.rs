@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::roster::Roster;
-use crate::engine::task::heartbeat::{Heartbeat, Role};
+use crate::engine::task::heartbeat::{ATTEMPT, Heartbeat, Role};
 use millpond_connector::clock::{Clock, SystemClock};
-use millpond_connector::cluster::Tasks;
+use millpond_connector::cluster::{MemberLog, Tasks};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -90,7 +90,28 @@ impl ClusterStatus {
     /// Reads the status from outside of the application.
     #[doc(hidden)]
     pub fn read(tasks: &dyn Tasks, application: &str) -> Result<ClusterStatus> {
-        let (mut tail, mut roster, since) = (tasks.members(application)?.tail()?, Roster::default(), Instant::now());
+        Ok(ClusterStatus::of(application, &ClusterStatus::roster(&*tasks.members(application)?, application)?))
+    }
+
+    /// Unparks a task from outside of the application. Returns whether it was parked.
+    #[doc(hidden)]
+    pub fn unpark(tasks: &dyn Tasks, application: &str, task: u32) -> Result<bool> {
+        let log = tasks.members(application)?;
+        let attempt = || ClusterStatus::roster(&*log, application).map(|mut roster| roster.attempts.remove(&task));
+        let Some(parked) = attempt()?.filter(|attempt| attempt.parks()) else { return Ok(false) };
+        log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
+        if attempt()? == Some(parked) {
+            let what = format!(
+                "task {task} is still parked. Either it has failed again, or this client may not write to the member topic"
+            );
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
+        Ok(true)
+    }
+
+    /// Reads the member log to its end.
+    fn roster(log: &dyn MemberLog, application: &str) -> Result<Roster> {
+        let (mut tail, mut roster, since) = (log.tail()?, Roster::default(), Instant::now());
         // If all processes are dead, the log does not show that time has passed.
         roster.now_ms = SystemClock::new().wall_ms().saturating_sub(CLOCK_LEAD_MS);
         while !tail.has_reached_end() {
@@ -103,7 +124,7 @@ impl ClusterStatus {
                 roster.now_ms = roster.now_ms.max(record.time_ms);
             }
         }
-        Ok(ClusterStatus::of(application, &roster))
+        Ok(roster)
     }
 
     pub(super) fn of(application: &str, roster: &Roster) -> ClusterStatus {
