@@ -86,6 +86,13 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                     Stream::Keyed(keyed) if node.flag("by_key")? => {
                         with_pairs!(keyed, pairs => keyed::apply(operator, pairs, &node, &mut streams)?)
                     }
+                    // Unlike `records`, this lets `event_time` follow.
+                    Stream::Keyed(Keyed::Text(pairs)) if node.flag("follows_source")? => {
+                        let records = pairs.try_map_chunks(|chunk| {
+                            Ok::<_, Error>(chunk.iter().map(|(key, value)| Datum::pair(&key.datum(), value)).collect())
+                        });
+                        apply(operator, records, &node, &mut streams)?
+                    }
                     Stream::Pieces(pieces) if operator == "key" && !node.flag("whole")? => Stream::Keyed(
                         with_key_type!(node.text("key_type")?.as_str(), K => K::wrap(pieces.flat_map(|piece| or_fail(piece.into_pairs::<K>())))),
                     ),
@@ -172,7 +179,7 @@ fn discard(stream: Stream<'_>) {
         Stream::Keyed(keyed) => with_pairs!(keyed, pairs => pairs.map(drop)),
         other => other.records().map(drop),
     };
-    units.per_task().for_each_rdd(|rdd, _| Ok(rdd.count().map(drop)?));
+    units.discard();
 }
 
 pub(crate) fn count(count: u64) -> Datum {

@@ -55,6 +55,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(gil::skip_destructors_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
     module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;
+    module.add_function(wrap_pyfunction!(logging::wake_log_reader, module)?)?;
     module.add_function(wrap_pyfunction!(published::json, module)?)?;
     module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;

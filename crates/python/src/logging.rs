@@ -82,6 +82,12 @@ pub(crate) fn set_log_level(level: u8) {
     LEVEL.store(level, Ordering::Relaxed);
 }
 
+/// Ends the wait in [`next_log_record`] with a record of a level that Python drops.
+#[pyfunction]
+pub(crate) fn wake_log_reader() {
+    let _ = QUEUE.0.try_send((0, "millpond", String::new()));
+}
+
 /// Returns the next record, or `None` if there is none in time.
 #[pyfunction]
 pub(crate) fn next_log_record(py: Python<'_>, timeout_ms: u64) -> Option<Record> {

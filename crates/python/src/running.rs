@@ -67,6 +67,24 @@ impl Running {
         detached(py, || self.one().map_or(Ok(()), |running| running.await_ready(Duration::from_millis(timeout_ms))))
     }
 
+    fn unpark(&self, py: Python<'_>, task: u32) -> PyResult<()> {
+        detached(py, || {
+            let Kind::Cluster(cluster) = &*self.0 else {
+                return Err(Error::configuration(
+                    "only the tasks of a cluster are parked, and this application has none",
+                ));
+            };
+            let count = cluster.status().tasks.len();
+            if task as usize >= count {
+                return Err(Error::configuration(format!(
+                    "there is no task {task}: the application has {count}, from 0"
+                )));
+            }
+            cluster.unpark(task);
+            Ok(())
+        })
+    }
+
     fn await_committed(&self, py: Python<'_>, time_ms: u64, timeout_ms: u64) -> PyResult<()> {
         detached(py, || self.one()?.await_committed(BatchTime::from_ms(time_ms), Duration::from_millis(timeout_ms)))
     }

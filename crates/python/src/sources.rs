@@ -6,7 +6,7 @@ use millpond::datum::Token;
 use millpond::kafka::{KafkaSource, KafkaTopic, StartingOffsets};
 use millpond::objects::ObjectFiles;
 use millpond::source::{self, QueueSource, RecordRef, SocketSource};
-use millpond::{Datum, Graph, Result};
+use millpond::{BoxError, Datum, Graph, Result};
 use pyo3::prelude::*;
 use pyo3_arrow::PyRecordBatch;
 
@@ -17,7 +17,7 @@ use crate::documents::{self, Decode};
 use crate::files;
 use crate::function::raised;
 use crate::graph::{Stream, compose};
-use crate::keys::{self, KeyType};
+use crate::keys::{self, KeyType, Text};
 
 const KAFKA_RECORD: Token<'_> =
     Token::Record("millpond.kafka:KafkaRecord\0key\0value\0topic\0partition\0offset\0timestamp_ms\0headers");
@@ -43,6 +43,10 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
     let through = source.part("through")?.map(|topic| relay(&topic)).transpose()?;
     Ok(Stream::Records(match source.text("kind")?.as_str() {
         "files" => graph.source(&name, files::source(node, &source, decode)?),
+        "kafka" if source.flag("co_partitioned")? => {
+            let pairs = kafka(&source)?.decode(move |record| Ok::<_, BoxError>((key_of(record)?, decode(record)?)));
+            return Ok(Stream::Keyed(Text::wrap(graph.source(&name, pairs.keyed_by_decoder()))));
+        }
         "kafka" => graph.source(&name, kafka(&source)?.decode(decode)),
         "socket" => {
             let socket = SocketSource::connect(source.text("address")?).decode(decode);
@@ -59,6 +63,11 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
         }
         other => return Err(unknown(other)),
     }))
+}
+
+fn key_of(record: &RecordRef<'_>) -> Result<Text, BoxError> {
+    let key = std::str::from_utf8(record.key().ok_or("it has no key")?);
+    Ok(Text::of(key.map_err(|error| format!("its key is not UTF-8: {error}"))?.into())?)
 }
 
 fn bytes(bytes: Option<&[u8]>) -> Datum {

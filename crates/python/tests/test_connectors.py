@@ -1,25 +1,27 @@
 """Kafka, Postgres, S3 and clusters, against the real servers. Kafka is read with Confluent's client, which has its own librdkafka."""
 
+import contextlib
 import json
 import signal
 import subprocess
 import sys
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import millpond as mp
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import PACKAGE, lines_in, until
+from conftest import BUILT, PACKAGE, lines_in, until
 from ordinary import Line, Visitors
 from test_ordinary import survives_a_kill
 
 
-def create(brokers, *topics, partitions=2):
+def create(brokers, *topics, partitions=2, settings=None):
     admin = AdminClient({"bootstrap.servers": brokers})
-    for created in admin.create_topics([NewTopic(topic, partitions, 1) for topic in topics]).values():
+    for created in admin.create_topics([NewTopic(topic, partitions, 1, config=settings or {}) for topic in topics]).values():
         created.result()
 
 
@@ -143,6 +145,126 @@ def test_two_processes_share_a_count_and_a_third_continues_without_their_disks(b
     third.until("counts of 3", lambda: [*dict(reader.read()).values()] == [b"3"] * 6)
     assert third.end() == 0, third.said()
     assert len(set(reader.read())) == len(reader.read())
+
+
+MEMBER = """
+import os, signal, sys
+import millpond as mp
+brokers, name, directory = sys.argv[1:]
+def see(line):
+    os.write(1, f"saw {line}.\\n".encode())
+    return line
+cluster = mp.Cluster(brokers, checkpoints="store", tasks=1, only=range(1))
+app = mp.StreamingContext(name, directory=directory, batch_interval=0.2, checkpoint_interval=600, cluster=cluster, task_attempts=1)
+counts = app.source("in", mp.KafkaSource(brokers, f"{name}-in")).map(see).running_count("counts")
+counts.sink("out", mp.KafkaSink(brokers, f"{name}-out"))
+app.run()
+"""
+
+
+def command(*arguments):
+    return subprocess.run([BUILT / "millpond", *arguments], capture_output=True, text=True)
+
+
+def kafka_clients(program):
+    """Each has four threads."""
+    count = 0
+    for name in Path(f"/proc/{program.process.pid}/task").glob("*/comm"):
+        with contextlib.suppress(OSError):
+            count += name.read_text() == "rdk:main\n"
+    return count
+
+
+def test_state_without_a_sink_is_followed_on_many_partitions_and_idle_tasks_have_few_clients(brokers, start):
+    create(brokers, "followed-in", partitions=32)
+    program = MEMBER.replace("tasks=1, only=range(1)", "tasks=2, only=range(2), followers=1").replace("counts.sink", "#")
+    owner = start(program, brokers, "followed", "owner")
+    produce(brokers, "followed-in", ["a", "b"])
+    owner.says("saw a."), owner.says("saw b.")
+    follower, producer = start(program, brokers, "followed", "follower"), Producer({"bootstrap.servers": brokers})
+    follower.says("saw a."), follower.says("saw b.")
+    for round in range(5):
+        for partition in range(32):
+            producer.produce("followed-in", str(round), partition=partition)
+        follower.until("the records", lambda: follower.said().count(f"saw {round}.") >= 32)  # noqa: B023
+    # Four for each process. An owner has a producer and a consumer for each source, and an idle follower only the producer.
+    owner.until("fewer clients", lambda: kafka_clients(owner) + kafka_clients(follower) <= 2 * 4 + 2 * 3 + 2 * 1)
+    assert "caught up" not in follower.said()
+
+
+@pytest.mark.parametrize("way_out", ["corrected", "command", "method"])
+def test_a_parked_task_continues(brokers, start, tmp_path, way_out):
+    create(brokers, f"{way_out}-in", f"{way_out}-out", partitions=1)
+    produce(brokers, f"{way_out}-in", ["bad"])
+    program = MEMBER.replace("return line", "return line if os.path.exists('cured') else os._exit(9)")
+    unparks = "running = app.start(); signal.signal(signal.SIGUSR1, lambda *_: running.unpark(0)); print('listens', flush=True)"
+    program = program.replace("app.run()", f"{unparks}; running.await_termination()")
+    assert [start(program, brokers, way_out, "old").wait() for _ in range(3)] == [9] * 3
+    process = start(program, brokers, way_out, "old")
+    process.says("is parked"), process.says("listens")
+    if way_out == "corrected":
+        process.end(signal.SIGKILL)
+        process = start(MEMBER, brokers, way_out, "new")
+    (tmp_path / "cured").touch()
+    if way_out == "method":
+        process.process.send_signal(signal.SIGUSR1)
+    if way_out == "command":
+        assert "task 1 of `command` is not parked" in command("unpark", f"{brokers}/command", "1").stderr
+        assert command("unpark", f"{brokers}/command", "0").returncode == 0
+    assert process.until("the count", Reader(brokers, f"{way_out}-out").read) == [(b"bad", b"1")]
+
+
+def test_a_cluster_gets_past_deleted_input_as_its_error_advises(brokers, start):
+    create(brokers, "trimmed-in", "trimmed-out", "trimmed.millpond-tasks", partitions=1)
+    reader, old = Reader(brokers, "trimmed-out"), start(MEMBER, brokers, "trimmed", "old")
+    for count in (b"1", b"2"):
+        produce(brokers, "trimmed-in", ["gone"])
+        old.until("a count", lambda: (b"gone", count) in reader.read())  # noqa: B023
+    old.says("Set retention.ms=-1")
+    old.end(signal.SIGKILL)
+    admin = AdminClient({"bootstrap.servers": brokers})
+    for deleted in admin.delete_records([TopicPartition("trimmed-in", 0, 2)]).values():
+        deleted.result()
+    refused = start(MEMBER, brokers, "trimmed", "new")
+    refused.says('on_data_loss="skip"; retention.ms')
+    refused.end(signal.SIGKILL)
+    assert "keep_records_in_log" not in refused.said()
+    advised = MEMBER.replace('-in")', '-in", on_data_loss="skip")').replace("app.run", "app.accept_changed_program(); app.run")
+    produce(brokers, "trimmed-in", ["next"])
+    start(advised, brokers, "trimmed", "new").until("a count", lambda: (b"next", b"1") in reader.read())
+
+
+def test_a_cluster_refuses_input_that_is_compacted_at_once(brokers, start):
+    create(brokers, "eager-in", "eager-out", partitions=1, settings={"cleanup.policy": "compact"})
+    start(MEMBER, brokers, "eager", "new").says("topic eager-in is compacted with min.compaction.lag.ms=0")
+
+
+def test_a_co_partitioned_topic_needs_no_shuffle_and_is_read_from_when_the_cluster_is_ready(brokers, tmp_path):
+    create(brokers, "keyed-in", "keyed-out")
+    cluster = mp.Cluster(brokers, tasks=2, only=range(2), checkpoints=str(tmp_path / "store"))
+    app = mp.StreamingContext("keyed", directory=tmp_path / "machine", batch_interval=0.1, cluster=cluster)
+    payments = app.source("in", mp.KafkaSource(brokers, "keyed-in", starting_offsets="latest").co_partitioned(), dict)
+    totals = payments.map_values(lambda payment: payment["cents"]).reduce_state("totals", mp.sum).served()
+    totals.sink("out", mp.KafkaSink(brokers, "keyed-out"))
+    reader, producer = Reader(brokers, "keyed-out"), Producer({"bootstrap.servers": brokers, "partitioner": "murmur2_random"})
+    with app.start() as running:
+        running.await_ready()
+        for card in "abcdef" * 2:
+            producer.produce("keyed-in", '{"cents": 2}', card)
+        until("the totals", lambda: [*dict(reader.read()).values()] == [b"4"] * 6)
+        until("the state", lambda: [running.state(totals).get(card) for card in "abcdef"] == [4] * 6)
+        with pytest.raises(mp.ConfigurationError, match="there is no task 2"):
+            running.unpark(2)
+
+
+def test_errors_and_event_time_follow_a_co_partitioned_source(pond):
+    def build(app):
+        times, errors = app.source("in", mp.KafkaSource("127.0.0.1:1", "in").co_partitioned(), int).split_errors()
+        times.event_time("time", lambda pair: pair[1], out_of_orderness=0).into_stream().sink("out", mp.FileSink("out"))
+        errors.map(lambda failed: failed.record).sink("errors", mp.FileSink("errors"))
+
+    test = pond(build).feed("in", [mp.KafkaRecord(b"a", b"1700000000000"), mp.KafkaRecord(b"b", b"[]")]).tick()
+    assert (test.output("out"), test.output("errors")) == ([("a", 1_700_000_000_000)], [[]])
 
 
 def test_the_table_of_types_survives_a_kill_in_topics_and_shuffles(brokers, start, tmp_path):

@@ -433,6 +433,21 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
         }));
     }
 
+    /// Computes the stream only for the state of its operators. Unlike other outputs without a sink, it allows followers in a cluster.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(payments: DStream<'_, (String, u64)>) {
+    /// payments.fold_state("cards", 0, |spent, cents| spent + cents).served().discard();
+    /// # }
+    /// ```
+    pub fn discard(self) {
+        let (graph, mut with_effects) = (self.graph.clone(), None);
+        graph.with_parts(|parts| with_effects = parts.with_effects.take());
+        self.per_task().for_each_rdd(|rdd, _| Ok(rdd.count().map(drop)?));
+        graph.with_parts(|parts| parts.with_effects = with_effects);
+    }
+
     /// Prints the first ten records of each batch to standard output. At least once, like [`for_each_rdd`](DStream::for_each_rdd).
     ///
     /// ```

@@ -105,7 +105,9 @@ class Step(NamedTuple):
         function = self.function
         if self.kind == "map_values" and has_keys:
             return lambda records: _map(lambda pair: _with_value(pair, function), records)
-        if self.kind in ("parse", "parse_or_skip"):
+        if self.kind == "parse_values" and has_keys:
+            return lambda pairs: [(key, *_parse(function, [value], skips=False)) for key, value in pairs]
+        if self.kind in ("parse", "parse_or_skip", "parse_values"):
             return functools.partial(_parse, function, skips=self.kind == "parse_or_skip")
         loop = {"filter": _filter, "flat_map": _flat_map}.get(self.kind, _map)
         return lambda records: loop(function, records)

@@ -5,7 +5,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from millpond import _functions
+from millpond import _functions, _version
 from millpond.aggregations import Aggregation
 from millpond.errors import ConfigurationError
 
@@ -28,6 +28,13 @@ class Node:
     step: _functions.Step | None = None
     """The function of the operator `functions`. Without one, the node catches the errors of the functions before it."""
 
+    def origin(self) -> "Node":
+        """Returns the node before the functions of single records that end here."""
+        node = self
+        while node.input is not None and node.operator in ("functions", "split_errors"):
+            node = node.input
+        return node
+
 
 class Plan:
     """The nodes of an application. Each comes after its inputs."""
@@ -36,6 +43,8 @@ class Plan:
         self.nodes: list[Node] = []
         self.is_shared = is_shared
         """Whether the application runs in a cluster."""
+        self.callers: _version.Callers = {}
+        """In a cluster, the code that has added nodes."""
 
     def add(self, node: Node) -> Node:
         if node.other is not None and node.other not in self.nodes:
@@ -45,6 +54,8 @@ class Plan:
                 f"the pipeline has a part named {name!r} already. Sources, operators and sinks each need their own name"
             )
         self.nodes.append(node)
+        if self.is_shared:
+            self.callers |= _version.callers()
         return node
 
     def compile(self) -> list[dict[str, Any]]:
@@ -69,6 +80,7 @@ class Plan:
                     first = first.input
                     steps.insert(0, first.step)
                 arguments["function"] = _chain(node, [step for step in steps if step is not None])
+                arguments["follows_source"] = node.origin().operator == "source"
             inputs = {"input": first.input, "other": node.other}
             arguments |= {name: numbers[read] for name, read in inputs.items() if read is not None}
             numbers[node] = len(compiled)

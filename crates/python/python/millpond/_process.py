@@ -9,11 +9,11 @@ from concurrent.futures import Future, wait
 from typing import TypeVar
 
 from millpond import _millpond
-from millpond.errors import Error, ForkedError
+from millpond.errors import Error, ForkedError, _translated
 
 T = TypeVar("T")
 
-# Python handles signals only between two steps of its main thread, so no wait there is longer.
+# Python handles signals only between two steps of its main thread, so waits there are short.
 SLICE_SECONDS = 0.1
 
 _lock = threading.Lock()
@@ -55,13 +55,13 @@ def _log_level() -> int:
 
 
 def _forward_log() -> None:
-    while (record := _millpond.next_log_record(100)) or not _is_ending.is_set():
+    while (record := _millpond.next_log_record(0 if _is_ending.is_set() else 1000)) or not _is_ending.is_set():
         if record is None:
             _millpond.set_log_level(_log_level())
             continue
         level, module, text = record
         crate = module.partition("::")[0].removeprefix("millpond").removeprefix("_")
-        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", text)
+        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", _translated(text))
 
 
 def _end(forwarder: threading.Thread) -> None:
@@ -77,6 +77,7 @@ def _end(forwarder: threading.Thread) -> None:
             _millpond.skip_destructors_at_exit()
     _millpond.close()
     _is_ending.set()
+    _millpond.wake_log_reader()
     forwarder.join(timeout=2)
 
 

@@ -19,7 +19,7 @@ class Stream:
         """Adds a function of one record. A function of values leaves the keys in the engine."""
         before = self._node
         step = _functions.Step(kind, _functions.checked(function, kind), can_be_split and not before.has_event_time)
-        key_type = before.key_type if kind == "map_values" else None
+        key_type = before.key_type if kind in ("map_values", "parse_values") else None
         arguments = {"by_key": key_type is not None}
         return self._plan.add(Node("functions", arguments, before, None, key_type, before.has_event_time, step=step))
 

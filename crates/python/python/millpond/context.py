@@ -8,15 +8,16 @@ import threading
 import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from queue import SimpleQueue
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _parse, _process, _rows
+from millpond import _codec, _millpond, _parse, _process, _rows, _version
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
 from millpond.errors import ConfigurationError
 from millpond.inputs import Channel, Queue
-from millpond.kafka import Cluster, KafkaRecord
+from millpond.kafka import Cluster, CoPartitioned, KafkaRecord
 from millpond.running import Running
 from millpond.streams import DStream
 
@@ -114,6 +115,10 @@ class StreamingContext:
     @overload
     def source(self, name: str, source: Channel[T] | Queue[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
     @overload
+    def source(self, name: str, source: CoPartitioned) -> DStream[tuple[str, str]]: ...  # type: ignore[overload-overlap]
+    @overload
+    def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...  # type: ignore[overload-overlap]
+    @overload
     def source(self, name: str, source: Source) -> DStream[str]: ...
     @overload
     def source(self, name: str, source: Source, record_type: type[T]) -> DStream[T]: ...
@@ -134,6 +139,7 @@ class StreamingContext:
             raise ConfigurationError(_ONE_SOURCE)
         format = "datum" if is_pushed else source._arguments.get("format") or _FORMATS.get(record_type, "json")
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
+        node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
         if format not in ("json", "csv"):
             return stream
@@ -142,7 +148,8 @@ class StreamingContext:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
         node.arguments |= parser.arguments()
         skips = format == "csv" and source._arguments["skip_malformed"]
-        return DStream(self._plan, stream._step("parse_or_skip" if skips else "parse", parser.parse))
+        kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
+        return DStream(self._plan, stream._step(kind, parser.parse))
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
@@ -188,7 +195,10 @@ class StreamingContext:
             source["place"] = place
             source["channel"].disconnect()
         _codec.forget_replaced_classes()
-        starting = _process.in_background(lambda: Running(_millpond.start(self._settings, nodes, rig), self._plan, place))
+        settings, cluster = self._settings, self._settings["cluster"]
+        if cluster and cluster["program_version"] is None:
+            settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
+        starting = _process.in_background(lambda: Running(_millpond.start(settings, nodes, rig), self._plan, place))
         try:
             return _process.result_of(starting)
         except KeyboardInterrupt:
@@ -198,12 +208,13 @@ class StreamingContext:
     def run(self, ready: Callable[[Running], object] | None = None) -> None:
         """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.
 
-        `ready` is called once the application has caught up with its log. If the application stops with an error, this raises it.
+        `ready` is called when `Running.await_ready` would return. If the application stops with an error, this raises it.
         """
-        running, signals = self.start(), list[int]()
+        running, signals, events = self.start(), list[int](), SimpleQueue[str]()
 
         def on_signal(number: int, _: object) -> None:
             signals.append(number)
+            events.put("signal")
             if len(signals) > 1 and _is_notebook():
                 raise KeyboardInterrupt
             if len(signals) > 1:
@@ -214,7 +225,7 @@ class StreamingContext:
         is_main = threading.current_thread() is threading.main_thread()
         before = {number: signal.signal(number, on_signal) for number in (signal.SIGINT, signal.SIGTERM) if is_main}
         try:
-            running._run_until(lambda: bool(signals), ready)
+            running._run_until(events, ready)
         except BaseException:
             _process.in_background(lambda: running._native.stop(False))
             raise

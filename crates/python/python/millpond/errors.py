@@ -98,7 +98,8 @@ _KINDS: dict[str, type[Error]] = {
 _TRANSLATIONS = [
     (r"\.try_map\w*", ""),
     (r"on_data_loss\(DataLoss::Skip\)", 'on_data_loss="skip"'),
-    (r"keep_records_in_log\(\)", "keep_records_in_log=True"),
+    (r"Read such records with split_malformed\(\), or replace", "Correct the producer, or replace"),
+    (r"\.?keep_records_in_log\(\)", "keep_records_in_log=True"),
     (r"for_each_rdd", "for_each_batch"),
     (r"update_touched_by_key", "update_active_by_key"),
     (r"stores .*? declared as ", "stores "),
@@ -155,13 +156,18 @@ def _failed(record: object, error: Exception, origin: str | None) -> Failed:
     return Failed(record, placed, "\n".join(["Traceback (most recent call last):", *places, headline]))
 
 
+def _translated(message: str) -> str:
+    for pattern, ours in _TRANSLATIONS:
+        message = re.sub(pattern, ours, message)
+    return message
+
+
 def _of_engine(kind: str, message: str) -> Error:
     """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
     text, cause = next(((text, cause) for text, cause in reversed(list(_explained)) if text in message), ("", None))
     # The text of an exception is the user's.
     before, _, after = message.partition(text) if text else (message, "", "")
-    for pattern, ours in _TRANSLATIONS:
-        before = re.sub(pattern, ours, before)
+    before = _translated(before)
     if cause is None:
         return _KINDS.get(kind, RestartError)(before)
     error = TaskFailed(before + text + after).with_traceback(_users_frames(cause))

@@ -31,7 +31,8 @@ class KafkaSource(Source):
     for brokers that are away.
 
     If the broker no longer has unread records, the pipeline stops; with `on_data_loss="skip"` it counts them and continues.
-    `keep_records_in_log` copies records to the local log, so that a replay does not need the broker. Compacted topics need it.
+    `keep_records_in_log` copies records to the local log, so that a replay does not need the broker. Compacted topics need it,
+    except in a `Cluster`, where they need the topic setting `min.compaction.lag.ms`.
     """
 
     def __init__(
@@ -68,6 +69,21 @@ class KafkaSource(Source):
             "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
             "settings": as_texts(settings),
         }
+
+    def co_partitioned(self) -> "CoPartitioned":
+        """Returns a source of pairs: each record's key, as `str`, and its value. In a `Cluster`, they need no `shuffle`.
+
+        With several tasks, the number of partitions must be a multiple of the number of tasks, and producers must partition by
+        murmur2, as the Java client and `KafkaSink` do. A record in the wrong task stops the application.
+        """
+        return CoPartitioned(self)
+
+
+class CoPartitioned(Source):
+    """The result of `KafkaSource.co_partitioned`."""
+
+    def __init__(self, source: KafkaSource) -> None:
+        self._arguments = source._arguments | {"co_partitioned": True}
 
 
 class KafkaSink(Sink):
@@ -116,7 +132,10 @@ class Cluster:
     `checkpoints` is a URL such as `s3://state/word-count`, or a directory that all processes share. The number of `tasks` is fixed at
     the first start. Kafka's consumer group deals them out, unless `only` names those of this process. Each task has `followers` that
     compute along and can take over within a second, and `standbys` that only fetch its checkpoints. Other processes name
-    `member_address` as the owner of this one's keys. Change `program_version` with each deployment that changes a function.
+    `member_address` as the owner of this one's keys.
+
+    Only processes of the same `program_version` follow each other, and a parked task waits for another one. By default it is a hash of
+    your modules that build the pipeline, and of those that they import. Set it if results depend on anything else, such as a file.
     """
 
     def __init__(

@@ -1,8 +1,10 @@
 """`Running`: an application that has started."""
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import wait
+from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple, TypeVar, overload
 
 from millpond import _millpond, _process
@@ -18,6 +20,8 @@ S = TypeVar("S")
 # Longer than any recovery. The engine has limits of its own for what it waits for.
 _DAY_MS = 86_400_000
 _POLL_SECONDS = 0.02
+# A signal ends this wait early, unless the system has delivered it to another thread.
+_SIGNAL_SECONDS = 0.5
 
 
 class Progress(NamedTuple):
@@ -105,18 +109,33 @@ class Running:
         _process.result_of(self._ended)
         return True
 
+    def await_ready(self, timeout: Duration = 60) -> None:
+        """Waits until the application runs and its starting offsets are fixed. Raises an `Error` after `timeout`."""
+        _process.interruptibly(lambda: self._native.await_ready(milliseconds(timeout, "timeout") or 0))
+
+    def unpark(self, task: int) -> None:
+        """Lets the processes of a `Cluster` try a parked task again. Waits up to 5 seconds for the broker."""
+        _process.interruptibly(lambda: self._native.unpark(task))
+
     def await_committed(self, time_ms: int, timeout: Duration = 60) -> None:
         """Waits until all sinks have committed the batch of this time. Raises an `Error` after `timeout`."""
         _process.interruptibly(lambda: self._native.await_committed(time_ms, milliseconds(timeout, "timeout") or 0))
 
-    def _run_until(self, should_stop: Callable[[], bool], ready: Callable[["Running"], object] | None) -> None:
-        is_ready = None if ready is None else _process.in_background(lambda: self._native.await_ready(_DAY_MS))
-        while not should_stop():
-            if ready is not None and is_ready is not None and is_ready.done() and is_ready.exception() is None:
+    def _run_until(self, events: SimpleQueue[str], ready: Callable[["Running"], object] | None) -> None:
+        """Runs until the event `signal`."""
+
+        def await_ready() -> None:
+            self._native.await_ready(_DAY_MS)
+            events.put("ready")
+
+        self._ended.add_done_callback(lambda _: events.put("ended"))
+        if ready is not None:
+            _process.in_background(await_ready)
+        while (event := _next_of(events)) != "signal":
+            if event == "ended":
+                return self._ended.result()
+            if ready is not None:
                 ready(self)
-                is_ready = None
-            if self.await_termination(_process.SLICE_SECONDS if is_ready is None else _POLL_SECONDS):
-                return
         self.stop_gracefully()
 
     def progress(self) -> Progress:
@@ -147,6 +166,13 @@ class Running:
             raise ConfigurationError(f"{operator!r} has no state for each key. These have: {', '.join(readable) or 'none'}")
         is_count = node.operator == "reduce_state" and node.arguments["function"] == "count"
         return LiveState(self._native.state(node.arguments["name"], node.input.key_type or "any", is_count), self)
+
+
+def _next_of(events: SimpleQueue[str]) -> str:
+    while True:
+        _process.check_not_forked()
+        with contextlib.suppress(Empty):
+            return events.get(timeout=_SIGNAL_SECONDS)
 
 
 class Batches:

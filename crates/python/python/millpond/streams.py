@@ -299,9 +299,7 @@ class DStream(Stream, Generic[T]):
         checked(time, "event_time")
         if in_silence not in (None, "stand_still", "keep_pace"):
             raise ValueError(f"in_silence must be 'stand_still' or 'keep_pace', but it is {in_silence!r}")
-        node = self._node
-        while node.input is not None and node.operator in ("functions", "split_errors"):
-            node = node.input
+        node = self._node.origin()
         if node.operator != "source" or "queue" in node.arguments["source"]:
             raise TypeError(
                 "event_time follows the partitions of a source other than a Queue, so only functions of single records "
