@@ -207,7 +207,8 @@ impl Cluster {
     /// ```
     ///
     /// # Errors
-    /// Fails if Kafka cannot be reached or does not store the request, or if the application has never run there.
+    /// Fails if Kafka cannot be reached or does not store the request, if the application has never run there, or if the task is
+    /// parked because it cannot be restored. The processes try such a task again by themselves.
     pub fn unpark(&self, application: &str, task: u32) -> Result<bool> {
         ClusterStatus::unpark(&self.kafka, application, task)
     }

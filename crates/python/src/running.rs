@@ -62,9 +62,11 @@ impl Running {
         })
     }
 
-    /// A process of a cluster is ready when it has started, with or without tasks.
     fn await_ready(&self, py: Python<'_>, timeout_ms: u64) -> PyResult<()> {
-        detached(py, || self.one().map_or(Ok(()), |running| running.await_ready(Duration::from_millis(timeout_ms))))
+        detached(py, || match &*self.0 {
+            Kind::One(running) => running.await_ready(Duration::from_millis(timeout_ms)),
+            Kind::Cluster(cluster) => cluster.await_ready(Duration::from_millis(timeout_ms)),
+        })
     }
 
     fn unpark(&self, py: Python<'_>, task: u32) -> PyResult<()> {

@@ -186,6 +186,7 @@ def test_state_without_a_sink_is_followed_on_many_partitions_and_idle_tasks_have
     for round in range(5):
         for partition in range(32):
             producer.produce("followed-in", str(round), partition=partition)
+        assert producer.flush(60) == 0
         follower.until("the records", lambda: follower.said().count(f"saw {round}.") >= 32)  # noqa: B023
     # Four for each process. An owner has a producer and a consumer for each source, and an idle follower only the producer.
     owner.until("fewer clients", lambda: kafka_clients(owner) + kafka_clients(follower) <= 2 * 4 + 2 * 3 + 2 * 1)
@@ -251,6 +252,7 @@ def test_a_co_partitioned_topic_needs_no_shuffle_and_is_read_from_when_the_clust
         running.await_ready()
         for card in "abcdef" * 2:
             producer.produce("keyed-in", '{"cents": 2}', card)
+        assert producer.flush(60) == 0
         until("the totals", lambda: [*dict(reader.read()).values()] == [b"4"] * 6)
         until("the state", lambda: [running.state(totals).get(card) for card in "abcdef"] == [4] * 6)
         with pytest.raises(mp.ConfigurationError, match="there is no task 2"):

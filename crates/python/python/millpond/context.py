@@ -117,7 +117,7 @@ class StreamingContext:
     @overload
     def source(self, name: str, source: CoPartitioned) -> DStream[tuple[str, str]]: ...  # type: ignore[overload-overlap]
     @overload
-    def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...  # type: ignore[overload-overlap]
+    def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...
     @overload
     def source(self, name: str, source: Source) -> DStream[str]: ...
     @overload

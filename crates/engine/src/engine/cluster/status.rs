@@ -97,10 +97,14 @@ impl ClusterStatus {
     #[doc(hidden)]
     pub fn unpark(tasks: &dyn Tasks, application: &str, task: u32) -> Result<bool> {
         let log = tasks.members(application)?;
-        let attempt = || ClusterStatus::roster(&*log, application).map(|mut roster| roster.attempts.remove(&task));
-        let Some(parked) = attempt()?.filter(|attempt| attempt.parks()) else { return Ok(false) };
+        let roster = ClusterStatus::roster(&*log, application)?;
+        let Some(parked) = roster.attempts.get(&task).filter(|attempt| attempt.parks()) else {
+            let waits =
+                |why| Err(Error::configuration(format!("task {task} is tried again by itself, and fails: {why}")));
+            return roster.why_parked(task).map_or(Ok(false), waits);
+        };
         log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
-        if attempt()? == Some(parked) {
+        if ClusterStatus::roster(&*log, application)?.attempts.get(&task) == Some(parked) {
             let what = format!(
                 "task {task} is still parked. Either it has failed again, or this client may not write to the member topic"
             );
