@@ -168,6 +168,13 @@ fn the_shuffle_of_an_operator_is_renamed_with_it_and_can_be_rescaled() {
     new.counts_to(4, TOTALS, &|builder| TO_TOTALS(builder).rescale_from(&old.id, old.storage.clone()));
 }
 
+#[test]
+fn a_task_that_first_starts_after_a_rename_was_undone_uses_the_shuffle_of_the_others() {
+    let app = Application::new(2);
+    app.start(1..2, COUNTS, NO_CALLS).stop_gracefully().unwrap();
+    app.counts_to(1, COUNTS, &|builder| builder.renamed("totals", "counts"));
+}
+
 fn timed(pairs: Pairs<'_>) -> millpond::event::EventStream<'_, Click> {
     pairs.event_time("time", |click| click.1, Watermarks::ascending().wait_for_idle())
 }

@@ -269,6 +269,61 @@ def test_errors_and_event_time_follow_a_co_partitioned_source(pond):
     assert (test.output("out"), test.output("errors")) == ([("a", 1_700_000_000_000)], [[]])
 
 
+CHANGED = """
+import sys
+import millpond as mp
+brokers, name, task, stream, *renamed = sys.argv[1:]
+cluster = mp.Cluster(brokers, tasks=2, checkpoints=name, only=eval(task))
+app = mp.StreamingContext(name, directory=f"{name}-disk", batch_interval=0.2, cluster=cluster)
+words = app.source("in", mp.KafkaSource(brokers, f"{name}-in"))
+pairs = words.map(lambda word: (word, 1))
+pairs.sink("read", mp.KafkaSink(brokers, f"{name}-read"))
+eval(stream).sink("out", mp.KafkaSink(brokers, f"{name}-out"))
+if renamed:
+    app.renamed(*renamed)
+app.run()
+"""
+WORDS = list("abcdefghij")
+
+
+def stopped_after_task_1(brokers, start, name, stream):
+    """What task 1 has sent to task 0 still waits. Returns the reader of the output, and a function that starts another program."""
+    create(brokers, f"{name}-in", f"{name}-read", f"{name}-out")
+    produce(brokers, f"{name}-in", WORDS, partition=1)
+    read, out, old = (
+        Reader(brokers, f"{name}-read"),
+        Reader(brokers, f"{name}-out"),
+        start(CHANGED, brokers, name, "range(1, 2)", stream),
+    )
+    old.until("the words", lambda: len(read.read()) == len(WORDS))
+    assert old.end() == 0, old.said()
+    return out, lambda tasks, *program: start(CHANGED, brokers, name, repr(tasks), *program)
+
+
+def test_a_renamed_count_gets_the_records_that_wait_in_its_shuffle(brokers, start):
+    out, deploy = stopped_after_task_1(brokers, start, "renamed", "words.running_count('counts')")
+    produce(brokers, "renamed-in", WORDS)
+    new = deploy(range(2), "words.running_count('totals')", "counts", "totals")
+    new.until("counts of 2", lambda: [*dict(out.read()).values()] == [b"2"] * len(WORDS))
+
+
+def test_a_gather_can_be_removed_when_it_has_run_empty(brokers, start):
+    out, deploy = stopped_after_task_1(brokers, start, "emptied", "pairs.gather('all')")
+    refused = deploy(range(1, 2), "pairs")
+    assert refused.wait() == 1 and "but 10 records wait in it" in refused.said(), refused.said()
+    for count, stream in (20, "pairs.filter(lambda _: False).gather('all').union(pairs)"), (30, "pairs.map(tuple)"):
+        produce(brokers, "emptied-in", WORDS)
+        new = deploy(range(2), stream)
+        new.until("all words", lambda count=count: len(out.read()) == count)
+        assert new.end() == 0, new.said()
+
+
+def test_a_shuffle_cannot_take_the_place_of_per_task_before_state(brokers, start):
+    _, deploy = stopped_after_task_1(brokers, start, "moved", "pairs.per_task().reduce_state('counts', mp.sum)")
+    refused = deploy(range(1, 2), "pairs.shuffle('by-word').reduce_state('counts', mp.sum)")
+    assert refused.wait() == 1 and "the keys of `counts` are divided" in refused.said(), refused.said()
+
+
 def test_the_table_of_types_survives_a_kill_in_topics_and_shuffles(brokers, start, tmp_path):
     create(brokers, "ordinary-in", partitions=1)
     survives_a_kill(start, tmp_path, brokers)

@@ -92,7 +92,7 @@ impl Routes {
             let names: Vec<String> = names.map(|name| self.first_name(&name).to_owned()).collect();
             let running = names.iter().find(|name| manifest.fingerprint.0.contains_key(*name));
             let known = running.or_else(|| names.iter().find(|name| manifest.positions_of(name).is_some()));
-            // A task that has never run must agree with those that have.
+            // If none is known here, another task may have the oldest.
             let Some(first) = known.or(names.last()).filter(|first| *first != name) else { continue };
             if is_in_program(first) || !taken.insert(first.clone()) {
                 return Err(Error::configuration(format!(

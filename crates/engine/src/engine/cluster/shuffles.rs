@@ -9,7 +9,7 @@ use crate::engine::base::routes::Routes;
 use crate::engine::context::StreamingContext;
 use crate::engine::driver::start::Opened;
 use crate::engine::stored::checkpoints::Checkpoints;
-use crate::engine::stored::record::TaskHistory;
+use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::stream::{Route, route_of_event};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
 use millpond_connector::error::{Error, Result};
@@ -29,6 +29,12 @@ pub(super) fn open_task(
         return Ok(context);
     }
     let Opened { parts, manifest, settings, .. } = &context.opened;
+    let tasks = || (0..cluster.count).map(|number| cluster.of_task(application, number));
+    // A task that has never run cannot tell which name was the first, so it asks one that has.
+    let asks = manifest.fingerprint.0.is_empty() && !settings.renamed.is_empty() && !parts.inboxes.is_empty();
+    let of_task = |task: TaskStorage| uploaded(&task, TaskHistory::read(&*task.log)?.newest);
+    let other = if asks { tasks().find_map(|task| of_task(task).transpose()).transpose()? } else { None };
+    let manifest = other.as_ref().unwrap_or(manifest);
     let mut routes = Routes::stored(manifest)?;
     if routes.name_shuffles(parts, manifest, settings)? {
         drop(context);
@@ -52,7 +58,7 @@ pub(super) fn open_task(
             waiting += u64::from(!has_watermarks || route_of_event(&record) != Route::Nowhere);
             Ok(())
         };
-        for task in (0..cluster.count).map(|number| cluster.of_task(application, number)) {
+        for task in tasks() {
             task.log.read_shuffled(name, &committed_positions(&task, name)?, &mut count)?;
         }
         if waiting > 0 {
@@ -73,7 +79,11 @@ fn committed_positions(task: &TaskStorage, shuffle: &str) -> Result<Vec<Partitio
     if let Some(newest) = planned.find(|planned| planned.source == shuffle) {
         return Ok(newest.plan.positions);
     }
-    let Some(name) = history.newest.and_then(|mut newest| newest.checkpoints.pop()) else { return Ok(Vec::new()) };
-    let manifest = Manifest::decode(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest.meta)?;
-    Ok(manifest.positions_of(shuffle).cloned().unwrap_or_default())
+    Ok(uploaded(task, history.newest)?.and_then(|manifest| manifest.positions_of(shuffle).cloned()).unwrap_or_default())
+}
+
+/// Returns the newest checkpoint that a record of a task names.
+fn uploaded(task: &TaskStorage, record: Option<TaskRecord>) -> Result<Option<Manifest>> {
+    let Some(name) = record.and_then(|mut record| record.checkpoints.pop()) else { return Ok(None) };
+    Manifest::decode(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest.meta).map(Some)
 }
