@@ -87,7 +87,8 @@ const RULES: &str = "\
 #[test]
 fn a_new_plan_has_the_newest_rules_as_documented() {
     let time = BatchTime::from_ms(1000);
-    let plan = BatchPlan { first: time, last: time, sources: vec![plan_rules::newest()], chain: 0 };
+    let plan =
+        BatchPlan { first: time, last: time, sources: Vec::from_iter(plan_rules::entry(Rules::NEWEST)), chain: 0 };
     assert_eq!(plan_rules::of(&plan).ok(), Some(Rules::NEWEST));
     let bytes = LogEntry::Plan(plan).encode();
     check("the rules of a plan", &bytes[20..bytes.len() - 8], RULES);
