@@ -30,6 +30,10 @@ use crate::position::{Next, TopicId};
 const FOLLOW_WAIT_MS: u32 = 200;
 /// Partitions are paused when the records of later batches take more than the budget divided by this.
 const AHEAD_DIVISOR: u64 = 4;
+/// Memory of a message in librdkafka's queue, in addition to its key and value.
+const MESSAGE_BYTES: u64 = 256;
+/// Smallest and largest limit of that queue, in messages.
+const QUEUED: (u64, u64) = (10_000, 200_000);
 /// Length of the batches without records after which the client is closed.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -50,14 +54,27 @@ struct Access {
 }
 
 impl Access {
-    fn connect(&self, wait_ms: u32) -> Result<Replayer> {
-        Replayer::new(Arc::clone(&self.options), replay_of(&self.name), &self.group, wait_ms, || true)
+    fn connect(&self, options: Arc<Options>, wait_ms: u32) -> Result<Replayer> {
+        Replayer::new(options, replay_of(&self.name), &self.group, wait_ms, || true)
+    }
+
+    fn replayer(&self) -> Result<Replayer> {
+        self.connect(Arc::clone(&self.options), REPLAY_WAIT_MS)
+    }
+
+    /// Its queue is long, so that the client fetches the next batch while this one is computed.
+    fn reader(&self) -> Result<Reader> {
+        let (mut options, key) = (Options::clone(&self.options), "queued.min.messages");
+        if options.settings.get(key).is_none() {
+            options.settings.set(key.into(), (self.ahead_bytes / MESSAGE_BYTES).clamp(QUEUED.0, QUEUED.1).to_string());
+        }
+        self.connect(Arc::new(options), FOLLOW_WAIT_MS).map(Reader::new)
     }
 
     /// Returns the records that have arrived for each range.
     fn fetch(&self, ranges: &[Wanted]) -> Result<HashMap<Key, Arc<Messages>>> {
         let mut kept = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut reader = kept.take().map_or_else(|| self.connect(FOLLOW_WAIT_MS).map(Reader::new), Ok)?;
+        let mut reader = kept.take().map_or_else(|| self.reader(), Ok)?;
         if let Err(error) = reader.fetch(ranges, self.ahead_bytes) {
             tracing::info!(source = self.name, %error, "a follower connects again");
             return Ok(HashMap::new());
@@ -114,7 +131,7 @@ impl ReadRange for Batch {
         let Some(messages) = records.get(&wanted.key).cloned() else {
             return match &mut found.replayer {
                 Some(replayer) => replayer.read(wanted, each),
-                none => none.insert(self.access.connect(REPLAY_WAIT_MS)?).read(wanted, each),
+                none => none.insert(self.access.replayer()?).read(wanted, each),
             };
         };
         drop(found);
