@@ -153,10 +153,10 @@ mod tests {
 
     use crossbeam_channel::{Receiver, unbounded};
 
-    use super::committer::{AtWork, Committer, NamedSink, Outcome};
     use super::*;
     use crate::engine::base::actor::Runtime;
     use crate::engine::base::settings::Settings;
+    use crate::engine::parts::committer::{AtWork, Committer, NamedSink, Outcome};
     use millpond_connector::guard::UserCode;
     use millpond_connector::sink::{Guarantee, Sink};
 
