@@ -1,4 +1,4 @@
-//! Simulated applications (docs/design.md, "How we know"): short runs on one thread, with faults derived
+//! Simulated applications and clusters (docs/design.md, "How we know"): short runs on one thread, with faults derived
 //! from seeds.
 //!
 //! They arm every failpoint, so each test runs in a separate process: this program, started again for a single test.
@@ -35,20 +35,40 @@ fn simulated_applications_come_through_every_sequence_of_faults() {
 
 #[test]
 fn a_seed_replays_a_simulation_exactly() {
-    in_own_process(replay_seeds);
+    in_own_process(|| {
+        let first = crate::seed();
+        (0..crate::repetitions(4)).for_each(|number| replay(Subject::Application, first.wrapping_add(number.into())));
+    });
 }
 
-fn replay_seeds() {
-    let first = crate::seed();
-    for seed in (0..crate::repetitions(4)).map(|number| first.wrapping_add(number.into())) {
-        let run = || {
-            let (outcome, events) = Subject::Application.replay(seed);
-            (outcome.unwrap_or_else(|broken| panic!("{broken}")), events)
-        };
-        let ((first, events), (second, others)) = (run(), run());
-        let differing = events.iter().zip(&others).find(|(event, other)| event != other);
-        assert_eq!(first, second, "SEED={seed}, the first events that differ: {differing:#?}");
-    }
+fn replay(subject: Subject, seed: u64) {
+    let run = || {
+        let (outcome, events) = subject.replay(seed);
+        (outcome.unwrap_or_else(|broken| panic!("{broken}")), events)
+    };
+    let ((first, events), (second, others)) = (run(), run());
+    let differing = events.iter().zip(&others).find(|(event, other)| event != other);
+    assert_eq!(first, second, "SEED={seed}, the first events that differ: {differing:#?}");
+}
+
+#[test]
+fn simulated_clusters_come_through_every_episode_and_replay_exactly() {
+    in_own_process(|| (0..10).for_each(|seed| replay(Subject::Cluster, seed)));
+}
+
+#[test]
+fn control_simulated_clusters_find_what_is_broken_on_purpose() {
+    in_own_process(|| {
+        // The last digit of a seed chooses the episode.
+        for (control, first_seed) in [("break-own-transaction-awaited", 0), ("break-old-copy-taken", 1)] {
+            fail::cfg(control, "return").unwrap();
+            let found = (first_seed..).step_by(10).take(100).find_map(|seed| Subject::Cluster.run(seed).err());
+            let found = found.unwrap_or_else(|| panic!("{control} was not found"));
+            println!("{control}: {found}");
+            fail::remove(control);
+            Subject::Cluster.run(found.seed).unwrap_or_else(|broken| panic!("without {control}: {broken}"));
+        }
+    });
 }
 
 /// Not a test by itself: run by the controls.

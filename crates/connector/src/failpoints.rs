@@ -80,6 +80,8 @@ pub const NAMES: &[(&str, &str)] = &[
         "break-idle-by-clock",
         "a partition is idle if nothing came for a while, even if it has records that cannot be read",
     ),
+    ("break-own-transaction-awaited", "an owner whose producer has failed waits for its transaction before it fences"),
+    ("break-old-copy-taken", "a copy takes its task over although its shuffled records may be deleted"),
     ("break-cursor-outside-transaction", "the Kafka cursor is committed outside the transaction with the output"),
     ("break-fence-skipped", "each start uses a new transactional id, which fences no earlier process"),
     (

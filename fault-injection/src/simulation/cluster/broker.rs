@@ -67,8 +67,6 @@ pub(super) struct Broker {
     pub(super) heartbeats: Vec<TailRecord>,
     /// When the session of each process ends.
     pub(super) sessions: BTreeMap<usize, u64>,
-    /// What the group assigns to every process, if it is out of order.
-    pub(super) fixed: Option<BTreeSet<u32>>,
 }
 
 impl Broker {
@@ -117,6 +115,6 @@ impl Broker {
         self.sessions.retain(|_, until_ms| now_ms < *until_ms);
         let first = self.sessions.keys().position(|member| *member == process);
         let dealt = |first: usize| (first as u32..self.tasks.len() as u32).step_by(self.sessions.len()).collect();
-        self.fixed.clone().or(first.map(dealt)).unwrap_or_default()
+        first.map(dealt).unwrap_or_default()
     }
 }

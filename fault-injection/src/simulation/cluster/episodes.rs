@@ -1,6 +1,7 @@
 //! What happens to a cluster in a run. It must settle after each episode.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::process::Process;
@@ -8,7 +9,7 @@ use super::program::Program;
 use super::sink::CommitFault;
 use super::store::Damage;
 use super::threads::{Trap, Until, lock};
-use super::world::{Checked, World};
+use super::world::{Checked, STEP_MS, World};
 
 /// Maximum duration of a fault.
 const FAULT_MS: u64 = 7_000;
@@ -25,25 +26,41 @@ const STALLS: [&str; 8] = [
 ];
 const DAMAGES: [Damage; 3] = [Damage::Lost, Damage::CutOff, Damage::BitFlipped];
 
+/// The last digit of a seed chooses its first episode, so ten seeds in a row have all of them.
+const EPISODES: [fn(&mut World) -> Checked; 10] = [
+    World::fail_producer,
+    World::outdate_copy,
+    World::lose_objects,
+    World::damage_checkpoints,
+    |world| world.deploy(Program { is_renamed: Some(world.program.is_renamed != Some(true)), ..world.program }),
+    |world| world.deploy(Program { has_extra: Some(world.program.has_extra != Some(true)), ..world.program }),
+    |world| world.deploy(Program { label: world.program.label + 1, ..world.program }),
+    World::storm,
+    World::storm,
+    World::storm,
+];
+
 impl World {
-    pub(super) fn play(&mut self) -> Checked {
+    pub(super) fn play(&mut self, seed: u64) -> Checked {
         self.fill();
         if self.time.one_in(8) {
             self.storm()?;
         }
-        loop {
+        let mut next = Some(EPISODES[(seed % 10) as usize]);
+        while let Some(episode) = next {
             self.settle()?;
-            match self.time.below(10) {
-                0..4 => self.storm(),
-                4..7 => self.deploy(),
-                7 => self.lose_objects(),
-                8 => self.damage_checkpoints(),
-                _ => self.outdate_copies(),
-            }?;
-            if !self.time.one_in(4) {
-                return self.settle();
-            }
+            episode(self)?;
+            next = self.time.one_of(&EPISODES).filter(|_| self.time.one_in(4));
         }
+        self.settle()
+    }
+
+    /// A producer leaves its transaction open, which holds up all readers of its shuffles.
+    fn fail_producer(&mut self) -> Checked {
+        self.count_fault("a producer fails");
+        self.owner(0).iter().for_each(|owner| *lock(&owner.link.commit_fault) = Some(CommitFault::LeftOpen));
+        self.run(2_000)?;
+        if self.time.one_in(2) { self.storm() } else { Ok(()) }
     }
 
     /// Injects faults that overlap.
@@ -84,7 +101,10 @@ impl World {
             4 => process.stop(),
             5 => self.start(self.program, None),
             6 => self.set_trap(&process, Trap::Death(time.below(60))),
-            7 => self.set_trap(&process, Trap::Stall(STALLS[time.below(8) as usize], time.below(FAULT_MS))),
+            7 => self.set_trap(
+                &process,
+                Trap::Stall(STALLS[time.below(STALLS.len() as u64) as usize], time.below(FAULT_MS)),
+            ),
             8 | 9 => self.begin("it is paused", [&link.host.paused]),
             10 => self.begin("it is cut off", [&link.cut_off]),
             11 => self.begin("it hears nothing of the group", [&link.without_group]),
@@ -122,13 +142,8 @@ impl World {
     }
 
     /// Deploys another version, and sometimes goes back, also halfway.
-    fn deploy(&mut self) -> Checked {
+    fn deploy(&mut self, new: Program) -> Checked {
         let old = self.program;
-        let new = match self.time.below(4) {
-            0 => Program { is_renamed: Some(old.is_renamed != Some(true)), ..old },
-            1 => Program { has_extra: Some(old.has_extra != Some(true)), ..old },
-            _ => Program { label: old.label + 1, ..old },
-        };
         if self.time.one_in(3) {
             self.roll(new, 1 + self.time.below(self.living.len() as u64) as usize)?;
             self.run(self.time.below(4_000))?;
@@ -163,35 +178,37 @@ impl World {
         Ok(())
     }
 
-    /// Waits until each task has uploaded two more checkpoints.
-    fn await_uploads(&mut self) -> Checked {
-        let known = BTreeSet::from_iter((0..self.shape.tasks).flat_map(|task| self.checkpoints(task)));
+    /// Waits until each of the tasks has uploaded two more checkpoints.
+    fn await_uploads(&mut self, tasks: Range<u32>, paused: &[Arc<Process>]) -> Checked {
+        let known = BTreeSet::from_iter(tasks.clone().flat_map(|task| self.checkpoints(task)));
         self.wait(|world| {
-            let is_late =
+            world.hold(paused);
+let is_late =
                 |task: &u32| world.checkpoints(*task).iter().filter(|name| !known.contains(*name)).count() < 2;
-            (0..world.shape.tasks).find(is_late).map_or(Ok(()), |task| Err(format!("task {task} uploads nothing")))
+            tasks.clone().find(is_late).map_or(Ok(()), |task| Err(format!("task {task} uploads nothing")))
         })
     }
 
     /// The store loses objects while the owners have all files. Their later checkpoints must be whole.
     fn lose_objects(&mut self) -> Checked {
-        self.await_uploads()?;
+        self.await_uploads(0..self.shape.tasks, &[])?;
         let share = 1 + self.time.below(2);
         for name in self.servers.store.names().iter().filter(|_| self.time.one_in(share)) {
             self.damage(name, &[Damage::Lost, Damage::CutOff]);
         }
-        self.await_uploads()?;
+        self.await_uploads(0..self.shape.tasks, &[])?;
         self.lose_machines();
         Ok(())
     }
 
     /// The newest checkpoint of a task is damaged, so it must use the older one. Or all are, so it alone must be parked.
     fn damage_checkpoints(&mut self) -> Checked {
-        self.await_uploads()?;
+        self.await_uploads(0..self.shape.tasks, &[])?;
         let (task, is_ruined) = (self.time.below(self.shape.tasks.into()) as u32, self.time.one_in(2));
         let damaged = if is_ruined { usize::MAX } else { 1 };
         self.checkpoints(task).iter().rev().take(damaged).for_each(|name| self.damage(name, &DAMAGES));
         self.lose_machines();
+        // Earlier damage may park other tasks too.
         if !is_ruined || std::mem::replace(&mut self.may_need_help, true) {
             return Ok(());
         }
@@ -202,16 +219,29 @@ impl World {
         })
     }
 
-    /// The others take a process for dead, and hang with their copies while it continues and uploads.
-    fn outdate_copies(&mut self) -> Checked {
-        self.count_fault("copies get old");
-        let (servers, living) = (self.servers.clone(), self.living.clone());
-        let Some(paused) = self.time.one_of(&living) else { return Ok(()) };
-        for other in living.iter().filter(|other| !Arc::ptr_eq(other, &paused)) {
-            self.set_trap(other, Trap::Stall("recovery-run-logged", self.time.below(2 * FAULT_MS)));
-        }
-        self.begin("the store is slow", [&servers.store.slow]);
-        self.begin(&format!("process {} is paused", paused.number()), [&paused.link.host.paused]);
-        Ok(())
+    /// An owner is paused during an upload. The others fetch its task, and are paused before their fence, while it uploads again.
+    fn outdate_copy(&mut self) -> Checked {
+        let Some(owner) = self.owner(0).cloned().filter(|_| self.living.len() > 1) else { return self.storm() };
+        let others = Vec::from_iter(self.living.iter().filter(|other| other.number() != owner.number()).cloned());
+        let owner = [owner];
+        self.count_fault("a copy gets old");
+        self.run_to("checkpoint-uploaded", &owner, &[])?;
+        self.run_to("recovery-run-logged", &others, &owner)?;
+self.await_uploads(0..1, &others)
+}
+
+/// Pauses processes for the next step of a wait.
+fn hold(&self, paused: &[Arc<Process>]) {
+paused.iter().for_each(|process| process.link.host.paused.extend(self.time.ms() + STEP_MS + 1));
+}
+
+    /// Waits until one of the `running` processes is at a failpoint.
+    fn run_to(&mut self, point: &'static str, running: &[Arc<Process>], paused: &[Arc<Process>]) -> Checked {
+        running.iter().for_each(|process| *lock(&process.link.host.trap) = Some(Trap::Stall(point, 2 * STEP_MS)));
+        self.wait(|world| {
+            world.hold(paused);
+            let is_there = running.iter().any(|process| lock(&process.link.host.trap).is_none());
+            if is_there { Ok(()) } else { Err(format!("no process reaches {point}")) }
+        })
     }
 }

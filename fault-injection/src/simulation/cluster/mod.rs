@@ -78,7 +78,7 @@ pub(super) fn run(seed: u64, logs: bool) -> (Result<Outcome, String>, Vec<String
         format.with_env_filter(filter).with_writer(move || Remarks(time.clone())).finish().set_default()
     });
     let mut world = World::new(&time, Shape::random(&time));
-    let outcome = world.play().map(|()| Outcome {
+    let outcome = world.play(seed).map(|()| Outcome {
         steps: time.steps.load(Ordering::Relaxed),
         starts: world.processes.len() as u64,
         deaths: world.processes.iter().filter(|one| !one.is_alive() && one.exit.get().is_none()).count() as u64,

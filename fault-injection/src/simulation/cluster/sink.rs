@@ -13,7 +13,7 @@ use super::threads::lock;
 #[derive(Default)]
 pub(super) struct Producer {
     /// 0 before the fence, and after a failure.
-    epoch: u64,
+    pub(super) epoch: u64,
     unsent: Transaction,
 }
 

@@ -93,6 +93,11 @@ impl Source for TopicSource {
             let partition = broker.partition(&topic, *number);
             if !range.is_empty() && range.start < partition.readable(self.link.now_ms()).start {
                 let what = format!("the offsets {range:?} of {topic}/{number} are deleted");
+                // Only a follower, or an owner that was replaced, may be that far behind.
+                let task = &broker.tasks[*number as usize];
+                if lock(&self.link.producers).get(number).is_some_and(|producer| producer.epoch == task.epoch) {
+                    self.link.host.time.broken(format!("the owner of task {number} cannot replay: {what}"));
+                }
                 return Err(Error::new(ErrorKind::Restore, what));
             }
             records.extend_from_slice(&partition.records[range]);

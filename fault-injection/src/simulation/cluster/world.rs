@@ -8,7 +8,7 @@ use millpond::TaskStatus;
 use tempfile::TempDir;
 
 use super::Shape;
-use super::broker::{Broker, TRANSACTION_TIMEOUT_MS};
+use super::broker::{Broker, TASK_LOG, TRANSACTION_TIMEOUT_MS};
 use super::client::{Link, Servers};
 use super::process::Process;
 use super::program::{Judge, Program};
@@ -16,7 +16,7 @@ use super::threads::{Scheduler, Timeline, lock};
 use crate::simulation::world::quick_directory;
 
 /// Interval at which input arrives and output is checked.
-const STEP_MS: u64 = 250;
+pub(super) const STEP_MS: u64 = 250;
 /// Time that the cluster has for anything after the last fault. It must not need the timeout of a transaction.
 const PROGRESS_LIMIT_MS: u64 = TRANSACTION_TIMEOUT_MS * 3 / 4;
 
@@ -142,7 +142,7 @@ impl World {
     pub(super) fn checkpoints(&self, task: u32) -> Vec<String> {
         /// The id of a run, a dot and a batch.
         const STEM_BYTES: usize = 32 + 1 + 20;
-        let newest = self.broker().partition(super::broker::TASK_LOG, task).records.last().cloned();
+        let newest = self.broker().partition(TASK_LOG, task).records.last().cloned();
         let text = String::from_utf8_lossy(&newest.unwrap_or_default().value).into_owned();
         text.match_indices(".checkpoint").map(|(at, end)| text[at - STEM_BYTES..at + end.len()].to_owned()).collect()
     }

@@ -16,6 +16,7 @@ use crate::engine::stored::checkpoints::{KEPT, batch_of};
 use crate::engine::stored::journal::Journal;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::engine::stored::refusals::SINK;
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::sink::{Cursor, SinkStart};
 
@@ -73,7 +74,10 @@ impl Member {
         let mut is_outdated = newest.checkpoints.last() != self.role.checkpoints().last();
         // The plans may be complete all the same, because they run ahead of the uploads (CL8).
         let oldest_kept = newest.checkpoints.iter().rev().take(KEPT).filter_map(|name| batch_of(name)).min();
-        if self.reads_shuffles && oldest_kept > Some(journal.manifest.batch) {
+        if self.reads_shuffles
+            && oldest_kept > Some(journal.manifest.batch)
+            && !controls::broken("break-old-copy-taken")
+        {
             let what = format!(
                 "the copy of {} is too old: its last owner may have deleted shuffled records that it needs. It has to be fetched again",
                 self.storage.task
@@ -106,7 +110,7 @@ impl Member {
         loop {
             self.check_newest(&TaskHistory::read(&*self.storage.log)?)?;
             if self.runtime.now() >= deadline {
-                return Ok(());
+                return if controls::broken("break-own-transaction-awaited") { self.check_owner() } else { Ok(()) };
             }
             self.runtime.sleep(CLAIM_STEP);
         }
