@@ -46,7 +46,13 @@ fn control_every_broken_rule_of_kafka_transactions_is_caught() {
 
 #[test]
 fn every_negative_control_is_caught_by_some_scenario() {
-    let of_simulation = ["break-watermark-not-kept", "break-late-by-new-watermark", "break-idle-by-clock", "break-own-transaction-awaited", "break-old-copy-taken"];
+    let of_simulation = [
+        "break-watermark-not-kept",
+        "break-late-by-new-watermark",
+        "break-idle-by-clock",
+        "break-own-transaction-awaited",
+        "break-old-copy-taken",
+    ];
     let broken: BTreeSet<&str> = RULES.iter().map(|rule| rule.name).chain(of_simulation).collect();
     let names = millpond::failpoints::NAMES.iter().map(|(name, _)| *name);
     assert_eq!(broken, names.filter(|name| name.starts_with("break-")).collect());

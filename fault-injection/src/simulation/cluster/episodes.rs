@@ -183,7 +183,7 @@ impl World {
         let known = BTreeSet::from_iter(tasks.clone().flat_map(|task| self.checkpoints(task)));
         self.wait(|world| {
             world.hold(paused);
-let is_late =
+            let is_late =
                 |task: &u32| world.checkpoints(*task).iter().filter(|name| !known.contains(*name)).count() < 2;
             tasks.clone().find(is_late).map_or(Ok(()), |task| Err(format!("task {task} uploads nothing")))
         })
@@ -227,13 +227,13 @@ let is_late =
         self.count_fault("a copy gets old");
         self.run_to("checkpoint-uploaded", &owner, &[])?;
         self.run_to("recovery-run-logged", &others, &owner)?;
-self.await_uploads(0..1, &others)
-}
+        self.await_uploads(0..1, &others)
+    }
 
-/// Pauses processes for the next step of a wait.
-fn hold(&self, paused: &[Arc<Process>]) {
-paused.iter().for_each(|process| process.link.host.paused.extend(self.time.ms() + STEP_MS + 1));
-}
+    /// Pauses processes for the next step of a wait.
+    fn hold(&self, paused: &[Arc<Process>]) {
+        paused.iter().for_each(|process| process.link.host.paused.extend(self.time.ms() + STEP_MS + 1));
+    }
 
     /// Waits until one of the `running` processes is at a failpoint.
     fn run_to(&mut self, point: &'static str, running: &[Arc<Process>], paused: &[Arc<Process>]) -> Checked {

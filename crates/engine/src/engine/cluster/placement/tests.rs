@@ -1,4 +1,4 @@
-//! Tests of placement in the simulation, with deaths, pauses, network partitions and zombies.
+//! Tests of placement that depend on exact times.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ fn policy(followers: usize, standbys: usize) -> Policy {
 }
 
 fn settled(processes: usize, followers: usize, standbys: usize) -> World {
-    World::new(policy(followers, standbys), processes, TASKS, 10)
+    World::new(policy(followers, standbys), processes, TASKS)
 }
 
 #[test]
@@ -139,45 +139,4 @@ fn a_directory_is_deleted_after_its_retention_and_only_while_another_process_run
     assert_eq!(directories(&world), [0, 1, 2, 3, 4, 5]);
     world.run(1_000);
     assert_eq!(directories(&world), [0, 2, 4]);
-}
-
-#[test]
-#[should_panic(expected = "lost or doubled")]
-fn without_the_fence_a_process_that_wakes_up_doubles_results() {
-    let mut world = settled(2, 1, 0);
-    world.broker.accepts_zombies = true;
-    world.processes[0].paused_until_ms = world.now_ms + 2_000;
-    world.run(20_000);
-    world.check();
-}
-
-/// `MILLPOND_PLACEMENTS` sets the number of seeds, and `MILLPOND_SEED` the first one.
-#[test]
-fn after_any_trouble_each_task_has_one_owner_that_the_group_agrees_with() {
-    let number = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
-    let (first, seeds) = (number("MILLPOND_SEED").unwrap_or(0), number("MILLPOND_PLACEMENTS").unwrap_or(12));
-    let (mut takeovers, mut zombie_commits) = (0, 0);
-    for seed in (0..seeds).map(|number| first.wrapping_add(number)) {
-        println!("MILLPOND_SEED={seed}");
-        let mut drawn = 0_u64;
-        let mut below = |limit: u64| {
-            drawn += 1;
-            xxhash_rust::xxh3::xxh3_64_with_seed(&drawn.to_le_bytes(), seed) % limit
-        };
-        // Small worlds take less time, and their faults meet more often.
-        let (processes, tasks) = if seed % 100 == 99 { (16, 64) } else { (5, 8) };
-        let policy = Policy { can_follow: below(4) > 0, ..policy(below(3) as usize, below(2) as usize) };
-        let mut world =
-            World::new(policy, 1 + below(processes) as usize, 1 + below(tasks) as u32, 1 + below(4 * tasks) as usize);
-        for _ in 0..20 {
-            world.trouble(&mut below);
-            world.run(below(3_000));
-        }
-        world.add("new");
-        world.run(45_000);
-        world.check();
-        takeovers += world.broker.takeovers;
-        zombie_commits += world.broker.zombie_commits;
-    }
-    println!("{seeds} seeds, {takeovers} takeovers, {zombie_commits} commits of zombies refused");
 }

@@ -1,6 +1,6 @@
-//! Simulates processes that place tasks and read partitions, under a virtual clock (docs/testing.md, "A cluster").
+//! Processes that only place tasks, with fixed durations for all else. `fault-injection` simulates whole processes.
 //!
-//! - `broker` is what the processes share, and checks what readers see
+//! - `broker` is what the processes share
 //! - `process` is one of them
 
 mod broker;
@@ -8,7 +8,7 @@ mod process;
 
 use self::broker::Broker;
 use self::process::Process;
-use super::{End, Policy};
+use super::Policy;
 
 const STEP_MS: u64 = 100;
 pub(super) const SESSION_MS: u64 = 6_000;
@@ -23,9 +23,8 @@ pub(super) struct World {
 
 impl World {
     /// Starts processes of the version `old`, and lets them place the tasks.
-    pub(super) fn new(policy: Policy, processes: usize, tasks: u32, partitions: usize) -> World {
-        let mut world =
-            World { policy, now_ms: 1_000_000, processes: Vec::new(), broker: Broker::new(tasks, partitions) };
+    pub(super) fn new(policy: Policy, processes: usize, tasks: u32) -> World {
+        let mut world = World { policy, now_ms: 1_000_000, processes: Vec::new(), broker: Broker::new(tasks) };
         (0..processes).for_each(|_| world.add("old"));
         world.run(10_000);
         world.check();
@@ -33,7 +32,7 @@ impl World {
     }
 
     fn tasks(&self) -> std::ops::Range<u32> {
-        0..self.broker.tasks.len() as u32
+        0..self.broker.epochs.len() as u32
     }
 
     pub(super) fn add(&mut self, version: &str) {
@@ -65,35 +64,10 @@ impl World {
         gap_ms
     }
 
-    /// Lets one random thing happen. `below` returns a random number below its argument. A fault lasts for up to 12 seconds.
-    pub(super) fn trouble(&mut self, below: &mut impl FnMut(u64) -> u64) {
-        let living = Vec::from_iter((0..self.processes.len()).filter(|at| self.processes[*at].is_alive()));
-        let version = ["old", "new"][below(2) as usize];
-        let Some(&at) = living.get(below(living.len().max(1) as u64) as usize) else { return self.add(version) };
-        let (until_ms, task) = (self.now_ms + below(12_000), below(self.tasks().end.into()) as u32);
-        let process = &mut self.processes[at];
-        match below(13) {
-            0 => process.kill(),
-            1 => process.stop(self.now_ms),
-            2 => process.paused_until_ms = until_ms,
-            3 => process.cut_off_until_ms = until_ms,
-            4 => process.without_store_until_ms = until_ms,
-            5 => process.without_group_until_ms = until_ms,
-            6 => process.end(task, End::Failed, self.now_ms),
-            7 => self.processes.iter_mut().for_each(|process| process.cut_off_until_ms = until_ms),
-            8 => self.processes.iter_mut().for_each(|process| process.without_store_until_ms = until_ms),
-            9 => self.broker.partitions.push(Default::default()),
-            10 => self.restart(at, version),
-            _ => self.add(version),
-        }
-    }
-
-    /// Checks that each task runs where the group wants it, has its copies and stays there, and that readers have seen all records once.
+    /// Checks that each task runs where the group wants it, has its copies and stays there.
     pub(super) fn check(&mut self) {
         let takeovers = self.broker.takeovers;
-        let ends = Vec::from_iter(self.broker.partitions.iter().map(|partition| partition.end));
         assert_eq!((self.run(2_000), self.broker.takeovers), (0, takeovers));
-        self.broker.check_output(&ends);
         let living = Vec::from_iter(self.processes.iter().filter(|process| process.is_alive()));
         for task in self.tasks() {
             assert!(self.owner(task).is_some_and(|at| self.broker.assignment(at).contains(&task)), "task {task}");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::STEP_MS;
-use super::broker::{Broker, Positions, Request};
+use super::broker::Broker;
 use crate::engine::cluster::placement::{End, Placement, Policy};
 use crate::engine::cluster::report::{Report, ThreadState};
 use crate::engine::cluster::roster::Roster;
@@ -18,10 +18,8 @@ pub(crate) struct Thread {
     state: ThreadState,
     /// When it reaches its goal.
     done_ms: u64,
-    is_fetching: bool,
     /// It runs only if its directory is the newest.
     is_adopted: bool,
-    positions: Positions,
 }
 
 #[derive(Default)]
@@ -34,19 +32,11 @@ pub(in crate::engine::cluster) struct Process {
     pub(crate) threads: BTreeMap<u32, Thread>,
     /// The directories on its disk, each with the epoch of its last owner there, or 0.
     pub(crate) directories: BTreeMap<u32, u64>,
-    /// What has not reached the broker yet.
-    sent: Vec<Request>,
     /// Number of records of the member log that it has read.
     read: usize,
     has_joined: bool,
     /// It does nothing until then: for ever if it is dead.
     pub(crate) paused_until_ms: u64,
-    /// It decides and computes, but does not reach the broker until then.
-    pub(crate) cut_off_until_ms: u64,
-    /// Its fetches fail until then.
-    pub(crate) without_store_until_ms: u64,
-    /// It does not learn of other assignments until then.
-    pub(crate) without_group_until_ms: u64,
 }
 
 impl Process {
@@ -57,7 +47,7 @@ impl Process {
         for (process, heartbeat, time_ms) in newest.into_iter().rev() {
             roster.heard(&process.to_string(), heartbeat.clone(), *time_ms);
         }
-        let task_count = broker.tasks.len() as u32;
+        let task_count = broker.epochs.len() as u32;
         let me = Heartbeat { version: version.into(), timeout_ms: 500, task_count, ..Heartbeat::default() };
         Process {
             number,
@@ -85,13 +75,11 @@ impl Process {
     /// Returns whether the broker would accept a batch of the task from this process now.
     pub(super) fn can_commit(&self, task: u32, broker: &Broker, now_ms: u64) -> bool {
         let epoch = self.threads.get(&task).map_or(0, |thread| thread.state.progress.epoch);
-        self.paused_until_ms.max(self.cut_off_until_ms) <= now_ms
-            && epoch > 0
-            && epoch == broker.tasks[task as usize].epoch
+        self.paused_until_ms <= now_ms && epoch > 0 && epoch == broker.epochs[task as usize]
     }
 
     /// Ends the thread of a task.
-    pub(crate) fn end(&mut self, task: u32, end: End, now_ms: u64) {
+    fn end(&mut self, task: u32, end: End, now_ms: u64) {
         if let Some(thread) = self.threads.remove(&task) {
             self.report.ended(task, Some(thread.state.goal), end, &self.me);
             self.placement.ended(task, end, &self.me, now_ms);
@@ -99,29 +87,24 @@ impl Process {
     }
 
     pub(super) fn step(&mut self, broker: &mut Broker, now_ms: u64) {
-        let (is_awake, is_connected) = (self.paused_until_ms <= now_ms, self.cut_off_until_ms <= now_ms);
-        if is_awake {
-            if is_connected && self.without_group_until_ms <= now_ms && !self.me.is_leaving {
-                self.me.assigned = broker.assignment(self.number);
-            }
-            for task in Vec::from_iter(self.threads.keys().copied()) {
-                self.work(task, broker, now_ms).into_iter().for_each(|end| self.end(task, end, now_ms));
-            }
-            self.decide(now_ms);
+        if self.paused_until_ms > now_ms {
+            return;
         }
-        if is_connected {
-            self.sent.drain(..).for_each(|request| broker.receive(self.number, request, now_ms));
+        if !self.me.is_leaving {
+            self.me.assigned = broker.assignment(self.number);
         }
-        if is_awake && is_connected {
-            let from = std::mem::replace(&mut self.read, broker.member_log.len());
-            for (process, heartbeat, time_ms) in &broker.member_log[from..] {
-                self.roster.heard(&process.to_string(), heartbeat.clone(), *time_ms);
-            }
+        for task in Vec::from_iter(self.threads.keys().copied()) {
+            self.work(task, broker, now_ms).into_iter().for_each(|end| self.end(task, end, now_ms));
+        }
+        broker.receive(self.number, self.decide(now_ms), now_ms);
+        let from = std::mem::replace(&mut self.read, broker.member_log.len());
+        for (process, heartbeat, time_ms) in &broker.member_log[from..] {
+            self.roster.heard(&process.to_string(), heartbeat.clone(), *time_ms);
         }
     }
 
-    /// Does what the thread of a real process does in one step.
-    fn decide(&mut self, now_ms: u64) {
+    /// Does what the thread of a real process does in one step, and returns its heartbeat.
+    fn decide(&mut self, now_ms: u64) -> Option<Heartbeat> {
         if self.roster.now_ms > 0 {
             if !std::mem::replace(&mut self.has_joined, true) {
                 self.adopt(now_ms);
@@ -138,7 +121,7 @@ impl Process {
             heartbeat = self.me.last();
             self.kill();
         }
-        self.sent.push(Request::Heartbeat(heartbeat));
+        heartbeat
     }
 
     fn adopt(&mut self, now_ms: u64) {
@@ -162,38 +145,25 @@ impl Process {
         let before = self.threads.get(&task).map(|thread| thread.state.goal);
         assert!(before.is_none_or(|before| before < goal && goal != Goal::Delete), "{goal:?} after {before:?}");
         let thread = self.threads.entry(task).or_default();
-        thread.is_fetching = thread.state.reached.is_none() && goal <= Goal::Own;
-        (thread.state.goal, thread.done_ms) = (goal, now_ms + if thread.is_fetching { FETCH_MS } else { STEP_MS });
+        let is_fetching = thread.state.reached.is_none() && goal <= Goal::Own;
+        (thread.state.goal, thread.done_ms) = (goal, now_ms + if is_fetching { FETCH_MS } else { STEP_MS });
     }
 
-    /// Lets the thread of a task compute a batch and approach its goal. Returns how it has ended, if it has.
+    /// Lets the thread of a task approach its goal. Returns how it has ended, if it has.
     fn work(&mut self, task: u32, broker: &mut Broker, now_ms: u64) -> Option<End> {
         let thread = self.threads.get_mut(&task)?;
-        let (epoch, newest) = (thread.state.progress.epoch, broker.tasks[task as usize].epoch);
-        // An owner learns of its successor only from the answer to a commit.
-        if epoch > 0 {
-            self.sent.push(Request::Commit { task, epoch, ranges: broker.fetch(task, &mut thread.positions) });
-        }
-        if self.cut_off_until_ms > now_ms {
-            return None;
-        }
+        let (epoch, newest) = (thread.state.progress.epoch, broker.epochs[task as usize]);
         if epoch > 0 && epoch != newest {
             return Some(End::TakenOver);
         }
         if thread.done_ms > now_ms {
             return None;
         }
-        if std::mem::take(&mut thread.is_fetching) && self.without_store_until_ms > now_ms {
-            return Some(End::Failed);
-        }
         if std::mem::take(&mut thread.is_adopted) && self.directories[&task] != newest {
             return Some(End::Stopped);
         }
         match thread.state.goal {
-            Goal::Own if epoch == 0 => {
-                let log = broker.fence(task);
-                (thread.state.progress.epoch, thread.positions) = (log.epoch, log.positions);
-            }
+            Goal::Own if epoch == 0 => thread.state.progress.epoch = broker.fence(task),
             Goal::StandBy | Goal::Follow | Goal::Own => {}
             Goal::HandOver | Goal::Drop => return Some(End::Stopped),
             Goal::Delete => {
