@@ -36,6 +36,8 @@ pub(super) struct Link {
     pub(super) servers: Arc<Servers>,
     /// The process cannot reach the broker.
     pub(super) cut_off: Until,
+    /// Some requests of its tasks time out.
+    pub(super) unreliable: Until,
     /// The process learns of no new assignment.
     pub(super) without_group: Until,
     pub(super) commit_fault: Mutex<Option<CommitFault>>,
@@ -46,8 +48,8 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(host: Arc<Host>, servers: Arc<Servers>, poll_ms: u64) -> Arc<Link> {
-        let (cut_off, without_group, commit_fault, producers) = Default::default();
-        Arc::new(Link { host, servers, cut_off, without_group, commit_fault, producers, poll_ms })
+        let (cut_off, unreliable, without_group, commit_fault, producers) = Default::default();
+        Arc::new(Link { host, servers, cut_off, unreliable, without_group, commit_fault, producers, poll_ms })
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -68,8 +70,19 @@ impl Link {
         if self.host.is_dead() { Err(Error::new(ErrorKind::Stopped, "the process is dead")) } else { Ok(()) }
     }
 
-    /// Waits until a request has reached the broker.
+    pub(super) fn may_time_out(&self, what: &str) -> Result<()> {
+        let fails = self.now_ms() < self.unreliable.ms() && self.host.time.one_in(4);
+        if fails { Err(Error::new(ErrorKind::Retry, format!("{what}: timed out"))) } else { Ok(()) }
+    }
+
+    /// Like [`reach`](Self::reach), for a request whose failure the process must survive.
     pub(super) fn request(&self, what: &'static str) -> Result<MutexGuard<'_, Broker>> {
+        self.may_time_out(what)?;
+        self.reach(what)
+    }
+
+    /// Waits until a request has reached the broker.
+    fn reach(&self, what: &'static str) -> Result<MutexGuard<'_, Broker>> {
         self.travel(what)?;
         if self.now_ms() < self.cut_off.ms() {
             self.host.sleep(self.cut_off.ms() - self.now_ms());
@@ -93,7 +106,7 @@ impl Tasks for Client {
     }
 
     fn create(&self, _: &str, _: u32) -> Result<()> {
-        self.0.request("broker: create topics").map(drop)
+        self.0.reach("broker: create topics").map(drop)
     }
 
     fn members(&self, _: &str) -> Result<Arc<dyn MemberLog>> {
@@ -143,7 +156,7 @@ impl MemberLog for Client {
     }
 
     fn tail(&self) -> Result<Box<dyn Tail>> {
-        let (broker, mut keys) = (self.0.request("broker: open a reader")?, BTreeSet::new());
+        let (broker, mut keys) = (self.0.reach("broker: open a reader")?, BTreeSet::new());
         let compacted = Vec::from_iter(broker.heartbeats.iter().rev().filter(|record| keys.insert(&record.key)));
         let (fetched, next) = (compacted.into_iter().rev().cloned().collect(), broker.heartbeats.len());
         Ok(Box::new(Reader { link: self.0.clone(), task: None, fetched, next, has_reached_end: false }))

@@ -11,8 +11,10 @@ use super::store::Damage;
 use super::threads::{Trap, Until, lock};
 use super::world::{Checked, STEP_MS, World};
 
-/// Maximum duration of a fault.
+/// Maximum duration of most faults.
 const FAULT_MS: u64 = 7_000;
+/// That of the others, which can outlast a handover and a graceful stop.
+const LONG_FAULT_MS: u64 = 35_000;
 /// Where a single thread can hang.
 const STALLS: [&str; 8] = [
     "directory-current",
@@ -78,7 +80,7 @@ impl World {
     }
 
     fn begin<'u>(&mut self, what: &str, faults: impl IntoIterator<Item = &'u Until>) {
-        let until_ms = self.time.ms() + self.time.below(FAULT_MS);
+        let until_ms = self.time.ms() + self.time.below(if self.time.one_in(16) { LONG_FAULT_MS } else { FAULT_MS });
         self.time.note(&format!("until {until_ms} ms: {what}"));
         faults.into_iter().for_each(|fault| fault.extend(until_ms));
         self.healed_ms = self.healed_ms.max(until_ms);
@@ -94,7 +96,7 @@ impl World {
         let Some(process) = time.one_of(&living) else { return self.fill() };
         self.count_fault(&format!("a fault, which may hit process {}", process.number()));
         let link = &process.link;
-        match time.below(18) {
+        match time.below(20) {
             0 => self.kill(&process),
             1 | 2 => self.replace(&process, time.one_in(2)),
             3 => living.iter().for_each(|process| self.replace(process, time.one_in(2))),
@@ -112,7 +114,8 @@ impl World {
             13 => self.begin("the store is away", [&servers.store.away]),
             14 => self.begin("the store refuses writes", [&servers.store.read_only]),
             15 => self.begin("the store is slow", [&servers.store.slow]),
-            16 => {
+            16 | 17 => self.begin("some of its requests fail", [&link.unreliable]),
+            18 => {
                 *lock(&link.commit_fault) = time.one_of(&[CommitFault::LeftOpen, CommitFault::AnswerLost]);
                 self.begin("its next commit fails", []);
             }
@@ -157,13 +160,13 @@ impl World {
         self.time.note(&format!("{program:?} is deployed"));
         self.program = program;
         let old = Vec::from_iter(self.living.iter().filter(|process| process.program != program).take(most).cloned());
-        let (starts_first, has_faults) = (self.time.one_in(2), !self.time.one_in(3));
+        let (starts_first, faults) = (self.time.one_in(2), self.time.below(4));
         for group in old.chunks(if self.time.one_in(3) { usize::MAX } else { 1 }) {
             group.iter().filter(|_| starts_first).for_each(|_| self.start(program, None));
             self.run(self.time.below(1_500))?;
             group.iter().for_each(Process::stop);
-            if has_faults {
-                self.run(self.time.below(500))?;
+            for _ in 0..faults {
+                self.run(self.time.below(1_000))?;
                 self.fault();
             }
             self.wait(|_| {
@@ -225,6 +228,8 @@ impl World {
         let others = Vec::from_iter(self.living.iter().filter(|other| other.number() != owner.number()).cloned());
         let owner = [owner];
         self.count_fault("a copy gets old");
+        // The first batches have no shuffled records.
+        self.run(2_000)?;
         self.run_to("checkpoint-uploaded", &owner, &[])?;
         self.run_to("recovery-run-logged", &others, &owner)?;
         self.await_uploads(0..1, &others)

@@ -51,7 +51,7 @@ impl TopicSink {
 
     /// Makes a request that only the newest producer may make.
     fn as_owner(&self, what: &'static str) -> Result<MutexGuard<'_, Broker>> {
-        let broker = self.link.request(what)?;
+        let broker = self.link.request(what).map_err(|_| self.fail("the producer has timed out"))?;
         let is_newest = broker.tasks[self.task.number as usize].epoch == self.producer(|producer| producer.epoch);
         if is_newest { Ok(broker) } else { Err(self.fail("the producer was fenced")) }
     }

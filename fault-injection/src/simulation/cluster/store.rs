@@ -61,6 +61,7 @@ impl Client {
     fn store(&self, what: &'static str, writes: bool) -> Result<&MemoryFiles> {
         let (link, store) = (&self.0, &self.0.servers.store);
         link.travel(what)?;
+        link.may_time_out(what)?;
         if link.now_ms() < store.slow.ms() {
             link.host.sleep(link.host.time.below(SLOW_MS));
         }
@@ -109,6 +110,7 @@ impl FileWriter for Upload {
     }
 
     fn finish(self: Box<Self>) -> Result<Finished> {
-        self.client.store("store: write", true)?.write_once(&self.path, &self.content)
+        let finished = self.client.store("store: write", true)?.write_once(&self.path, &self.content);
+        self.client.0.may_time_out("the answer to a write").and(finished)
     }
 }
