@@ -17,6 +17,7 @@ use crate::engine::base::plan_rules;
 use crate::engine::stored::directory;
 use crate::engine::task::control::{Control, Goal, ProcessLinks};
 use crate::engine::task::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
+use crate::engine::task::member::no_last_checkpoint;
 use millpond_connector::cluster::{Membership, Tail};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
@@ -51,6 +52,8 @@ pub(super) struct Process {
     sent: (Heartbeat, Instant),
     /// The parked tasks that are reported.
     parked: BTreeSet<u32>,
+    /// The tasks that have failed after they had run here, and that no process has continued since.
+    unsaved: BTreeSet<u32>,
     report: Report,
     since: Instant,
     ended: Receiver<(u32, Result<End>)>,
@@ -99,6 +102,7 @@ impl Process {
             sent: (me.clone(), runtime.now()),
             me,
             parked: BTreeSet::new(),
+            unsaved: BTreeSet::new(),
             report: Report::default(),
             since: runtime.now(),
             runtime,
@@ -172,7 +176,11 @@ impl Process {
         );
         let _ = self.leaving.map(|left| self.runtime.receive(&left));
         tracing::info!("the process has left");
-        outcome.and(stopped)
+        outcome.and(stopped)?;
+        if self.unsaved.is_empty() || self.shared.lock().stop == Some(Stop::Now) {
+            return Ok(());
+        }
+        Err(no_last_checkpoint().context(format!("tasks {:?} have failed", self.unsaved)))
     }
 
     /// Continues the tasks that a crash has interrupted in this directory, before any other process has noticed it.
@@ -217,8 +225,14 @@ impl Process {
                 tracing::debug!(task, ?end, "the thread of a task has ended");
                 let control = state.slots.remove(&task).map(|slot| slot.control);
                 let goal = control.as_ref().map(|control| control.goal());
+                let was_live = control.as_ref().is_some_and(|control| control.lock().reached == Some(Goal::Own));
                 self.me.obstacles.extend(control.and_then(|control| Some((task, control.lock().obstacle.take()?))));
                 let how = *end.as_ref().unwrap_or(&End::Failed);
+                if was_live && how == End::Failed {
+                    self.unsaved.insert(task);
+                } else if was_live {
+                    self.unsaved.remove(&task);
+                }
                 self.report.ended(task, goal, how, &self.me);
                 self.placement.ended(task, how, &self.me, self.now_ms());
                 if let Err(error) = end {
@@ -232,6 +246,7 @@ impl Process {
                     self.describe(state);
                 }
             }
+            self.unsaved.retain(|task| state.roster.owner(*task).is_none_or(|owner| owner.epoch(*task) == 0));
             self.report_parked(&state.roster);
             if let Some(id) = state.roster.forget_one() {
                 self.shared.links.log.append(&format!("{MEMBER}{id}"), None, Duration::ZERO);

@@ -158,9 +158,7 @@ impl Member {
         if self.await_successor(CLAIM_LIMIT).is_err_and(|found| found.kind() == ErrorKind::TakenOver) {
             return Ok(());
         }
-        let what = "the last checkpoint was not uploaded. Nothing is lost, but another machine can continue only with this version of \
-                    the program. Before you change the program, start this version again and stop it gracefully";
-        Err(Error::new(ErrorKind::Retry, what).with_source(error))
+        Err(no_last_checkpoint().with_source(error))
     }
 
     fn name_last_checkpoint(&self, outputs: &Outputs, cursor: Cursor, limit: Duration) -> Result<()> {
@@ -188,4 +186,11 @@ impl Member {
     pub(crate) fn can_do_without_log(&self) -> bool {
         self.role.is_published() && !self.has_effects
     }
+}
+
+/// The error of a stop that leaves batches for the next owner to compute again.
+pub(crate) fn no_last_checkpoint() -> Error {
+    let what = "the last checkpoint was not uploaded. Nothing is lost, but another machine can continue only with this version of \
+                the program. Before you change the program, start this version again and stop it gracefully";
+    Error::new(ErrorKind::Retry, what)
 }
