@@ -56,7 +56,9 @@ impl Driver {
         opened?;
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");
-        if self.journal.is_changed(&self.settings) {
+        if self.journal.is_changed(&self.settings)
+            || self.member.as_ref().is_some_and(|member| member.skips_other_version)
+        {
             self.check_removed(committed)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let manifest = self.manifest_for_new_program();

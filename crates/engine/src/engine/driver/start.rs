@@ -68,7 +68,8 @@ impl Opened {
         let Opened { clock, status, bus, metrics, observer, .. } = self;
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
-        let (journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
+        let (mut journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
+        journal.run = resources.control.with_version(journal.run);
         let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;
         if settings.max_missed_batches.is_some() && parts.needs_every_batch {

@@ -107,6 +107,8 @@ pub(crate) struct TaskHistory {
     pub(crate) runs: Vec<[u8; 16]>,
     /// The plans with the positions of their records, oldest first.
     pub(crate) plans: Vec<(u64, BatchPlan)>,
+    /// The run that has recorded the newest plan.
+    pub(crate) planned_by: Option<[u8; 16]>,
 }
 
 impl TaskHistory {
@@ -135,6 +137,7 @@ impl TaskHistory {
         }
         if let Some(plan) = record.plan.take() {
             self.plans.push((position, plan));
+            self.planned_by = Some(record.run);
         }
         self.newest = Some(record);
         Ok(())

@@ -112,6 +112,14 @@ impl Control {
         if is_mixed { Rules::First } else { Rules::NEWEST }
     }
 
+    /// Ends the id of a run with a hash of the program's version, so that each record says which version has written it.
+    pub(crate) fn with_version(&self, mut run: [u8; 16]) -> [u8; 16] {
+        if let Some(process) = &self.process {
+            run[12..].copy_from_slice(&crc32fast::hash(process.version.as_bytes()).to_le_bytes());
+        }
+        run
+    }
+
     pub(crate) fn goal(&self) -> Goal {
         self.lock().goal
     }

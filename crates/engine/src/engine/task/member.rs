@@ -35,6 +35,8 @@ pub(crate) struct Member {
     pub(super) uploader: Worker<Job>,
     /// Dropping it ends the thread that reads the task log.
     pub(super) reading: Option<Arc<()>>,
+    /// The start skips batches of another version, which a machine with the uploaded checkpoint would have to compute again.
+    pub(crate) skips_other_version: bool,
     speed: Arc<Speed>,
     directory: PathBuf,
     deployment: [u8; 16],
@@ -72,6 +74,7 @@ impl Member {
             uploader: Uploader::start(joining, directory, journal.run, parts, speed.clone(), reporter)?,
             speed,
             reading: None,
+            skips_other_version: false,
             directory: directory.path().to_owned(),
             deployment: journal.manifest.deployment,
             run: journal.run,

@@ -45,6 +45,8 @@ impl Member {
             true => self.complete_copy(&history, journal, settings)?,
             false => self.check_newest(&history).map(|()| self.role.checkpoints().to_vec())?,
         };
+        self.skips_other_version = history.planned_by.is_some_and(|run| self.control.with_version(run) != run)
+            && checkpoints.last().and_then(|name| batch_of(name)).is_some_and(|batch| batch < journal.manifest.batch);
         self.runs.clone_from(&journal.runs);
         // The time keeps epochs rising even if the task log is lost.
         self.epoch.set(history.newest.map_or(1, |newest| newest.epoch + 1).max(wall_ms));
