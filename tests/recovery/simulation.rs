@@ -6,7 +6,7 @@
 use std::process::Command;
 
 use millpond::failpoints;
-use millpond_fault_injection::simulation::Subject;
+use millpond_fault_injection::simulation::{Subject, cases};
 use millpond_test_support::in_own_process;
 
 /// More runs than it takes to detect any control.
@@ -54,6 +54,16 @@ fn replay(subject: Subject, seed: u64) {
 #[test]
 fn simulated_clusters_come_through_every_episode_and_replay_exactly() {
     in_own_process(|| (0..10).for_each(|seed| replay(Subject::Cluster, seed)));
+}
+
+#[test]
+fn a_stop_fails_if_a_task_has_failed_before_its_last_checkpoint() {
+    in_own_process(|| cases::stop_after_failed_handover().unwrap());
+}
+
+#[test]
+fn another_version_uploads_its_checkpoint_before_it_commits() {
+    in_own_process(|| cases::new_version_on_lost_disk().unwrap());
 }
 
 #[test]

@@ -29,7 +29,7 @@ use std::sync::{Mutex, Once};
 
 use millpond::sink::{Cursor, Sink};
 
-pub use cluster::requests_per_second;
+pub use cluster::{cases, requests_per_second};
 pub use scheduler::{Scheduler, point};
 
 /// The external system that sinks write to.

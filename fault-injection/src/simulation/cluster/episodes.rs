@@ -74,7 +74,7 @@ impl World {
         Ok(())
     }
 
-    fn count_fault(&mut self, what: &str) {
+    pub(super) fn count_fault(&mut self, what: &str) {
         self.time.note(what);
         (self.faults, self.recent_faults) = (self.faults + 1, self.recent_faults + 1);
     }
@@ -132,7 +132,7 @@ impl World {
         self.start(process.program, keeps_disk.then(|| process.directory.clone()));
     }
 
-    fn lose_machines(&mut self) {
+    pub(super) fn lose_machines(&mut self) {
         self.count_fault("all machines are lost");
         self.living.clone().iter().for_each(|process| self.replace(process, false));
     }
@@ -169,10 +169,7 @@ impl World {
                 self.run(self.time.below(1_000))?;
                 self.fault();
             }
-            self.wait(|_| {
-                let left = group.iter().find(|process| process.is_alive());
-                left.map_or(Ok(()), |process| Err(format!("process {} does not stop", process.number())))
-            })?;
+            self.await_exits(group)?;
             for process in group.iter().filter(|_| !starts_first) {
                 let is_free = self.living.iter().all(|other| other.directory != process.directory);
                 self.start(program, is_free.then(|| process.directory.clone()));

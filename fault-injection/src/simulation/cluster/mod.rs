@@ -3,9 +3,10 @@
 //! - `stack` and `threads` run the threads of all processes, one at a time
 //! - `broker` and `store` are models of the servers; `client`, `sink` and `source` connect a process to them
 //! - `program` is the pipeline and its expected output, and `process` runs it
-//! - `world` checks safety and progress, and `episodes` injects the faults
+//! - `world` checks safety and progress, and `episodes` injects the faults; `cases` are fixed sequences of them
 
 mod broker;
+pub mod cases;
 mod client;
 mod episodes;
 mod process;

@@ -18,8 +18,8 @@ pub(super) struct Process {
     pub(super) program: Program,
     pub(super) directory: PathBuf,
     running: OnceLock<RunningCluster>,
-    /// The tasks that it ran when it was asked to stop.
-    pub(super) leaves: OnceLock<Vec<u32>>,
+    /// Set when it is asked to stop.
+    pub(super) leaves: OnceLock<()>,
     /// What its `main` has returned.
     pub(super) exit: OnceLock<Result<()>>,
 }
@@ -90,7 +90,7 @@ impl Process {
 
     /// Like SIGTERM.
     pub(super) fn stop(self: &Arc<Self>) {
-        if self.is_alive() && self.leaves.set(self.tasks()).is_ok() {
+        if self.is_alive() && self.leaves.set(()).is_ok() {
             let own = self.clone();
             self.link.host.spawn(move |host| {
                 host.time.note("is asked to stop");

@@ -119,10 +119,10 @@ impl World {
         match (process.exit.get(), process.leaves.get()) {
             (Some(exit), None) => Err(format!("process {number} has ended by itself: {exit:?}")),
             (Some(Err(error)), _) if self.recent_faults == 0 => Err(format!("process {number} cannot stop: {error}")),
-            (Some(Ok(())), Some(tasks)) => {
+            (Some(Ok(())), Some(())) => {
                 let has_fenced_last = |task: u32| self.broker().tasks[task as usize].owner == Some(number);
-                let left =
-                    tasks.iter().find(|task| has_fenced_last(**task) && self.interrupted(**task) == Some(number));
+                let left = (0..self.shape.tasks)
+                    .find(|task| has_fenced_last(*task) && self.interrupted(*task) == Some(number));
                 left.map_or(Ok(()), |task| {
                     Err(format!("process {number} reports success without a last checkpoint of task {task}"))
                 })
@@ -157,6 +157,13 @@ impl World {
             self.run(STEP_MS)?;
         }
         Ok(())
+    }
+
+    pub(super) fn await_exits(&mut self, processes: &[Arc<Process>]) -> Checked {
+        self.wait(|_| {
+            let left = processes.iter().find(|process| process.is_alive());
+            left.map_or(Ok(()), |process| Err(format!("process {} does not stop", process.number())))
+        })
     }
 
     /// Returns the process that runs a task, and can commit it.

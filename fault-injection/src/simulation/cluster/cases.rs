@@ -1,0 +1,41 @@
+//! Sequences that seeds have found. They are written out, because the run of a seed changes with the engine.
+//!
+//! Each returns the guarantee that it has found violated as its error.
+
+use super::Shape;
+use super::threads::Timeline;
+use super::world::World;
+
+/// Returns one process, three seconds after its store has begun to refuse writes. Another version is due.
+fn without_uploads(outage_ms: u64) -> Result<World, String> {
+    let time = Timeline::new(0);
+    let mut world = World::new(&time, Shape { processes: 1, tasks: 2, ..Shape::random(&time) });
+    world.settle()?;
+    world.healed_ms = time.ms() + outage_ms;
+    world.servers.store.read_only.extend(world.healed_ms);
+    world.count_fault("the store refuses writes");
+    world.program.label += 1;
+    world.run(3_000).map(|()| world)
+}
+
+/// A process is stopped while a task rests after a failed handover. It must not report success.
+pub fn stop_after_failed_handover() -> Result<(), String> {
+    let mut world = without_uploads(5_000)?;
+    world.fill();
+    world.wait(|world| world.owner(1).map_or(Ok(()), |_| Err("no handover is tried".into())))?;
+    world.processes[0].stop();
+    world.settle()
+}
+
+/// Another version starts from a checkpoint that is only on a disk, which is then lost. One version must be able to compute all
+/// batches after the uploaded checkpoint.
+pub fn new_version_on_lost_disk() -> Result<(), String> {
+    let mut world = without_uploads(12_000)?;
+    let old = world.living.clone();
+    old[0].stop();
+    world.await_exits(&old)?;
+    world.start(world.program, Some(old[0].directory.clone()));
+    world.run(3_000)?;
+    world.lose_machines();
+    world.settle()
+}
