@@ -28,8 +28,8 @@ pub(super) struct Roster {
     pub(super) moves: VecDeque<(u32, Owner, Owner)>,
     /// The tasks that have run with committed starting offsets while this process has lived.
     pub(super) with_offsets: BTreeSet<u32>,
-    /// The versions that have run them.
-    versions: BTreeSet<String>,
+    /// The versions that have run a task, and whether they have done so while this process has lived.
+    versions: BTreeMap<String, bool>,
 }
 
 #[derive(Clone, Debug)]
@@ -78,9 +78,9 @@ impl Roster {
             self.now_ms = time_ms;
         }
         for (task, progress) in &heartbeat.progress {
-            if self.now_ms > 0 && heartbeat.role(*task) >= Some(Role::Owner) && !progress.lacks_offsets {
-                self.with_offsets.insert(*task);
-                self.versions.insert(heartbeat.version.clone());
+            if heartbeat.role(*task) >= Some(Role::Owner) && !progress.lacks_offsets {
+                self.with_offsets.extend((self.now_ms > 0).then_some(*task));
+                self.versions.insert(heartbeat.version.clone(), self.now_ms > 0);
             }
             if progress.epoch > self.epoch(*task) {
                 let new = Owner { address: heartbeat.address.clone(), epoch: progress.epoch };
@@ -151,9 +151,11 @@ impl Roster {
         obstacle.cloned().or(attempt.map(ToString::to_string))
     }
 
-    /// Returns whether this process has seen tasks run both in its version and in another one.
+    /// Returns whether tasks have run in the version of this process, and it has met another one.
     pub(super) fn has_seen_deployment(&self, version: &str) -> bool {
-        self.versions.contains(version) && self.versions.len() > 1
+        let recent = self.versions.iter().filter(|(_, is_recent)| **is_recent).map(|(other, _)| other);
+        self.versions.contains_key(version)
+            && recent.chain(self.peers().map(|(_, peer)| &peer.version)).any(|other| other != version)
     }
 
     /// Returns whether a process does not know these rules. One that has just died counts, because it may start again.
@@ -187,6 +189,18 @@ mod tests {
         assert!(is_alive_after(&[1_100, 1_300, 1_500]));
         assert!(!is_alive_after(&[1_100, 1_300, 1_501]));
         assert!(!is_alive_after(&[9_000]), "it died before this process started");
+    }
+
+    #[test]
+    fn a_process_that_restarts_during_a_deployment_knows_of_it() {
+        let (mut roster, of) =
+            (Roster::new("me"), |version: &str| Heartbeat { version: version.into(), ..Heartbeat::default() });
+        let (roles, progress) = ([(0, Role::Owner)].into(), [(0, Default::default())].into());
+        roster.heard("killed", Some(Heartbeat { roles, progress, ..of("old") }), 1_000);
+        roster.heard("me", Some(of("old")), 2_000);
+        assert!(!roster.has_seen_deployment("old"));
+        roster.heard("other", Some(of("new")), 2_000);
+        assert!(roster.has_seen_deployment("old") && !roster.has_seen_deployment("new"));
     }
 
     #[test]
