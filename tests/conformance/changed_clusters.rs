@@ -9,7 +9,7 @@ use millpond::prelude::*;
 use millpond::source::PartitionedSource;
 use millpond::{Builder, InCluster, RunningCluster, StateBackend};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
-use millpond_connector::codec::{self, Shaped};
+use millpond_connector::codec;
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::Collection;
 use tempfile::TempDir;
@@ -270,7 +270,7 @@ fn shuffled_records_have_the_old_layout_while_a_member_has_an_old_release() {
     members.append("member/old", None, Duration::ZERO);
     until("records with their shape", || {
         app.write(2);
-        !Shaped::open(sent().last().unwrap()).unwrap().shape.is_empty()
+        sent().iter().any(|value| value.windows(7).any(|mark| mark == b"\xFF\xC1mshap"))
     });
     let _reader = app.start(0..1, maps, NO_CALLS);
     app.await_counts(2);

@@ -44,6 +44,7 @@ mod receivers;
 mod recovery;
 mod refusals;
 mod rescale;
+mod same_results;
 mod savepoints;
 mod signals;
 mod sink_directories;

@@ -163,6 +163,11 @@ fn each_cluster(fixture: &Fixture, brokers: &str, bucket: &Bucket, database: &Da
 /// Returns the lines of the numbers that a shuffle has taken for task 0 since that task stopped.
 fn waiting_in(cluster: &Pipeline<'_>, shuffle: &str) -> Vec<String> {
     let values = stable_values(&cluster.servers[0], &format!("{}.{shuffle}", cluster.name)).into_iter();
+    // A label has 18 bytes. One of kind 2 only ends a batch.
+    let values = values.filter_map(|value| match value.strip_prefix(b"\xFF\xC1mfrom") {
+        Some(label) => (label[0] == 1).then(|| value[18..].to_vec()),
+        None => Some(value),
+    });
     // With event time, variant 1 is a watermark. A small number is encoded as one byte, and comes last.
     let values = values.filter(|value| !shuffle.contains("events") || value[0] == 0);
     values.map(|value| u64::from(value[value.len() - 1])).filter(|number| *number >= 16).map(line_of).collect()

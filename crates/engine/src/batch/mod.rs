@@ -197,6 +197,7 @@ impl BatchContext {
             executor: Arc::new(executor),
             batch: BatchTime::from_ms(0),
             zero: BatchTime::from_ms(0),
+            has_common_zero: false,
             interval_ms: 0,
             partitions: settings.partitions.unwrap_or(PARTITIONS),
             shards: crate::engine::SHARDS,

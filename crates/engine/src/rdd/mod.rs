@@ -133,11 +133,14 @@ impl std::ops::Deref for Env {
 }
 
 /// Environment shared by all `Rdd`s of a batch.
+#[derive(Clone)]
 pub(crate) struct RddEnv {
     pub(crate) executor: Arc<Executor>,
     pub(crate) batch: BatchTime,
-    /// Zero time of the directory, from which slides are counted.
+    /// Zero time of the directory.
     pub(crate) zero: BatchTime,
+    /// Slides are counted from the Unix epoch instead, on which the tasks of a cluster agree.
+    pub(crate) has_common_zero: bool,
     /// The batch interval.
     pub(crate) interval_ms: u64,
     /// Number of shuffle partitions, fixed when the directory was created (H13).
@@ -155,7 +158,13 @@ impl RddEnv {
     /// batch, even in one planned with a different batch interval.
     pub(crate) fn is_slide(&self, slide_ms: u64) -> bool {
         slide_ms == self.interval_ms
-            || (self.batch.as_ms() - self.zero.as_ms().min(self.batch.as_ms())).is_multiple_of(slide_ms)
+            || self.batch.as_ms().saturating_sub(self.zero_of_slides().as_ms()).is_multiple_of(slide_ms)
+    }
+
+    /// Returns the batch time from which slides are counted.
+    pub(crate) fn zero_of_slides(&self) -> BatchTime {
+        // The remainder is 0 unless the batch interval has changed.
+        if self.has_common_zero { BatchTime::from_ms(self.zero.as_ms() % self.interval_ms) } else { self.zero }
     }
 }
 

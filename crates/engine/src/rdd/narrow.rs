@@ -273,7 +273,12 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
 impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Returns an `Rdd` without partitions, for batches between a stream's slides.
     pub(crate) fn nothing(env: impl Into<Env>) -> Rdd<'b, T> {
-        Rdd::new(env, Union { parents: Vec::new() })
+        Rdd::union_of(env, Vec::new())
+    }
+
+    /// Returns the partitions of all `parents`, in order.
+    pub(crate) fn union_of(env: impl Into<Env>, parents: Vec<Rdd<'static, T>>) -> Rdd<'b, T> {
+        Rdd::new(env, Union { parents })
     }
 }
 

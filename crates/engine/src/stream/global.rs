@@ -128,7 +128,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         }
         self.upstream.push(name.clone());
         let (visible, f) = (state.visible.clone(), Arc::new(f));
-        self.apply(&format!("with({name})"), move |rdd, label, run| {
+        self.divisible(false).apply(&format!("with({name})"), move |rdd, label, run| {
             let (value, f) = (visible(run)?, f.clone());
             Ok(rdd.narrow(label, move |chunk, out| {
                 let made = f(&value, chunk)?;

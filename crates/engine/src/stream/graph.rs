@@ -95,6 +95,7 @@ pub(crate) struct GraphParts {
     pub(crate) inboxes: Vec<Arc<super::Inbox>>,
     /// The names that renamed shuffles keep, by those that programs have given them since.
     pub(crate) first_names: BTreeMap<String, String>,
+    pub(crate) shuffles: Option<Arc<super::delivery::receive::Shuffles>>,
     /// Which task of a cluster has a key, for each operator that has every key in only one.
     pub(crate) homes: BTreeMap<String, super::Home>,
     /// Parts whose results can differ between machines. `finish` adds all parts downstream.

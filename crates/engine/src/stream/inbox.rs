@@ -1,24 +1,25 @@
-//! The reading end of a shuffle. If the application continues one with other tasks, it first yields the records that were on their
-//! way there. They are part of the task's first checkpoint, so every replay yields them in the same batch.
+//! Stores the records that a shuffle has read and not delivered: parts of incomplete batches, and what was on its way in an
+//! application with other tasks that this one continues. They are state, so every replay delivers them in the same batch.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::source::Source;
-use millpond_state::{Operator, OperatorSpec, StateStore, hash};
+use millpond_state::{Operator, OperatorSpec, PartitionGuard, Slot, StateReader, StateStore, hash};
 
+use super::delivery::label::{Labelled, Sender};
+use super::delivery::ledger::Ledger;
 use super::state::AnyOperator;
-use super::{DStream, Graph};
-use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Out, Rdd, in_chunks};
 
 /// Suffix of the shuffle's name for the stored records.
 pub(crate) const INHERITED: &str = "/inherited";
 /// Size at which a stored row is full.
 const ROW_BYTES: usize = 256 << 10;
+/// The number of the row with the ledger, and the version of its layout. Without that row, all others are inherited.
+const LEDGER: u64 = u64::MAX;
+const LEDGER_VERSION: u8 = 1;
 
 /// Which new tasks get a record that was on its way to an old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,72 +34,78 @@ pub(crate) enum Route {
 /// Keys and values of records. The rows are numbered from 0.
 type Row = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The inherited records of a shuffle. Most tasks have none, and then nothing is stored.
+fn records_of(row: Row) -> impl Iterator<Item = Shuffled> {
+    row.into_iter().map(|(key, value)| Shuffled { key, value })
+}
+
+/// The stored records of a shuffle. Most of the time there are none.
 pub(crate) struct Inbox {
     pub(crate) shuffle: String,
+    /// Takes a record without its label.
     pub(crate) route: fn(&Shuffled) -> Route,
     name: String,
     open: RwLock<Option<(Operator<Row>, u16, usize)>>,
 }
 
 impl Inbox {
-    fn open_rows(&self, store: &StateStore) -> Result<()> {
-        let rows = store.operator(OperatorSpec::new(&*self.name, "inherited records").keys::<u64>().hidden(true))?;
-        let options = store.options();
-        *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some((rows, options.shards, options.partitions));
-        Ok(())
+    pub(super) fn new(shuffle: &str, route: fn(&Shuffled) -> Route) -> Self {
+        Inbox { shuffle: shuffle.to_owned(), route, name: format!("{shuffle}{INHERITED}"), open: RwLock::default() }
     }
 
-    /// Replaces a row, and returns what it was.
-    fn replace(&self, number: u64, row: Option<Row>) -> Result<Option<Row>> {
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
-        let Some((rows, shards, partitions)) = &*open else { return Ok(None) };
-        let mut key = Vec::new();
-        codec::encode(&number, &mut key)?;
-        let hash = hash::key_hash(&key);
-        let mut partition = rows.partition(hash::partition_of(hash, *shards, *partitions));
-        let slot = partition.slot(hash, &key);
-        partition.load_misses()?;
-        let before = std::mem::replace(partition.get_mut(slot), row);
-        partition.commit_task()?;
-        Ok(before)
+    fn rows(&self) -> Result<Rows<'_>> {
+        let open = self.open.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let closed = || Error::new(ErrorKind::Restart, format!("`{}` is not open", self.name));
+        let (operator, shards, partitions) = open.ok_or_else(closed)?;
+        Ok(Rows { name: &self.name, operator, shards, partitions, locked: BTreeMap::new() })
     }
 
-    /// Stores records, in order.
+    /// Stores inherited records, in order.
     pub(crate) fn fill(&self, store: &StateStore, records: Vec<Shuffled>) -> Result<()> {
-        let mut records = records.into_iter().peekable();
-        if records.peek().is_some() {
-            self.open_rows(store)?;
-        }
-        // Rows of one partition are looked up one after the other, which a spilled partition does not allow.
-        store.hold_changes(true);
-        for number in 0.. {
-            let (mut row, mut bytes) = (Row::new(), 0);
-            while let Some(Shuffled { key, value }) = records.next_if(|_| bytes < ROW_BYTES) {
-                bytes += key.len() + value.len();
-                row.push((key, value));
-            }
-            if row.is_empty() {
-                break;
-            }
-            self.replace(number, Some(row))?;
-        }
-        store.hold_changes(false);
+        self.open(store)?;
+        let mut rows = self.rows()?;
         self.close();
+        store.hold_changes(true);
+        rows.store(records, &mut 0)?;
+        rows.commit()?;
+        store.hold_changes(false);
         Ok(())
     }
 
-    /// Removes all records.
-    fn take(&self) -> Result<Vec<Shuffled>> {
-        let rows =
-            self.open.read().unwrap_or_else(PoisonError::into_inner).as_ref().map_or(0, |(rows, ..)| rows.keys());
-        let mut records = Vec::new();
-        for number in 0..rows {
-            let missing = || Error::new(ErrorKind::Restore, format!("`{}` lacks row {number} of {rows}", self.name));
-            let row = self.replace(number, None)?.ok_or_else(missing)?;
-            records.extend(row.into_iter().map(|(key, value)| Shuffled { key, value }));
+    /// Returns the records that a checkpoint has under the name `operator`, in order.
+    pub(crate) fn stored(checkpoint: &StateReader, operator: &str) -> Result<Vec<Shuffled>> {
+        let mut rows = BTreeMap::<u64, Row>::new();
+        checkpoint.scan_typed(operator, |key, row| codec::decode(key).map(|key| rows.insert(key, row).is_none()))?;
+        rows.remove(&LEDGER);
+        Ok(rows.into_values().flat_map(records_of).collect())
+    }
+
+    /// Adds the records that a batch has read to the ledger.
+    pub(super) fn receive(&self, records: Vec<Shuffled>) -> Result<Arrival<'_>> {
+        let (mut rows, mut ready) = (self.rows()?, BTreeMap::<_, Vec<_>>::new());
+        let count = rows.operator.keys();
+        let stored = if count > 0 { rows.get(LEDGER)? } else { None };
+        let mut ledger: Ledger = match stored.as_deref() {
+            None => Ledger::default(),
+            Some([(version, ledger)]) if *version == [LEDGER_VERSION] => codec::decode(ledger)?,
+            Some(_) => return Err(Error::newer_format(format_args!("`{}`", self.name), "another ledger")),
+        };
+        for number in 0..if stored.is_none() { count } else { 0 } {
+            for record in records_of(rows.take(number)?) {
+                if let Labelled::Record(sender, _) = Labelled::read(&record.value)? {
+                    ready.entry(sender.map(|(time_ms, _)| time_ms)).or_default().push(record);
+                }
+            }
         }
-        Ok(records)
+        let mut fresh = BTreeMap::<_, Vec<_>>::new();
+        for record in records {
+            match Labelled::read(&record.value)? {
+                Labelled::Record(None, _) => ready.entry(None).or_default().push(record),
+                Labelled::Record(Some(sender), _) => fresh.entry(sender).or_default().push(record),
+                Labelled::End(sender, shuffles) => ledger.parts.entry(sender).or_default().ends_in = shuffles,
+            }
+        }
+        fresh.keys().for_each(|sender| _ = ledger.parts.entry(*sender).or_default());
+        Ok(Arrival { rows, stored, ledger, ready, fresh })
     }
 }
 
@@ -108,11 +115,10 @@ impl AnyOperator for Inbox {
     }
 
     fn open(&self, store: &StateStore) -> Result<()> {
-        match store.unopened_operators().iter().find(|stored| stored.name == self.name) {
-            Some(stored) if stored.keys > 0 => self.open_rows(store),
-            Some(_) => Ok(store.remove_operator(&self.name)?),
-            None => Ok(()),
-        }
+        let rows = store.operator(OperatorSpec::new(&*self.name, "inherited records").keys::<u64>().hidden(true))?;
+        let options = store.options();
+        *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some((rows, options.shards, options.partitions));
+        Ok(())
     }
 
     fn close(&self) {
@@ -120,70 +126,102 @@ impl AnyOperator for Inbox {
     }
 }
 
-impl<'g> Graph<'g> {
-    pub(crate) fn set_first_names(&self, names: &BTreeMap<String, String>) {
-        self.with_parts(|parts| parts.first_names.clone_from(names));
-    }
-
-    /// Returns the name that a shuffle has in its topic and in checkpoints.
-    pub(super) fn first_name(&self, shuffle: &str) -> String {
-        self.with_parts(|parts| parts.first_names.get(shuffle).map_or(shuffle, String::as_str).to_owned())
-    }
-
-    /// Returns the records that a shuffle brings to this task.
-    pub(super) fn add_shuffle(
-        &self,
-        name: &str,
-        source: impl Source<Item = Shuffled>,
-        route: fn(&Shuffled) -> Route,
-    ) -> DStream<'g, Shuffled> {
-        let inbox =
-            Inbox { shuffle: name.to_owned(), route, name: format!("{name}{INHERITED}"), open: RwLock::default() };
-        let (inbox, memo) = (Arc::new(inbox), self.next_memo());
-        self.add_operator(inbox.clone());
-        self.with_parts(|parts| parts.inboxes.push(inbox.clone()));
-        let mut received = self.add_stream(name, source, super::Scope::Gathered);
-        let (node, label, upstream) = (received.node(), received.label.clone(), received.as_upstream());
-        let mut stream = DStream::new(self.clone(), label, upstream, move |run| {
-            let (inherited, parent) = (run.once(memo, || inbox.take().map(Arc::new))?, node.rdd(run)?);
-            Ok(if inherited.is_empty() {
-                parent
-            } else {
-                Rdd::new(run.env.clone(), InheritedRdd { inherited, parent })
-            })
-        });
-        stream.source = received.source.take();
-        stream
-    }
+/// An inbox during one batch.
+pub(super) struct Arrival<'a> {
+    rows: Rows<'a>,
+    /// The row of the ledger before the batch.
+    stored: Option<Row>,
+    pub(super) ledger: Ledger,
+    /// Records that wait for nothing, because they are inherited or have no label. The key is the time in their label.
+    ready: BTreeMap<Option<u64>, Vec<Shuffled>>,
+    fresh: BTreeMap<Sender, Vec<Shuffled>>,
 }
 
-/// Puts the inherited records before the others, which keeps those of a key in order.
-struct InheritedRdd {
-    inherited: Arc<Vec<Shuffled>>,
-    parent: Rdd<'static, Shuffled>,
-}
-
-impl Compute<Shuffled> for InheritedRdd {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions().max(1)
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
-    }
-
-    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, Shuffled>) -> Result<()> {
-        if partition == 0 {
-            in_chunks(self.inherited.iter().cloned(), out)?;
+impl Arrival<'_> {
+    /// Returns the records of the complete batches by time, and stores the others.
+    pub(super) fn deliver(self, complete: &[Sender], now_ms: u64) -> Result<BTreeMap<u64, Vec<Shuffled>>> {
+        let Arrival { mut rows, stored, mut ledger, ready, mut fresh } = self;
+        let mut delivered = BTreeMap::<_, Vec<_>>::new();
+        // What was sent before an upgrade or by the former tasks comes first, whatever their clocks said.
+        let first_ms = complete.first().map_or(now_ms, |(time_ms, _)| *time_ms);
+        let oldest_ms = ready.keys().flatten().next().copied().unwrap_or(first_ms);
+        for (time_ms, records) in ready {
+            delivered.entry(time_ms.unwrap_or(oldest_ms).min(first_ms)).or_default().extend(records);
         }
-        if partition < self.parent.op.partitions() { self.parent.op.compute(partition, task, out) } else { Ok(()) }
+        for sender in complete {
+            let Some(part) = ledger.parts.remove(sender) else { continue };
+            let records = delivered.entry(sender.0).or_default();
+            for number in part.rows {
+                records.extend(records_of(rows.take(number)?));
+            }
+            records.extend(fresh.remove(sender).unwrap_or_default());
+        }
+        for (sender, records) in fresh {
+            let (part, first) = (ledger.parts.entry(sender).or_default(), ledger.next_row);
+            part.bytes += rows.store(records, &mut ledger.next_row)?;
+            part.rows.extend(first..ledger.next_row);
+        }
+        let mut encoded = Vec::new();
+        codec::encode(&ledger, &mut encoded)?;
+        let row = (!ledger.is_empty()).then(|| vec![(vec![LEDGER_VERSION], encoded)]);
+        if row != stored {
+            rows.replace(LEDGER, row)?;
+        }
+        rows.commit().map(|()| delivered)
+    }
+}
+
+/// Changes rows. All are committed together, because a partition that has spilled allows no further look-up.
+struct Rows<'a> {
+    name: &'a str,
+    operator: Operator<Row>,
+    shards: u16,
+    partitions: usize,
+    locked: BTreeMap<usize, PartitionGuard<Row>>,
+}
+
+impl Rows<'_> {
+    fn load(&mut self, number: u64) -> Result<(&mut PartitionGuard<Row>, Slot)> {
+        let mut key = Vec::new();
+        codec::encode(&number, &mut key)?;
+        let hash = hash::key_hash(&key);
+        let index = hash::partition_of(hash, self.shards, self.partitions);
+        let partition = self.locked.entry(index).or_insert_with(|| self.operator.partition(index));
+        let slot = partition.slot(hash, &key);
+        partition.load_misses()?;
+        Ok((partition, slot))
     }
 
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
+    fn get(&mut self, number: u64) -> Result<Option<Row>> {
+        self.load(number).map(|(partition, slot)| partition.get(slot).cloned())
     }
 
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
+    fn replace(&mut self, number: u64, row: Option<Row>) -> Result<Option<Row>> {
+        self.load(number).map(|(partition, slot)| std::mem::replace(partition.get_mut(slot), row))
+    }
+
+    fn take(&mut self, number: u64) -> Result<Row> {
+        let row = self.replace(number, None)?;
+        row.ok_or_else(|| Error::new(ErrorKind::Restore, format!("`{}` lacks row {number}", self.name)))
+    }
+
+    /// Stores records in the rows from `next` on, and returns their size.
+    fn store(&mut self, records: Vec<Shuffled>, next: &mut u64) -> Result<u64> {
+        let (mut records, mut all_bytes) = (records.into_iter().peekable(), 0);
+        while records.peek().is_some() {
+            let (mut row, mut bytes) = (Row::new(), 0);
+            while let Some(Shuffled { key, value }) = records.next_if(|_| bytes < ROW_BYTES) {
+                bytes += key.len() + value.len();
+                row.push((key, value));
+            }
+            self.replace(*next, Some(row))?;
+            *next += 1;
+            all_bytes += bytes as u64;
+        }
+        Ok(all_bytes)
+    }
+
+    fn commit(self) -> Result<()> {
+        self.locked.into_values().try_for_each(|mut partition| Ok(partition.commit_task()?))
     }
 }

@@ -18,7 +18,10 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let label: Arc<str> = format!("{}.{operator}({})", self.label, other.label).into();
         let (left, right, inner) = (self.node(), other.node(), label.clone());
         self.needs_the_same_tasks(&other, &label);
-        let (upstream, scope) = (self.as_upstream().and(other.as_upstream()), self.scope.and(other.scope));
+        self.needs_the_same_batches(&other, &label);
+        let upstream = self.as_stateless_upstream().and(other.as_stateless_upstream());
+        self.graph.needs_batches(&upstream.lineage);
+        let scope = self.scope.and(other.scope);
         DStream::new(self.graph, label, upstream, move |run| Ok(f(left.rdd(run)?, right.rdd(run)?, &inner)))
             .in_scope(scope)
     }

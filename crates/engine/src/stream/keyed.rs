@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::DStream;
+use super::scope::{Pieces, Scope};
+use super::{Apply, DStream};
 use crate::rdd::Key;
 use millpond_connector::error::BoxError;
 
@@ -55,11 +56,28 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// ```
     pub fn reduce_by_key(self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> DStream<'g, (K, V)> {
         let (f, scope) = (Arc::new(f), self.scope_of_combined("reduce_by_key"));
-        let reduced = self.apply("reduce_by_key", move |rdd, label, _| {
-            let f = f.clone();
-            Ok(rdd.reduce_by_key_labelled(label, move |a, b| f(a, b)))
-        });
-        reduced.in_scope(scope)
+        let merge = self.has_plain_share().then(|| reducing(f.clone()));
+        self.apply_boxed("reduce_by_key", reducing(f)).combined(scope, merge)
+    }
+
+    /// Says how the next shuffle merges the values that several tasks have combined for a key. The Python package needs it, because
+    /// its reductions consist of several operators.
+    #[doc(hidden)]
+    pub fn merged_by(mut self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
+        if matches!(self.scope, Scope::Partial(_, Pieces::Apart)) {
+            self.merge = Some(reducing(Arc::new(f)).into());
+        }
+        self
+    }
+
+    /// Returns whether this task has some records of a key, which no operator has combined yet.
+    fn has_plain_share(&self) -> bool {
+        self.scope == Scope::Any
+    }
+
+    /// Describes the output of an operator that combines by key.
+    fn combined(self, scope: Scope, merge: Option<Merge<K, V>>) -> Self {
+        DStream { merge: merge.map(Arc::from), scope, ..self }.of_results()
     }
 
     /// Collects all values of each key in a batch, in record order.
@@ -72,7 +90,12 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// ```
     pub fn group_by_key(self) -> DStream<'g, (K, Vec<V>)> {
         let scope = self.scope_of_combined("group_by_key");
-        self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label, None))).in_scope(scope)
+        let append = |mut values: Vec<V>, more: Vec<V>| {
+            values.extend(more);
+            values
+        };
+        let merge = self.has_plain_share().then(|| reducing(Arc::new(append)));
+        self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label, None))).combined(scope, merge)
     }
 
     /// Applies a function to each value and keeps the keys. The function must be deterministic.
@@ -153,12 +176,22 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, C)> {
         let (create, add, merge) = (Arc::new(create), Arc::new(add), Arc::new(merge));
         let scope = self.scope_of_combined("combine_by_key");
+        let across_tasks = self.has_plain_share().then(|| reducing(merge.clone()));
         let combined = self.apply("combine_by_key", move |rdd, label, _| {
             let (create, add, merge) = (create.clone(), add.clone(), merge.clone());
             Ok(rdd.combine(label, None, move |v| create(v), move |c, v| add(c, v), move |a, b| merge(a, b)))
         });
-        combined.in_scope(scope)
+        combined.combined(scope, across_tasks)
     }
+}
+
+type Merge<K, V> = Box<Apply<(K, V), (K, V)>>;
+
+fn reducing<K: Key, V: Send + 'static>(f: Arc<impl Fn(V, V) -> V + Send + Sync + 'static>) -> Merge<K, V> {
+    Box::new(move |rdd, label, _| {
+        let f = f.clone();
+        Ok(rdd.reduce_by_key_labelled(label, move |a, b| f(a, b)))
+    })
 }
 
 /// Replaces the second parts of pairs by what `f` makes of them all.

@@ -5,6 +5,7 @@
 
 mod as_table;
 mod checkpoint;
+mod delivery;
 mod epoch;
 pub mod event;
 mod extend;
@@ -27,6 +28,7 @@ mod shuffle;
 mod source;
 mod state;
 mod table;
+mod target;
 mod update;
 mod updates;
 mod upstream;
@@ -36,6 +38,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::delivery::links::Lineage;
 use self::scope::Scope;
 use crate::rdd::Rdd;
 use millpond_connector::error::Result;
@@ -53,14 +56,16 @@ pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 
 pub(crate) use as_table::TABLE;
+pub(crate) use delivery::label::unlabelled;
 pub(crate) use event::shuffle::route as route_of_event;
 pub(crate) use fingerprint::{Fingerprint, keys_have_moved};
 pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntry};
-pub(crate) use output::{BatchOutputs, Output, OutputTarget};
+pub(crate) use output::{BatchOutputs, Output};
 pub(crate) use run::BatchRun;
 pub(crate) use scope::Home;
 pub(crate) use source::{AnySource, Input};
 pub(crate) use state::{AnyOperator, ReadState, Readable, ScanStored, TIMED};
+pub(crate) use target::OutputTarget;
 pub(crate) use upstream::Upstream;
 pub(crate) use window::WINDOW;
 
@@ -95,6 +100,9 @@ pub struct DStream<'g, T> {
     remembered: bool,
     /// Which records a task of a cluster has.
     scope: Scope,
+    lineage: Lineage,
+    /// Merges what several tasks have for a key, if this is the direct output of an operator that combines by key.
+    merge: Option<Arc<Apply<T, T>>>,
     /// The source's number and division, if this is the direct output of a source.
     source: Option<source::FromSource>,
     /// The operator, if this is the direct output of a stateful operator.
@@ -132,14 +140,16 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             if is_here && run.env.is_slide(slide_ms) { node.rdd(run) } else { Ok(Rdd::nothing(run.env.clone())) }
         };
         DStream {
+            node: RefCell::new(graph.by_round(&upstream.lineage, Arc::new(node))),
             graph,
-            node: RefCell::new(Arc::new(node)),
             label,
             upstream: upstream.names.clone(),
             kept: upstream.kept(slide_ms),
             slide_ms,
             remembered: false,
             scope: upstream.scope,
+            lineage: upstream.lineage,
+            merge: None,
             source: None,
             operator: None,
         }
@@ -162,7 +172,15 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Returns the upstream of a stream derived from this one.
     pub(crate) fn as_upstream(&self) -> Upstream {
-        Upstream::of(self.upstream.clone(), self.kept.clone(), self.scope.with_new_keys().filtered())
+        let mut upstream = self.as_stateless_upstream();
+        upstream.lineage.is_divisible = false;
+        upstream
+    }
+
+    /// Like [`as_upstream`](Self::as_upstream), for an operator whose `Rdd` depends only on those of its parents.
+    fn as_stateless_upstream(&self) -> Upstream {
+        let scope = self.scope.with_new_keys().filtered();
+        Upstream::of(self.upstream.clone(), self.kept.clone(), scope, self.lineage.clone())
     }
 
     pub(crate) fn node(&self) -> Arc<dyn Node<T>> {
@@ -181,7 +199,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Takes a box, so that it is not compiled for each function.
     fn apply_boxed<U: Send + 'static>(self, operator: &str, f: Box<Apply<T, U>>) -> DStream<'g, U> {
         let label: Arc<str> = format!("{}.{operator}", self.label).into();
-        let (node, inner, upstream) = (self.node(), label.clone(), self.as_upstream());
+        let (node, inner, upstream) = (self.node(), label.clone(), self.as_stateless_upstream());
         DStream::new(self.graph, label, upstream, move |run| f(node.rdd(run)?, &inner, run))
     }
 }
@@ -194,7 +212,7 @@ impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
     fn clone(&self) -> Self {
         let mut node = self.node.borrow_mut();
         // Wrapping an already shared node only costs one more lookup per batch.
-        let shared = run::share(self.graph.next_memo(), node.clone());
+        let shared = self.graph.by_round(&self.lineage, run::share(self.graph.next_memo(), node.clone()));
         *node = shared.clone();
         DStream {
             graph: self.graph.clone(),
@@ -205,6 +223,8 @@ impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
             slide_ms: self.slide_ms,
             remembered: self.remembered,
             scope: self.scope.clone(),
+            lineage: self.lineage.clone(),
+            merge: self.merge.clone(),
             source: self.source,
             operator: None,
         }

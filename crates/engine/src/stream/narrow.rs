@@ -305,7 +305,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub fn union(self, other: DStream<'g, T>) -> DStream<'g, T> {
         let (left, right) = (self.node(), other.node());
         let label: Arc<str> = format!("{} ∪ {}", self.label, other.label).into();
-        let upstream = self.as_upstream().and(other.as_upstream());
+        let upstream = self.as_stateless_upstream().and(other.as_stateless_upstream());
         let scope = self.scope.and(other.scope);
         DStream::new(self.graph, label, upstream, move |run| Ok(left.rdd(run)?.union(right.rdd(run)?))).in_scope(scope)
     }
@@ -403,7 +403,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.graph.needs_every_batch();
         let (left, right) = (self.node(), other.node());
         let label: Arc<str> = format!("{}.transform_with({})", self.label, other.label).into();
-        let upstream = self.as_upstream().and(other.as_upstream());
+        let upstream = self.as_stateless_upstream().and(other.as_stateless_upstream());
+        self.graph.needs_batches(&upstream.lineage);
         let scope = self.scope_of_total("transform_with").and(other.scope_of_total("transform_with"));
         let transformed = DStream::new(self.graph, label.clone(), upstream, move |run| {
             let (left, right) = (for_user(left.rdd(run)?, &label), for_user(right.rdd(run)?, &label));
@@ -456,7 +457,8 @@ impl<'g> Graph<'g> {
         }
         let labels: Vec<&str> = streams.iter().map(|stream| &*stream.label).collect();
         let label: Arc<str> = format!("transform({})", labels.join(", ")).into();
-        let upstream = streams.iter().map(DStream::as_upstream).fold(Upstream::default(), Upstream::and);
+        let upstream = streams.iter().map(DStream::as_stateless_upstream).fold(Upstream::default(), Upstream::and);
+        self.needs_batches(&upstream.lineage);
         let nodes: Vec<_> = streams.iter().map(DStream::node).collect();
         let scope = streams.iter().map(|stream| stream.scope_of_total("transform")).reduce(Scope::and);
         let transformed = DStream::new(self.clone(), label.clone(), upstream, move |run| {

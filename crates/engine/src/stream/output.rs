@@ -1,19 +1,18 @@
 //! Where streams end: sinks, `for_each_rdd`, `print`.
 
-use std::collections::BTreeMap;
 use std::io::Write;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::Serialize;
 
 use super::run::for_user;
 use super::scope::Scope;
-use super::{BatchRun, DStream};
+use super::{BatchRun, DStream, OutputTarget};
 use crate::exec::{Effect, Stage, Task, run_stages};
 use crate::rdd::Rdd;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
-use millpond_connector::sink::{Digest, Encode as _, EncodedSink, IntoSink, Records};
+use millpond_connector::sink::{Encode as _, EncodedSink, IntoSink, Records};
 use millpond_connector::source::MalformedRecord;
 use millpond_connector::time::BatchTime;
 
@@ -28,62 +27,6 @@ pub(crate) trait Output: Send {
 /// Where the outputs of one batch go, by sink.
 pub(crate) struct BatchOutputs {
     pub(crate) targets: Vec<Arc<OutputTarget>>,
-}
-
-/// Where the output of one batch to one sink goes.
-pub(crate) struct OutputTarget {
-    order: Mutex<Order>,
-    /// Takes the output of a finished task of a batch; `None` where the sink has committed the batch: only the digest is computed.
-    send: Option<HandRecords>,
-}
-
-type HandRecords = Box<dyn Fn(BatchTime, Records) + Send + Sync>;
-
-/// Outputs go to the sink in the order of the partitions: what ends early waits for those before it.
-#[derive(Default)]
-struct Order {
-    digest: Digest,
-    next: usize,
-    early: BTreeMap<usize, Records>,
-}
-
-impl Order {
-    fn next_in_order(&mut self) -> Option<Records> {
-        self.early.remove(&self.next)
-    }
-}
-
-impl OutputTarget {
-    pub(crate) fn new(send: Option<HandRecords>) -> Arc<Self> {
-        Arc::new(OutputTarget { order: Mutex::default(), send })
-    }
-
-    pub(crate) fn digest(&self) -> Digest {
-        self.lock().digest
-    }
-
-    /// The tasks of the next batch of a stretch begin.
-    fn begin(&self) {
-        let mut order = self.lock();
-        (order.next, order.early) = (0, BTreeMap::new());
-    }
-
-    fn take(&self, batch: BatchTime, partition: usize, records: Records) {
-        let mut order = self.lock();
-        order.digest.merge(records.digest());
-        order.early.insert(partition, records);
-        while let Some(records) = order.next_in_order() {
-            order.next += 1;
-            // Under the lock, which keeps the order; it only queues.
-            if let Some(send) = self.send.as_ref().filter(|_| !records.is_empty()) {
-                send(batch, records);
-            }
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Order> {
-        self.order.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The output of a task, handed over when the task has ended (hard case H9).
@@ -416,6 +359,9 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
                 "for_each_rdd on `{}` gets only the records of one task at a time. Add .per_task() before it if that is what you want",
                 self.label
             ));
+        }
+        if self.scope == Scope::Gathered {
+            self.graph.needs_batches(&self.lineage);
         }
         if self.graph.is_elsewhere(&self.scope) {
             return;

@@ -178,7 +178,7 @@ where
         run_stages(&run.env.executor, run.env.batch, vec![persisted.clone()])?;
         // Do not hold the batch's input for as long as its result.
         persisted.cut();
-        self.slices.keep(run.env.zero, run.env.batch, rdd);
+        self.slices.keep(run.env.zero.floor_from(self.slices.slide, run.env.zero_of_slides()), run.env.batch, rdd);
         Ok(())
     }
 }

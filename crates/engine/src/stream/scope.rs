@@ -176,6 +176,13 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Returns the scope after a shuffle. Refuses results of single tasks that no operator could complete after it.
     pub(super) fn scope_of_shuffled(&self) -> Scope {
         if let Scope::Partial(label, Pieces::Apart | Pieces::Together) = &self.scope {
+            if self.merge.is_none() && self.graph.task_number() == 0 {
+                tracing::warn!(
+                    "`{}` gets what `{label}` has combined in each task, and not one result for a key. If that matters, add \
+                     .shuffle(\"by-key\") before `{label}`. If not, add .per_task() there",
+                    self.label
+                );
+            }
             return Scope::Partial(label.clone(), Pieces::Together);
         }
         self.needs_complete_results();
@@ -213,6 +220,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Returns the scope after an operator that combines records of the same key.
     pub(super) fn scope_of_combined(&self, operator: &str) -> Scope {
+        self.graph.needs_batches(&self.lineage);
         match &self.scope {
             Scope::Any => Scope::Partial(format!("{}.{operator}", self.label).into(), Pieces::Apart),
             other => other.combined(),
@@ -221,6 +229,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Returns the scope after an operator that combines all records.
     pub(super) fn scope_of_total(&self, operator: &str) -> Scope {
+        self.graph.needs_batches(&self.lineage);
         match &self.scope {
             Scope::Own | Scope::Gathered => self.scope.clone(),
             _ => Scope::Total(format!("{}.{operator}", self.label).into()),

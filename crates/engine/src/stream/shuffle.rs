@@ -37,9 +37,9 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
     /// their order.
     ///
     /// The records go through the Kafka topic `APPLICATION.NAME`, which is created with a partition for each task. They are written in
-    /// the transaction of their batch, and arrive in one of the next batches. To send fewer, combine them first, with
-    /// [`reduce_by_key`](Self::reduce_by_key). Each task then sends its own result for a key, so an operator after the shuffle must combine
-    /// these again. Otherwise `open` fails.
+    /// the transaction of their batch, and arrive together in one of the next batches, also with those of other shuffles. To send fewer,
+    /// combine them directly before, with [`reduce_by_key`](Self::reduce_by_key). The shuffle merges the results of the tasks with the same
+    /// function. They can arrive in different batches, so state, a window or another reduction must follow. Otherwise `open` fails.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -58,6 +58,7 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let Some(storage) = graph.cluster() else { return self.in_scope(Scope::WholeKeys) };
         let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
+        let (outgoing, merge) = (self.outgoing(storage.task.count), self.merge.clone());
         let (scope, upstream) = (self.scope_of_shuffled(), self.in_scope(Scope::Own));
         let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
         let of_reader = keys.codec();
@@ -67,18 +68,26 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
             |pair| serde_json::to_value(pair),
             move |(key, value), _, out| wire.by_key(&keys.codec(), key, &(), value, out),
         );
-        graph
-            .add_shuffle(name, source, |_| Route::ByShard)
-            .try_map(move |record| wire.pair(&of_reader, &record.key, &record.value))
-            .in_scope(scope)
+        let received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
+        let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value));
+        let Some(merge) = merge.filter(|_| scope != Scope::WholeKeys) else { return pairs.in_scope(scope) };
+        graph.needs_batches(&pairs.lineage);
+        let merged =
+            pairs.apply(
+                "merge",
+                move |pairs, label, run| {
+                    if Rules::of_batch() < Rules::Second { Ok(pairs) } else { merge(pairs, label, run) }
+                },
+            );
+        merged.in_scope(scope)
     }
 }
 
 impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
     /// Brings all records to the first task of a cluster. Without a cluster, or with a single task, this does nothing.
     ///
-    /// Every operator may follow, and runs only in that task. The records travel as in a [`shuffle`](Self::shuffle), so those of one batch
-    /// can arrive in several.
+    /// Every operator may follow, and runs only in that task. The records travel as in a [`shuffle`](Self::shuffle). If they are
+    /// results, such as those of a window, a `transform` or a reduction gets those of all tasks for one batch time together.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -92,7 +101,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         let Some(storage) = graph.cluster() else { return self };
         let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
-        let wire = Wire::new();
+        let (wire, outgoing) = (Wire::new(), self.outgoing(1));
         self.sink_encoded(
             &format!("{name}.out"),
             Boxed(sink),
@@ -100,7 +109,8 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
             move |record, _, out| wire.to_shard(0, &(), record, out),
         );
         graph
-            .add_shuffle(name, source, |_| Route::ByShard)
+            .add_shuffle(name, source, |_| Route::ByShard, outgoing)
+            .divisible(true)
             .try_map(move |record| wire.value(&record.value))
             .in_scope(Scope::Gathered)
     }

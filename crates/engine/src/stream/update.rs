@@ -162,11 +162,14 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 
     fn update<S: Value>(self, name: &str, kind: &'static str, f: Functions<K, V, S>) -> DStream<'g, (K, S)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
-        let scope = self.scope.combined();
-        let updated = self.keyed_operator(name, kind, None, move |batch, _| {
+        let (scope, repeats) = (self.scope.combined(), f.others.is_some());
+        let mut updated = self.keyed_operator(name, kind, None, move |batch, _| {
             Ok(UpdateRdd { batch, f: f.clone(), scratch: scratch.clone() })
         });
-        updated.in_scope(scope)
+        if repeats {
+            updated.lineage.begins_at(&updated.label);
+        }
+        updated.in_scope(scope).of_results()
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::delivery::links::{Content, Lineage};
 use super::scope::Scope;
 
 /// The upstream of a stream.
@@ -19,17 +20,20 @@ pub(crate) struct Upstream {
     window_ms: u64,
     /// Which records of them a task of a cluster has.
     pub(super) scope: Scope,
+    pub(super) lineage: Lineage,
 }
 
 impl Upstream {
     /// The upstream of a source's own stream.
     pub(super) fn source(name: Arc<str>) -> Self {
-        Upstream { names: vec![name], ..Upstream::default() }
+        let mut lineage = Lineage::default();
+        lineage.begins_at(&name);
+        Upstream { names: vec![name], lineage, ..Upstream::default() }
     }
 
     /// The upstream of a stream with one parent.
-    pub(super) fn of(names: Vec<Arc<str>>, parent: Arc<Retention>, scope: Scope) -> Self {
-        Upstream { names, parents: vec![parent], window_ms: 0, scope }
+    pub(super) fn of(names: Vec<Arc<str>>, parent: Arc<Retention>, scope: Scope, lineage: Lineage) -> Self {
+        Upstream { names, parents: vec![parent], window_ms: 0, scope, lineage }
     }
 
     /// Adds the upstream of a further parent.
@@ -37,6 +41,7 @@ impl Upstream {
         self.names.extend(other.names);
         // An empty one has no records.
         self.scope = if self.parents.is_empty() { other.scope } else { self.scope.and(other.scope) };
+        self.lineage = if self.parents.is_empty() { other.lineage } else { self.lineage.and(other.lineage) };
         self.parents.extend(other.parents);
         self
     }
@@ -47,9 +52,11 @@ impl Upstream {
         self
     }
 
-    /// Sets the window length.
+    /// Makes the named operator a window of this length.
     pub(super) fn window(mut self, window_ms: u64) -> Self {
         self.window_ms = window_ms;
+        self.lineage.has(Content::Slides);
+        self.lineage.begins_at(&self.names[0]);
         self
     }
 

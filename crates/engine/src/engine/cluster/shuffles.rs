@@ -10,7 +10,7 @@ use crate::engine::context::StreamingContext;
 use crate::engine::driver::start::Opened;
 use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
-use crate::stream::{Route, route_of_event};
+use crate::stream::{Route, route_of_event, unlabelled};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::PartitionPosition;
@@ -55,6 +55,7 @@ pub(super) fn open_task(
         // Those for all tasks count. In a rolling deployment, the last writer thus finds what it has sent to tasks that no longer read.
         let mut waiting = 0;
         let mut count = |record: Shuffled| {
+            let Some(record) = unlabelled(&record)? else { return Ok(()) };
             waiting += u64::from(!has_watermarks || route_of_event(&record) != Route::Nowhere);
             Ok(())
         };

@@ -197,7 +197,8 @@ impl Driver {
         };
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
-            if !allowed(&operator.name) {
+            let is_empty_inbox = operator.keys == 0 && operator.name.ends_with(crate::stream::INHERITED);
+            if !allowed(&operator.name) && !is_empty_inbox {
                 let (keys, directory) = (operator.keys, self.state.directory.name());
                 let what = format!("keeps {keys} keys in {directory}, but is not in the program any more");
                 return refuse("operator", &of(&operator.name), what);

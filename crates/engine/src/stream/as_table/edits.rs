@@ -51,6 +51,7 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     let mut first_shards: Vec<u8> = (0..=u8::MAX).collect();
     first_shards.dedup_by_key(|shard| task_of_shard(*shard, storage.task.count));
     let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
+    let outgoing = edits.outgoing(storage.task.count);
     edits.sink_encoded(
         &format!("{name}.out"),
         Boxed(sink),
@@ -68,5 +69,8 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
         Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
         _ => Route::ByShard,
     };
-    graph.add_shuffle(name, source, route).try_map(move |record| wire.value(&record.value)).in_scope(Scope::WholeKeys)
+    graph
+        .add_shuffle(name, source, route, outgoing)
+        .try_map(move |record| wire.value(&record.value))
+        .in_scope(Scope::WholeKeys)
 }

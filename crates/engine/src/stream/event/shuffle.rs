@@ -112,6 +112,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
             }
             Ok(Rdd::new(run.env.clone(), ReportRdd { inputs: inputs(run)?, state: state.operator()? }))
         };
+        let outgoing = self.records.outgoing(readers);
         self.records.sink_with_trailer(
             &format!("{name}.out"),
             Boxed(sink),
@@ -138,7 +139,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
             })
         };
         let received: DStream<'g, (u64, T)> =
-            graph.add_shuffle(name, source, route).apply("times", move |parent, _, run| {
+            graph.add_shuffle(name, source, route, outgoing).apply("times", move |parent, _, run| {
                 Ok(Rdd::new(run.env.clone(), ReceivedRdd { parent, decode, reading: (of_reports.reading)(run)? }))
             });
         let origins = if graph.is_elsewhere(&scope) { Vec::new() } else { vec![origin] };

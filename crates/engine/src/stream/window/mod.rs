@@ -75,7 +75,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             self.graph.set_home(name, super::Home::FirstTask);
         }
         let scope = self.scope.clone();
-        let spread = self.apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
+        let spread = self.divisible(false).apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
         run::stream(spread, place, records::AsTheyAre).in_scope(scope)
     }
 }
@@ -84,7 +84,7 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// Like `reduce_by_key`, with the keys of a window.
     fn reduce_for(self, place: &Place, f: Arc<impl Fn(V, V) -> V + Send + Sync + 'static>) -> Self {
         let keys = place.types.keys.clone();
-        self.apply("reduce_by_key", move |rdd, label, _| {
+        self.divisible(false).apply("reduce_by_key", move |rdd, label, _| {
             let (add, merge) = (f.clone(), f.clone());
             Ok(rdd.combine(label, Some(keys.codec()), |value| value, move |a, b| add(a, b), move |a, b| merge(a, b)))
         })

@@ -9,12 +9,13 @@
 
 use millpond_connector::codec::{Codec, KeyCodec};
 use std::sync::Arc;
+use std::time::Duration;
 
 use millpond_state::{Partition, PartitionGuard, Slot};
 
 use super::rows::List;
 pub(super) use super::rows::Row;
-use crate::rdd::Value;
+use crate::rdd::{RddEnv, Value};
 use crate::stream::state::PartitionKeys;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -229,6 +230,21 @@ impl<T: Value> Panes<T> {
         Ok(())
     }
 
+    /// Returns the end of the previous slide of a window whose slides must not overlap, and notes the next. It is known only in and
+    /// after batches with the common zero time, because slides move when the zero time changes.
+    pub(super) fn previous_end(&mut self, env: &RddEnv, slide_ms: u64, slides: bool) -> Result<u64> {
+        let slot = self.loaded(0, 1)?;
+        let stored = if let Some(Row::Pane { next, .. }) = self.rows.get(slot) { *next } else { None };
+        let by_own_zero = (env.batch - Duration::from_millis(1)).floor_from(Duration::from_millis(slide_ms), env.zero);
+        let previous = stored.or(env.has_common_zero.then_some(by_own_zero.as_ms()));
+        let next = if slides { env.has_common_zero.then_some(env.batch.as_ms()) } else { previous };
+        let next = next.filter(|_| self.lists.iter().any(|(list, _)| list.oldest.is_some()));
+        if next != stored {
+            self.rows.put(slot, next.map(|_| Row::Pane { chunks: 0, next }));
+        }
+        Ok(previous.unwrap_or(0))
+    }
+
     /// Returns the changed rows for staging.
     pub(super) fn finish(mut self) -> Result<PartitionGuard<Row<T>>> {
         for (group, (list, before)) in (0..).zip(std::mem::take(&mut self.lists)) {
@@ -253,7 +269,7 @@ impl<T: Value> Panes<T> {
     }
 
     /// Returns the slot of a row. Index 0 is the pane's header, and its chunks start at 1. Time 0, which is never a
-    /// batch time, is the list.
+    /// batch time, has the list and the end of the previous slide.
     fn slot(&mut self, time: u64, index: u32) -> Result<Slot> {
         let (hash, key) = self.keys.key(&(time, self.group << GROUP_SHIFT | index))?;
         Ok(Partition::slot(&mut self.rows, hash, &key))

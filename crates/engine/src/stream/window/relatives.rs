@@ -125,8 +125,9 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         let place =
             self.place::<K>(name, "group_by_key_and_window", Part::at::<V>(&["Chunk", "*", "1", "*"]), length, slide);
         let keys = place.types.keys.clone();
-        let groups =
-            self.apply("group_by_key", move |rdd, label, _| Ok(rdd.group_by_key_labelled(label, Some(keys.codec()))));
+        let groups = self
+            .divisible(false)
+            .apply("group_by_key", move |rdd, label, _| Ok(rdd.group_by_key_labelled(label, Some(keys.codec()))));
         run::stream(groups, place, Groups).in_scope(scope)
     }
 }

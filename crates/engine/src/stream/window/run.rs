@@ -86,12 +86,14 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
     parent.graph.add_operator(panes.clone());
     let asked = parent.graph.next_memo();
     let parent_slide_ms = parent.slide_ms;
+    let slide_ms = parent.graph.slide_ms_of(&name, std::slice::from_ref(&name));
     let window = Arc::new(Window {
         name: name.clone(),
         parent: parent.node(),
         panes: panes.clone(),
         salts: Arc::default(),
         window_ms,
+        slide_ms,
         work: Arc::new(work),
     });
     let upkeep = Upkeep { window: window.clone(), asked, parent_slide_ms };
@@ -111,6 +113,7 @@ struct Window<T: Value, W> {
     panes: Arc<Stateful<Row<T>>>,
     salts: Arc<Salts>,
     window_ms: u64,
+    slide_ms: u64,
     work: Arc<W>,
 }
 
@@ -124,6 +127,7 @@ impl<T: Value, W: Slide<T>> Window<T, W> {
             key_codec: self.panes.key_codec(),
             salts: self.salts.clone(),
             window_ms: self.window_ms,
+            slide_ms: self.slide_ms,
             work: slides.then(|| self.work.clone()),
             computed: (0..run.env.partitions).map(|_| Arc::default()).collect(),
         };
@@ -160,6 +164,7 @@ struct WindowRdd<T: Value, W> {
     key_codec: KeyCodec,
     salts: Arc<Salts>,
     window_ms: u64,
+    slide_ms: u64,
     /// Computes the output at a slide; `None` between slides.
     work: Option<Arc<W>>,
     computed: Vec<Arc<AtomicBool>>,
@@ -199,10 +204,13 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
             panes.enter(entering)?;
         }
         panes.select(UNGROUPED);
+        let mut start_ms = end_ms.saturating_sub(self.window_ms);
+        if self.window_ms <= self.slide_ms && self.slide_ms > self.parent.env.interval_ms {
+            start_ms = start_ms.max(panes.previous_end(&self.parent.env, self.slide_ms, self.work.is_some())?);
+        }
         let beside = match &self.work {
             Some(work) => {
-                let times =
-                    Times { start_ms: end_ms.saturating_sub(self.window_ms), end_ms, length_ms: self.window_ms };
+                let times = Times { start_ms, end_ms, length_ms: self.window_ms };
                 work.slide(&mut panes, times, task, out)?
             }
             None => None,

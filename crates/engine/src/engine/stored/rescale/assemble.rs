@@ -1,5 +1,6 @@
 //! Makes the first checkpoint of a task from those of the old tasks, by copying ranges of shards.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::routes::Routes;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::checkpoints::{Checkpoints, Need, make_empty};
-use crate::stream::{GraphParts, Inbox, Route, is_by_partition};
+use crate::stream::{GraphParts, INHERITED, Inbox, Route, is_by_partition, unlabelled};
 use millpond_connector::cluster::{Shuffled, Task, TaskStorage};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
@@ -62,7 +63,8 @@ struct Assembly<'a> {
 
 impl Assembly<'_> {
     fn fill(&self, scratch: &Path) -> Result<()> {
-        self.parents.clone().try_for_each(|parent| self.copy(parent, scratch))?;
+        let mut held = BTreeMap::new();
+        self.parents.clone().try_for_each(|parent| self.copy(parent, scratch, &mut held))?;
         let is_own = |hash| self.own.contains(&hash::shard_of(hash, SHARDS));
         for operator in &self.parts.operators {
             let divide = || match heirs_of(operator.name(), self.parts) {
@@ -73,11 +75,13 @@ impl Assembly<'_> {
             guard::call(Place::OpenState, divide)?
                 .map_err(|error| error.context(format!("operator `{}`", operator.name())))?;
         }
-        self.parts.inboxes.iter().try_for_each(|inbox| inbox.fill(self.store, self.in_flight(inbox)?))
+        self.parts.inboxes.iter().try_for_each(|inbox| {
+            inbox.fill(self.store, self.in_flight(inbox, held.remove(&inbox.shuffle).unwrap_or_default())?)
+        })
     }
 
-    /// Fetches the checkpoint of an old task, and copies the rows that this one inherits.
-    fn copy(&self, parent: u32, scratch: &Path) -> Result<()> {
+    /// Fetches the checkpoint of an old task, and copies the rows that this one inherits. Adds the records in its inboxes to `held`.
+    fn copy(&self, parent: u32, scratch: &Path, held: &mut BTreeMap<String, Vec<Shuffled>>) -> Result<()> {
         let checkpoint = &self.old[parent as usize].checkpoint;
         make_empty(scratch)?;
         let fetched = Arc::new(LocalSnapshotStore::open(&scratch.join("checkpoints"))?);
@@ -91,7 +95,13 @@ impl Assembly<'_> {
         let incomplete = || Error::new(ErrorKind::Restore, format!("checkpoint {} is incomplete", checkpoint.name));
         let snapshot = Snapshot::newest(fetched)?.snapshot.ok_or_else(incomplete)?;
         let reader = StateReader::open(&snapshot, &scratch.join("state"))?;
+        let routes = Routes::stored(&self.old[parent as usize].manifest)?;
         for operator in &checkpoint.manifest.operators {
+            if let Some(shuffle) =
+                operator.name.strip_suffix(INHERITED).and_then(|name| routes.name_in(self.parts, name))
+            {
+                held.entry(shuffle).or_default().extend(Inbox::stored(&reader, &operator.name)?);
+            }
             let ranges = self.inherited(&operator.name, parent);
             if !ranges.is_empty() {
                 let imported = self.store.import(&reader, &operator.name, &ranges);
@@ -119,19 +129,21 @@ impl Assembly<'_> {
         }
     }
 
-    /// Returns the records of a shuffle that the old tasks have not read, and that belong to this one.
-    fn in_flight(&self, inbox: &Inbox) -> Result<Vec<Shuffled>> {
+    /// Returns the records of a shuffle that the old tasks have `held` or not read, and that belong to this one.
+    fn in_flight(&self, inbox: &Inbox, held: Vec<Shuffled>) -> Result<Vec<Shuffled>> {
         let mut records = Vec::new();
+        let mut keep = |record: Shuffled| {
+            let is_own = record.key.first().is_some_and(|shard| self.own.contains(&u16::from(*shard)));
+            match unlabelled(&record)?.as_ref().map_or(Route::Nowhere, inbox.route) {
+                Route::ByShard if is_own => records.push(record),
+                Route::ToAll => records.push(record),
+                Route::ByShard | Route::Nowhere => {}
+            }
+            Ok(())
+        };
+        held.into_iter().try_for_each(&mut keep)?;
         for parent in self.parents.clone() {
-            read_in_flight(&self.predecessor.storage_of(parent), &self.old[parent as usize], inbox, &mut |record| {
-                let is_own = record.key.first().is_some_and(|shard| self.own.contains(&u16::from(*shard)));
-                match (inbox.route)(&record) {
-                    Route::ByShard if is_own => records.push(record),
-                    Route::ToAll => records.push(record),
-                    Route::ByShard | Route::Nowhere => {}
-                }
-                Ok(())
-            })?;
+            read_in_flight(&self.predecessor.storage_of(parent), &self.old[parent as usize], inbox, &mut keep)?;
         }
         Ok(records)
     }

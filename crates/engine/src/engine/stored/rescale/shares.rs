@@ -11,7 +11,7 @@ use crate::engine::base::routes::Routes;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::partitions_of;
-use crate::stream::{GraphParts, Home, INHERITED, is_by_partition};
+use crate::stream::{GraphParts, Home, is_by_partition};
 use millpond_connector::cluster::task_of_shard;
 use millpond_connector::error::{Error, Result};
 
@@ -85,8 +85,8 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         }
         for operator in task.checkpoint.manifest.operators.iter().filter(|operator| operator.keys > 0) {
             let name = base_of(&operator.name);
-            // The watermark of a shuffle's writer follows from the next records.
-            let is_needless = shuffle_of(name).is_some() && !operator.name.ends_with(INHERITED);
+            // The watermark of a shuffle's writer follows from the next records, and its inbox is dealt out like its topic.
+            let is_needless = shuffle_of(name).is_some();
             if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle(), or any \
@@ -121,7 +121,7 @@ fn check_counts(old: &[OldTask], count: u32, parts: &GraphParts) -> Result<()> {
     if old.iter().any(|task| task.checkpoint.manifest.partitions != partitions) {
         return Err(Error::configuration("the old tasks have different numbers of partitions"));
     }
-    // Each task slides its windows at its own times.
+    // The tasks may have stopped before and after a slide.
     if let Some(window) = parts.windows.first().filter(|_| is_merged(before, count, 1)) {
         return refuse(window);
     }

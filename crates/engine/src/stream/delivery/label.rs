@@ -1,0 +1,73 @@
+//! The label before each value in a shuffle, which names the task and the batch that have sent it (docs/formats.md).
+
+use millpond_connector::cluster::Shuffled;
+use millpond_connector::codec;
+use millpond_connector::error::{Error, ErrorKind, Result};
+
+/// The next byte is `RECORD` or `END`.
+const MARK: &[u8; 7] = b"\xFF\xC1mfrom";
+const RECORD: u8 = 1;
+const END: u8 = 2;
+
+/// The time of a batch in ms, and the task that has computed it.
+pub(crate) type Sender = (u64, u32);
+
+/// What the value of a shuffled record contains.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Labelled<'a> {
+    /// An older release does not name the sender.
+    Record(Option<Sender>, &'a [u8]),
+    /// The batch has no more records for this reader. It ends in all shuffles with these ids.
+    End(Sender, Vec<u64>),
+}
+
+impl<'a> Labelled<'a> {
+    pub(crate) fn read(value: &'a [u8]) -> Result<Self> {
+        let Some((kind, mut rest)) = value.strip_prefix(MARK).and_then(<[u8]>::split_first) else {
+            return Ok(Labelled::Record(None, value));
+        };
+        let read = match *kind {
+            RECORD => codec::take(&mut rest).map(|sender| Labelled::Record(Some(sender), rest)),
+            END => codec::take(&mut rest).map(|(sender, shuffles)| Labelled::End(sender, shuffles)),
+            _ => return Err(Error::newer_format("a record of a shuffle", format_args!("label {kind}"))),
+        };
+        read.ok_or_else(|| Error::new(ErrorKind::Program, "a record of a shuffle ends inside its label"))
+    }
+}
+
+/// Returns what precedes the value of a record.
+pub(super) fn of_record(sender: Sender) -> Result<Vec<u8>> {
+    let mut label = [&MARK[..], &[RECORD]].concat();
+    codec::encode(&sender, &mut label).map(|()| label)
+}
+
+/// Returns the value of the record that ends a batch.
+pub(super) fn of_end(sender: Sender, shuffles: &[u64]) -> Result<Vec<u8>> {
+    let mut label = [&MARK[..], &[END]].concat();
+    codec::encode(&(sender, shuffles), &mut label).map(|()| label)
+}
+
+/// Returns a record as its operator has written it, or `None` for the end of a batch.
+pub(crate) fn unlabelled(record: &Shuffled) -> Result<Option<Shuffled>> {
+    Ok(match Labelled::read(&record.value)? {
+        Labelled::Record(_, value) => Some(Shuffled { key: record.key.clone(), value: value.to_vec() }),
+        Labelled::End(..) => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_keep_their_bytes_and_cut_or_newer_ones_are_errors() {
+        let (record, end) = (b"\xFF\xC1mfrom\x01\xFB\xE8\x03\x02v", b"\xFF\xC1mfrom\x02\xFB\xE8\x03\x02\x01\x07");
+        assert_eq!(of_record((1000, 2)).unwrap(), record[..12]);
+        assert_eq!(of_end((1000, 2), &[7]).unwrap(), end);
+        assert_eq!(Labelled::read(record).unwrap(), Labelled::Record(Some((1000, 2)), b"v"));
+        assert_eq!(Labelled::read(end).unwrap(), Labelled::End((1000, 2), vec![7]));
+        assert_eq!(Labelled::read(b"v").unwrap(), Labelled::Record(None, b"v"));
+        assert!(Labelled::read(&end[..13]).is_err());
+        assert!(Labelled::read(b"\xFF\xC1mfrom\x03").unwrap_err().to_string().contains("newer"));
+    }
+}

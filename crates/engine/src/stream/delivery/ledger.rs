@@ -1,0 +1,128 @@
+//! Decides which of the batches that other tasks have sent are complete. It uses no clock and no store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::label::Sender;
+
+/// What a shuffle has received and not delivered (docs/formats-state.md).
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Ledger {
+    pub(crate) parts: BTreeMap<Sender, Part>,
+    /// By writer: the newest batch that was delivered without a shuffle that this program lacks. A later program can have that
+    /// shuffle, and must not wait for this one then.
+    passed: BTreeMap<u32, u64>,
+    pub(crate) next_row: u64,
+}
+
+/// What one batch of one task has sent.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Part {
+    /// The numbers of the rows with its stored records, and their size.
+    pub(crate) rows: Vec<u64>,
+    pub(crate) bytes: u64,
+    /// The ids of the shuffles in which the batch ends. It is empty until the end has arrived.
+    pub(crate) ends_in: Vec<u64>,
+}
+
+impl Ledger {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.passed.is_empty()
+    }
+
+    /// Returns the newest batch of each writer whose end has arrived.
+    fn ends(&self) -> BTreeMap<u32, u64> {
+        let mut ends = self.passed.clone();
+        for (&(time_ms, writer), _) in self.parts.iter().filter(|(_, part)| !part.ends_in.is_empty()) {
+            let end = ends.entry(writer).or_default();
+            *end = time_ms.max(*end);
+        }
+        ends
+    }
+}
+
+/// One of the shuffles that deliver together.
+pub(super) struct Member<'a> {
+    pub(super) id: u64,
+    /// The tasks below this number must all have ended a batch before any part of it is delivered.
+    pub(super) awaited: u32,
+    pub(super) ledger: &'a mut Ledger,
+}
+
+/// Returns the batches to deliver. Those of a writer stay in order. No later time follows once they have `limit_bytes` of stored records.
+pub(super) fn complete(group: &mut [Member<'_>], limit_bytes: u64) -> Vec<Sender> {
+    let ends: BTreeMap<u64, _> = group.iter().map(|member| (member.id, member.ledger.ends())).collect();
+    let has_ended = |id: &u64, (time_ms, writer): Sender| {
+        ends.get(id).is_none_or(|ends| ends.get(&writer).is_some_and(|end| *end >= time_ms))
+    };
+    let parts =
+        |sender: Sender| group.iter().filter_map(move |member| Some((member, member.ledger.parts.get(&sender)?)));
+    let is_whole = |sender: &Sender| {
+        parts(*sender).all(|(member, part)| {
+            part.ends_in.iter().chain([&member.id]).all(|id| has_ended(id, *sender))
+                && (0..member.awaited).all(|writer| has_ended(&member.id, (sender.0, writer)))
+        })
+    };
+    let waits = group.iter().any(|member| member.awaited > 0);
+    let senders: BTreeSet<Sender> = group.iter().flat_map(|member| member.ledger.parts.keys().copied()).collect();
+    let (mut complete, mut blocked, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    for of_time in Vec::from_iter(senders).chunk_by(|one, other| one.0 == other.0) {
+        blocked.extend(of_time.iter().filter(|sender| !is_whole(sender)).map(|(_, writer)| *writer));
+        if bytes >= limit_bytes || (waits && !blocked.is_empty()) {
+            break;
+        }
+        for sender in of_time.iter().filter(|(_, writer)| !blocked.contains(writer)) {
+            bytes += parts(*sender).map(|(_, part)| part.bytes).sum::<u64>();
+            complete.push(*sender);
+        }
+    }
+    for Member { ledger, .. } in group {
+        let names_others = |part: &Part| part.ends_in.iter().any(|id| !ends.contains_key(id));
+        let passed = complete.iter().filter(|sender| ledger.parts.get(sender).is_some_and(names_others));
+        ledger.passed.extend(passed.map(|(time_ms, writer)| (*writer, *time_ms)));
+    }
+    complete
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ledger(parts: &[(Sender, &[u64])]) -> Ledger {
+        let part = |ends_in: &[u64]| Part { rows: vec![0], bytes: 10, ends_in: ends_in.to_vec() };
+        Ledger { parts: parts.iter().map(|(sender, ends_in)| (*sender, part(ends_in))).collect(), ..Ledger::default() }
+    }
+
+    fn delivered(ledgers: &mut [Ledger], awaited: u32, limit_bytes: u64) -> Vec<Sender> {
+        let group = (0..).zip(ledgers).map(|(id, ledger)| Member { id, awaited, ledger });
+        complete(&mut Vec::from_iter(group), limit_bytes)
+    }
+
+    #[test]
+    fn an_incomplete_batch_holds_back_the_later_ones_of_its_writer_only() {
+        let mut ledgers = [ledger(&[((1, 0), &[0, 1]), ((2, 0), &[0]), ((2, 1), &[0])]), ledger(&[((1, 0), &[])])];
+        assert_eq!(delivered(&mut ledgers, 0, 99), [(2, 1)]);
+        ledgers[1] = ledger(&[((1, 0), &[0, 1])]);
+        assert_eq!(delivered(&mut ledgers, 0, 99), [(1, 0), (2, 0), (2, 1)]);
+        assert_eq!(delivered(&mut ledgers, 0, 20), [(1, 0)]);
+    }
+
+    #[test]
+    fn a_later_batch_of_an_awaited_task_stands_for_those_that_it_has_skipped() {
+        let mut ledgers = [ledger(&[((1, 0), &[0]), ((2, 1), &[0])])];
+        assert_eq!(delivered(&mut ledgers, 2, 99), [(1, 0)]);
+        assert_eq!(delivered(&mut ledgers, 3, 99), []);
+    }
+
+    #[test]
+    fn a_new_shuffle_does_not_wait_for_what_the_former_program_has_delivered() {
+        let mut ledgers = [ledger(&[((1, 0), &[0, 1])]), ledger(&[((1, 0), &[0, 1])])];
+        assert_eq!(delivered(&mut ledgers[..1], 0, 99), [(1, 0)]);
+        let mut bytes = Vec::new();
+        millpond_connector::codec::encode(&ledgers[0], &mut bytes).unwrap();
+        assert_eq!(bytes, [1, 1, 0, 1, 0, 10, 2, 0, 1, 1, 0, 1, 0], "the stored layout");
+        ledgers[0].parts.clear();
+        assert_eq!(delivered(&mut ledgers, 0, 99), [(1, 0)]);
+    }
+}

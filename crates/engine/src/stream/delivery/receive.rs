@@ -1,0 +1,158 @@
+//! Reads all shuffles of a batch, and delivers what is complete.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use millpond_connector::cluster::Shuffled;
+use millpond_connector::error::Result;
+use millpond_connector::rules::Rules;
+use millpond_connector::time::BatchTime;
+
+use super::label::unlabelled;
+use super::ledger::{self, Member};
+use super::links::{Lineage, Links};
+use crate::exec::{Stage, Task};
+use crate::rdd::{Compute, Out, Rdd, RddEnv, in_chunks};
+use crate::stream::{BatchRun, Inbox, Node};
+
+/// How much more a batch takes out of the inboxes than it has received. It always takes whole batches of the writers.
+const CATCH_UP_BYTES: u64 = 64 << 20;
+
+/// The shuffles of a task.
+pub(crate) struct Shuffles {
+    pub(super) task: u32,
+    pub(super) tasks: u32,
+    /// The memos of what a batch has received and sent.
+    pub(super) received: usize,
+    pub(super) sent: usize,
+    /// Changes only while the program is described.
+    pub(super) wiring: RwLock<Wiring>,
+}
+
+#[derive(Default)]
+pub(super) struct Wiring {
+    pub(super) links: Links,
+    pub(super) ends: Vec<Ends>,
+}
+
+/// The source and the sink of a shuffle.
+pub(super) struct Ends {
+    /// A hash of its name.
+    pub(super) id: u64,
+    pub(super) source: Arc<dyn Node<Shuffled>>,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) sink: usize,
+}
+
+/// The records that a batch or a round gets, by shuffle and time.
+struct Delivery {
+    records: Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>,
+    /// `None` inside of a round.
+    rounds: Option<BTreeMap<u64, Arc<BatchRun>>>,
+}
+
+/// Returns whether all members know labels, and the batch was not planned by an older release.
+pub(super) fn has_labels() -> bool {
+    Rules::of_batch() >= Rules::Second
+}
+
+impl Shuffles {
+    pub(super) fn wiring(&self) -> RwLockReadGuard<'_, Wiring> {
+        self.wiring.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn rewire(&self) -> RwLockWriteGuard<'_, Wiring> {
+        self.wiring.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the records that a shuffle delivers in a batch or a round.
+    pub(super) fn rdd(&self, shuffle: usize, run: &Arc<BatchRun>) -> Result<Rdd<'static, Shuffled>> {
+        let records: Vec<_> = self.delivery(run)?.records[shuffle].values().cloned().collect();
+        if records.is_empty() && self.wiring().ends[shuffle].source.rdd(run)?.partitions() == 0 {
+            return Ok(Rdd::nothing(run.env.clone()));
+        }
+        Ok(Rdd::new(run.env.clone(), DeliveredRdd(records)))
+    }
+
+    /// Returns the rounds of a stream in a batch, oldest first, or `None` if it is computed in `run` itself.
+    pub(super) fn rounds(&self, stream: &Lineage, run: &Arc<BatchRun>) -> Result<Option<Vec<Arc<BatchRun>>>> {
+        if !has_labels() || !self.wiring().links.is_in_rounds(stream) {
+            return Ok(None);
+        }
+        let delivery = self.delivery(run)?;
+        let times: BTreeSet<_> = stream.nearest.iter().flat_map(|shuffle| delivery.records[*shuffle].keys()).collect();
+        Ok(delivery.rounds.as_ref().map(|rounds| times.into_iter().map(|time_ms| rounds[time_ms].clone()).collect()))
+    }
+
+    fn delivery(&self, run: &Arc<BatchRun>) -> Result<Arc<Delivery>> {
+        run.once(self.received, || {
+            let (records, mut rounds) = (self.receive(run)?, BTreeMap::new());
+            let in_rounds = records.iter().enumerate().filter(|(shuffle, _)| self.wiring().links.has_rounds(*shuffle));
+            for time_ms in in_rounds.flat_map(|(_, times)| times.keys().copied()).collect::<BTreeSet<_>>() {
+                let env = RddEnv { batch: BatchTime::from_ms(time_ms), ..RddEnv::clone(&run.env) };
+                let round = BatchRun::new(Arc::new(env), Vec::new(), false);
+                let own = records.iter().map(|all| [(time_ms, all.get(&time_ms).cloned().unwrap_or_default())].into());
+                round.once(self.received, || Ok(Arc::new(Delivery { records: own.collect(), rounds: None })))?;
+                rounds.insert(time_ms, round);
+            }
+            Ok(Arc::new(Delivery { records, rounds: Some(rounds) }))
+        })
+    }
+
+    fn receive(&self, run: &Arc<BatchRun>) -> Result<Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>> {
+        let Wiring { links, ends } = &*self.wiring();
+        let (mut arrivals, mut limit_bytes) = (Vec::new(), CATCH_UP_BYTES);
+        for Ends { source, inbox, .. } in ends {
+            let records = source.rdd(run)?.collect()?;
+            limit_bytes += records.iter().map(|record| (record.key.len() + record.value.len()) as u64).sum::<u64>();
+            arrivals.push(inbox.receive(records)?);
+        }
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (shuffle, arrival) in arrivals.iter_mut().enumerate() {
+            let group = links.group(shuffle);
+            let awaited = if group.is_some() && has_labels() { links.writers(shuffle, self.tasks) } else { 0 };
+            groups.entry(group).or_default().push(Member {
+                id: ends[shuffle].id,
+                awaited,
+                ledger: &mut arrival.ledger,
+            });
+        }
+        // A missed batch has no input.
+        let limit_bytes = if run.is_missed { 0 } else { limit_bytes };
+        let complete =
+            groups.into_iter().map(|(group, mut members)| (group, ledger::complete(&mut members, limit_bytes)));
+        let complete: BTreeMap<_, _> = complete.collect();
+        let delivered = arrivals.into_iter().enumerate().map(|(shuffle, arrival)| {
+            let by_time = arrival.deliver(&complete[&links.group(shuffle)], run.env.batch.as_ms())?;
+            Ok(by_time.into_iter().map(|(time_ms, records)| (time_ms, Arc::new(records))).collect())
+        });
+        delivered.collect()
+    }
+}
+
+/// Records in one partition, which keeps those of a key in order.
+struct DeliveredRdd(Vec<Arc<Vec<Shuffled>>>);
+
+impl Compute<Shuffled> for DeliveredRdd {
+    fn partitions(&self) -> usize {
+        1
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        Vec::new()
+    }
+
+    fn compute(&self, _: usize, _: &Task, out: &mut Out<'_, Shuffled>) -> Result<()> {
+        // The inbox has read each label before.
+        let records = self.0.iter().flat_map(|records| records.iter());
+        in_chunks(records.filter_map(|record| unlabelled(record).expect("the label is valid")), out)
+    }
+
+    fn retryable(&self) -> bool {
+        true
+    }
+
+    fn repeatable(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,133 @@
+//! Operators that depend on the bounds of batches, after a shuffle or a gather.
+
+use millpond_connector::cluster::Task;
+
+use super::*;
+
+const UNLIMITED: u64 = 1_000_000;
+
+#[test]
+fn a_join_after_two_shuffles_finds_every_partner_under_a_rate_limit_and_through_takeovers() {
+    let ways: [for<'g> fn(Pairs<'g>, &str) -> Pairs<'g>; 2] = [|p, name| p.shuffle(name), |p, name| p.gather(name)];
+    for send in ways {
+        let mut app = Application::new(2, 20, move |ids, _| {
+            let (left, right) = (send(ids.clone(), "left"), send(ids.flat_map_values(|_| 0..3), "right"));
+            left.cogroup(right).map(|(_, (left, right))| (left.len() as u64, right.len() as u64))
+        });
+        app.write((0..200).map(|id| (id, 0)));
+        for count in [40, 120, 200] {
+            app.start(0..2);
+            app.await_output("out", count);
+        }
+        assert_eq!(app.output("out"), [(1, 3); 200]);
+    }
+}
+
+#[test]
+fn a_join_of_branches_that_arrive_in_different_batches_is_refused_with_a_line_that_mends_it() {
+    fn joined<'g>(left: Pairs<'g>, right: Pairs<'g>) -> Pairs<'g> {
+        left.left_outer_join(right).map(|(_, (_, right))| (1, right.unwrap_or(0)))
+    }
+    let refusal = |app: Application| app.open(0, &TempDir::new().unwrap()).expect_err("it is refused").to_string();
+    let error = refusal(Application::new(2, 9, |p, _| joined(p.clone().shuffle("a"), p.shuffle("b").shuffle("c"))));
+    assert!(error.contains(".gather(\"all\") after `in`"), "{error}");
+    let program = |is_mended| {
+        Application::new(2, 9, move |pairs, _| {
+            let once = pairs.shuffle("a");
+            let twice = once.clone().shuffle("b");
+            joined(if is_mended { once.shuffle("again") } else { once }, twice)
+        })
+    };
+    let error = refusal(program(false));
+    assert!(error.contains(".shuffle(\"again\") after `a."), "{error}");
+    let mut app = program(true);
+    app.write((0..50).map(|id| (id, 7)));
+    app.start(0..2);
+    assert_eq!(app.await_output("out", 50), [(1, 7); 50]);
+}
+
+/// Puts out the time and the sum of each batch of `results`, and the results themselves in the sink `parts`.
+fn summed<'g>(results: Pairs<'g>, out: &Collection, way: fn(Pairs<'_>) -> Pairs<'_>) -> Pairs<'g> {
+    results.clone().sink_records("parts", out.sink(), |pair, time, out| {
+        serde_json::to_vec(&(time.as_ms(), pair.1)).map(|text| out.push(None, Some(&text)))
+    });
+    way(results).gather("all").transform(|all, time| all.map(move |pair| (time.as_ms(), pair.1)).reduce_by_key(add))
+}
+
+/// Lets the tasks start at different times, and one of them be away for some slides. Returns the times of the results.
+fn assert_whole_batches(mut app: Application) -> Vec<u64> {
+    app.write((0..60).map(|number| (number % 12, 1)));
+    app.start(0..1);
+    app.tick(1);
+    app.start(1..3);
+    app.await_output("out", 1);
+    app.lose(1);
+    app.write((0..60).map(|number| (number % 12, 1)));
+    app.tick(9);
+    app.start(0..2);
+    app.await_output("read", 120);
+    let mut sums = BTreeMap::new();
+    app.output("parts").into_iter().for_each(|(time, value)| *sums.entry(time).or_default() += value);
+    let sums = Vec::from_iter(sums);
+    assert_eq!(app.await_output("out", sums.len())[..sums.len()], sums);
+    sums.into_iter().map(|(time, _)| time).collect()
+}
+
+#[test]
+fn windows_slide_together_and_each_slide_is_gathered_whole_and_alone() {
+    let regrouped: fn(Pairs<'_>) -> Pairs<'_> = |p| p.map(|(key, n)| (key % 5, n)).shuffle("again").reduce_by_key(add);
+    for (slide, way) in [(4, regrouped), (4, |pairs| pairs), (1, |pairs| pairs)] {
+        let times = assert_whole_batches(Application::new(3, 30, move |pairs, out| {
+            summed(pairs.shuffle("keys").reduce_by_key_and_window("counts", add, minutes(1), seconds(slide)), out, way)
+        }));
+        assert!(times.iter().all(|time| time % (slide * 1000) == 0), "{times:?}");
+    }
+}
+
+#[test]
+fn each_batch_of_states_is_gathered_whole_and_alone() {
+    assert_whole_batches(Application::new(3, 30, |pairs, out| {
+        let count = |new: millpond::Values<'_, u64>, old: Option<u64>| Some(new.fold(old.unwrap_or(0), add));
+        summed(pairs.shuffle("keys").update_state_by_key("counts", count), out, |pairs| pairs)
+    }));
+}
+
+#[test]
+fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
+    let mut app = Application::new(2, UNLIMITED, |pairs, out| {
+        let windows = |name: &str| pairs.clone().shuffle(&format!("{name}-keys")).window(name, seconds(2), seconds(2));
+        windows("listed").gather("list").sink("rows", out.sink());
+        summed(windows("summed"), out, |pairs| pairs)
+    });
+    app.write((0..100).map(|key| (key, 1)));
+    app.start(0..1);
+    app.await_output("rows", 1);
+    app.tick(4);
+    assert_eq!(app.output("parts"), [], "a window with only the keys of task 0");
+    app.start(1..2);
+    app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 100);
+}
+
+#[test]
+fn what_the_tasks_have_combined_is_merged_after_the_shuffle() {
+    let sums: [fn(Pairs<'_>) -> Pairs<'_>; 3] = [
+        |pairs| pairs.reduce_by_key(add).clone().shuffle("keys"),
+        |pairs| pairs.combine_by_key(|_| 1, |count, _| count + 1, add).shuffle("keys"),
+        |pairs| pairs.group_by_key().shuffle("keys").map_values(|ones| ones.len() as u64),
+    ];
+    let last = Task { application: "same".into(), number: 2, count: 3 };
+    let partitions = (0..PARTITIONS).map(|number| format!("in-{number}")).filter(|name| !last.has_name(name));
+    let partitions = Vec::from_iter(partitions);
+    for sum in sums {
+        let mut app = Application::new(3, UNLIMITED, move |pairs, _| sum(pairs).fold_state("peak", 0, u64::max));
+        partitions.iter().for_each(|name| (0..20).for_each(|key| app.input.add(name, (key, 1))));
+        app.start(0..2);
+        app.await_output("read", 20 * partitions.len());
+        // The last task finds the sums of both others at once.
+        app.start(2..3);
+        let peak = || app.out.committed("out/2").into_iter().flat_map(|batch| batch.records).next();
+        app.tick_until("a peak", || peak().is_some());
+        let (_, peak): Pair = serde_json::from_slice(&peak().unwrap().value.unwrap()).unwrap();
+        assert_eq!(peak, partitions.len() as u64);
+    }
+}
