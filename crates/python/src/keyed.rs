@@ -26,6 +26,10 @@ pub(crate) fn apply<'g, K: KeyType>(
             let functions = node.function("function")?;
             pairs.try_map_value_chunks(move |values| functions.of_chunk(&values))
         }
+        "shuffle" if node.optional::<Bound<'_, PyAny>>("merge")?.is_some() => {
+            let reducer = Reducer::of(node, "merge")?;
+            pairs.merged_by(move |one, other| reducer.reduce(one, other)).shuffle(&name()?)
+        }
         "shuffle" => pairs.shuffle(&name()?),
         "group_by_key" => pairs.group_by_key().map_values(|values| graph::list(&values)),
         "reduce_by_key" => {

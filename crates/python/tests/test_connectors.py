@@ -108,6 +108,39 @@ app.run()
 """
 
 
+PEAKS = """
+import sys
+import millpond as mp
+brokers, first, last = sys.argv[1:]
+cluster = mp.Cluster(brokers, tasks=3, checkpoints="peaks", only=range(int(first), int(last)))
+app = mp.StreamingContext("peaks", directory=first, batch_interval=0.2, cluster=cluster)
+words = app.source("lines", mp.KafkaSource(brokers, "peaks-in")).flat_map(str.split)
+ones = words.map(lambda word: (word, 1))
+sums = {
+    "native": words.count_by_value().shuffle("a", key_type=str),
+    "function": ones.reduce_by_key(lambda a, b: a + b).shuffle("b"),
+    "groups": ones.group_by_key().shuffle("c").map_values(len),
+}
+for name, pairs in sums.items():
+    peaks = pairs.reduce_state(name, mp.max).filter(lambda _: first == "2")
+    peaks.sink(f"{name}-out", mp.KafkaSink(brokers, "peaks-out"), key=lambda _, name=name: name, value=lambda peak: peak[1])
+ones.sink("read", mp.KafkaSink(brokers, "peaks-read"))
+app.run()
+"""
+
+
+def test_a_shuffle_merges_what_the_tasks_have_combined(brokers, start):
+    create(brokers, "peaks-in", "peaks-read", "peaks-out")
+    produce(brokers, "peaks-in", [" ".join("abcdefghijklmnop")] * 2)
+    read, peaks, writers = Reader(brokers, "peaks-read"), Reader(brokers, "peaks-out"), start(PEAKS, brokers, "0", "2")
+    writers.until("both lines", lambda: len(read.read()) == 32)
+    assert writers.end() == 0, writers.said()
+    # The last task finds the sums of both others at once.
+    reader = start(PEAKS, brokers, "2", "3")
+    reader.until("three kinds of peaks", lambda: len(dict(peaks.read())) == 3)
+    assert {peak for _, peak in peaks.read()} == {b"2"}
+
+
 KEYED_BY_CLASS = """
 import collections, sys
 import millpond as mp

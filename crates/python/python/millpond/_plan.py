@@ -25,6 +25,8 @@ class Node:
     """Set if the engine has the records as pairs, with keys of this type."""
     has_event_time: bool = False
     has_state: bool = False
+    merge: Any = None
+    """The reducer with which a shuffle directly after this node merges the results of the tasks."""
     step: _functions.Step | None = None
     """The function of the operator `functions`. Without one, the node catches the errors of the functions before it."""
 

@@ -70,6 +70,10 @@ class DStream(Stream, Generic[T]):
         node.has_state = "name" in arguments and operator != "shuffle"
         return self._of(self._plan.add(node))
 
+    def _merged_by(self, merge: Any) -> DStream[Any]:
+        self._node.merge = merge
+        return self
+
     def _as_keys(self, key_type: type | None, operator: str | None = None) -> DStream[Any]:
         """The user has no pairs to shuffle, so in a cluster this does it for the named operator."""
         name = key_type_name(key_type)
@@ -169,13 +173,13 @@ class DStream(Stream, Generic[T]):
         """Combines the values of each key within each batch."""
         combine = reducer(function, "reduce_by_key")
         if isinstance(combine, str):
-            return self._by_key("reduce_by_key", function=combine)
+            return self._by_key("reduce_by_key", function=combine)._merged_by(combine)
         # One call from the engine for many keys, instead of one for each value.
-        return self.group_by_key().map_values(functools.partial(functools.reduce, combine))
+        return self.group_by_key().map_values(functools.partial(functools.reduce, combine))._merged_by(combine)
 
     def group_by_key(self: DStream[tuple[K, V]]) -> DStream[tuple[K, list[V]]]:
         """Returns each key of a batch with its values, in the order of the records."""
-        return self._by_key("group_by_key")
+        return self._by_key("group_by_key")._merged_by(list.__add__)
 
     def cogroup(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[list[V], list[W]]]]:
         """Returns each key of a batch with its values in both streams."""
@@ -443,7 +447,7 @@ class DStream(Stream, Generic[T]):
 
         Only `map_values` may stand between it and the operator with state, which takes its `key_type` from here.
         """
-        return self._by_key("shuffle", key_type, name=name)
+        return self._by_key("shuffle", key_type, name=name, merge=self._node.merge)
 
     def gather(self, name: str) -> DStream[T]:
         """In a `Cluster`, sends all records to the first task, through a Kafka topic. Otherwise it does nothing."""
