@@ -105,6 +105,8 @@ fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
     app.tick(4);
     assert_eq!(app.output("parts"), [], "a window with only the keys of task 0");
     app.start(1..2);
+    app.tick(4);
+    assert_eq!(app.output("parts"), [], "task 1 gets time to fetch its share of that window");
     app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 100);
 }
 

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::label::Sender;
 
+/// A task that has skipped batches gets as much time, up to this, to fetch what has waited for it. All readers then deliver that in the
+/// same batch, and so into the same window.
+const RETURN_MS: u64 = 3000;
+
 /// What a shuffle has received and not delivered (docs/formats-state.md).
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ledger {
@@ -31,14 +35,10 @@ impl Ledger {
         self.parts.is_empty() && self.passed.is_empty()
     }
 
-    /// Returns the newest batch of each writer whose end has arrived.
-    fn ends(&self) -> BTreeMap<u32, u64> {
-        let mut ends = self.passed.clone();
-        for (&(time_ms, writer), _) in self.parts.iter().filter(|(_, part)| !part.ends_in.is_empty()) {
-            let end = ends.entry(writer).or_default();
-            *end = time_ms.max(*end);
-        }
-        ends
+    /// Returns the writers and times of the batches whose ends have arrived.
+    fn ends(&self) -> BTreeSet<(u32, u64)> {
+        let ended = self.parts.iter().filter(|(_, part)| !part.ends_in.is_empty());
+        ended.map(|(&(time_ms, writer), _)| (writer, time_ms)).chain(self.passed.clone()).collect()
     }
 }
 
@@ -47,21 +47,30 @@ pub(super) struct Member<'a> {
     pub(super) id: u64,
     /// The tasks below this number must all have ended a batch before any part of it is delivered.
     pub(super) awaited: u32,
+    /// The newest batch that all running readers should have received. It is `u64::MAX` if they need not deliver at the same time.
+    pub(super) settled_ms: u64,
     pub(super) ledger: &'a mut Ledger,
 }
 
 /// Returns the batches to deliver. Those of a writer stay in order. No later time follows once they have `limit_bytes` of stored records.
 pub(super) fn complete(group: &mut [Member<'_>], limit_bytes: u64) -> Vec<Sender> {
     let ends: BTreeMap<u64, _> = group.iter().map(|member| (member.id, member.ledger.ends())).collect();
-    let has_ended = |id: &u64, (time_ms, writer): Sender| {
-        ends.get(id).is_none_or(|ends| ends.get(&writer).is_some_and(|end| *end >= time_ms))
+    let first_end = |id: &u64, (time_ms, writer): Sender| {
+        ends[id].range((writer, time_ms)..=(writer, u64::MAX)).next().map(|(_, end_ms)| *end_ms)
+    };
+    let has_ended = |id: &u64, sender| !ends.contains_key(id) || first_end(id, sender).is_some();
+    let is_ready = |member: &Member<'_>, sender: Sender| {
+        first_end(&member.id, sender).is_some_and(|end_ms| {
+            let skipped_ms = end_ms - sender.0;
+            skipped_ms == 0 || end_ms + skipped_ms.min(RETURN_MS) <= member.settled_ms
+        })
     };
     let parts =
         |sender: Sender| group.iter().filter_map(move |member| Some((member, member.ledger.parts.get(&sender)?)));
     let is_whole = |sender: &Sender| {
         parts(*sender).all(|(member, part)| {
             part.ends_in.iter().chain([&member.id]).all(|id| has_ended(id, *sender))
-                && (0..member.awaited).all(|writer| has_ended(&member.id, (sender.0, writer)))
+                && (0..member.awaited).all(|writer| is_ready(member, (sender.0, writer)))
         })
     };
     let waits = group.iter().any(|member| member.awaited > 0);
@@ -95,7 +104,7 @@ mod tests {
     }
 
     fn delivered(ledgers: &mut [Ledger], awaited: u32, limit_bytes: u64) -> Vec<Sender> {
-        let group = (0..).zip(ledgers).map(|(id, ledger)| Member { id, awaited, ledger });
+        let group = (0..).zip(ledgers).map(|(id, ledger)| Member { id, awaited, settled_ms: 5000, ledger });
         complete(&mut Vec::from_iter(group), limit_bytes)
     }
 
@@ -113,6 +122,14 @@ mod tests {
         let mut ledgers = [ledger(&[((1, 0), &[0]), ((2, 1), &[0])])];
         assert_eq!(delivered(&mut ledgers, 2, 99), [(1, 0)]);
         assert_eq!(delivered(&mut ledgers, 3, 99), []);
+    }
+
+    #[test]
+    fn what_has_waited_for_a_task_is_delivered_at_a_fixed_time_after_its_return() {
+        for (returns_ms, count) in [(3000, 1), (3001, 0)] {
+            let mut ledgers = [ledger(&[((1000, 0), &[0]), ((returns_ms, 1), &[0])])];
+            assert_eq!(delivered(&mut ledgers, 2, 99).len(), count);
+        }
     }
 
     #[test]

@@ -111,9 +111,15 @@ impl Shuffles {
         for (shuffle, arrival) in arrivals.iter_mut().enumerate() {
             let group = links.group(shuffle);
             let awaited = if group.is_some() && has_labels() { links.writers(shuffle, self.tasks) } else { 0 };
+            // A round keeps its time, whenever it is delivered.
+            let settled_ms = match links.has_rounds(shuffle) {
+                true => u64::MAX,
+                false => run.env.batch.as_ms().saturating_sub(2 * run.env.interval_ms),
+            };
             groups.entry(group).or_default().push(Member {
                 id: ends[shuffle].id,
                 awaited,
+                settled_ms,
                 ledger: &mut arrival.ledger,
             });
         }
