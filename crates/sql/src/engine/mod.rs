@@ -3,6 +3,7 @@
 //! `checks` refuses queries. `overflow`, `sum` and `in_order` change plans. `table` and `batch_time` pass the input of one run
 //! to a plan that was made before.
 
+mod average;
 mod batch_time;
 pub(crate) mod checks;
 mod in_order;

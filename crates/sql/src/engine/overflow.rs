@@ -17,6 +17,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 
+use super::average::widen;
 use super::sum::checked_sum;
 
 /// Runs after type coercion, so both operands have one type, and before constants are folded.
@@ -69,6 +70,15 @@ fn checked(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         Expr::WindowFunction(mut sum) if sum.fun.name() == "sum" && is_exact(&sum.params.args)? => {
             sum.fun = WindowFunctionDefinition::AggregateUDF(checked_sum());
             Expr::WindowFunction(sum)
+        }
+        Expr::AggregateFunction(mut average) if average.func.name() == "avg" => {
+            average.func = widen(&mut average.params.args[0], schema)?.unwrap_or(average.func);
+            Expr::AggregateFunction(average)
+        }
+        Expr::WindowFunction(mut average) if average.fun.name() == "avg" => {
+            let wide = widen(&mut average.params.args[0], schema)?;
+            average.fun = wide.map_or(average.fun, WindowFunctionDefinition::AggregateUDF);
+            Expr::WindowFunction(average)
         }
         other => return Ok(Transformed::no(other)),
     }))

@@ -1,5 +1,6 @@
 //! Tables of JSON objects, whose types follow from all rows.
 
+use std::collections::HashMap;
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,12 +19,14 @@ type Object = Map<String, Value>;
 
 pub(crate) fn table(files: Vec<PathBuf>) -> Result<Provider> {
     let (mut failure, mut last_place) = (None, String::new());
+    let mut numbers = Numbers::default();
     let chunks = files.iter().flat_map(|path| {
         let mut file = FileRecords::json::<Object>(path, DecodeWith::new(sample));
         iter::from_fn(move || file.as_mut().map_err(unfit).and_then(|file| file.next_chunk(CHUNK_ROWS)).transpose())
     });
     let samples = chunks.map_while(|chunk| chunk.map_err(|error| failure = Some(error)).ok()).flatten();
-    let schema = infer_json_schema_from_iterator(samples.map(|(place, value)| {
+    let schema = infer_json_schema_from_iterator(samples.map(|(place, mut value)| {
+        numbers.keep_exact(&mut value);
         last_place = place;
         Ok(value)
     }));
@@ -58,5 +61,33 @@ fn keep_digits(value: &mut Value, text: &str) {
             }
         }
         _ => {}
+    }
+}
+
+/// Which numbers a column, and each field in it, has had so far.
+#[derive(Default)]
+struct Numbers {
+    has_fraction: bool,
+    has_long_integer: bool,
+    fields: HashMap<String, Numbers>,
+}
+
+impl Numbers {
+    /// Makes a text of a sample if its column would be one of doubles, and round an integer.
+    fn keep_exact(&mut self, value: &mut Value) {
+        match value {
+            Value::Array(parts) => parts.iter_mut().for_each(|part| self.keep_exact(part)),
+            Value::Object(parts) => {
+                parts.iter_mut().for_each(|(name, part)| self.fields.entry(name.clone()).or_default().keep_exact(part));
+            }
+            Value::Number(number) => {
+                self.has_fraction |= !number.is_i64();
+                self.has_long_integer |= number.as_i64().is_some_and(|whole| whole as f64 as i128 != i128::from(whole));
+                if self.has_fraction && self.has_long_integer {
+                    *value = Value::String(String::new());
+                }
+            }
+            _ => {}
+        }
     }
 }

@@ -53,6 +53,13 @@ fn the_last_row_counts_for_the_types() {
 }
 
 #[test]
+fn a_fraction_does_not_round_a_long_integer_in_its_column() {
+    let files = folder(&[("a.json", r#"[{"a":9007199254740993,"b":1},{"a":0.5,"b":1.5}]"#)]);
+    let found = rows::<(String, f64)>(Tables::new().json("t", &files), "select a, b from t order by b");
+    assert_eq!(found, [("9007199254740993".into(), 1.0), ("0.5".into(), 1.5)]);
+}
+
+#[test]
 fn an_error_names_the_file_the_line_and_the_setting() {
     let files = folder(&[
         ("a.csv", "price;day\n1;3/4/2026\n1.234,5;5/6/2026\n"),

@@ -87,6 +87,19 @@ fn integers_never_wrap_around() {
 }
 
 #[test]
+fn the_sum_in_an_average_of_long_decimals_does_not_wrap_around() {
+    // Four times 2^126 is 0 in 128 bits.
+    let large = "cast('0.85070591730234615865843651857942052864' as decimal(38, 38))";
+    let rows = format!("(select card, case when cents > 0 then {large} end x from batch)");
+    for (average, rest) in
+        [("avg(x)", ""), ("avg(x)", "group by card"), ("avg(distinct x)", ""), ("avg(x) over ()", "limit 1")]
+    {
+        let sql = format!("select cast({average} = {large} as bigint) from {rows} {rest}");
+        assert_eq!(run(&[1; 4], 2, &sql).unwrap(), "1", "{sql}");
+    }
+}
+
+#[test]
 fn checked_arithmetic_has_the_results_of_sql() {
     for (sql, expected) in [
         ("select sum(cents) from batch where cents > 9", "null"),
