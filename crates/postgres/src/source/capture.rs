@@ -287,11 +287,16 @@ impl Capture<'_> {
                 self.group.add(self.header(Kind::CopyFinished).record(Vec::new(), &[]))?;
                 tracing::info!(table = self.server.source.options.table, "the copy is complete");
             }
+            self.group.position.ceiling = range.ceiling.filter(|_| range.end.is_some());
             self.group.position.copied = range.end;
             self.group.store(false)?;
         }
         self.is_layout_noted = false;
-        self.group.position.copied.as_ref().map_or(Ok(()), |copied| self.group.copy.read_range(copied))
+        self.group
+            .position
+            .copied
+            .as_ref()
+            .map_or(Ok(()), |copied| self.group.copy.read_range(copied, self.group.position.ceiling.as_deref()))
     }
 
     /// Accepts the table's new file if the transaction has truncated it, unless the file began with rows that the log lacks.

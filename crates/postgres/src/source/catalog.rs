@@ -238,7 +238,7 @@ impl<'a> Server<'a> {
 }
 
 impl Table {
-    fn key_list(&self) -> String {
+    pub(super) fn key_list(&self) -> String {
         self.key.iter().map(|(name, _)| escape_identifier(name)).collect::<Vec<_>>().join(", ")
     }
 

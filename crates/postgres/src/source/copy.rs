@@ -7,6 +7,9 @@
 //! - In the current range, it is applied to the rows that were read. At the second mark they are exactly the rows of that position.
 //! - Above, it is dropped, because a later range will see its result.
 //!
+//! If rows are appended faster than they are read, the copy would never end. So once it has passed the rows that it began with, one
+//! range also covers all keys above the highest one. Changes above that ceiling are passed on from then on.
+//!
 //! So each row enters the stream once. The server compares the keys, because only it knows their types and collations.
 
 use std::collections::BTreeMap;
@@ -15,6 +18,7 @@ use std::hash::{BuildHasher, RandomState};
 use millpond_connector::Result;
 use millpond_connector::source::OwnedRecord;
 use postgres_protocol::escape::escape_identifier;
+use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::catalog::{Server, Table};
@@ -34,6 +38,8 @@ pub(super) struct Range {
     pub(super) rows: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The highest key; `None` in the last range, which has no bound.
     pub(super) end: Option<Vec<String>>,
+    /// Keys above it are copied, or belong to this range.
+    pub(super) ceiling: Option<Vec<String>>,
     bytes: usize,
 }
 
@@ -66,11 +72,13 @@ pub(super) struct Copy<'a> {
     /// `None` before the first mark, and if the range has to be read again.
     pub(super) range: Option<Range>,
     range_rows: usize,
+    /// The highest key at the first range of this connection.
+    goal: Option<Vec<String>>,
 }
 
 impl<'a> Copy<'a> {
     pub(super) fn new(server: &'a Server<'a>, table: &'a Table) -> Self {
-        Copy { server, table, mark: None, range: None, range_rows: FIRST_RANGE_ROWS }
+        Copy { server, table, mark: None, range: None, range_rows: FIRST_RANGE_ROWS, goal: None }
     }
 
     pub(super) fn write_mark(&mut self) -> Result<()> {
@@ -84,15 +92,44 @@ impl<'a> Copy<'a> {
     }
 
     /// Reads the range above the `copied` key, and writes its second mark.
-    pub(super) fn read_range(&mut self, copied: &[String]) -> Result<()> {
+    pub(super) fn read_range(&mut self, copied: &[String], ceiling: Option<&[String]>) -> Result<()> {
         let limit_rows = self.range_rows.min(self.server.source.range_rows);
-        let read = self.server.read(self.table, &self.table.compare(">", copied), limit_rows)?;
+        let ceiling = ceiling.map_or_else(|| self.new_ceiling(copied), |ceiling| Ok(Some(ceiling.to_vec())))?;
+        let condition = format!("{} AND {}", self.table.compare(">", copied), self.up_to(ceiling.as_deref()));
+        let read = self.server.read(self.table, &condition, limit_rows)?;
         let is_cut = read.has_more && read.rows.len() < limit_rows;
         self.range_rows = if is_cut { read.rows.len() } else { limit_rows * 2 };
         let end = read.rows.last().filter(|_| read.has_more).map(|(key, _)| key_texts(key)).transpose()?;
-        let range = self.range.insert(Range { columns: read.columns, rows: BTreeMap::new(), end, bytes: 0 });
+        let range = self.range.insert(Range { columns: read.columns, rows: BTreeMap::new(), end, ceiling, bytes: 0 });
         read.rows.into_iter().for_each(|(key, row)| range.put(key, row));
         self.write_mark()
+    }
+
+    fn up_to(&self, key: Option<&[String]>) -> String {
+        key.map_or("true".into(), |key| self.table.compare("<=", key))
+    }
+
+    /// Returns the highest key, if all that is left to copy was appended since the first range.
+    fn new_ceiling(&mut self, copied: &[String]) -> Result<Option<Vec<String>>> {
+        let left = self.table.compare(">", copied);
+        if self.goal.is_none() {
+            self.goal = self.highest(&left)?;
+            return Ok(None);
+        }
+        let has_old_rows = self.highest(&format!("{left} AND {}", self.up_to(self.goal.as_deref())))?.is_some();
+        if has_old_rows { Ok(None) } else { self.highest(&left) }
+    }
+
+    fn highest(&self, condition: &str) -> Result<Option<Vec<String>>> {
+        let (name, key) = (&self.table.name, self.table.key_list());
+        let order: Vec<String> = (1..=self.table.key.len()).map(|column| format!("{column} DESC")).collect();
+        let sql = format!("SELECT {key} FROM ONLY {name} WHERE {condition} ORDER BY {} LIMIT 1", order.join(", "));
+        let session = &self.server.session;
+        let answer = session.run(&format!("cannot read table {name}"), session.client().simple_query(&sql))?;
+        Ok(answer.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => (0..row.len()).map(|at| row.get(at).map(String::from)).collect(),
+            _ => None,
+        }))
     }
 
     /// Sorts changes of rows by the rule above, and returns those that are passed on. `xids` are their transactions.
@@ -101,6 +138,7 @@ impl<'a> Copy<'a> {
         changes: Vec<OwnedRecord>,
         xids: &[u32],
         copied: &[String],
+        ceiling: Option<&[String]>,
     ) -> Result<Vec<OwnedRecord>> {
         self.server.wait_until_visible(xids)?;
         let mut keys = vec![Vec::new(); self.table.key.len()];
@@ -110,11 +148,13 @@ impl<'a> Copy<'a> {
         }
         let columns = self.table.key.iter().zip(1..);
         let columns = columns.map(|((name, cast), n)| format!("unnest(${n}){cast} AS {}", escape_identifier(name)));
-        let end = self.range.as_ref().and_then(|range| range.end.as_ref());
+        let range = self.range.as_ref();
         let sql = format!(
-            "SELECT {}, {} FROM (SELECT {}, generate_series(1, {}) AS millpond_place) keys ORDER BY millpond_place",
+            "SELECT {} OR NOT {}, {} OR NOT {} FROM (SELECT {}, generate_series(1, {}) AS millpond_place) keys ORDER BY millpond_place",
             self.table.compare("<=", copied),
-            end.map_or("true".into(), |end| self.table.compare("<=", end)),
+            self.up_to(ceiling),
+            self.up_to(range.and_then(|range| range.end.as_deref())),
+            self.up_to(range.and_then(|range| range.ceiling.as_deref())),
             columns.collect::<Vec<_>>().join(", "),
             changes.len()
         );

@@ -82,7 +82,12 @@ impl<'a> Group<'a> {
 
     fn sort(&mut self) -> Result<()> {
         if let Some(copied) = self.position.copied.as_ref().filter(|_| !self.unsorted.is_empty()) {
-            self.records.extend(self.copy.sort(std::mem::take(&mut self.unsorted), &self.xids, copied)?);
+            self.records.extend(self.copy.sort(
+                std::mem::take(&mut self.unsorted),
+                &self.xids,
+                copied,
+                self.position.ceiling.as_deref(),
+            )?);
             self.xids.clear();
         }
         Ok(())

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::pgoutput::malformed;
 use super::record::Column;
 
-/// A position without a membership has version 1.
-const VERSION: u8 = 2;
+/// A position without a ceiling has version 2, and without a membership too, version 1.
+const VERSION: u8 = 3;
 
 /// A position in Postgres's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,6 +51,9 @@ pub(super) struct Position {
     /// Follows the other fields.
     #[serde(skip)]
     pub(super) membership: Option<Membership>,
+    /// During a copy, the key above which all rows are copied too. Follows the membership.
+    #[serde(skip)]
+    pub(super) ceiling: Option<Vec<String>>,
 }
 
 /// How the table was last seen in a publication that does not name it.
@@ -67,9 +70,13 @@ pub(super) struct Membership {
 impl Position {
     /// `is_unfinished` keeps the group in one batch with the next.
     pub(super) fn encode(&self, is_unfinished: bool) -> Result<Vec<u8>> {
-        let mut bytes = vec![if self.membership.is_some() { VERSION } else { 1 }, is_unfinished.into()];
+        let version = if self.ceiling.is_some() { VERSION } else { 1 + u8::from(self.membership.is_some()) };
+        let mut bytes = vec![version, is_unfinished.into()];
         codec::encode(self, &mut bytes)?;
-        self.membership.iter().try_for_each(|membership| codec::encode(membership, &mut bytes))?;
+        match &self.ceiling {
+            Some(_) => codec::encode(&(&self.membership, &self.ceiling), &mut bytes)?,
+            None => self.membership.iter().try_for_each(|membership| codec::encode(membership, &mut bytes))?,
+        }
         Ok(bytes)
     }
 
@@ -77,7 +84,10 @@ impl Position {
         let mut bytes = Reader::new("the position of a Postgres source", bytes);
         match bytes.fixed()? {
             [1, _] => codec::decode(bytes.rest()),
-            [VERSION, _] => codec::decode(bytes.rest()).map(|(rest, seen)| Position { membership: Some(seen), ..rest }),
+            [2, _] => codec::decode(bytes.rest()).map(|(rest, seen)| Position { membership: Some(seen), ..rest }),
+            [VERSION, _] => {
+                codec::decode(bytes.rest()).map(|(rest, membership, ceiling)| Position { membership, ceiling, ..rest })
+            }
             [other, _] => Err(bytes.unknown("version", other)),
         }
     }
@@ -104,11 +114,16 @@ mod tests {
             copied: Some(vec!["k".into()]),
             columns: vec![Column { name: "id".into(), type_id: 20, modifier: -1 }],
             membership: None,
+            ceiling: None,
         };
         let bytes = b"\x01\x01\x01s\x02\x01l\x01t\x03\x01\x04\x05\x06\x01\x01\x01k\x01\x02id\x14\x01";
         assert_eq!(position.encode(true).unwrap(), bytes);
         assert_eq!(Position::decode(bytes).unwrap(), position);
         assert!((0..bytes.len()).all(|length| Position::decode(&bytes[..length]).is_err()));
+
+        let capped = Position { ceiling: Some(vec!["z".into()]), ..position.clone() };
+        let third = [b"\x03", &bytes[1..], b"\x00\x01\x01\x01z"].concat();
+        assert_eq!((capped.encode(true).unwrap(), Position::decode(&third).unwrap()), (third, capped));
 
         let membership = Some(Membership { entries: vec!["e".into()], file: 7, xid: "8".into() });
         let (position, bytes) =

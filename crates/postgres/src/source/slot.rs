@@ -155,6 +155,7 @@ fn begin_copy(server: &Server<'_>, table: &Table, handle: &Handle, position: &mu
         position.columns = server.present_layout(table)?.columns;
     }
     (position.lsn, position.partial, position.copied) = (Lsn(0), None, Some(Vec::new()));
+    position.ceiling = None;
     position.table.clone_from(&table.identity);
     position.membership = server.membership(table)?;
     handle.store_batch_with_position(announcement.as_slice(), &position.encode(false)?)?;

@@ -62,3 +62,18 @@ fn the_copy_waits_for_a_commit_that_is_in_the_log_but_not_visible() {
     shop.await_change(&running, "finished");
     assert_eq!(shop.folded()[&70].version, 1);
 }
+
+#[test]
+fn the_copy_ends_although_rows_are_appended_faster_than_it_reads_them() {
+    let shop = Shop::with(SCRIPTED_MARKS);
+    shop.sql(
+        "INSERT INTO script SELECT mark, format('INSERT INTO orders SELECT generate_series(%s01, %1$s04)', mark)
+         FROM generate_series(2, 100) mark; UPDATE script SET sql = 'SELECT stop_here' WHERE mark = 7",
+    );
+    shop.refusal(shop.source().copy_range_rows(3));
+    shop.copied(shop.source().copy_range_rows(3));
+    assert_eq!(shop.sql("SELECT last_value < 20 FROM marks"), "t");
+    let mut ids: Vec<u32> = shop.changes().iter().filter_map(|change| change.split_once(' ')?.1.parse().ok()).collect();
+    ids.sort_unstable();
+    assert_eq!(format!("{ids:?}"), shop.sql("SELECT jsonb_agg(id ORDER BY id) FROM orders"));
+}
