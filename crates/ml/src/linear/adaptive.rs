@@ -9,11 +9,15 @@ use crate::{Features, Labeled, Learner, Next, Pass, Random};
 
 /// Maximum size of a standardized value. Without it, a feature that is rarely set would take huge steps.
 const MAX_DEVIATIONS: f64 = 8.0;
+/// Number of records before any can be an outlier.
+const USUAL_AFTER: f64 = 30.0;
+/// An outlier is this many times further from the mean than any value before it.
+const OUTLIER: f64 = 4.0;
 
 /// Trains a [`LinearModel`] with one step per record. Features and labels can have any unit and offset.
 ///
-/// Each partition continues from the model, and the results are averaged. Clip features and labels that can be wrong by orders of magnitude:
-/// the largest one ever seen sets the scale.
+/// Each partition continues from the model, and the results are averaged. The largest value ever seen sets the scale, so call
+/// [`skip_outliers`](Self::skip_outliers) if features or labels can be wrong by orders of magnitude.
 ///
 /// ```
 /// use millpond::BatchTime;
@@ -38,12 +42,20 @@ pub struct Regression {
     step_size: f64,
     memory_records: u64,
     initial: Option<LinearModel>,
+    skips_outliers: bool,
 }
 
 impl Regression {
     /// Creates a learner that minimizes the squared error.
     pub fn linear(features: usize) -> Self {
-        Regression { link: Link::Linear, features, step_size: 0.3, memory_records: 1_000_000, initial: None }
+        Regression {
+            link: Link::Linear,
+            features,
+            step_size: 0.3,
+            memory_records: 1_000_000,
+            initial: None,
+            skips_outliers: false,
+        }
     }
 
     /// Creates a classifier for the labels 0 and 1.
@@ -54,6 +66,27 @@ impl Regression {
     /// Starts from a model that a `Regression` of the same kind and size has trained. Default: zeros.
     pub fn initial_model(self, model: LinearModel) -> Self {
         Regression { initial: Some(model), ..self }
+    }
+
+    /// Does not learn from a record with a value four times as far from the mean as any before, once 30 records are known. Each such
+    /// value widens that range by a tenth, so a lasting change is learned.
+    ///
+    /// ```
+    /// use millpond_ml::{Labeled, Learner, Regression, conformance};
+    ///
+    /// let areas = (0..5000).map(|n| f64::from(30 + n * 37 % 100));
+    /// let mut flats: Vec<_> = areas.map(|area| Labeled { features: [area], label: 200.0 + 12.0 * area }).collect();
+    /// (flats[100].features, flats[200].label) = ([1e12], -1e15);
+    /// let rent = |learner: Regression| {
+    ///     let initial = Learner::<Labeled<[f64; 1]>>::initial(&learner).unwrap();
+    ///     let rents = conformance::train(&learner, initial, millpond::BatchTime::from_ms(1000), &[&flats]).unwrap();
+    ///     rents.predict(&[50.0]).map(f64::round)
+    /// };
+    /// assert_ne!(rent(Regression::linear(1)), Some(800.0));
+    /// assert_eq!(rent(Regression::linear(1).skip_outliers()), Some(800.0));
+    /// ```
+    pub fn skip_outliers(self) -> Self {
+        Regression { skips_outliers: true, ..self }
     }
 
     /// Maximum change of a standardized weight per record. Default: 0.3.
@@ -101,6 +134,13 @@ impl Column {
         if scale > 0.0 { scale } else { 1.0 }
     }
 
+    /// Returns whether a value is an outlier, and lets the next one be larger.
+    fn rejects(&mut self, value: f64) -> bool {
+        let is_outlier = self.max_deviation > 0.0 && (value - self.mean).abs() > OUTLIER * self.max_deviation;
+        self.max_deviation *= if is_outlier { 1.1 } else { 1.0 };
+        is_outlier
+    }
+
     /// Adds a value with this share of all, and returns it standardized.
     #[inline]
     fn observe(&mut self, value: f64, share: f64) -> f64 {
@@ -135,10 +175,11 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
     type Partial = (AdaptiveWeights, f64, Vec<f64>);
 
     fn describe(&self) -> String {
-        let Regression { link, features, step_size, memory_records, initial } = self;
+        let Regression { link, features, step_size, memory_records, initial, skips_outliers } = self;
+        let outliers = if *skips_outliers { ", without outliers" } else { "" };
         let weights = initial.as_ref().map_or_else(|| "0".to_owned(), |model| hash(&model.weights));
         format!(
-            "adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}, weights {weights}"
+            "adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}, weights {weights}{outliers}"
         )
     }
 
@@ -165,6 +206,12 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
     fn add(&self, model: &LinearModel, (own, records, standardized): &mut Self::Partial, record: &Labeled<X>) {
         let memory = self.memory_records as f64;
         *records += 1.0;
+        if self.skips_outliers && own.steps >= USUAL_AFTER.min(memory) {
+            let mut values = own.features.iter_mut().zip(record.features()).chain([(&mut own.label, &record.label)]);
+            if values.any(|(column, value)| column.rejects(*value)) {
+                return;
+            }
+        }
         own.steps = (own.steps + 1.0).min(memory);
         let (share, retained) = (1.0 / own.steps, 1.0 - 1.0 / memory);
         let mut sum = own.label.weight;
