@@ -93,6 +93,7 @@ impl Cut {
             if is_last && records < most {
                 let mut end = self.cursor.clone();
                 match format.scan(&mut end, &bytes[used(&self.cursor)..], true, most - records) {
+                    0 if end.is_in_array() && !is_finished() => rest = Some(Rest::Unfinished),
                     0 => rest = Some(Rest::Nothing),
                     last if is_finished() => (self.cursor, records) = (end, records + last),
                     _ => rest = Some(Rest::Unfinished),

@@ -345,6 +345,12 @@ impl Running {
                             let what = "continues a last line that was already read as a record, and the rest of that line is lost";
                             report.loss(&entry.file.path, &format!("{what}. Write whole lines, or raise `quiet_time`"));
                         }
+                        if entry.rest == Rest::Nothing && entry.cursor.is_in_array() {
+                            report.incident(
+                                &entry.file.path,
+                                "ends inside a JSON array. If it was cut off, append the rest",
+                            );
+                        }
                         self.has_backlog = entry.rest == Rest::Backlog;
                         self.ledger.store(number);
                     }

@@ -51,6 +51,11 @@ impl Cursor {
         self.rest.is_some() && !self.is_cut
     }
 
+    /// Whether this place is between two elements of a JSON array.
+    pub(crate) fn is_in_array(&self) -> bool {
+        self.stage == Stage::InArray && self.rest.is_none()
+    }
+
     pub(super) fn dialect(&self) -> Option<Dialect> {
         self.header.as_ref().map(|header| header.dialect)
     }

@@ -215,3 +215,16 @@ fn the_tasks_of_a_cluster_agree_on_a_file_under_whichever_name_they_see_it() {
     lines.sort_unstable();
     assert_eq!(lines.join(" "), numbers(10..=49));
 }
+
+#[test]
+fn a_json_array_that_is_cut_off_is_reported_once_its_writer_has_ended() {
+    let mut site = Site::new(|root| FileSource::directory(root).json::<String>());
+    site.sh(r#"echo '["a"]' > a"#);
+    let writer = site.append("b", "[\"b\",\n\"c\",");
+    assert_eq!((site.tick(), site.incidents()), ("a b c".into(), 0));
+    drop(writer);
+    assert_eq!((site.settle(), site.settle(), site.incidents()), (String::new(), String::new(), 1));
+    site.assert_said("ends inside a JSON array");
+    site.append("b", r#""d"]"#);
+    assert_eq!((site.settle(), site.incidents()), ("d".into(), 1));
+}
