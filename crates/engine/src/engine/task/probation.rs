@@ -1,7 +1,7 @@
 //! Finds the batch that kills every owner of its task (CL13).
 //!
-//! After a start, the first batch with records of each partition is announced in the member log before it is computed, and withdrawn
-//! afterwards. An announcement that stays counts against the task. So a process that dies at any other moment counts against none.
+//! After a start, each batch with records of a partition that has had no commit is announced in the member log before it is computed,
+//! and withdrawn afterwards. An announcement that stays counts against the task. So a process that dies at any other moment counts against none.
 //! If a sink then refuses the batch for good, the context announces it again when it stops.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const TURN_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct Probation {
     key: String,
     control: Arc<Control>,
-    /// The partitions of which this run has computed records.
+    /// The partitions of which this run has committed records.
     passed: BTreeSet<String>,
     /// The announced batch.
     current: Option<Attempt>,
@@ -67,18 +67,20 @@ impl Probation {
     /// Called after any batch is computed.
     pub(crate) fn passed(&mut self) {
         let Some(attempt) = self.current.take() else { return };
-        self.passed.extend(attempt.input.keys().cloned());
         self.uncommitted.push(attempt);
-        self.control
-            .lock()
-            .attempt
-            .take_if(|earlier| earlier.input.keys().all(|partition| self.passed.contains(partition)));
         self.withdraw();
         self.interrupted();
     }
 
+    /// Only a commit ends the probation. Otherwise the next batch could kill each owner before this one commits, and never count.
     pub(crate) fn committed(&mut self, batch: BatchTime) {
-        self.uncommitted.retain(|attempt| attempt.batch_ms > batch.as_ms());
+        let committed = self.uncommitted.extract_if(.., |attempt| attempt.batch_ms <= batch.as_ms());
+        self.passed.extend(committed.flat_map(|attempt| attempt.input.into_keys()));
+        let is_passed = |earlier: &mut Attempt| earlier.input.keys().all(|partition| self.passed.contains(partition));
+        let earlier = self.control.lock().attempt.take_if(is_passed);
+        if earlier.is_some() && self.current.is_none() {
+            self.withdraw();
+        }
     }
 
     /// Called when the context stops. Only a failure that another owner would meet too counts against the task.
