@@ -30,6 +30,7 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
         let builder = builder(&settings).map_err(raise)?.cluster(self::cluster(&cluster).map_err(raise)?);
+        let builder = cluster.set(builder, "upload_bytes_per_second", Builder::upload_bytes_per_second).map_err(raise)?;
         return detached(py, || builder.open(describe)?.start()).map(Running::of_cluster);
     }
     let open = |builder: Builder| {
@@ -98,5 +99,6 @@ fn cluster(settings: &Arguments<'_>) -> Result<Cluster> {
     cluster = settings.set::<_, String>(cluster, "member_address", Cluster::member_address)?;
     cluster = settings.set::<_, String>(cluster, "program_version", Cluster::program_version)?;
     cluster = settings.set_duration(cluster, "session_timeout", Cluster::session_timeout)?;
+    cluster = settings.set_duration(cluster, "handover_timeout", Cluster::handover_timeout)?;
     settings.set_settings(cluster, Cluster::setting)
 }

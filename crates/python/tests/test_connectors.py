@@ -435,3 +435,11 @@ def test_what_is_written_to_s3_is_read_from_it(s3, tmp_path):
     ids.sink("out", mp.FileSink(tmp_path / "out"))
     with reader.start():
         assert until("the order", lambda: lines_in(tmp_path / "out")) == ["1"]
+
+
+def test_an_upload_rate_in_another_unit_is_refused(brokers, tmp_path):
+    cluster = mp.Cluster(brokers, checkpoints=str(tmp_path / "store"), handover_timeout=60, upload_bytes_per_second=64)
+    app = mp.StreamingContext("rate", directory=tmp_path / "pond", cluster=cluster)
+    app.source("in", mp.KafkaSource(brokers, "rate-in")).sink("out", mp.KafkaSink(brokers, "rate-out"))
+    with pytest.raises(mp.ConfigurationError, match="upload_bytes_per_second is 64"):
+        app.start()

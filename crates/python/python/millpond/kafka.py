@@ -132,7 +132,8 @@ class Cluster:
     `checkpoints` is a URL such as `s3://state/word-count`, or a directory that all processes share. The number of `tasks` is fixed at
     the first start. Kafka's consumer group deals them out, unless `only` names those of this process. Each task has `followers` that
     compute along and can take over within a second, and `standbys` that only fetch its checkpoints. Other processes name
-    `member_address` as the owner of this one's keys.
+    `member_address` as the owner of this one's keys. A graceful stop waits up to `handover_timeout` (15 s) for successors and for its
+    last uploads. All other uploads of the process share `upload_bytes_per_second` (64 MiB).
 
     Only processes of the same `program_version` follow each other, and a parked task waits for another one. By default it is a hash of
     your modules that build the pipeline, and of those that they import. Set it if results depend on anything else, such as a file.
@@ -150,6 +151,8 @@ class Cluster:
         member_address: str | None = None,
         program_version: str | None = None,
         session_timeout: Duration | None = None,
+        handover_timeout: Duration | None = None,
+        upload_bytes_per_second: int | None = None,
         settings: Settings | None = None,
     ) -> None:
         if only is not None and only.step != 1:
@@ -164,5 +167,7 @@ class Cluster:
             "member_address": member_address,
             "program_version": program_version,
             "session_timeout": milliseconds(session_timeout, "session_timeout"),
+            "handover_timeout": milliseconds(handover_timeout, "handover_timeout"),
+            "upload_bytes_per_second": upload_bytes_per_second,
             "settings": as_texts(settings),
         }
