@@ -24,7 +24,11 @@ pub fn stop_after_failed_handover() -> Result<(), String> {
     world.fill();
     world.wait(|world| world.owner(1).map_or(Ok(()), |_| Err("no handover is tried".into())))?;
     world.processes[0].stop();
-    world.settle()
+    world.settle()?;
+    match world.processes[0].exit.get() {
+        Some(Err(error)) if error.to_string().contains("tasks {1} have failed") => Ok(()),
+        exit => Err(format!("the stop has ended with {exit:?}")),
+    }
 }
 
 /// Another version starts from a checkpoint that is only on a disk, which is then lost. One version must be able to compute all

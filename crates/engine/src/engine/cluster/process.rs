@@ -246,7 +246,9 @@ impl Process {
                     self.describe(state);
                 }
             }
-            self.unsaved.retain(|task| state.roster.owner(*task).is_none_or(|owner| owner.epoch(*task) == 0));
+            // A claim is not enough: another version may be unable to replay.
+            let progress = |task: &u32| state.roster.owner(*task)?.progress.get(task);
+            self.unsaved.retain(|task| progress(task).is_none_or(|progress| progress.lacks_offsets));
             self.report_parked(&state.roster);
             if let Some(id) = state.roster.forget_one() {
                 self.shared.links.log.append(&format!("{MEMBER}{id}"), None, Duration::ZERO);
