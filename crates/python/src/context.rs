@@ -30,7 +30,8 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
         let builder = builder(&settings).map_err(raise)?.cluster(self::cluster(&cluster).map_err(raise)?);
-        let builder = cluster.set(builder, "upload_bytes_per_second", Builder::upload_bytes_per_second).map_err(raise)?;
+        let builder =
+            cluster.set(builder, "upload_bytes_per_second", Builder::upload_bytes_per_second).map_err(raise)?;
         return detached(py, || builder.open(describe)?.start()).map(Running::of_cluster);
     }
     let open = |builder: Builder| {
