@@ -436,6 +436,7 @@ impl Processes {
         self.write(COMMON)?;
         let wanted = self.wanted();
         let newest = wait_until(PATIENCE, "complete counts", || {
+            self.continue_deployment()?;
             self.look()?;
             let counts = self.counts()?;
             Ok((counts == wanted).then_some(()))

@@ -42,7 +42,7 @@ fn cl14_an_old_program_refuses_a_task_that_has_state_of_a_new_operator() {
     processes.settle().expect("the new program gets a task");
     processes.calm(Duration::from_secs(2)).expect("both work");
     processes.happen(Event::Removed, 0).expect("it stops gracefully");
-    // The old process is replaced with a new one when it has ended.
+    // The old process is replaced with a new one when it has parked the task.
     let report = processes.finish().expect("every result once");
     assert_eq!(report.refusals, 1, "{report}");
 }

@@ -114,6 +114,21 @@ impl Processes {
         Ok(())
     }
 
+    /// Replaces an old process if a task is parked, because a newer program has added state to it and has left.
+    pub(super) fn continue_deployment(&mut self) -> Result<()> {
+        let newest = self.setup.graph_version;
+        if self.members.iter().any(|member| member.graph_version == newest) {
+            return Ok(());
+        }
+        let is_refused =
+            |why: &String| (1..=newest).any(|version| why.contains(&format!("`{}`", operator_of_version(version))));
+        if self.status()?.tasks.iter().flat_map(|task| &task.parked).any(is_refused) {
+            self.report.refusals += 1;
+            self.happen(Event::Replaced, 0)?;
+        }
+        Ok(())
+    }
+
     /// Writes a line that aborts every process, and starts them again until its task is parked. Then deploys a corrected program.
     /// Returns the status in between, and the number of aborted processes.
     ///

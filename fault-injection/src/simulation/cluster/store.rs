@@ -110,7 +110,12 @@ impl FileWriter for Upload {
     }
 
     fn finish(self: Box<Self>) -> Result<Finished> {
-        let finished = self.client.store("store: write", true)?.write_once(&self.path, &self.content);
+        let files = self.client.store("store: write", true)?;
+        let finished = files.write_once(&self.path, &self.content);
+        if matches!(finished, Ok(Finished::Created)) {
+            // The owner compares the times of objects, so they must not be the system's.
+            files.put(&self.path, &self.content, self.client.0.now_ms() / 1000);
+        }
         self.client.0.may_time_out("the answer to a write").and(finished)
     }
 }
