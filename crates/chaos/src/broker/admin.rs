@@ -49,10 +49,18 @@ pub(crate) fn out_of_sync(bootstrap_servers: &str, limit: Duration) -> Option<Ve
 
 /// Returns whether this specific broker knows the topic, with the given number of usable partitions.
 pub(crate) fn knows_topic(bootstrap_servers: &str, name: &str, partitions: u32) -> bool {
-    // A new client does not know any other broker yet.
-    client(bootstrap_servers)
-        .and_then(|client| partition_count(&client, name))
-        .is_ok_and(|count| count == partitions as usize)
+    // librdkafka asks any broker that it has learned of, so this is a raw request: Metadata, version 4, for one topic.
+    let text = [&(name.len() as u16).to_be_bytes(), name.as_bytes()].concat();
+    let request = [&[0, 3, 0, 4, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 1], &text[..], &[0]].concat();
+    // The entry of a topic begins with its error code.
+    let entry = [&[0, 0], &text[..]].concat();
+    let addresses = std::net::ToSocketAddrs::to_socket_addrs(bootstrap_servers);
+    let answer =
+        addresses.into_iter().flatten().find_map(|broker| super::transactions::exchange(broker, &request).ok());
+    answer.is_some_and(|answer| answer.windows(entry.len()).any(|part| part == entry))
+        && client(bootstrap_servers)
+            .and_then(|client| partition_count(&client, name))
+            .is_ok_and(|count| count == partitions as usize)
 }
 
 /// Returns the node id of a partition's leader; `None` if there is no leader or no answer.

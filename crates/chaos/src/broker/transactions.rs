@@ -76,10 +76,15 @@ fn ask(broker: SocketAddr) -> io::Result<Vec<u8>> {
     request.extend((-1_i16).to_be_bytes()); // no client id
     request.push(0); // no tagged fields in the header
     request.extend([1, 1, 0]); // no filter of states, none of producers, no tagged fields
+    exchange(broker, &request)
+}
+
+/// Sends a request to exactly this broker, and returns its response.
+pub(super) fn exchange(broker: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut broker = TcpStream::connect_timeout(&broker, LIMIT)?;
     broker.set_read_timeout(Some(LIMIT))?;
     broker.write_all(&(request.len() as u32).to_be_bytes())?;
-    broker.write_all(&request)?;
+    broker.write_all(request)?;
     let mut length = [0; 4];
     broker.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length);
