@@ -32,9 +32,10 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
         goal => goal,
     };
     let was_live = control.lock().reached == Some(Goal::Own);
+    let cannot_replay = control.lock().cannot_replay;
     let is_about_task = match error.kind() {
-        ErrorKind::Restore => true,
-        ErrorKind::Configuration | ErrorKind::Program => control.lock().cannot_replay || is_deployment && !was_live,
+        ErrorKind::Restore => cannot_replay || !control.lock().has_continued,
+        ErrorKind::Configuration | ErrorKind::Program => cannot_replay || is_deployment && !was_live,
         _ => false,
     };
     match (error.kind(), goal) {
@@ -65,7 +66,7 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
             control.lock().obstacle = Some(error.to_string().chars().take(OBSTACLE_CHARS).collect());
             return Ok(End::Unable);
         }
-        (_, Goal::HandOver | Goal::Drop) if control.lock().cannot_replay && is_about_task => return Ok(End::Unable),
+        (_, Goal::HandOver | Goal::Drop) if cannot_replay && is_about_task => return Ok(End::Unable),
         _ => return Err(error.context(format!("task {task}"))),
     }
     // The owner may have deleted input that a newer checkpoint does not need.

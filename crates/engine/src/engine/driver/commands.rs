@@ -210,6 +210,8 @@ impl Driver {
         }
         self.reporting.committed(batch, plans, self.clock.now_ms());
         self.tell_role(role::Event::Committed(batch));
+        let is_news = |plan: &BatchPlan| plan.last > self.machine.committed && plan.last <= batch && plan.records() > 0;
+        self.resources.control.lock().has_continued |= self.journal.plans.iter().any(is_news);
         self.inputs.release(batch);
         self.end_quiet();
         fail::fail_point!("state-applied");

@@ -66,6 +66,8 @@ pub(crate) struct ControlState {
     pub(crate) has_offsets: bool,
     /// The newest failure was in batches that an earlier run has committed.
     pub(crate) cannot_replay: bool,
+    /// This run has committed a batch with records, so it has restored the task.
+    pub(crate) has_continued: bool,
     /// Why this process cannot continue the task.
     pub(crate) obstacle: Option<String>,
 }
