@@ -43,6 +43,7 @@ mod rdd;
 mod receivers;
 mod recovery;
 mod refusals;
+mod renamed_back;
 mod rescale;
 mod same_results;
 mod savepoints;

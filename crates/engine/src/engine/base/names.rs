@@ -14,6 +14,7 @@ use super::plan_rules;
 use super::plans::{LogState, Plans};
 use crate::stream::Fingerprint;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::log::BatchPlan;
 use millpond_connector::time::BatchTime;
 
 /// Entries kept for parts that the program does not currently have.
@@ -123,7 +124,19 @@ impl Names<'_> {
             }
             // The kind of a source is unknown if an earlier program already lacked it.
             let kind = manifest.fingerprint.kind_of(name);
-            let of_its_kind = new.iter().find(|new| kind.is_none() || kind == self.fingerprint.kind_of(new));
+            // A name that only plans from before this source have can be its former one, whose position is outdated.
+            let is_former = |other: &&&str| {
+                let has = |plan: &BatchPlan, name: &str| plan.sources.iter().any(|planned| planned.source == name);
+                kind.is_some()
+                    && manifest.fingerprint.kind_of(other).is_none()
+                    && manifest.sources.iter().all(|source| source.name != **other)
+                    && log.plans.iter().any(|plan| has(plan, name))
+                    && !log.plans.iter().any(|plan| has(plan, name) && has(plan, other))
+            };
+            let of_its_kind = new
+                .iter()
+                .chain(self.sources.iter().filter(is_former))
+                .find(|new| kind.is_none() || kind == self.fingerprint.kind_of(new));
             if let Some(new) = of_its_kind {
                 return Err(Error::configuration(format!(
                     "source `{name}` is not in the program any more, and `{new}` is new: it would be read from its beginning. If it is the same \
