@@ -67,6 +67,16 @@ fn another_version_uploads_its_checkpoint_before_it_commits() {
 }
 
 #[test]
+fn a_replaced_owner_that_misses_shuffled_records_does_not_end_its_process() {
+    in_own_process(|| (0..6).try_for_each(cases::input_deleted_by_successor).unwrap());
+}
+
+#[test]
+fn an_old_version_that_starts_again_after_a_deployment_lives_on() {
+    in_own_process(|| cases::old_version_returns().unwrap());
+}
+
+#[test]
 fn control_simulated_clusters_find_what_is_broken_on_purpose() {
     in_own_process(|| {
         // The last digit of a seed chooses the episode.

@@ -3,6 +3,7 @@
 //! Each returns the guarantee that it has found violated as its error.
 
 use super::Shape;
+use super::process::Process;
 use super::threads::Timeline;
 use super::world::World;
 
@@ -41,5 +42,37 @@ pub fn new_version_on_lost_disk() -> Result<(), String> {
     world.start(world.program, Some(old[0].directory.clone()));
     world.run(3_000)?;
     world.lose_machines();
+    world.settle()
+}
+
+/// Returns two processes with a task each, which upload a checkpoint with each batch.
+fn settled_pair(seed: u64) -> Result<World, String> {
+    let time = Timeline::new(seed);
+    let shape = Shape { processes: 2, tasks: 2, checkpoint_ms: 1_000, records_per_second: 6, ..Shape::random(&time) };
+    let mut world = World::new(&time, shape);
+    world.settle()?;
+    world.run(4_500).map(|()| world)
+}
+
+/// An owner wakes up after its successor has deleted the shuffled records of its next batch. Its process must live on.
+pub fn input_deleted_by_successor(seed: u64) -> Result<(), String> {
+    let mut world = settled_pair(seed)?;
+    world.count_fault("a process is paused");
+    world.healed_ms = world.time.ms() + 12_000;
+    world.living[0].link.host.paused.extend(world.healed_ms);
+    world.living[0].link.unreliable.extend(world.healed_ms + 1_000);
+    world.settle()
+}
+
+/// A supervisor starts the old version again, which no heartbeat names any more. It must leave the tasks to the new one, and live on.
+pub fn old_version_returns() -> Result<(), String> {
+    let mut world = settled_pair(0)?;
+    let (old, processes) = (world.program, world.living.clone());
+    (world.program.is_renamed, world.shape.processes) = (Some(true), 1);
+    world.fill();
+    processes.iter().for_each(Process::stop);
+    world.settle()?;
+    world.start(old, None);
+    world.run(10_000)?;
     world.settle()
 }

@@ -25,6 +25,8 @@ use millpond_wal::DirectoryLock;
 
 /// How long the thread waits for a heartbeat, before it looks what its tasks do.
 const STEP: Duration = Duration::from_millis(25);
+/// Maximum time between two looks while the cluster is settled.
+const SETTLED_STEP: Duration = Duration::from_millis(100);
 /// Time for a task to end after its own limit for a graceful stop.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Maximum time that a stop waits for a context that owns no task.
@@ -204,7 +206,13 @@ impl Process {
 
     /// Waits for records of the member log, and reads those that have arrived.
     fn listen(&mut self) -> Result<()> {
-        let (mut limit, until) = (STEP, self.runtime.now() + STEP);
+        let mut limit = STEP;
+        if self.shared.lock().roster.is_settled(&self.me) {
+            // Nothing is urgent, so one decision serves all heartbeats of this time.
+            self.runtime.sleep(self.sent.1.saturating_duration_since(self.runtime.now()).min(SETTLED_STEP));
+            limit = Duration::ZERO;
+        }
+        let until = self.runtime.now() + STEP;
         while let Some(record) = self.tail.next(std::mem::take(&mut limit))? {
             self.shared.lock().roster.add(&record);
             if self.runtime.now() > until {

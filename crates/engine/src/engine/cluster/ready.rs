@@ -79,8 +79,8 @@ impl RunningCluster {
         let Some(task) = (0..storage.count).find(|task| self.0.lock().roster.owner(*task).is_some()) else {
             return Ok(());
         };
-        let newest = TaskHistory::read(&*storage.of_task(application, task).log)?.newest;
-        let Some(name) = newest.and_then(|mut newest| newest.checkpoints.pop()) else { return Ok(()) };
+        let history = TaskHistory::read(&*storage.of_task(application, task).log)?;
+        let Some(name) = history.newest_checkpoint() else { return Ok(()) };
         Checkpoints::new(&storage.checkpoints).read(Path::new(&name))?.map(drop).ok_or_else(|| {
             let root = storage.checkpoints.root().display();
             Error::configuration(format!(

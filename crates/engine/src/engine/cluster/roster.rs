@@ -151,11 +151,28 @@ impl Roster {
         obstacle.cloned().or(attempt.map(ToString::to_string))
     }
 
-    /// Returns whether tasks have run in the version of this process, and it has met another one.
-    pub(super) fn has_seen_deployment(&self, version: &str) -> bool {
-        let recent = self.versions.iter().filter(|(_, is_recent)| **is_recent).map(|(other, _)| other);
+    /// Returns whether a heartbeat has shown a task that runs in this version.
+    pub(super) fn has_seen_run(&self, version: &str) -> bool {
         self.versions.contains_key(version)
-            && recent.chain(self.peers().map(|(_, peer)| &peer.version)).any(|other| other != version)
+    }
+
+    /// Returns whether this process has lived beside another version.
+    pub(super) fn has_met_other(&self, version: &str) -> bool {
+        let recent = self.versions.iter().filter(|(_, is_recent)| **is_recent).map(|(other, _)| other);
+        recent.chain(self.peers().map(|(_, peer)| &peer.version)).any(|other| other != version)
+    }
+
+    /// Returns whether each task runs where it is assigned, and no process is about to leave or to count as dead.
+    pub(super) fn is_settled(&self, me: &Heartbeat) -> bool {
+        let members = || self.peers().map(|(_, peer)| peer).chain([me]);
+        let runs_its_tasks = |member: &Heartbeat| {
+            let owned = member.roles.iter().filter(|(_, role)| **role == Role::Owner).map(|(task, _)| task);
+            !member.is_leaving && owned.eq(&member.assigned)
+        };
+        self.now_ms > 0
+            && members().all(runs_its_tasks)
+            && members().map(|member| member.assigned.len()).sum::<usize>() == me.task_count as usize
+            && !self.expects_death_within(me.timeout_ms / 2)
     }
 
     /// Returns whether a process does not know these rules. One that has just died counts, because it may start again.
@@ -198,9 +215,26 @@ mod tests {
         let (roles, progress) = ([(0, Role::Owner)].into(), [(0, Default::default())].into());
         roster.heard("killed", Some(Heartbeat { roles, progress, ..of("old") }), 1_000);
         roster.heard("me", Some(of("old")), 2_000);
-        assert!(!roster.has_seen_deployment("old"));
+        assert!(roster.has_seen_run("old") && !roster.has_met_other("old"));
         roster.heard("other", Some(of("new")), 2_000);
-        assert!(roster.has_seen_deployment("old") && !roster.has_seen_deployment("new"));
+        assert!(roster.has_met_other("old") && !roster.has_seen_run("new"));
+    }
+
+    #[test]
+    fn a_cluster_is_settled_only_while_no_task_is_about_to_move() {
+        let with = |task, role| {
+            let (assigned, roles) = ([task].into(), [(task, role)].into());
+            Heartbeat { assigned, roles, timeout_ms: 500, task_count: 2, ..Heartbeat::default() }
+        };
+        let is_settled = |other, now_ms| {
+            let (mut roster, me) = (Roster::new("me"), with(0, Role::Owner));
+            roster.heard("other", Some(other), 1_000);
+            roster.heard("me", Some(me.clone()), now_ms);
+            roster.is_settled(&me)
+        };
+        assert_eq!([1_100, 1_300, 1_600].map(|now_ms| is_settled(with(1, Role::Owner), now_ms)), [true, false, false]);
+        assert!(!is_settled(with(1, Role::Starting), 1_100));
+        assert!(!is_settled(Heartbeat { is_leaving: true, ..with(1, Role::Owner) }, 1_100));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::stream::{Route, route_of_event, unlabelled};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
-use millpond_connector::error::{Error, Result};
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::PartitionPosition;
 
 /// Calls `open` with the first names of the renamed shuffles. Only the task's checkpoint has them, so that can take two calls.
@@ -83,8 +83,12 @@ fn committed_positions(task: &TaskStorage, shuffle: &str) -> Result<Vec<Partitio
     Ok(uploaded(task, history.newest)?.and_then(|manifest| manifest.positions_of(shuffle).cloned()).unwrap_or_default())
 }
 
-/// Returns the newest checkpoint that a record of a task names.
+/// Returns the newest checkpoint that a record of a task names, or the one before if that is damaged.
 fn uploaded(task: &TaskStorage, record: Option<TaskRecord>) -> Result<Option<Manifest>> {
-    let Some(name) = record.and_then(|mut record| record.checkpoints.pop()) else { return Ok(None) };
-    Manifest::decode(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest.meta).map(Some)
+    let read = |name: String| Manifest::decode(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest.meta);
+    let mut manifests = record.into_iter().flat_map(|record| record.checkpoints).rev().map(read);
+    match manifests.next() {
+        Some(Err(error)) if error.kind() == ErrorKind::Restore => manifests.next().unwrap_or(Err(error)).map(Some),
+        newest => newest.transpose(),
+    }
 }

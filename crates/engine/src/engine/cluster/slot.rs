@@ -43,11 +43,10 @@ pub(super) fn run(
         }
         let mut fetched = None;
         while control.goal() == Goal::StandBy {
-            let uploaded = |history: TaskHistory| history.newest.and_then(|mut newest| newest.checkpoints.pop());
-            if fetched.is_none() || uploaded(TaskHistory::read(&*storage.log)?) != fetched {
+            if fetched.is_none() || TaskHistory::read(&*storage.log)?.newest_checkpoint() != fetched {
                 let path = tasks.directory(task);
                 let _lock = Directory::lock(&path)?;
-                fetched = uploaded(joining.bring_up_to_date(&path)?);
+                fetched = joining.bring_up_to_date(&path)?.newest_checkpoint();
                 control.report(Goal::StandBy);
             }
             let limit = tasks.runtime.before_wait(STANDBY_STEP, || control.goal() != Goal::StandBy);
@@ -72,7 +71,9 @@ pub(super) fn run(
     let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its thread panicked: {text}")));
     let Err(error) = outcome.unwrap_or_else(panicked) else { return Ok(End::Stopped) };
     let is_leaving = shared.lock().stop.is_some();
-    let is_deployment = shared.lock().roster.has_seen_deployment(&shared.links.version);
+    let (roster, version) = (shared.lock().roster.clone(), &shared.links.version);
+    let is_deployment = roster.has_met_other(version)
+        && (roster.has_seen_run(version) || joining.has_run_in_this_version(&tasks.directory(task)));
     let is_alone = tasks.storage.count == 1 && tasks.storage.only.is_some();
     verdict::of(error, joining, Circumstances { has_followed, is_leaving, is_deployment, is_alone })
 }

@@ -1,7 +1,7 @@
 //! What the error of a task means for its process.
 
 use super::placement::End;
-use crate::engine::stored::directory::path_of;
+use crate::engine::stored::directory::{Directory, path_of};
 use crate::engine::task::control::Goal;
 use crate::engine::task::join::{Joining, mark_as_copy};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -76,6 +76,9 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
 
 /// Returns whether the task has run before, and its directory has no other state. If not, this process is set up wrongly.
 fn is_known(joining: Joining<'_>) -> bool {
-    let checked = path_of(joining.settings).and_then(|path| joining.check_replaceable(&path));
+    let checked = path_of(joining.settings).and_then(|path| {
+        let _lock = Directory::lock(&path)?;
+        joining.check_replaceable(&path)
+    });
     checked.err().is_none_or(|error| error.kind() == ErrorKind::Retry)
 }

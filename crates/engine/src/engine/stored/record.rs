@@ -152,6 +152,11 @@ impl TaskHistory {
         )))
     }
 
+    /// Returns the name of the newest uploaded checkpoint.
+    pub(crate) fn newest_checkpoint(&self) -> Option<String> {
+        self.newest.as_ref()?.checkpoints.last().cloned()
+    }
+
     /// Returns the newest planned batch and the hash over all plans up to it.
     pub(crate) fn end(&self) -> Option<(BatchTime, u64)> {
         self.plans.last().map(|(_, plan)| (plan.last, plan.chain))

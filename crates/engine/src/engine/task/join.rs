@@ -11,7 +11,7 @@ use crate::engine::base::plans::LogState;
 use crate::engine::base::rules::check_plans;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::checkpoints::{Checkpoints, KEPT, Need, Stored, batch_of};
-use crate::engine::stored::directory::{CHANGED, RESTORING, TRANSFER, look_for_strangers, open_checkpoints};
+use crate::engine::stored::directory::{CHANGED, Directory, RESTORING, TRANSFER, look_for_strangers, open_checkpoints};
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -102,7 +102,7 @@ impl Joining<'_> {
     pub(crate) fn bring_up_to_date(self, path: &Path) -> Result<TaskHistory> {
         let Joining { storage, settings, .. } = self;
         let application = &settings.application;
-        let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
+        let log = self.log_in(path);
         delete(&path.join(TRANSFER))?;
         let mut history = TaskHistory::read(&*storage.log)?;
         history.check_not_continued(&storage.task)?;
@@ -149,11 +149,10 @@ impl Joining<'_> {
 
     /// Refuses a directory that a start of the task would not replace.
     pub(crate) fn check_replaceable(self, path: &Path) -> Result<()> {
-        let Joining { storage, settings, .. } = self;
+        let storage = self.storage;
         look_for_strangers(path)?;
         let newest = TaskHistory::read(&*storage.log)?.newest.ok_or_else(|| is_gone(storage))?;
-        let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
-        Local::read_own(path, &log, storage, &newest).map(drop)
+        Local::read_own(path, &self.log_in(path), storage, &newest).map(drop)
     }
 
     /// Returns whether a task was interrupted in this directory, and nobody has continued it. No other process uses the directory, so the
@@ -162,21 +161,29 @@ impl Joining<'_> {
     /// # Errors
     /// Fails if the task log cannot be read, or if another process uses the directory.
     pub(crate) fn is_continued_here(self, path: &Path) -> Result<bool> {
-        let Joining { storage, settings, .. } = self;
         let _lock = DirectoryLock::acquire(path)?;
         if path.join(RESTORING).exists() {
             return Ok(false);
         }
-        let history = TaskHistory::read(&*storage.log)?;
+        let history = TaskHistory::read(&*self.storage.log)?;
         let uploaded =
             history.newest.iter().flat_map(|newest| &newest.checkpoints).filter_map(|name| batch_of(name)).max();
         if uploaded.is_some() && history.end().is_none_or(|(planned, _)| uploaded >= Some(planned)) {
             return Ok(false);
         }
-        let log = LocalBatchLog::new(&path.join("log"), settings.log_options());
         // What is wrong with the directory is said when it is opened.
-        let local = Local::read(path, &log).unwrap_or_default();
+        let local = Local::read(path, &self.log_in(path)).unwrap_or_default();
         Ok(local.is_some_and(|local| !local.is_empty() && local.has_all(&history)))
+    }
+
+    /// Returns whether the state in a directory has passed through a run of this version, on any machine.
+    pub(crate) fn has_run_in_this_version(self, path: &Path) -> bool {
+        let local = Directory::lock(path).and_then(|_lock| Local::read(path, &self.log_in(path))).unwrap_or_default();
+        local.iter().flat_map(|local| &local.manifest.runs).any(|run| self.control.with_version(*run) == *run)
+    }
+
+    fn log_in(self, path: &Path) -> LocalBatchLog {
+        LocalBatchLog::new(&path.join("log"), self.settings.log_options())
     }
 }
 
