@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use millpond_chaos::broker::{KafkaBroker, Result};
+use millpond_chaos::broker::{KafkaBroker, Result, SecureKafka};
 use millpond_chaos::{PostgresServer, S3Server};
 use serde_json::{Value, json};
 
@@ -19,6 +19,7 @@ struct Arguments {
 #[derive(Clone, Copy, ValueEnum)]
 enum Server {
     Kafka,
+    SecureKafka,
     Postgres,
     S3,
 }
@@ -38,6 +39,15 @@ fn run(server: Server) -> Result<()> {
         Server::Kafka => {
             let broker = KafkaBroker::shared();
             serve(&json!({ "brokers": broker.bootstrap_servers(), "data": broker.data_directory() }));
+        }
+        Server::SecureKafka => {
+            let secure = SecureKafka::start()?;
+            for resource in ["topic", "group", "transactional-id"] {
+                secure.allow(resource, "*", &["All"])?;
+            }
+            let (brokers, sasl, mtls) =
+                (secure.broker().bootstrap_servers(), secure.sasl_servers(), secure.mtls_servers());
+            serve(&json!({ "brokers": brokers, "sasl": sasl, "mtls": mtls, "files": secure.file("") }));
         }
         Server::Postgres => {
             let server = PostgresServer::start(&[])?;

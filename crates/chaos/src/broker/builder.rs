@@ -13,7 +13,7 @@ use super::{KafkaBroker, Launch};
 use crate::Proxy;
 
 /// Maximum number of attempts with new ports, in case another program takes one.
-const START_TRIES: u32 = 5;
+pub(super) const START_TRIES: u32 = 5;
 
 /// Settings of a [`KafkaBroker`], created by [`KafkaBroker::builder`].
 ///
@@ -46,6 +46,8 @@ pub struct KafkaBrokerBuilder {
     /// Id of the cluster to join, and the broker's node id there.
     pub(super) joins: Option<(String, u32)>,
     pub(super) data: Option<PathBuf>,
+    /// For Kafka's storage tool.
+    pub(super) format_arguments: &'static [&'static str],
     pub(super) heap_limit_mib: u32,
     pub(super) ready_limit: Duration,
 }

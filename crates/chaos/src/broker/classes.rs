@@ -10,6 +10,8 @@ use crate::install::{Jars, finish_within, once};
 
 const ARCHIVE: &str = "broker.jsa";
 const LIST: &str = "classes.txt";
+/// The folder of further classes in a broker's directory.
+pub(super) const PLUGINS: &str = "plugins";
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns a `java` command that uses the archive. If there is none yet, it lists the classes that it loads in `directory`.
@@ -19,6 +21,9 @@ pub(super) fn java(kafka: &Jars, heap_limit_mib: u32, directory: &Path) -> Comma
         true => format!("-XX:SharedArchiveFile={}", archive.display()),
         false => format!("-XX:DumpLoadedClassList={}", directory.join(LIST).display()),
     });
+    if directory.join(PLUGINS).exists() {
+        java.arg("-cp").arg(format!("{}/libs/*:{}", kafka.home().display(), directory.join(PLUGINS).display()));
+    }
     java
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod config;
 mod distribution;
 mod error;
 pub(crate) mod process;
+mod secure;
 mod shared;
 mod throttle;
 mod tools;
@@ -36,6 +37,7 @@ pub use self::distribution::KAFKA_VERSION;
 pub use self::error::{Error, ErrorKind, Result};
 pub(crate) use self::process::wait_until;
 use self::process::{Watched, log_tail, run_bounded};
+pub use self::secure::SecureKafka;
 pub use self::throttle::Throttled;
 pub use self::transactions::OpenTransaction;
 use crate::Proxy;
@@ -109,6 +111,7 @@ impl KafkaBroker {
             with_proxy: false,
             joins: None,
             data: None,
+            format_arguments: &[],
             heap_limit_mib: 512,
             ready_limit: Duration::from_secs(60),
         }
@@ -350,7 +353,7 @@ impl KafkaBroker {
                     broker.format_as(1)?;
                 }
             }
-            None => broker.format()?,
+            None => broker.format(builder.format_arguments)?,
         }
         Ok(broker)
     }
@@ -363,10 +366,10 @@ impl KafkaBroker {
         self.write(&data.join("meta.properties"), &config::meta_properties(&self.cluster_id, node))
     }
 
-    fn format(&self) -> Result<()> {
+    fn format(&self, arguments: &[&str]) -> Result<()> {
         let mut java = self.java();
         java.args(["kafka.tools.StorageTool", "format", "--standalone", "-t", &self.cluster_id, "-c"]);
-        java.arg(self.config_path());
+        java.arg(self.config_path()).args(arguments);
         let output = run_bounded(java, FORMAT_LIMIT).map_err(|error| missing_or(error, "Java (java)"))?;
         if !output.status.success() {
             let why = format!("cannot format the storage of a Kafka broker ({}):\n{}", output.status, output.tail());
