@@ -6,6 +6,7 @@ mod batch_ranges;
 mod changed_pipelines;
 mod cluster_pipelines;
 mod event_time;
+mod hosted;
 mod input;
 mod java;
 mod missed_batches;

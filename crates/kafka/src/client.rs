@@ -14,8 +14,9 @@ use rdkafka::message::{DeliveryResult, Message as _};
 use rdkafka::producer::ProducerContext;
 
 use crate::create::Connected;
-use crate::error::kind_of;
+use crate::error::{is_refusal, kind_of};
 use crate::native;
+use crate::probe::other_protocol;
 
 /// Upper limit for durations: an `Instant` cannot hold `Duration::MAX`.
 pub(crate) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -29,6 +30,10 @@ pub(crate) fn after(time: Duration) -> Instant {
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum time of one connection attempt. The client's events are served between attempts.
 const CONNECT_STEP: Duration = Duration::from_millis(1000);
+/// Time between two questions for the protocol of brokers that close connections.
+const PROBE_EVERY: Duration = Duration::from_secs(3);
+/// Maximum number of events that one call serves.
+const MAX_SERVED: usize = 10_000;
 /// Maximum number of errors kept until they are read. An unreachable broker causes one per second.
 const MAX_KEPT_ERRORS: usize = 64;
 
@@ -47,6 +52,8 @@ struct Inner {
     indefinite: AtomicBool,
     /// The broker has answered that an earlier transaction is still being ended.
     is_put_off: AtomicBool,
+    /// A line of the log was served.
+    has_logged: AtomicBool,
     /// Called before each rebalance, if the client is a member of a group.
     rebalances: OnceLock<OnRebalance>,
 }
@@ -64,6 +71,13 @@ impl fmt::Debug for Inner {
 struct ReportState {
     errors: Vec<(Code, String)>,
     undelivered: Option<Undelivered>,
+    /// The client's `security.protocol`.
+    protocol: String,
+    token_obstacle: Option<(ErrorKind, String)>,
+    /// Why the last connection has failed.
+    last_failure: Option<String>,
+    /// That connection was accepted, and then closed by the other side.
+    was_cut: bool,
 }
 
 /// A record that the broker or the client rejected: the largest one among those with the first error code.
@@ -81,6 +95,7 @@ impl Reports {
             kept: Mutex::default(),
             indefinite: AtomicBool::new(false),
             is_put_off: AtomicBool::new(false),
+            has_logged: AtomicBool::new(false),
             rebalances: OnceLock::new(),
         }))
     }
@@ -134,9 +149,46 @@ impl Reports {
         self.0.is_put_off.load(Ordering::Relaxed)
     }
 
-    /// Returns the reported error that no retry can fix, such as a wrong password or certificate.
-    fn refusal(&self) -> Option<(Code, String)> {
-        self.kept().errors.iter().find(|(code, _)| kind_of(Some(*code)) == ErrorKind::Configuration).cloned()
+    pub(crate) fn set_protocol(&self, protocol: &str) {
+        self.kept().protocol = protocol.to_owned();
+    }
+
+    /// Sets why there is no new token, and whether waiting can help.
+    pub(crate) fn set_token_obstacle(&self, obstacle: Option<(ErrorKind, String)>) {
+        self.kept().token_obstacle = obstacle.map(|(kind, why)| (kind, format!("there is no token: {why}")));
+    }
+
+    /// Returns the reported error that no retry can fix, such as a wrong password or certificate, with its remedy.
+    fn refusal(&self) -> Option<String> {
+        let kept = self.kept();
+        if let Some((ErrorKind::Configuration, why)) = &kept.token_obstacle {
+            return Some(why.clone());
+        }
+        let (code, reason) = kept.errors.iter().find(|(code, reason)| is_refusal(*code, reason))?;
+        let remedy = match code {
+            _ if reason.contains("alert") => {
+                "`ssl.certificate.location` and `ssl.key.location`, or `ssl.keystore.location`"
+            }
+            Code::SSL => "`security.protocol` and `ssl.ca.location`",
+            _ => "`security.protocol`, `sasl.mechanism` and the credentials",
+        };
+        Some(format!("{reason}. Check {remedy}"))
+    }
+
+    /// Asks brokers that have closed a connection whether they expect another protocol.
+    fn wrong_protocol(&self, brokers: &str) -> Option<String> {
+        let ours = Some(self.kept()).filter(|kept| kept.was_cut)?.protocol.clone();
+        let expected = other_protocol(brokers, &ours)?;
+        Some(format!(
+            "they expect security.protocol={expected}, and it has {ours}. Each source, sink and cluster needs the settings of the \
+             login: make them from one KafkaConnection"
+        ))
+    }
+
+    /// Returns why the client has no connection, as far as that is known.
+    fn reason(&self) -> Option<String> {
+        let kept = self.kept();
+        kept.token_obstacle.clone().map(|(_, why)| why).or_else(|| kept.last_failure.clone())
     }
 }
 
@@ -152,6 +204,16 @@ fn cuts_requests_off(text: &str) -> bool {
 impl ClientContext for Reports {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         let of = &self.0.of;
+        self.0.has_logged.store(true, Ordering::Relaxed);
+        // The setting `debug` must not change what the sink does.
+        if matches!(level, RDKafkaLogLevel::Debug) {
+            return tracing::debug!(%of, facility, "{message}");
+        }
+        if facility == "FAIL" {
+            let mut kept = self.kept();
+            kept.was_cut = !["state CONNECT", "imed out"].iter().any(|part| message.contains(part));
+            kept.last_failure = Some(message.to_owned());
+        }
         if matches!(facility, "FAIL" | "REQTMOUT") && cuts_requests_off(message) {
             self.set_indefinite();
         }
@@ -176,6 +238,13 @@ impl ClientContext for Reports {
             self.set_indefinite();
         }
         let mut kept = self.kept();
+        let code = match (code, &kept.token_obstacle) {
+            // librdkafka looks for the coordinator of a group that it never joins. A member gets the error from its poll.
+            (Code::GroupAuthorizationFailed, _) => return,
+            // The token has expired during an outage of its provider.
+            (Code::Authentication, Some((ErrorKind::Retry, _))) => Code::BrokerTransportFailure,
+            _ => code,
+        };
         if kept.errors.len() < MAX_KEPT_ERRORS && !kept.errors.iter().any(|(_, text)| text == reason) {
             kept.errors.push((code, reason.to_owned()));
         }
@@ -229,18 +298,25 @@ pub(crate) fn wait_for_cluster(
 ) -> Result<String> {
     let reports = client.context();
     let deadline = after(limit);
-    let mut warned = false;
+    let (mut warned, mut next_probe) = (false, Instant::now());
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let result = native::describe_cluster(client, left.clamp(Duration::from_millis(100), CONNECT_STEP));
         serve();
         let error = match result {
-            Ok(id) => return Ok(id),
+            Ok(id) => {
+                reports.kept().errors.retain(|(code, reason)| !is_refusal(*code, reason));
+                return Ok(id);
+            }
             Err(error) => error,
         };
-        if let Some((code, reason)) = reports.refusal() {
+        let mut refusal = reports.refusal();
+        if refusal.is_none() && Instant::now() >= next_probe {
+            (refusal, next_probe) = (reports.wrong_protocol(brokers), after(PROBE_EVERY));
+        }
+        if let Some(reason) = refusal {
             let what = format!("{}: the Kafka brokers {brokers} refuse the client: {reason}", reports.of());
-            return Err(Error::new(kind_of(Some(code)), what));
+            return Err(Error::configuration(what));
         }
         if !go_on() {
             return Err(Error::new(
@@ -249,12 +325,18 @@ pub(crate) fn wait_for_cluster(
             ));
         }
         if Instant::now() >= deadline {
-            let reason = reports.take_errors().pop().map_or(String::new(), |(_, reason)| format!(" ({reason})"));
+            let reason = reports.reason().map_or(String::new(), |reason| format!(" ({reason})"));
             let what = format!("{}: no Kafka broker of {brokers} answered within {limit:?}{reason}", reports.of());
             return Err(Error::new(ErrorKind::Retry, what).with_source(error));
         }
         if !std::mem::replace(&mut warned, true) {
-            tracing::warn!(of = reports.of(), brokers, ?limit, "waiting for a Kafka broker to answer");
+            tracing::warn!(
+                of = reports.of(),
+                brokers,
+                ?limit,
+                reason = reports.reason(),
+                "waiting for a Kafka broker to answer"
+            );
         }
         // A refused connection fails at once, so pause before the next attempt.
         std::thread::sleep(Duration::from_millis(50).min(left));
@@ -263,7 +345,12 @@ pub(crate) fn wait_for_cluster(
 
 /// Serves the consumer's events. Messages go to separate queues, so none is lost here.
 pub(crate) fn serve(consumer: &Consumer) {
-    while let Some(Err(_)) = consumer.poll(Duration::ZERO) {}
+    for _ in 0..MAX_SERVED {
+        // A poll that serves a line of the log returns nothing.
+        if consumer.poll(Duration::ZERO).is_none() && !consumer.context().0.has_logged.swap(false, Ordering::Relaxed) {
+            break;
+        }
+    }
 }
 
 /// A clock that a simulation can replace.

@@ -7,14 +7,15 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use millpond_connector::{Error, ErrorKind, Result};
-use rdkafka::ClientConfig;
 use rdkafka::config::FromClientConfigAndContext;
 use rustix::process::{Resource, getrlimit};
 
 use crate::client::Reports;
+use crate::config::Config;
 use crate::error::refused_setting;
 use crate::native::{HasHandle, knows_no_broker, tell_brokers};
 use crate::registry::Registry;
+use crate::tokens::Renewer;
 
 /// Number of threads that a client of a small cluster starts, immediately or soon after creation: its own, and one for
 /// each bootstrap server, each broker those servers name, and the coordinator. One more than that: with as many, a client
@@ -33,6 +34,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct Connected<T> {
     client: Arc<T>,
     keeper: Arc<Keeper>,
+    renewer: Option<Arc<Renewer>>,
 }
 
 impl<T> Deref for Connected<T> {
@@ -46,6 +48,7 @@ impl<T> Deref for Connected<T> {
 impl<T> Drop for Connected<T> {
     fn drop(&mut self) {
         // After this, the client is closed here, and not some time later.
+        self.renewer.iter().for_each(|renewer| renewer.remove(&self.client));
         lock(&self.keeper.clients)
             .retain(|kept| !std::ptr::addr_eq(Arc::as_ptr(&kept.client), Arc::as_ptr(&self.client)));
     }
@@ -57,7 +60,7 @@ impl<T> Drop for Connected<T> {
 /// coordinator's thread. A client without the thread of a bootstrap server never finds a broker. So this function first
 /// starts the same number of threads at once. The C library keeps their stacks and reuses them for the client's
 /// threads.
-pub(crate) fn create<T>(config: &ClientConfig, reports: Reports) -> Result<Connected<T>>
+pub(crate) fn create<T>(config: &Config, reports: Reports) -> Result<Connected<T>>
 where
     T: FromClientConfigAndContext<Reports> + HasHandle + Send + Sync + 'static,
 {
@@ -66,18 +69,18 @@ where
         let what = format!("{of}: cannot start {THREADS} threads for a Kafka client: out of memory, or a limit");
         Error::new(ErrorKind::Retry, what).with_source(error)
     };
-    let brokers = config.get("bootstrap.servers").unwrap_or_default().to_owned();
-    if brokers.contains('@') {
-        let advice = "List only hosts and ports, and use the settings `sasl.username` and `sasl.password`";
-        return Err(Error::configuration(format!("{of}: the list of Kafka brokers contains a login. {advice}")));
-    }
+    let (brokers, (config, login)) = (config.brokers.clone(), config.resolve().map_err(|error| error.context(&of))?);
+    let renewer = login.map(Renewer::of).transpose().map_err(no_thread)?;
+    reports.set_protocol(config.get("security.protocol").unwrap_or("PLAINTEXT"));
     static KEEPER: Registry<(), Keeper> = Registry::new();
     // Started first, so that it takes no thread from the client.
     let keeper = KEEPER.get((), Keeper::start).map_err(no_thread)?;
     try_threads().map_err(no_thread)?;
-    let client: Arc<T> = Arc::new(config.create_with_context(reports).map_err(|error| refused_setting(&of, error))?);
+    let client: Arc<T> =
+        Arc::new(config.create_with_context(reports.clone()).map_err(|error| refused_setting(&of, error))?);
     lock(&keeper.clients).push(Kept { client: client.clone(), brokers, pause: CHECK, waited: Duration::ZERO });
-    Ok(Connected { client, keeper })
+    renewer.iter().for_each(|renewer| renewer.add(client.clone(), reports.clone()));
+    Ok(Connected { client, keeper, renewer })
 }
 
 /// The thread that checks all clients of the process. It ends with the last one.
@@ -153,8 +156,7 @@ mod tests {
 
     #[test]
     fn a_login_in_the_list_of_brokers_is_refused_without_quoting_it() {
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", "alice:sesame@127.0.0.1:1");
+        let config = crate::settings::Settings::default().client("alice:sesame@127.0.0.1:1", &[], &[]);
         let error =
             create::<BaseConsumer<Reports>>(&config, Reports::new("source")).err().expect("refused").to_string();
         assert!(error.contains("sasl.password") && !error.contains("sesame"), "{error}");

@@ -39,7 +39,10 @@ pub(crate) fn is_refusal(code: Code, reason: &str) -> bool {
     match code {
         Code::Authentication | Code::SaslAuthenticationFailed | Code::UnsupportedSASLMechanism => true,
         Code::SSL => !reason.contains("isconnect"),
-        _ => false,
+        // With TLS 1.3, the verdict on a client's certificate comes after the handshake.
+        _ => ["alert bad certificate", "alert certificate", "alert unknown ca"]
+            .iter()
+            .any(|alert| reason.contains(alert)),
     }
 }
 
@@ -61,16 +64,9 @@ pub(crate) fn refused_setting(of: &str, error: KafkaError) -> Error {
     };
     let what = format!("{of}: the settings of the Kafka client are refused{hint}");
     match &error {
-        // An unknown name does not tell whether its value is a secret.
-        KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, key, _) => Error::configuration(format!(
-            "{what}: there is no setting `{key}`. Use the names of librdkafka, such as `sasl.password`"
-        )),
-        KafkaError::ClientConfig(_, _, key, _) if key == "sasl.jaas.config" => {
-            Error::configuration(format!("{what}: only Java has `{key}`. Set `sasl.username` and `sasl.password`"))
-        }
-        // librdkafka's reason quotes the value.
-        KafkaError::ClientConfig(_, _, key, _) if is_secret(key) => {
-            Error::new(ErrorKind::Configuration, format!("{what}: the value of `{key}` is not valid"))
+        // librdkafka's reason quotes the value. An unknown name does not tell whether that is a secret.
+        KafkaError::ClientConfig(why, _, key, _) if is_secret(key) || *why == RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN => {
+            Error::new(ErrorKind::Configuration, format!("{what}: `{key}` or its value is not valid"))
         }
         _ => Error::new(ErrorKind::Configuration, what).with_source(error),
     }
@@ -81,22 +77,4 @@ fn needs_tls(why: &str) -> bool {
         && ["not available at build time", "not built with", "requires OpenSSL", "No provider for SASL"]
             .iter()
             .any(|part| why.contains(part))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_misspelt_setting_is_named_without_its_value() {
-        for (key, reason) in [
-            ("sasl_plain_password", "no setting"),
-            ("sasl.pasword", "no setting"),
-            ("sasl.jaas.config", "only Java has"),
-        ] {
-            let refused = rdkafka::ClientConfig::new().set(key, "sesame").create_native_config().err().expect(key);
-            let error = refused_setting("source", refused).to_string();
-            assert!(error.contains(&format!("{reason} `{key}`")) && !error.contains("sesame"), "{error}");
-        }
-    }
 }

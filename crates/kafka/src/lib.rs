@@ -5,6 +5,8 @@
 //! signature.
 
 mod client;
+mod config;
+mod connection;
 mod create;
 mod deprecated;
 mod describe;
@@ -12,9 +14,11 @@ mod error;
 mod failpoint;
 #[cfg(test)]
 mod formats_tests;
+mod java;
 mod messages;
 mod native;
 mod position;
+mod probe;
 mod registry;
 mod relay;
 mod settings;
@@ -23,7 +27,9 @@ pub mod simulation;
 mod sink;
 mod source;
 mod tasks;
+mod tokens;
 
+pub use connection::KafkaConnection;
 pub use deprecated::*;
 pub use describe::InspectKafka;
 pub use millpond_connector::source::{Decode, DecodeWith, Json, OwnedRecord, Raw, RecordRef, Utf8};
@@ -31,3 +37,4 @@ pub use relay::KafkaTopic;
 pub use sink::{KafkaSink, Partitioner};
 pub use source::{KafkaRanges, KafkaSource, KafkaSourceMetrics, OffsetRange, StartingOffsets, WithKey};
 pub use tasks::KafkaTasks;
+pub use tokens::Token;

@@ -1,17 +1,37 @@
 //! Properties of librdkafka clients: our own, those a program may set, and those that are rejected, with the reason.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::ClientConfig;
-use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::error::KafkaError;
+use rdkafka::types::RDKafkaConfRes;
 
-/// Properties set by the program, in order.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Settings(Vec<(String, String)>);
+use crate::config::Config;
+use crate::java;
+use crate::tokens::{Function, MECHANISMS};
+
+/// What the program has set for its clients.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Settings {
+    properties: BTreeMap<String, String>,
+    pub(crate) tokens: Option<Function>,
+}
 
 /// Substrings of property names whose values are secrets.
-const SECRET: &[&str] = &["password", "passphrase", "secret", ".pem", "jaas", "oauthbearer.config"];
+const SECRET: &[&str] = &[
+    "password",
+    "passphrase",
+    "secret",
+    ".pem",
+    "jaas",
+    "oauthbearer.config",
+    "token",
+    "user.info",
+    "keystore.key",
+    ".url",
+];
 
 /// Whether a property's value must not appear in logs and errors.
 pub(crate) fn is_secret(key: &str) -> bool {
@@ -20,23 +40,30 @@ pub(crate) fn is_secret(key: &str) -> bool {
 
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = self.0.iter().map(|(key, value)| (key, if is_secret(key) { "(hidden)" } else { value }));
+        let shown = self.properties.iter().map(|(key, value)| (key, if is_secret(key) { "(hidden)" } else { value }));
         f.debug_map().entries(shown).finish()
     }
 }
 
-/// Aliases of properties that we also set, as `(alias, name)`.
-const ALIASES: &[(&str, &str)] = &[("queue.buffering.max.ms", "linger.ms")];
+/// Values of rejected properties that ask for what we do anyway.
+const AS_OURS: &[(&str, &[&str])] = &[
+    ("acks", &["all", "-1"]),
+    ("request.required.acks", &["all", "-1"]),
+    ("enable.idempotence", &["true"]),
+    ("retries", &["2147483647"]),
+    ("max.in.flight.requests.per.connection", &["1", "2", "3", "4", "5"]),
+    ("isolation.level", &["read_committed"]),
+    ("enable.auto.commit", &["false"]),
+    ("enable.auto.offset.store", &["false"]),
+    ("allow.auto.create.topics", &["false"]),
+];
 
-const ADDRESS: &str = "it is the first argument of the source or sink";
 const BY_OFFSET: &str = "the engine stores the offset of every partition and decides where reading resumes";
 const NO_GROUP: &str =
     "the source assigns partitions itself and joins no group, so that a restart does not wait for other members";
 
 /// Properties that a source rejects, with the reason.
 const SOURCE: &[(&str, &str)] = &[
-    ("bootstrap.servers", ADDRESS),
-    ("metadata.broker.list", ADDRESS),
     ("isolation.level", "use read_uncommitted() on the source; the default is read_committed"),
     (
         "auto.offset.reset",
@@ -56,9 +83,6 @@ const SOURCE: &[(&str, &str)] = &[
     ("group.protocol.type", NO_GROUP),
     ("group.remote.assignor", NO_GROUP),
     ("partition.assignment.strategy", NO_GROUP),
-    ("session.timeout.ms", NO_GROUP),
-    ("heartbeat.interval.ms", NO_GROUP),
-    ("max.poll.interval.ms", NO_GROUP),
     ("enable.partition.eof", "the source needs these events to know when a replay is complete"),
     ("allow.auto.create.topics", "creating a missing topic would hide a misspelled name"),
     ("enabled_events", "the source handles the client's events itself"),
@@ -70,8 +94,6 @@ const ORDER: &str =
 
 /// Properties that a sink rejects, with the reason.
 const SINK: &[(&str, &str)] = &[
-    ("bootstrap.servers", ADDRESS),
-    ("metadata.broker.list", ADDRESS),
     ("transactional.id", "use transactional_id() on the sink; the default is the application's name"),
     ("enable.idempotence", ORDER),
     ("acks", ORDER),
@@ -97,7 +119,7 @@ const SINK: &[(&str, &str)] = &[
 
 impl Settings {
     pub(crate) fn set(&mut self, key: String, value: String) {
-        self.0.push((key, value));
+        self.properties.extend(java::translate(key, value));
     }
 
     /// Limits the output that waits for a broker, unless the program does.
@@ -117,7 +139,7 @@ impl Settings {
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().rev().find(|(set, _)| set == key).map(|(_, value)| &**value)
+        self.properties.get(key).map(String::as_str)
     }
 
     /// Rejects properties that would break a source.
@@ -130,38 +152,30 @@ impl Settings {
         self.check(SINK)
     }
 
-    fn check(&self, refused: &[(&str, &str)]) -> Result<()> {
-        for (key, value) in &self.0 {
-            let refuse = |why: &str| {
-                Err(Error::new(ErrorKind::Configuration, format!("the Kafka setting `{key}` cannot be set: {why}")))
-            };
-            if let Some((_, why)) = refused.iter().find(|(name, _)| name == key) {
-                return refuse(why);
-            }
-            let protected = key.starts_with("ssl.")
-                || (key == "security.protocol" && value.to_ascii_lowercase().contains("ssl"))
-                || (matches!(&**key, "sasl.mechanism" | "sasl.mechanisms") && !value.eq_ignore_ascii_case("PLAIN"));
-            if protected && !cfg!(feature = "tls") {
-                return refuse(
-                    "this build has no TLS; build with the feature `tls` (only SASL PLAIN without encryption works without it)",
-                );
-            }
-            if matches!(&**key, "sasl.mechanism" | "sasl.mechanisms") {
-                const SUPPORTED: &str = "PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512 are supported";
-                if value.eq_ignore_ascii_case("GSSAPI") {
-                    return refuse(&format!("Kerberos (GSSAPI) is not; {SUPPORTED}"));
-                }
-                if value.eq_ignore_ascii_case("OAUTHBEARER") {
-                    return refuse(&format!("the client has no way to get tokens; {SUPPORTED}"));
-                }
-            }
-        }
-        Ok(())
+    /// Names all properties that are wrong.
+    fn check(&self, refused: &[(&str, &'static str)]) -> Result<()> {
+        let wrong = Vec::from_iter(self.properties.iter().filter_map(|(key, value)| {
+            let why = refusal(refused, key, value).map(str::to_owned).or_else(|| obstacle(key, value))?;
+            Some(format!("the Kafka setting `{key}` cannot be set: {why}"))
+        }));
+        if wrong.is_empty() { Ok(()) } else { Err(Error::configuration(wrong.join("\n"))) }
+    }
+
+    /// Removes the properties that would break a source or a sink, and returns them with the reason.
+    pub(crate) fn remove_refused(&mut self) -> Vec<(String, &'static str)> {
+        let mut removed = Vec::new();
+        self.properties.retain(|key, value| {
+            let why = refusal(SOURCE, key, value).or(refusal(SINK, key, value));
+            removed.extend(why.map(|why| (key.clone(), why)));
+            why.is_none()
+        });
+        removed
     }
 
     /// Merges other settings. Fails if a property has two different values.
     pub(crate) fn merge(&mut self, other: &Settings) -> Result<()> {
-        for (key, value) in &other.0 {
+        self.tokens = self.tokens.take().or_else(|| other.tokens.clone());
+        for (key, value) in &other.properties {
             match self.get(key) {
                 None => self.set(key.clone(), value.clone()),
                 Some(set) if set == value => {}
@@ -191,13 +205,20 @@ impl Settings {
 
     /// Returns a copy without `client.id`, in which the tasks of an application differ.
     pub(crate) fn without_client_id(&self) -> Settings {
-        Settings(self.0.iter().filter(|(key, _)| key != "client.id").cloned().collect())
+        self.only(|key| key != "client.id")
+    }
+
+    fn only(&self, is_kept: impl Fn(&str) -> bool) -> Settings {
+        let mut settings = self.clone();
+        settings.properties.retain(|key, _| is_kept(key));
+        settings
     }
 
     /// Builds a client configuration. The program's properties override `ours`; `must` overrides both.
-    pub(crate) fn client(&self, brokers: &str, ours: &[(&str, &str)], must: &[(&str, &str)]) -> ClientConfig {
+    pub(crate) fn client(&self, brokers: &str, ours: &[(&str, &str)], must: &[(&str, &str)]) -> Config {
         let mut config = ClientConfig::new();
-        config.set_log_level(RDKafkaLogLevel::Info);
+        // Load balancers of hosted services drop idle connections without a word.
+        config.set("socket.keepalive.enable", "true");
         config.set("client.id", "millpond");
         // Reconnects to a returning broker within 1 second instead of 10.
         config.set("reconnect.backoff.max.ms", "1000");
@@ -206,23 +227,18 @@ impl Settings {
         for (key, value) in ours {
             config.set(*key, *value);
         }
-        for (key, value) in &self.0 {
-            // If both names of a property are set, librdkafka may use either.
-            ALIASES.iter().filter(|(alias, _)| alias == key).for_each(|(_, name)| {
-                config.remove(name);
-            });
-            config.set(key, value);
-        }
-        config.set("bootstrap.servers", brokers);
+        config.extend(self.properties.clone());
         for (key, value) in must {
             config.set(*key, *value);
         }
-        config
+        Config { brokers: brokers.to_owned(), properties: config, tokens: self.tokens.clone() }
     }
 
     /// Returns the properties that other types of clients accept too: addresses, security, sockets.
     pub(crate) fn common(&self) -> Settings {
         const PREFIXES: &[&str] = &[
+            "aws_",
+            "bootstrap.",
             "security.",
             "sasl.",
             "ssl.",
@@ -240,9 +256,34 @@ impl Settings {
             "enable.sasl.",
             "api.version.",
         ];
-        let is_common = |key: &str| PREFIXES.iter().any(|prefix| key.starts_with(prefix));
-        Settings(self.0.iter().filter(|(key, _)| is_common(key)).cloned().collect())
+        self.only(|key| PREFIXES.iter().any(|prefix| key.starts_with(prefix)))
     }
+}
+
+fn refusal(refused: &[(&str, &'static str)], key: &str, value: &str) -> Option<&'static str> {
+    let is_ours = AS_OURS.iter().any(|(name, values)| *name == key && values.contains(&&*value.to_ascii_lowercase()));
+    refused.iter().find(|(name, _)| *name == key && !is_ours).map(|(_, why)| *why)
+}
+
+/// Returns why no client can have a property.
+fn obstacle(key: &str, value: &str) -> Option<String> {
+    let needs_tls = key.starts_with("ssl.")
+        || (key == "security.protocol" && value.to_ascii_lowercase().contains("ssl"))
+        || (key == "sasl.mechanism" && !value.eq_ignore_ascii_case("PLAIN"));
+    if needs_tls && !cfg!(feature = "tls") {
+        let why =
+            "this build has no TLS; build with the feature `tls` (only SASL PLAIN without encryption works without it)";
+        return Some(why.into());
+    }
+    if key == "sasl.mechanism" && value.eq_ignore_ascii_case("GSSAPI") {
+        return Some(format!("Kerberos (GSSAPI) is not; {MECHANISMS}"));
+    }
+    java::untranslatable(key, value).or_else(|| match ClientConfig::new().set(key, value).create_native_config() {
+        Err(KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, ..)) if !java::is_unused(key) => {
+            Some(format!("there is no setting `{key}`. Use the names of librdkafka, such as `sasl.password`"))
+        }
+        _ => None,
+    })
 }
 
 #[cfg(test)]
@@ -269,6 +310,15 @@ mod tests {
     }
 
     #[test]
+    fn all_wrong_settings_are_named_at_once_without_their_values() {
+        let (keys, mut all) =
+            (["sasl_plain_password", "sasl.pasword", "sasl.jaas.config", "acks"], Settings::default());
+        keys.iter().for_each(|key| all.set((*key).into(), "sesame".into()));
+        let error = all.check_sink().expect_err("refused").to_string();
+        assert!(keys.iter().all(|key| error.contains(&format!("`{key}`"))) && !error.contains("sesame"), "{error}");
+    }
+
+    #[test]
     fn what_does_no_harm_passes() {
         assert!(settings("fetch.min.bytes", "10").check_source().is_ok());
         assert!(settings("linger.ms", "20").check_sink().is_ok());
@@ -279,10 +329,8 @@ mod tests {
     #[cfg(feature = "tls")]
     #[test]
     fn mechanisms_that_cannot_log_in_are_refused_with_those_that_can() {
-        for mechanism in ["GSSAPI", "OAUTHBEARER"] {
-            let error = settings("sasl.mechanism", mechanism).check_source().expect_err(mechanism);
-            assert!(error.to_string().contains("SCRAM-SHA-512"), "{error}");
-        }
+        let error = settings("sasl.mechanism", "GSSAPI").check_source().expect_err("Kerberos");
+        assert!(error.to_string().contains("SCRAM-SHA-512"), "{error}");
     }
 
     #[cfg(not(feature = "tls"))]

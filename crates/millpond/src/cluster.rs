@@ -9,7 +9,7 @@ use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSett
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, Result};
 use millpond_engine::ClusterStatus;
-use millpond_kafka::KafkaTasks;
+use millpond_kafka::{KafkaConnection, KafkaTasks};
 use millpond_local::LocalFiles;
 
 /// Lets several processes share an application, on any machine. Plans are kept in Kafka, and checkpoints in an object store or a
@@ -70,8 +70,19 @@ impl Cluster {
     /// Names the Kafka cluster that keeps the plans: a comma-separated list of `host:port`. Usually it is that of the output.
     /// The topic `APPLICATION.millpond-tasks` is created in it.
     pub fn on(brokers: impl Into<String>) -> Self {
+        Cluster::over(&KafkaConnection::to(brokers))
+    }
+
+    /// Like [`on`](Self::on), with the address, login and settings of a connection.
+    ///
+    /// ```no_run
+    /// let kafka = millpond::kafka::KafkaConnection::from_properties("client.properties")?;
+    /// let cluster = millpond::Cluster::over(&kafka).tasks(8);
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    pub fn over(connection: &KafkaConnection) -> Self {
         Cluster {
-            kafka: KafkaTasks::on(brokers),
+            kafka: connection.tasks(),
             checkpoints: None,
             tasks: 1,
             only: None,

@@ -111,7 +111,7 @@ pub mod prelude {
         mebibytes, milliseconds, minutes, seconds,
     };
     #[cfg(feature = "kafka")]
-    pub use millpond_kafka::{KafkaSink, KafkaSource, KafkaTopic};
+    pub use millpond_kafka::{KafkaConnection, KafkaSink, KafkaSource, KafkaTopic};
     #[cfg(feature = "delta")]
     pub use millpond_objects::DeltaSink;
     #[cfg(feature = "iceberg")]

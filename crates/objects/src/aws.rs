@@ -1,9 +1,11 @@
 //! Signed requests to services of AWS other than S3, with the credentials that S3 has.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millpond_connector::{Error, ErrorKind, Result};
+pub use object_store::aws::AwsCredential;
 use object_store::aws::{AmazonS3, AmazonS3ConfigKey, AwsAuthorizer};
 use object_store::client::HttpRequestBody;
 
@@ -67,6 +69,15 @@ impl AwsClient {
             let status = answer.status().as_u16();
             Ok((status, answer.bytes().await.map_err(|error| generic(error.into()))?))
         })
+    }
+
+    /// Returns the region, and credentials that are valid now.
+    ///
+    /// # Errors
+    /// Like [`call`](Self::call).
+    pub fn credentials(&self) -> Result<(&str, Arc<AwsCredential>)> {
+        let what = format!("{}: cannot get credentials of AWS", self.service);
+        Ok((&self.region, self.requests.run(&what, self.credentials.credentials().get_credential())?))
     }
 
     /// Ends the request under way, and all later ones, with an error.

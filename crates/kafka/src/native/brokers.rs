@@ -1,6 +1,7 @@
-//! The brokers that a client knows.
+//! The brokers that a client knows, and its token for them.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
+use std::time::Duration;
 
 use rdkafka::admin::AdminClient;
 use rdkafka::bindings as rd;
@@ -43,4 +44,31 @@ pub(crate) fn tell_brokers(client: &dyn HasHandle, brokers: &str) {
     let Ok(brokers) = CString::new(brokers) else { return };
     // SAFETY: as above. The text is copied.
     unsafe { rd::rd_kafka_brokers_add(client.handle(), brokers.as_ptr()) };
+}
+
+/// Sets the token of later logins. `end` counts from the epoch, and `extensions` has names and values in turn.
+pub(crate) fn set_token(client: &dyn HasHandle, token: &str, end: Duration, extensions: &[&str]) -> Result<(), String> {
+    // librdkafka's own refusal would quote the token.
+    let text = |text: &str| {
+        let is_valid = text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+        CString::new(text).ok().filter(|_| is_valid).ok_or("a token and its extensions must be printable ASCII")
+    };
+    let (token, extensions) = (text(token)?, extensions.iter().copied().map(text).collect::<Result<Vec<_>, _>>()?);
+    let (mut pointers, mut why) = (Vec::from_iter(extensions.iter().map(|text| text.as_ptr())), [0; 256]);
+    // SAFETY: as above. The lengths are those of the arrays, and the reason ends with a zero.
+    unsafe {
+        match rd::rd_kafka_oauthbearer_set_token(
+            client.handle(),
+            token.as_ptr(),
+            end.as_millis() as i64,
+            c"millpond".as_ptr(),
+            pointers.as_mut_ptr(),
+            pointers.len(),
+            why.as_mut_ptr(),
+            why.len(),
+        ) {
+            rd::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR => Ok(()),
+            _ => Err(CStr::from_ptr(why.as_ptr()).to_string_lossy().into_owned()),
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! The only unsafe code of this crate: librdkafka features that rdkafka does not offer, or offers only record by
 //! record.
 //!
-//! - `brokers`: the brokers that a client knows
+//! - `brokers`: the brokers that a client knows, and its token
 //! - `fetch`: fetches in batches
 //! - `describe`: topic ids and settings, cluster ids, consumer groups, and the deletion of records
 //! - `produce`: produces in batches
@@ -13,7 +13,7 @@ mod describe;
 mod fetch;
 mod produce;
 
-pub(crate) use brokers::{HasHandle, knows_no_broker, tell_brokers};
+pub(crate) use brokers::{HasHandle, knows_no_broker, set_token, tell_brokers};
 pub(crate) use describe::{
     TopicInfo, TopicSettings, cached_high_watermark, delete_records, describe_cluster, describe_topics, has_members,
     topic_settings,

@@ -28,7 +28,7 @@ use crate::source::KafkaSource;
 pub struct KafkaTopic {
     brokers: String,
     name: String,
-    settings: Settings,
+    pub(crate) settings: Settings,
     broker_timeout: Duration,
 }
 

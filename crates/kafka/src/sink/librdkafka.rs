@@ -104,7 +104,7 @@ impl Cluster for Librdkafka {
     }
 
     fn write_outside(&self, brokers: &str, topic: &str, records: &Records) -> Result<(), CallError> {
-        let producer: BaseProducer = Settings::default().client(brokers, &[], &[]).create()?;
+        let producer: BaseProducer = Settings::default().client(brokers, &[], &[]).resolve()?.0.create()?;
         for record in records.iter() {
             let message =
                 BaseRecord::to(topic).key(record.key().unwrap_or_default()).payload(record.value().unwrap_or_default());

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use millpond_connector::Result;
-use rdkafka::ClientConfig;
 use rdkafka::config::FromClientConfigAndContext;
 
 use crate::client::Reports;
+use crate::config::Config;
 use crate::create::{Connected, create};
 use crate::native::HasHandle;
 
 pub(super) struct OnDemand<T> {
-    config: ClientConfig,
+    config: Config,
     reports: Reports,
     state: Mutex<State<T>>,
 }
@@ -32,7 +32,7 @@ impl<T> OnDemand<T> {
 }
 
 impl<T: FromClientConfigAndContext<Reports> + HasHandle + Send + Sync + 'static> OnDemand<T> {
-    pub(super) fn new(config: ClientConfig, reports: Reports) -> Self {
+    pub(super) fn new(config: Config, reports: Reports) -> Self {
         OnDemand { config, reports, state: Mutex::new(State { client: None, closing: Vec::new() }) }
     }
 

@@ -7,7 +7,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use millpond_connector::Result;
-use rdkafka::ClientConfig;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
@@ -15,13 +14,14 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use super::options::Options;
 use super::queues::Key;
 use crate::client::{Consumer, Reports, serve};
+use crate::config::Config;
 use crate::create::create;
 use crate::error::failed;
 use crate::native::{FetchQueue, Fetched, cached_high_watermark};
 use crate::position::partition_name;
 
 pub(super) struct Consumers {
-    config: ClientConfig,
+    config: Config,
     /// Shared by all consumers.
     reports: Reports,
     /// Maximum number of consumers. Each further one is created with its first partition.

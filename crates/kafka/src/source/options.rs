@@ -134,7 +134,7 @@ impl Options {
     }
 
     /// Returns the settings of a consumer, which may fetch `queue_bytes` ahead. When it has, it looks for room every `pause`.
-    pub(crate) fn client(&self, group: &str, queue_bytes: u64, pause: Duration) -> rdkafka::ClientConfig {
+    pub(crate) fn client(&self, group: &str, queue_bytes: u64, pause: Duration) -> crate::config::Config {
         let pause_ms = pause.as_millis().max(1).to_string();
         let queue_kbytes = (queue_bytes >> 10).clamp(1024, 16 << 10).to_string();
         // Parsed, a response of very small records takes up to sixteen times its size.

@@ -33,7 +33,7 @@ const SESSION: Duration = Duration::from_secs(6);
 ///
 /// The topic has a partition for each task, and is created if it is missing. Applications use it through `millpond::Cluster`.
 pub struct KafkaTasks {
-    options: Options,
+    pub(crate) options: Options,
     session: Duration,
     clients: Arc<dyn Cluster>,
     tails: Tails,
