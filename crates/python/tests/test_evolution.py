@@ -122,6 +122,19 @@ def test_migrations_chain_over_two_versions(pond, operator):
     assert "Purse(mills=7000)" in str(test.new_output("out"))
 
 
+@pytest.mark.parametrize("operator", ["state", "window", "in time order"])
+def test_a_migration_replaces_a_value_that_cannot_be_decoded(pond, operator):
+    class Coin:
+        pass
+
+    mp.register(Coin, encode=lambda _: "seven", decode=lambda _: Coin())
+    test = pond(lambda app: collect(OPERATORS[operator](source(app)).map(lambda _: 0)))
+    test.feed("in", [("a", Coin())]).tick().stop_gracefully().output("out")
+    mp.register(Coin, encode=str, decode=int)
+    test.build = lambda app: collect(OPERATORS[operator](source(app)).schema(2, str.upper))
+    assert "SEVEN" in str(test.feed("in", [("a", "one"), ("b", "two")]).tick(2).new_output("out"))
+
+
 def test_a_state_over_event_time_and_the_records_that_wait_for_it_have_their_own_migrations(pond):
     def add(_, value, state):
         state.update([*(state.get() or []), value])

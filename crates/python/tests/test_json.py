@@ -229,7 +229,8 @@ def test_classes_write_their_own_json_on_request(tmp_path):
 
 def test_a_sink_warns_of_a_class_that_would_misread_its_output(caplog):
     assert _millpond.json(pydantic.create_model("Wait", span=timedelta)(span=1)) == '{"span":1000000}'
-    assert "Wait cannot read the JSON" in caplog.text
+    _millpond.json([pydantic.RootModel[dict]({}), msgspec.defstruct("Pair", ["left"], array_like=True)(1)])
+    assert all(f"{name} cannot read the JSON" in caplog.text for name in ("Wait", "RootModel[dict]", "Pair"))
 
 
 def test_times_keys_and_long_integers_have_forms_that_others_read(tmp_path):

@@ -2,15 +2,17 @@
 
 import dataclasses
 import enum
+import importlib.resources
 import os
 import subprocess
 import sys
-from datetime import date, datetime, timezone
+from datetime import date, datetime, time, timezone
 from decimal import Decimal
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 import millpond as mp
+import msgspec
 import numpy
 import pydantic
 import pytest
@@ -143,3 +145,65 @@ def test_a_class_that_is_defined_again_gets_the_old_values():
 
     stored, newer = encode(define()(1)), mp.register(define())
     assert decode(stored) == newer(1)
+
+
+def not_overdrawn(self, *_):
+    if self.cents < 0:
+        raise ValueError("overdrawn")
+
+
+class CheckedStruct(msgspec.Struct):
+    cents: int
+    inner: object = None
+    __post_init__ = not_overdrawn
+
+
+class CheckedModel(pydantic.BaseModel, extra="allow"):
+    cents: int
+    _seen: int = 3
+    model_post_init = not_overdrawn
+
+
+class Code(enum.IntEnum):
+    KNOWN = 1
+
+    @classmethod
+    def _missing_(cls, value):
+        made = int.__new__(cls, value)
+        made._name_, made._value_ = "OTHER", value
+        return made
+
+
+@dataclasses.dataclass
+class Declined(Exception):
+    code: Code
+
+
+@dataclasses.dataclass
+class Tagged(dict):
+    tag: str
+
+
+@pytest.mark.parametrize("cls", [CheckedStruct, CheckedModel])
+def test_an_object_that_its_constructor_would_refuse_comes_back(cls):
+    account = cls(cents=1)
+    account.cents -= 5
+    assert decode(encode(account)) == account
+    assert decode(encode(CheckedStruct(0, account))).inner == account
+
+
+def test_unlisted_members_and_dataclasses_with_a_built_in_base_come_back():
+    tagged = Tagged("new")
+    tagged["last"] = Declined(Code(7))
+    back = decode(encode(tagged))
+    assert (back, dict(back), type(back["last"].code)) == (tagged, dict(tagged), Code)
+    assert back["last"].args == (7,)
+    assert json(Code(7)) == json("OTHER")
+
+
+def test_the_zone_of_a_time_and_a_zone_without_a_name_come_back():
+    opening = time(9, tzinfo=ZoneInfo("Europe/Berlin"))
+    assert decode(encode(opening)).tzinfo is opening.tzinfo
+    with importlib.resources.files("tzdata").joinpath("zoneinfo/Europe/Berlin").open("rb") as file:
+        moment = datetime(2026, 1, 1, tzinfo=ZoneInfo.from_file(file))
+    assert decode(encode(moment)).isoformat() == moment.isoformat()

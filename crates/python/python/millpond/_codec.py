@@ -4,6 +4,7 @@ Such an object becomes a record: the name of its class, the names of its fields,
 calls only classes that are made for data or were registered.
 """
 
+import contextlib
 import copy
 import dataclasses
 import enum
@@ -12,6 +13,7 @@ import ipaddress
 import operator
 import pickle
 import sys
+import traceback
 from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
@@ -38,7 +40,8 @@ def _datetime_text(value: datetime) -> str:
 def datetime_of(text: str) -> datetime:
     moment, _, zone = text.partition("[")
     value = datetime.fromisoformat(moment)
-    if not zone:
+    # A zone that was read from a file has no name.
+    if zone in ("", "None]"):
         return value
     # A conversion would move a time that the clocks have skipped.
     for fold in () if _millpond.has_first_rules() else (0, 1):
@@ -180,7 +183,7 @@ class _Encoders(dict[type, Encoder]):
             # A combination of flags has no name.
             return names_of(cls), _alone(operator.attrgetter("value")), _details.of_flags
         if issubclass(cls, enum.Enum):
-            return names_of(cls), _alone(operator.attrgetter("name")), None
+            return names_of(cls), _alone(_details.name_of_member), None
         if fields is not None:
             parts = operator.attrgetter(*fields) if fields else lambda _: None
             return names_of(cls), parts if len(fields) > 1 else _alone(parts), _details.of_records(cls, fields)
@@ -188,7 +191,8 @@ class _Encoders(dict[type, Encoder]):
             return (_ARRAY, _array_parts, None) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"), None)
         for known, name, part, _ in _VALUES:
             if issubclass(cls, known) and (known is not int or cls is int):
-                return name, _alone(part), None if cls is known else _details.of_subclass(cls, names_of(cls), known)
+                own = _details.of_time if cls is time else None
+                return name, _alone(part), own if cls is known else _details.of_subclass(cls, names_of(cls), known)
         for known, plain in _PLAIN:
             if issubclass(cls, known):
                 return None, plain, _details.of_subclass(cls, names_of(cls), known)
@@ -263,6 +267,15 @@ def set_fields(made: Any, values: dict[str, Any]) -> None:
         assign(made, name, value)
 
 
+def _refused_object(cls: type, error: Exception) -> Any:
+    """Returns the object whose hook has raised an error. msgspec has no way to make one without calling the hook."""
+    for frame, _ in list(traceback.walk_tb(error.__traceback__))[1:]:
+        for one in frame.f_locals.values():
+            if type(one) is cls:
+                return one
+    raise error
+
+
 def _constructor_of_library(cls: Any, fields: tuple[str, ...]) -> Decoder:
     """Both libraries call a hook of the class for each new object. It must not change the fields a second time."""
     make, hook = getattr(cls, "model_construct", cls), getattr(cls, "model_post_init", getattr(cls, "__post_init__", None))
@@ -271,9 +284,19 @@ def _constructor_of_library(cls: Any, fields: tuple[str, ...]) -> Decoder:
 
     def construct(*values: Any) -> Any:
         named = dict(zip(fields, values, strict=False))
-        if not (has_hook or has_crossed_names) or _millpond.has_first_rules():
+        if not (has_hook or has_crossed_names):
             return make(**named)
-        made = make(**copy.deepcopy(named))
+        keeps_changes, given = _millpond.has_first_rules(), named
+        # A copy calls the hooks of the objects inside.
+        with contextlib.suppress(Exception):
+            given = named if keeps_changes else copy.deepcopy(named)
+        try:
+            made = make(**given)
+            if keeps_changes:
+                return made
+        except Exception as error:
+            # The hook refuses what the program has assigned since, or its own result.
+            made = _refused_object(cls, error)
         set_fields(made, named)
         return made
 
@@ -305,9 +328,10 @@ def _constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
         return lambda *values: tuple.__new__(cls, values[: len(fields)])
     if not dataclasses.is_dataclass(cls):
         return _constructor_of_library(cls, fields)
+    new = _details.allocator(cls)
 
     def construct(*values: Any) -> Any:
-        made = object.__new__(cls)  # type: ignore[arg-type]
+        made = new(cls)
         for field, value in zip(fields, values, strict=False):
             object.__setattr__(made, field, value)
         return made
@@ -315,12 +339,24 @@ def _constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
     return construct
 
 
+def _or_as_stored(decode: Decoder, stored: Any) -> Any:
+    """Gives a migration the plain value of an object that cannot be made again."""
+    try:
+        return decode(stored)
+    except Exception as error:
+        _details.warn_once(f"a migration gets a plain value, because decoding its object raises {type(error).__name__}")
+        return stored
+
+
 class _Decoders(dict[str, Decoder]):
     def __init__(self, accepts_changed: bool) -> None:
         self.accepts_changed = accepts_changed
 
     def __missing__(self, names: str) -> Decoder:
-        self[names] = found = self._find(names)
+        found = self._find(names)
+        if self.accepts_changed and "\0" not in names:
+            found = functools.partial(_or_as_stored, found)
+        self[names] = found
         return found
 
     def _find(self, names: str) -> Decoder:
@@ -335,12 +371,7 @@ class _Decoders(dict[str, Decoder]):
         if is_unset(cls):
             return lambda _: sys.modules["msgspec"].UNSET
         if cls is not None and issubclass(cls, enum.Enum) and not stored:
-            if issubclass(cls, enum.Flag):
-                return cls
-            members = cls.__members__
-            return (
-                (lambda member: members.get(member, member)) if self.accepts_changed else functools.partial(_details.member, cls)
-            )
+            return cls if issubclass(cls, enum.Flag) else functools.partial(_details.member, cls)
         fields = None if cls is None else fields_of(cls)
         if fields == tuple(stored):
             return _constructor(cls, tuple(stored))

@@ -11,8 +11,10 @@ import threading
 import types
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Hashable, Mapping
+from datetime import time
 from decimal import Decimal
 from typing import Any
+from zoneinfo import ZoneInfo
 
 from millpond import _millpond
 
@@ -92,6 +94,8 @@ def _other_attributes(cls: type, fields: tuple[str, ...]) -> Callable[[Any], dic
     known, has_dict = frozenset(fields), cls.__dictoffset__ != 0
     members = (entry for base in cls.__mro__ if "__slots__" in vars(base) for entry in vars(base).items())
     slots = [name for name, one in members if type(one) is types.MemberDescriptorType and name not in known and name[:2] != "__"]
+    if issubclass(cls, BaseException) and "args" not in known:
+        slots.append("args")
 
     def attributes(value: Any) -> dict[str, Any]:
         found = {name: getattr(value, name) for name in slots if hasattr(value, name)} if slots else {}
@@ -121,7 +125,40 @@ def of_records(cls: type, fields: tuple[str, ...]) -> Finder:
             details["unset"] = set(fields) - value.__pydantic_fields_set__
         return details or None
 
-    return of_model if hasattr(cls, "model_construct") else of_record
+    def of_collection(value: Any) -> Details | None:
+        if _millpond.has_first_rules():
+            return None
+        return (of_record(value) or {}) | {"content": next((one for one in (dict, set) if isinstance(value, one)), list)(value)}
+
+    return of_model if hasattr(cls, "model_construct") else of_collection if _base_of(cls) in _FILL else of_record
+
+
+def allocator(cls: Any) -> Callable[[Any], Any]:
+    """Returns the `__new__` of the built-in class on which a dataclass stands."""
+    if not issubclass(cls, (BaseException, *_FILL)):
+        return object.__new__
+    new: Callable[[Any], Any] = next(base for base in cls.__mro__ if base.__module__ in ("builtins", "collections")).__new__
+    return new
+
+
+def of_time(value: time) -> Details | None:
+    """Without a date, a zone has no offset for the text."""
+    zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+    return {"zone": zone} if zone and not _millpond.has_first_rules() else None
+
+
+class Unlisted(str):
+    """The name of a member that the `_missing_` of its enum has made."""
+
+    value: Any
+
+
+def name_of_member(one: enum.Enum) -> str:
+    if type(one)._member_map_.get(one._name_) is one or _millpond.has_first_rules():
+        return one.name
+    name = Unlisted(one.name or one.value)
+    name.value = one.value
+    return name
 
 
 def of_flags(value: enum.Flag) -> Details | None:
@@ -224,6 +261,10 @@ def restore(find_class: Callable[[str], type | None], is_old: bool, details: Det
         return value
     if "flags" in details and isinstance(value, enum.Flag):
         return functools.reduce(operator.or_, (member(type(value), name) for name in details["flags"]))
+    if "zone" in details:
+        return value.replace(tzinfo=ZoneInfo(details["zone"]))
+    if "content" in details and not isinstance(value, Stored):
+        _FILL[_base_of(type(value))](value, details["content"])
     if "class" in details:
         cls = find_class(details["class"])
         if cls is None or not issubclass(cls, deque if "maxlen" in details else type(value)):
@@ -234,7 +275,7 @@ def restore(find_class: Callable[[str], type | None], is_old: bool, details: Det
     attributes, private = _decoded(details.get("attributes"), is_old), _decoded(details.get("private"), is_old)
     extra = details.get("extra", {})
     if isinstance(value, Stored):
-        value.__others__ = attributes | private | extra
+        value.__others__ = attributes | private | extra | ({"content": details["content"]} if "content" in details else {})
         return value
     if hasattr(type(value), "model_construct"):
         value.__pydantic_fields_set__.difference_update(details.get("unset", ()))
@@ -245,7 +286,7 @@ def restore(find_class: Callable[[str], type | None], is_old: bool, details: Det
             if found:
                 attributes[name] = (getattr(value, name) or {}) | found
     for name, one in attributes.items():
-        if isinstance(getattr(type(value), name, None), types.MemberDescriptorType):
+        if isinstance(getattr(type(value), name, None), types.MemberDescriptorType | types.GetSetDescriptorType):
             object.__setattr__(value, name, one)
         else:
             vars(value)[name] = one
@@ -254,7 +295,7 @@ def restore(find_class: Callable[[str], type | None], is_old: bool, details: Det
 
 def member(cls: Any, name: str) -> Any:
     try:
-        return cls[name]
+        return cls(name.value) if isinstance(name, Unlisted) else cls[name]
     except KeyError:
         raise TypeError(
             f"a stored value is {cls.__qualname__}.{name}, but the class has no such member now. Keep the name, perhaps as an alias"

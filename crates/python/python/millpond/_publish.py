@@ -66,7 +66,10 @@ def _own_json(cls: type) -> Callable[[Any], tuple[str]]:
 
 
 def _reads_other_forms(cls: type) -> bool:
-    has_tag = getattr(getattr(cls, "__struct_config__", None), "tag", None) is not None
+    config = getattr(cls, "__struct_config__", None)
+    if getattr(config, "array_like", False) or getattr(cls, "__pydantic_root_model__", False):
+        return True
+    has_tag = getattr(config, "tag", None) is not None
     has_aliases = any(field.validation_alias not in (None, name) for name, field in _codec.pydantic_fields(cls).items())
     return has_tag or has_aliases or any(part in (timedelta, bytes) for part in _libraries.reachable(cls, []))
 
@@ -97,7 +100,7 @@ class _Writers:
             return None
         if self._warns and _libraries.library_of(cls) and _reads_other_forms(cls):
             _details.warn_once(
-                f"{cls.__qualname__} cannot read the JSON that a sink writes for it, because it has its own form for names, tags, "
+                f"{cls.__qualname__} cannot read the JSON that a sink writes for it, because it has its own form for fields, tags, "
                 "durations or bytes. If it has to, pass own_json=True to the sink"
             )
         has_extras = getattr(cls, "model_config", {}).get("extra") == "allow"
