@@ -176,6 +176,19 @@ fn a_none_without_a_type_is_one_column_only_if_the_later_values_fit_nowhere_else
 }
 
 #[test]
+fn each_none_that_was_taken_for_one_column_is_checked_against_later_records() {
+    let database = Database::with("SELECT");
+    // A row of this size is sent before the next one arrives.
+    let (none, long) = (Datum::default, "x".repeat(1 << 20));
+    for (first, outcome) in [(json!({"name": "ada"}), "in the wrong columns"), (json!("ada"), "3|ada|jam|")] {
+        let mut records = encoded(&[(2, none(), "tea", none(), &long)]);
+        Rows.encode(&(3, first, "jam", none(), "short"), &mut records).unwrap();
+        let found = database.after(database.create("id int, item text, coupon text, note text, name text"), records);
+        assert!(found.contains(outcome), "{found:.200}");
+    }
+}
+
+#[test]
 fn an_upsert_keeps_nothing_of_a_part_that_is_missing_now() {
     let database =
         Database::with(&format!("CREATE TABLE t ({JOINED}, note text); INSERT INTO t (id, note) VALUES (1, 'kept')"));

@@ -8,7 +8,7 @@ use crate::table::Column;
 use crate::values::Form;
 
 /// A part of a record. Numbers are those of the row's values; a missing part has none.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Part {
     /// A `None` that may stand for a value, a tuple or a struct.
     #[default]
@@ -208,6 +208,12 @@ impl Plan {
             plan.fill(at, Source::Null, columns, table)?;
         }
         Ok(plan)
+    }
+
+    /// Returns the columns that get values of the record, in the order of the values.
+    pub(crate) fn columns_of_values(&self) -> Vec<usize> {
+        let filled = self.sources.iter().zip(&self.target.filled);
+        filled.filter(|(source, _)| **source != Source::Null).map(|(_, column)| *column).collect()
     }
 
     fn fill(&mut self, column: usize, source: Source, columns: &[Column], table: &str) -> Result<(), String> {

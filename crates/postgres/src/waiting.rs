@@ -12,6 +12,8 @@ use crate::values::{self, Form};
 
 /// Names of columns without a name, as in the key of a record. Postgres allows 1,600 columns.
 const WITHOUT_NAMES: &[u8] = &[0; 1600];
+/// Maximum number of different records whose assumed columns are checked later.
+const MOST_ASSUMED: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct Waiting {
@@ -19,8 +21,8 @@ pub(crate) struct Waiting {
     bytes: usize,
     /// What all records since the start have shown of their type.
     known: Part,
-    /// A record whose columns were [assumed](Plan::is_assumed), until others show its type.
-    assumed: Option<(Part, Target)>,
+    /// The records whose columns were [assumed](Plan::is_assumed), with the columns that their values got.
+    assumed: HashMap<Part, Vec<usize>>,
 }
 
 /// Consecutive rows with the same parts.
@@ -68,7 +70,19 @@ impl Waiting {
                 records.len() - 1
             });
         }
-        records.iter().for_each(|record| self.known.learn(record));
+        let mut known = self.known.clone();
+        records.iter().for_each(|record| known.learn(record));
+        let has_moved = |(record, written): (&Part, &Vec<usize>)| {
+            Plan::new(record, &known, columns, options).is_ok_and(|plan| plan.columns_of_values() != *written)
+        };
+        if known != self.known && self.assumed.iter().any(has_moved) {
+            return Err(format!(
+                "a None was written as one column of table {}, but stands for a tuple or a struct, so the values after it are \
+                 in the wrong columns: correct those rows, and name the columns of all values without a name with `columns`",
+                options.table
+            ));
+        }
+        self.known = known;
         let plans = records.iter().map(|record| Plan::new(record, &self.known, columns, options));
         let plans = plans.collect::<Result<Vec<_>, _>>()?;
         for (&parts, &number) in &numbers {
@@ -77,28 +91,16 @@ impl Waiting {
                 return Err(ambiguous(&options.table));
             }
         }
-        if let Some((record, target)) = &self.assumed
-            && let Ok(plan) = Plan::new(record, &self.known, columns, options)
-            && !plan.is_assumed
-        {
-            if plan.target != *target {
-                return Err(format!(
-                    "a None was written as one column of table {}, but stands for a tuple or a struct, so the values after it are \
-                     in the wrong columns: correct those rows, and name the columns of all values without a name with `columns`",
-                    options.table
-                ));
-            }
-            self.assumed = None;
-        }
-        let assumed = records.into_iter().zip(&plans).find(|(_, plan)| plan.is_assumed);
-        if assumed.is_some() && self.assumed.is_none() {
+        if self.assumed.is_empty() && plans.iter().any(|plan| plan.is_assumed) {
             tracing::warn!(
                 table = options.table,
                 "a None of an unknown type is written as one column. If it stands for a struct, the values after it \
                  are in the wrong columns: name the columns of all values without a name with `columns`"
             );
         }
-        self.assumed = self.assumed.take().or(assumed.map(|(record, plan)| (record, plan.target.clone())));
+        let assumed = records.into_iter().zip(&plans).filter(|(_, plan)| plan.is_assumed);
+        let room = MOST_ASSUMED - self.assumed.len();
+        self.assumed.extend(assumed.take(room).map(|(record, plan)| (record, plan.columns_of_values())));
         let mut copies: Vec<(Target, Vec<u8>)> = Vec::new();
         for run in &runs {
             let plan = &plans[numbers[&(&run.names, &run.layout)]];
