@@ -130,7 +130,8 @@ impl Worker {
         let mut opaque = Vec::new();
         for (origin, state) in states.iter().enumerate() {
             let tables = MemorySchemaProvider::new();
-            for name in state.operators().iter().filter(|operator| !operator.hidden).map(|operator| &operator.name) {
+            let operators = state.operators().iter().chain(state.panes());
+            for name in operators.filter(|operator| !operator.hidden).map(|operator| &operator.name) {
                 let Entries { schema, is_opaque, .. } = Entries::new(state, name)?;
                 opaque.extend(is_opaque.then(|| name.clone()));
                 let table = Table { origin, name: name.clone(), schema, projection: None };

@@ -82,3 +82,31 @@ fn states_of_both_codecs_are_rows_of_one_table() {
     let refusal = format!("{:?}", text(&tables, Format::Csv, "select words from terms where days = 14"));
     assert!(refusal.contains("Leave column `days` out"), "{refusal}");
 }
+
+#[test]
+fn the_panes_of_windows_are_tables() {
+    fn pipeline(graph: &Graph<'_>) -> millpond::Result<()> {
+        let (words, length, slide) = (graph.source("words", FileSource::directory("unused")), seconds(9), seconds(1));
+        let pairs = || words.clone().map(|word| (word, 1_u64));
+        let windows = [
+            words.clone().map(|word| account(&word)).window("recent", length, slide).map(drop),
+            words.clone().map(drop).window("units", length, slide),
+            pairs().reduce_by_key_and_window("counts", |a, b| a + b, length, slide).map(drop),
+            pairs().reduce_by_key_and_window("secret", |a, b| a + b, length, slide).hidden().map(drop),
+        ];
+        graph.union(windows).sink("out", Collection::new().sink());
+        Ok(())
+    }
+    let mut pond = TestPond::with(pipeline, |builder| builder.checkpoint_interval(seconds(1)));
+    let [first, second] = ["none", "0.10"].map(|word| count(&mut pond, word).as_ms());
+    let tables = StateTables::new(pond.directory()).unwrap();
+    let rows = |columns: &str, window: &str| {
+        let sql = format!(r#"select {columns} from (select key, unnest(value) r from "{window}/panes") order by 1"#);
+        text(&tables, Format::Csv, &sql)
+    };
+    let accounts = rows("key, r['balance'] b, r['closed'] c", "recent").unwrap();
+    assert_eq!(accounts, format!("key,b,c\n{first},,true\n{second},0.10,false\n"));
+    assert_eq!(rows("distinct r['_1'] word", "counts").unwrap(), "word\n0.10\nnone\n");
+    assert_eq!(rows("count(*) n", "units").unwrap(), "n\n2\n");
+    crate::assert_contains(rows("key", "secret").unwrap_err(), "not found");
+}
