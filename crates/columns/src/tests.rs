@@ -259,6 +259,52 @@ fn a_state_shows_its_skipped_fields_and_a_key_does_not() {
 }
 
 #[test]
+fn a_skipped_some_in_a_key_is_not_null() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Market {
+        #[serde(skip_serializing_if = "is_default")]
+        region: Option<String>,
+        #[serde(default = "euro", skip_serializing_if = "is_euro")]
+        currency: Option<String>,
+    }
+    fn euro() -> Option<String> {
+        Some("EUR".into())
+    }
+    fn is_euro(currency: &Option<String>) -> bool {
+        *currency == euro()
+    }
+    let (keys, builder) =
+        (codec::KeyCodec::of::<Market>(), ColumnBuilder::new("key", Structure::of::<Market>()).unwrap());
+    for (currency, unknown) in [(None, vec![]), (euro(), vec![(1, "currency")])] {
+        let (market, mut key) = (Market { region: None, currency }, Vec::new());
+        keys.encode(&market, &mut key).unwrap();
+        assert_eq!(Vec::from_iter(builder.unknown_fields(&key, true)), unknown);
+        assert_eq!(codec::decode::<Market>(&key).unwrap(), market);
+        assert!(keys.finds(&key));
+    }
+}
+
+#[test]
+fn a_field_that_skips_two_numbers_shows_neither() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(bound = "T: Default + PartialEq + From<u32> + Serialize + DeserializeOwned")]
+    struct Terms<T, const N: u32> {
+        #[serde(default = "usual::<_, N>", skip_serializing_if = "is_blank::<_, N>")]
+        limit: T,
+    }
+    fn usual<T: From<u32>, const N: u32>() -> T {
+        N.into()
+    }
+    fn is_blank<T: Default + PartialEq + From<u32>, const N: u32>(limit: &T) -> bool {
+        is_default(limit) || *limit == N.into()
+    }
+    assert!(refusal(Terms::<u32, 14> { limit: 14 }).contains("skips field `limit`"));
+    assert!(refusal(Terms::<f64, 3600> { limit: 3600.0 }).contains("skips field `limit`"));
+    assert!(refusal(Terms::<Decimal, 5000> { limit: 5000.into() }).contains("skips field `limit`"));
+    assert!(refusal(Terms::<_, 65_535> { limit: Some(65_535_u32) }).contains("skips field `limit`"));
+}
+
+#[test]
 fn decimals_hash_maps_and_json_values_come_back_from_columns() {
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     #[serde(default)]

@@ -112,6 +112,19 @@ fn another_shape_is_refused_or_converted() {
 }
 
 #[test]
+fn a_key_that_would_lose_a_field_inside_a_tagged_enum_is_refused() {
+    #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "type")]
+    enum Payer {
+        Card {},
+    }
+    let keys = vec![(serde_json::json!({"type": "Card", "number": 7}), 1_u64)];
+    let cluster = Cluster { accepts_changes: true, ..Cluster::with(keys) };
+    let error = cluster.run(vec![(Payer::Card {}, 1_u64)], Some(1)).unwrap_err();
+    assert_says(&format!("{error:#}"), &["number", "would be lost"]);
+}
+
+#[test]
 fn a_rare_value_that_cannot_come_back_is_not_sent() {
     let baskets = numbered([vec![1], vec![], vec![2]].map(|articles| Basket { articles }).into());
     let error = Cluster::new().run(baskets, Some(3)).unwrap_err();

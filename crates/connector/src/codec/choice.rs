@@ -232,6 +232,7 @@ impl AnyType {
             }
             None => match comes_back(named) {
                 Err(failure) if found.is_doubtful => like_json().or_else(as_bincode).ok_or(failure)?,
+                Ok(()) if found.skips_option => self.key_with_notes(value, purpose).unwrap_or_else(|| named.to_vec()),
                 outcome => return outcome,
             },
         };

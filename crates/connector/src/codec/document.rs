@@ -56,7 +56,7 @@ impl<'a> Document<'a> {
     }
 
     /// Like [`read`](Self::read), with a [`Note`](Self::Note) for each field that `skip_serializing_if` has left out, unless it
-    /// was `None`. States have notes, and keys have none.
+    /// was `None`. Keys only have notes for a skipped `Some`.
     ///
     /// # Errors
     /// Like `read`.
@@ -204,7 +204,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    fn is_blank(&self) -> bool {
+    pub(super) fn is_blank(&self) -> bool {
         match self.bare() {
             Document::List(elements) => elements.is_empty(),
             Document::Map(entries) => entries.is_empty(),

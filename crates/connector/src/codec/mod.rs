@@ -8,6 +8,7 @@ mod choice;
 mod decimals;
 mod document;
 mod evolve;
+mod ignored;
 mod read;
 #[cfg(test)]
 mod round_trips;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use document::{Document, named_field};
 pub use evolve::Conversion;
+pub use ignored::IgnoredFields;
 pub use shaped::Shaped;
 pub use structure::{Body, Fields, Leaf, Special, Structure, Type};
 pub use tokens::{DEPTH_LIMIT, MARK, Scalar};

@@ -16,6 +16,9 @@ use super::write::{Done, Mode, Purpose, Writer};
 /// The note for a value that was not found.
 const UNKNOWN: &[u8] = &[Sign::Null as u8];
 
+/// The search for a second number that a field skips decodes at most this many bytes.
+const SEARCH_LIMIT_BYTES: usize = 4 << 20;
+
 /// The name and the note of each field of a struct, by the address of its type. A field that skips null has an empty note.
 #[derive(Debug)]
 pub(super) struct Notes(BTreeMap<usize, (String, OnceLock<Vec<u8>>)>);
@@ -37,6 +40,10 @@ impl Notes {
 /// The offset at which a field is left out, and the field's type.
 pub(super) type Gap = (usize, &'static Type);
 
+fn count(gaps: &[Gap], field: &Type) -> usize {
+    gaps.iter().filter(|(_, other)| ptr::eq(*other, field)).count()
+}
+
 impl Writer {
     /// Writes what the mode and the purpose need of a skipped field.
     pub(super) fn skipped(&mut self, name: &str, field: Option<&'static Type>) {
@@ -50,6 +57,10 @@ impl Writer {
                 return self.sign(Sign::Null);
             }
             (Mode::Gaps, Some(_)) => return self.gaps.extend(field.map(|field| (self.out.len(), field))),
+            (Mode::Guided, Some(_)) if matches!(self.purpose, Purpose::Key { .. }) => {
+                self.found.skips_option |= matches!(field, Some(Type::Option(_)));
+                if field.is_some_and(|field| count(&self.gaps, field) > 0) { UNKNOWN } else { return }
+            }
             _ if !matches!(self.purpose, Purpose::Value | Purpose::Columns) => return,
             (Mode::Guided, Some((_, note))) => {
                 self.found.lacks_notes |= note.get().is_none();
@@ -79,16 +90,20 @@ impl AnyType {
         }
         for &(_, field) in &record.gaps {
             let Some((_, note)) = self.shape.notes.of(field).filter(|(_, note)| note.get().is_none()) else { continue };
-            let count = |gaps: &[Gap]| gaps.iter().filter(|(_, other)| ptr::eq(*other, field)).count();
-            let mut values = usual(structure, field);
-            values.dedup();
-            values.retain(|value| {
+            let is_skipped = |value: &Document<'static>| {
                 let fill =
                     |other: &'static Type| if ptr::eq(other, field) { Some(value.clone()) } else { filler(other) };
                 // An `Option` that refuses null can only be `None` by being absent.
                 let is_none = *value == Document::Scalar(Scalar::Null);
-                self.refill(&record, &fill).map_or(is_none, |gaps| count(&gaps) >= count(&record.gaps))
-            });
+                self.refill(&record, &fill).map_or(is_none, |gaps| count(&gaps, field) >= count(&record.gaps, field))
+            };
+            let mut values = usual(structure, field);
+            values.dedup();
+            values.retain(is_skipped);
+            let mut others = other_numbers().take(SEARCH_LIMIT_BYTES / record.out.len());
+            if !values.is_empty() && is_number(structure, field) && others.any(|other| is_skipped(&other)) {
+                values.clear();
+            }
             note.get_or_init(|| match &values[..] {
                 [Document::Scalar(Scalar::Null), ..] => Vec::new(),
                 [only] => only.encode().split_off(MARK.len()),
@@ -96,6 +111,17 @@ impl AnyType {
             });
         }
         Ok(())
+    }
+
+    /// Returns a key with a note for each skipped `Some`, if it has any. Its bytes must not depend on what other values have shown.
+    pub(super) fn key_with_notes(&self, key: &dyn AnyValue, purpose: Purpose) -> Option<Vec<u8>> {
+        let record = self.with_gaps(key).ok()?;
+        let left =
+            self.refill(&record, &|of| matches!(of, Type::Option(_)).then_some(Document::Scalar(Scalar::Null)))?;
+        let mut writer = Writer::new(self.shape, purpose, Mode::Guided, MARK.to_vec());
+        let is_some = |(_, of): &&Gap| matches!(of, Type::Option(_)) && count(&left, of) == 0;
+        writer.gaps.extend(record.gaps.iter().filter(is_some));
+        (!writer.gaps.is_empty() && key.walk(&mut writer).is_ok()).then_some(writer.out)
     }
 
     fn with_gaps(&self, value: &dyn AnyValue) -> Result<Writer, Failure> {
@@ -122,6 +148,21 @@ impl AnyType {
 
 fn text(text: &str) -> Document<'_> {
     Document::Scalar(Scalar::Text(text))
+}
+
+fn is_number(structure: &Structure, of: &Type) -> bool {
+    match of {
+        Type::Leaf(leaf) => !matches!(leaf, Leaf::Unit | Leaf::Bool | Leaf::Text | Leaf::Char | Leaf::Bytes),
+        Type::Option(of) => is_number(structure, of),
+        _ => structure.special(of) == Some(Special::Decimal),
+    }
+}
+
+/// Returns the likely defaults of a number, apart from the usual ones.
+fn other_numbers() -> impl Iterator<Item = Document<'static>> {
+    let round = (2..10).flat_map(|power| [1, 2, 3, 5, 6, 15, 25, 36, 864].map(|digits| digits * 10_i128.pow(power)));
+    let binary = (9..=64).flat_map(|power| [1 << power, (1 << power) - 1]);
+    [-1].into_iter().chain(2..=366).chain(round).chain(binary).map(|number| Document::Scalar(Scalar::signed(number)))
 }
 
 /// Returns different values of a type, the emptiest first. If a type skips two of them, a skip does not show the value.

@@ -1,5 +1,6 @@
 //! The part of CBOR that the second codec uses. See "Values with names" in docs/formats-state.md.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::fmt;
 
@@ -133,7 +134,7 @@ impl<'a> Input<'a> {
 
     #[inline]
     pub(super) fn text(&mut self) -> Result<&'a str, Failure> {
-        Decode::decode(self).map_err(|_| Failure::new("it is not the text that the type expects"))
+        Decode::decode(self).map_err(|_| Failure::new(NO_TEXT))
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
@@ -195,10 +196,25 @@ impl enc::Write for Output<'_> {
 #[derive(Debug, Default)]
 pub(super) struct Failure(Option<Box<(String, String)>>);
 
+pub(super) const NO_TEXT: &str = "it is not the text that the type expects";
+
+thread_local! {
+    static COMPLAINTS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// Returns the message of each failure during `work`, also of those that an untagged enum hides. A panic counts as one.
+pub(super) fn complaints(work: impl FnOnce()) -> Vec<String> {
+    COMPLAINTS.set(Some(Vec::new()));
+    let panic = crate::guard::caught(work).is_err().then(String::new);
+    COMPLAINTS.take().into_iter().flatten().chain(panic).collect()
+}
+
 impl Failure {
     #[cold]
     pub(super) fn new(what: impl fmt::Display) -> Self {
-        Failure(Some(Box::new((String::new(), what.to_string()))))
+        let what = what.to_string();
+        COMPLAINTS.with_borrow_mut(|all| all.iter_mut().for_each(|all| all.push(what.clone())));
+        Failure(Some(Box::new((String::new(), what))))
     }
 
     pub(super) fn too_deep() -> Self {

@@ -157,6 +157,7 @@ impl<T> fmt::Debug for Codec<T> {
 /// keys.check("tea")?;
 /// keys.encode("tea", &mut bytes)?;
 /// keys.check_encoded(&bytes)?;
+/// keys.check_whole(&bytes)?;
 /// assert!(keys.finds(&bytes));
 /// assert_eq!((keys.shape().text(), &bytes[..]), ("String", &b"\x03tea"[..]));
 /// assert!(keys.is_bincode() && keys.could_be_bincode() && !keys.with_exact_decimals().has_exact_decimals());
@@ -262,6 +263,19 @@ impl KeyCodec {
             Ok(())
         });
         decoded.map_err(|failure| self.of.unfit(self.purpose(), &failure)).and(checked)
+    }
+
+    /// Makes sure that the type has every field of a key that another program may have written.
+    ///
+    /// # Errors
+    /// Like [`Codec::decode`].
+    #[inline]
+    pub fn check_whole(&self, key: &[u8]) -> Result<()> {
+        if !self.of.shape.is_open() || !is_named(key) {
+            return Ok(());
+        }
+        (self.of.decode)(key, &mut |decoded| self.of.check_whole(decoded, key))
+            .map_err(|failure| not_decoded(self.of.shape.name, &failure))
     }
 
     /// Returns whether a key that an earlier program has stored is the encoding of a key of this type. One that an older

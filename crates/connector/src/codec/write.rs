@@ -52,6 +52,8 @@ pub(super) struct Found {
     /// It is a key with a decimal that has a shorter form.
     pub(super) has_needless_zeros: bool,
     pub(super) has_skipped_fields: bool,
+    /// It is a key that skips an `Option`.
+    pub(super) skips_option: bool,
     /// A function of the program writes a field, so the structure does not prove that it can be read.
     pub(super) has_own_code: bool,
     /// The value of a skipped field has not been searched yet.
@@ -89,6 +91,7 @@ pub(super) struct Writer {
     pub(super) writes: bool,
     pub(super) out: Vec<u8>,
     pub(super) found: Found,
+    /// The result of [`Mode::Gaps`]. For a key, the fields that get a note.
     pub(super) gaps: Vec<Gap>,
     pub(super) place: Place,
     /// The name of the Rust type at `place`.

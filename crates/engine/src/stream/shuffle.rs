@@ -243,7 +243,7 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
     pub(super) fn pair<K: DeserializeOwned>(self, keys: &KeyCodec, key: &[u8], value: &[u8]) -> Result<(K, V)> {
         let key = key.get(1..).ok_or_else(|| Error::new(ErrorKind::Program, "a record without a key"))?;
         let shaped = Shaped::open(value)?;
-        shaped.check_key(keys.shape()).map_err(with_way_out)?;
+        shaped.check_key(keys.shape()).and_then(|()| keys.check_whole(key)).map_err(with_way_out)?;
         Ok((codec::decode(key)?, shaped.read(&self.0).map_err(with_way_out)?))
     }
 }

@@ -1,6 +1,7 @@
 //! Checksummed chunks of values, the content of an object file. See "Object files" in docs/formats.md.
 
-use millpond_connector::codec::{self, Conversion, Shape, Structure};
+use millpond_connector::codec::{self, Conversion, IgnoredFields, Shape, Special, Structure};
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -16,6 +17,8 @@ const MAGIC: [u8; 8] = *b"MPOBJECT";
 const VERSION: u32 = 2;
 /// The count of the chunk that has the shape.
 const SHAPE: u32 = u32::MAX;
+/// The count of a chunk with the path of a field that the saved type writes, and does not read.
+const UNREAD: u32 = u32::MAX - 1;
 const HEADER_BYTES: usize = 24;
 const CHUNK_HEADER_BYTES: usize = 12;
 /// A chunk ends after the value with which it reaches this size.
@@ -35,6 +38,7 @@ pub(crate) struct ObjectWriter<'a, W> {
     chunk: Vec<u8>,
     in_chunk: u32,
     records: u64,
+    ignored: IgnoredFields,
 }
 
 impl<'a, W: Put> ObjectWriter<'a, W> {
@@ -47,20 +51,23 @@ impl<'a, W: Put> ObjectWriter<'a, W> {
         let checksum = crc32fast::hash(&header[..20]);
         header[20..].copy_from_slice(&checksum.to_le_bytes());
         out.put(&header)?;
-        Ok(ObjectWriter { out, chunk: Vec::new(), in_chunk: 0, records: 0 })
+        Ok(ObjectWriter { out, chunk: Vec::new(), in_chunk: 0, records: 0, ignored: IgnoredFields::default() })
     }
 
     pub(crate) fn write<T: Serialize + DeserializeOwned>(&mut self, values: &[T]) -> Result<()> {
         let codec = codec::Codec::new();
         if self.records == 0 && !values.is_empty() {
-            self.chunk.extend_from_slice(codec.shape().text().as_bytes());
-            self.in_chunk = SHAPE;
-            self.put_chunk()?;
+            put_chunk(self.out, SHAPE, codec.shape().text().as_bytes())?;
         }
         for value in values {
             let at = self.chunk.len();
             self.chunk.extend_from_slice(&[0; 4]);
             codec.encode_stable(value, &mut self.chunk)?;
+            if codec.shape().is_open() {
+                for field in self.ignored.find::<T>(&self.chunk[at + 4..]) {
+                    put_chunk(self.out, UNREAD, field.as_bytes())?;
+                }
+            }
             let length = (self.chunk.len() - at - 4) as u32;
             self.chunk[at..at + 4].copy_from_slice(&length.to_le_bytes());
             self.in_chunk += 1;
@@ -75,30 +82,27 @@ impl<'a, W: Put> ObjectWriter<'a, W> {
     /// Writes the current chunk, if it has values.
     fn end_chunk(&mut self) -> Result<()> {
         if self.in_chunk > 0 {
-            self.put_chunk()?;
+            put_chunk(self.out, std::mem::take(&mut self.in_chunk), &self.chunk)?;
+            self.chunk.clear();
         }
-        Ok(())
-    }
-
-    fn put_chunk(&mut self) -> Result<()> {
-        let mut header = [0; CHUNK_HEADER_BYTES];
-        header[..4].copy_from_slice(&(self.chunk.len() as u32).to_le_bytes());
-        header[4..8].copy_from_slice(&self.in_chunk.to_le_bytes());
-        let checksum = checksum(&header[..8], &self.chunk);
-        header[8..].copy_from_slice(&checksum.to_le_bytes());
-        self.out.put(&header)?;
-        self.out.put(&self.chunk)?;
-        self.chunk.clear();
-        self.in_chunk = 0;
         Ok(())
     }
 
     /// Writes the end marker: a chunk without values that contains the total count.
     pub(crate) fn finish(mut self) -> Result<()> {
         self.end_chunk()?;
-        self.chunk.extend_from_slice(&self.records.to_le_bytes());
-        self.put_chunk()
+        put_chunk(self.out, 0, &self.records.to_le_bytes())
     }
+}
+
+fn put_chunk(out: &mut impl Put, count: u32, payload: &[u8]) -> Result<()> {
+    let mut header = [0; CHUNK_HEADER_BYTES];
+    header[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+    header[4..8].copy_from_slice(&count.to_le_bytes());
+    let checksum = checksum(&header[..8], payload);
+    header[8..].copy_from_slice(&checksum.to_le_bytes());
+    out.put(&header)?;
+    out.put(payload)
 }
 
 fn checksum(header: &[u8], payload: &[u8]) -> u32 {
@@ -136,7 +140,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
 ) -> Result<u64> {
     let mut records = 0_u64;
     let mut payload = Vec::new();
-    let mut conversion = Conversion::default();
+    let mut saved = SavedType::default();
     loop {
         let mut header = [0; CHUNK_HEADER_BYTES];
         read_exact(path, file, &mut header)?;
@@ -150,7 +154,11 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             return Err(damaged(path, &format!("is damaged behind {records} values")));
         }
         if count == SHAPE {
-            conversion = find_conversion(path, &String::from_utf8_lossy(&payload), Shape::of::<T>())?;
+            saved = SavedType::new(path, &String::from_utf8_lossy(&payload), Shape::of::<T>())?;
+            continue;
+        }
+        if count == UNREAD {
+            saved.unread.insert(String::from_utf8_lossy(&payload).into_owned());
             continue;
         }
         if count == 0 {
@@ -169,7 +177,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             let Some((value, behind)) = behind.split_at_checked(length) else {
                 return Err(damaged(path, "is damaged: a value is longer than its chunk"));
             };
-            let value = conversion.apply(value).and_then(|value| codec::decode::<T>(&value));
+            let value = saved.read::<T>(value);
             values.push(value.map_err(|error| error.context(format!("{} holds other values", path.display())))?);
             rest = behind;
             if values.len() == chunk_len::<T>() {
@@ -183,20 +191,49 @@ pub(crate) fn read_values<T: DeserializeOwned>(
     }
 }
 
-fn find_conversion(path: &Path, recorded: &str, wanted: &Shape) -> Result<Conversion> {
-    if recorded == wanted.text() {
-        return Ok(Conversion::default());
+const WAY_OUT: &str = "Read them as the saved type, and convert them with `map`";
+
+/// What a file says about the type of its values.
+#[derive(Default)]
+struct SavedType {
+    conversion: Conversion,
+    /// Set if the shapes do not show all fields.
+    ignored: Option<IgnoredFields>,
+    /// The fields that the saved type has ignored too.
+    unread: BTreeSet<String>,
+}
+
+impl SavedType {
+    fn new(path: &Path, recorded: &str, wanted: &Shape) -> Result<Self> {
+        let saved = |conversion, was_open| SavedType {
+            conversion,
+            ignored: (was_open || wanted.is_open()).then(IgnoredFields::default),
+            unread: BTreeSet::new(),
+        };
+        if recorded == wanted.text() {
+            return Ok(saved(Conversion::default(), false));
+        }
+        let found = Structure::parse_partly(recorded).and_then(|old| {
+            let was_open = old.has(Special::Any) || old.has(Special::Unknown);
+            Some(saved(Conversion::under_any_name(&old, wanted.structure())?, was_open))
+        });
+        found.ok_or_else(|| {
+            let (path, wanted) = (path.display(), wanted.text());
+            let message = format!(
+                "{path} holds other values: they were saved as {recorded}, the code now wants {wanted}. {WAY_OUT}"
+            );
+            Error::new(ErrorKind::Program, message)
+        })
     }
-    let found = Structure::parse_partly(recorded).and_then(|old| Conversion::under_any_name(&old, wanted.structure()));
-    found.ok_or_else(|| {
-        let message = format!(
-            "{} holds other values: they were saved as {recorded}, the code now wants {}. Read them as the saved type, and \
-             convert them with `map`",
-            path.display(),
-            wanted.text()
-        );
-        Error::new(ErrorKind::Program, message)
-    })
+
+    fn read<T: DeserializeOwned>(&mut self, bytes: &[u8]) -> Result<T> {
+        let bytes = self.conversion.apply(bytes)?;
+        let value = codec::decode(&bytes)?;
+        let mut ignored = self.ignored.iter_mut().flat_map(|ignored| ignored.find::<T>(&bytes));
+        let Some(field) = ignored.find(|field| !self.unread.contains(field)) else { return Ok(value) };
+        let message = format!("{} has no field `{field}`, so it would be lost. {WAY_OUT}", std::any::type_name::<T>());
+        Err(Error::new(ErrorKind::Program, message))
+    }
 }
 
 /// Reads a payload of the given length. Memory grows with the data read, so a corrupt length cannot allocate more than
