@@ -171,3 +171,44 @@ fn accumulators_have_names_of_their_own() {
     let text = opened.map(StreamingContext::start).expect_err("refused").to_string();
     assert!(text.contains("two accumulators are named `sum`"), "{text}");
 }
+
+#[test]
+fn an_uncached_rdd_that_is_computed_again_counts_once() {
+    let bench = Bench::new();
+    let running = bench.start(|graph| {
+        let handles = ["before", "twice", "after"].map(|name| graph.accumulator(name));
+        let fails = Fails::at(&["after"]);
+        graph.source("in", source(&queue_of(batches()))).for_each_rdd(move |rdd, _| {
+            let ([before, twice, after], fails) = (handles.clone(), fails.clone());
+            let counted = rdd.map(move |_| before.add(1)).map(move |()| twice.add(1));
+            counted.take(1)?;
+            counted.clone().map(move |()| after.add(1)).for_each(move |()| fails.pass("after"))?;
+            counted.clone().union(&counted).count()?;
+            let after = handles[2].clone();
+            Ok(counted.for_each(move |()| after.add(1))?)
+        });
+        Ok(())
+    });
+    bench.tick(&running);
+    assert_eq!(["before", "twice", "after"].map(|name| running.accumulators()[name]), [10, 10, 20]);
+}
+
+#[test]
+fn state_includes_a_batch_whose_action_has_failed_unnoticed() {
+    let bench = Bench::new();
+    let running = bench.start(|graph| {
+        let (pairs, total) =
+            (graph.source("in", source(&queue_of(batches()))).map(|_| (0, 1)), graph.accumulator("total"));
+        pairs.fold_state("counts", 0, |count: i64, one: i64| count + one).for_each_rdd(move |rdd, time| {
+            if time.as_ms() == 1000 {
+                assert!(rdd.for_each(|_| panic!("the database is down")).is_err());
+            } else {
+                total.add(rdd.collect()?[0].1);
+            }
+            Ok(())
+        });
+        Ok(())
+    });
+    (0..2).for_each(|_| bench.tick(&running));
+    assert_eq!(running.accumulators()["total"], 21);
+}

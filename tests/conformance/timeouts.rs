@@ -311,6 +311,23 @@ fn an_initial_state_is_taken_once_even_if_all_of_it_has_gone() {
 }
 
 #[test]
+fn an_initial_state_survives_a_graceful_stop_before_the_first_batch() {
+    let (bench, queue) = (Bench::new(), queue_of(Vec::new()));
+    let start = || {
+        bench.start(|graph| {
+            let counts =
+                ones(graph.source("in", source(&queue))).fold_state("counts", 0, |count: i64, one| count + one);
+            counts.initial_state([("a".to_owned(), 5_i64)]).sink("out", bench.collection.sink());
+            Ok(())
+        })
+    };
+    start().stop_gracefully().expect("it stops");
+    queue.push(vec!["a".to_owned()]);
+    bench.tick(&start());
+    assert_eq!(bench.outputs::<(String, i64)>("out", 1), keyed("a6"));
+}
+
+#[test]
 fn state_snapshots_may_be_asked_for_twice_and_cloned() {
     let bench = Bench::new();
     let queue = queue_of(words("a,b | a"));

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// replays and killed processes do not count twice. Created by [`Graph::accumulator`](crate::Graph::accumulator).
 /// Clones refer to the same counter.
 ///
-/// It counts computations. If a function of `transform` or `for_each_rdd` computes an `Rdd` twice, the `Rdd`'s
-/// functions add twice, unless it is [cached](crate::Rdd::cache).
+/// If a function of `transform` or `for_each_rdd` computes an `Rdd` twice, the `Rdd`'s
+/// functions add only once.
 #[derive(Clone)]
 pub struct Accumulator {
     shared: Arc<Shared>,
@@ -124,6 +124,11 @@ impl fmt::Debug for Accumulator {
 }
 
 impl Staged {
+    /// Adds these amounts times `factor` to the attempt of this thread.
+    pub(crate) fn add_again(&self, factor: i64) {
+        self.0.iter().for_each(|(accumulator, sum)| accumulator.add(sum.wrapping_mul(factor)));
+    }
+
     /// Applies the additions of a successful attempt.
     pub(crate) fn keep(self) {
         for (accumulator, sum) in self.0 {

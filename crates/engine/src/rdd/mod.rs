@@ -7,6 +7,7 @@
 mod actions;
 mod bucket;
 mod combine;
+mod counted;
 mod exchange;
 mod fold;
 mod indexed;
@@ -205,7 +206,9 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     }
 
     pub(crate) fn new(env: impl Into<Env>, op: impl Compute<T> + 'static) -> Self {
-        Rdd { op: Arc::new(op), env: env.into(), bound: PhantomData }
+        let (env, op): (Env, Arc<dyn Compute<T>>) = (env.into(), Arc::new(op));
+        let is_counted = env.function_of.is_some() && env.executor.has_accumulators;
+        Rdd { op: if is_counted { counted::Counted::wrap(op) } else { op }, env, bound: PhantomData }
     }
 
     /// Returns the label of an operator on this `Rdd`, for messages: `map`, or `clicks.transform.map` in a function of a
