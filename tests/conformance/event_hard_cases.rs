@@ -211,10 +211,10 @@ fn pond(queue: &Queue<u64>, name: &'static str, marks: Watermarks) -> TestPond {
 
 /// The warnings of this process, as `operator: message`.
 #[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<String>>>);
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
-    fn listen() -> &'static Self {
+    pub(crate) fn listen() -> &'static Self {
         static WARNINGS: OnceLock<Warnings> = OnceLock::new();
         WARNINGS.get_or_init(|| {
             let warnings = Warnings::default();
@@ -223,7 +223,7 @@ impl Warnings {
         })
     }
 
-    fn of(&self, operator: &str) -> Vec<String> {
+    pub(crate) fn of(&self, operator: &str) -> Vec<String> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().filter_map(|warning| warning.strip_prefix(operator)).map(str::to_owned).collect()
     }

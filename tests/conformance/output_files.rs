@@ -9,6 +9,9 @@ use millpond::{BatchTime, Result};
 use rust_decimal::Decimal;
 use serde::Serialize;
 
+use crate::event_hard_cases::Warnings;
+use crate::support::{Bench, queue_of, source};
+
 /// Returns the files of a batch in which each record is the output of a task.
 fn files<T, M, E: Encode<T, M> + Clone>(
     sink: impl FnOnce(PathBuf) -> FileSink<E>,
@@ -65,6 +68,22 @@ fn text_is_escaped_only_on_request() {
     let records = [("tea\t9\r\njam\\", 1)];
     assert_eq!(files(FileSink::text, &records).unwrap(), ["tea\t9\r\njam\\\t1\n"]);
     assert_eq!(files(|path| FileSink::text(path).escape(), &records).unwrap(), ["tea\\t9\\r\\njam\\\\\t1\n"]);
+}
+
+#[test]
+fn saved_text_is_escaped_or_warned_of() {
+    let (bench, place, warnings) = (Bench::new(), tempfile::tempdir().unwrap(), Warnings::listen());
+    let running = bench.start(|graph| {
+        let poem = |name| graph.source(name, source(&queue_of(vec![vec!["a\tb\r\nc\\".to_owned()]])).partitions(1));
+        poem("plain-poem").save_as_text_files(place.path().join("plain-poem"));
+        poem("escaped-poem").save_as_escaped_text_files(place.path().join("escaped-poem"));
+        Ok(())
+    });
+    bench.tick(&running);
+    for (name, text, count) in [("plain-poem", "a\tb\r\nc\\\n", 1), ("escaped-poem", "a\\tb\\r\\nc\\\\\n", 0)] {
+        assert_eq!(fs::read_to_string(place.path().join(format!("{name}-1000/part-00000"))).unwrap(), text);
+        assert_eq!(warnings.of(name).len(), count);
+    }
 }
 
 #[test]

@@ -31,6 +31,20 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
         self.save_each(prefix.as_ref(), |rdd, directory| rdd.save_as_text_file(directory));
     }
 
+    /// Like [`save_as_text_files`](DStream::save_as_text_files), with the escapes of [`Rdd::save_as_escaped_text_file`].
+    ///
+    /// ```
+    /// # fn f(poems: millpond::DStream<'_, String>) {
+    /// poems.save_as_escaped_text_files("/data/poems");
+    /// # }
+    /// ```
+    pub fn save_as_escaped_text_files(self, prefix: impl AsRef<Path>)
+    where
+        T: std::fmt::Display,
+    {
+        self.save_each(prefix.as_ref(), |rdd, directory| rdd.save_as_escaped_text_file(directory));
+    }
+
     /// Like [`save_as_text_files`](DStream::save_as_text_files), but encodes the values. Read them back with
     /// [`BatchContext::object_file`](crate::BatchContext::object_file).
     ///

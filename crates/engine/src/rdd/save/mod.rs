@@ -25,7 +25,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Writes the records to a new directory as text, with one line per record and one part file per partition. The
     /// directory appears atomically: the files are written to a hidden directory, synced and renamed.
     ///
-    /// A record whose text contains a line break is read back as two.
+    /// A record whose text contains a line break is read back as two, and causes a warning.
     ///
     /// ```
     /// # use millpond::{BatchContext, TextFile as _};
@@ -45,7 +45,24 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     where
         T: std::fmt::Display,
     {
-        self.save(directory.as_ref(), text::write_part)
+        self.save(directory.as_ref(), text::write_part::<T, false>)
+    }
+
+    /// Like [`save_as_text_file`](Rdd::save_as_text_file), but writes line breaks, tabs and backslashes as `\n`, `\r`, `\t` and `\\`.
+    ///
+    /// ```
+    /// # fn f(poems: millpond::Rdd<'_, String>) -> millpond::Result<()> {
+    /// poems.save_as_escaped_text_file("/data/poems")
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [`save_as_text_file`](Rdd::save_as_text_file).
+    pub fn save_as_escaped_text_file(&self, directory: impl AsRef<Path>) -> Result<()>
+    where
+        T: std::fmt::Display,
+    {
+        self.save(directory.as_ref(), text::write_part::<T, true>)
     }
 
     /// Like [`save_as_text_file`](Rdd::save_as_text_file), but encodes the values in checksummed chunks. Read them back

@@ -1,14 +1,42 @@
 //! Part files of text lines.
 
-use std::fmt::Display;
+use std::fmt::{Display, Write};
 
 use super::super::Rdd;
 use super::staging::Part;
 use crate::exec::Task;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, ErrorKind, Result};
 
-pub(super) fn write_part<T: Display + Send + 'static>(rdd: &Rdd<'static, T>, task: &Task, part: Part) -> Result<()> {
+/// The same as those of text sinks. The backslash must come first.
+const ESCAPES: [(char, &str); 4] = [('\\', r"\\"), ('\n', r"\n"), ('\r', r"\r"), ('\t', r"\t")];
+
+pub(super) fn write_part<T: Display + Send + 'static, const IS_ESCAPED: bool>(
+    rdd: &Rdd<'static, T>,
+    task: &Task,
+    part: Part,
+) -> Result<()> {
+    let (mut text, mut broken) = (String::new(), 0_u64);
     part.write(|out| {
-        rdd.op.compute(task.partition, task, &mut |chunk| chunk.iter().try_for_each(|record| out.line(record)))
-    })
+        let mut write = |record: &T| {
+            text.clear();
+            write!(text, "{record}")
+                .map_err(|_| Error::new(ErrorKind::Program, "the `Display` of a record has failed"))?;
+            for (character, escape) in ESCAPES {
+                if IS_ESCAPED && text.contains(character) {
+                    text = text.replace(character, escape);
+                }
+            }
+            broken += u64::from(text.contains('\n') || text.contains('\r'));
+            out.line(&text)
+        };
+        rdd.op.compute(task.partition, task, &mut |chunk| chunk.iter().try_for_each(&mut write))
+    })?;
+    if broken > 0 {
+        tracing::warn!(
+            operator = %rdd.label("save_as_text_file"),
+            records = broken,
+            "a record contains a line break, so readers see several. Use save_as_escaped_text_file, or on a stream save_as_escaped_text_files"
+        );
+    }
+    Ok(())
 }
