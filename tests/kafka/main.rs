@@ -32,6 +32,7 @@ mod source_ranges;
 mod source_records;
 mod source_retention;
 mod source_starts;
+mod tables;
 mod threads;
 
 /// Not a test: the program of the processes that the tests start and kill.

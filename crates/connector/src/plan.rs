@@ -89,7 +89,7 @@ pub struct PlanRequest {
     pub time: BatchTime,
     /// The batch interval.
     pub interval: Duration,
-    /// Maximum number of records to plan. `None` if there is no rate limit.
+    /// Maximum number of records to plan. `None` if there is no rate limit. With 0, plan only the positions: the source waits for a table.
     pub max_records: Option<u64>,
     /// Plan only records with timestamps up to this one, in ms since the Unix epoch. `None`: no limit. Sources without
     /// [`Source::next_time`](crate::source::Source::next_time) can ignore it.

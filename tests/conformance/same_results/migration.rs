@@ -117,3 +117,33 @@ fn other_tasks_inherit_the_parts_of_incomplete_batches() {
     new.stop().unwrap();
     assert_eq!(all, [(1, 9); 100]);
 }
+
+/// The file source advises this for a cluster that divides files by name.
+#[test]
+fn a_file_source_starts_afresh_under_a_new_name_and_the_state_stays() {
+    let (mut application, place) = (Application::new(2, 1000, |pairs, _| pairs), TempDir::new().unwrap());
+    for (count, name) in [(1, "old"), (2, "new")] {
+        let [file, renamed] = ["a", "b"].map(|file| place.path().join(file));
+        std::fs::write(&file, "[7,1]\n").unwrap();
+        for task in 0..2 {
+            let (machine, storage) = (Arc::new(TempDir::new().unwrap()), &application.storage);
+            let builder = application.builder(&machine).one_task(storage.of_task(&id_of(storage), task));
+            let context = if name == "new" { builder.removed("old") } else { builder }.open(|graph| {
+                let files = FileSource::directory(place.path()).existing_files(true).future_files(true).json::<Pair>();
+                graph
+                    .source(name, files)
+                    .shuffle("keys")
+                    .fold_state("sums", 0, add)
+                    .sink("out", application.out.sink());
+                Ok(())
+            });
+            application.running.insert(task, (context.unwrap().start().unwrap(), machine));
+        }
+        application.await_output("out", count);
+        std::fs::rename(file, &renamed).unwrap();
+        application.tick(5);
+        std::mem::take(&mut application.running).values().for_each(|(running, _)| running.stop_gracefully().unwrap());
+        std::fs::remove_file(renamed).unwrap();
+    }
+    assert_eq!(application.output("out"), [(7, 1), (7, 2)]);
+}

@@ -3,6 +3,7 @@
 mod cases;
 mod migration;
 mod random;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -68,6 +68,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn survey_partitions(&mut self) -> bool {
         (**self).survey_partitions()
     }
+    fn is_loaded(&mut self) -> bool {
+        (**self).is_loaded()
+    }
     fn next_time(&self) -> Option<NextTime> {
         (**self).next_time()
     }

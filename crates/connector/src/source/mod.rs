@@ -207,6 +207,12 @@ pub trait Source: Send + 'static {
         false
     }
 
+    /// Returns whether plans have all that the input had at the first call since [`start`](Source::start). If the source feeds a table,
+    /// the streams that are joined with it wait until then. Called before and after each plan, so it must be fast. Default: true.
+    fn is_loaded(&mut self) -> bool {
+        true
+    }
+
     /// Returns a lower bound for the timestamps of the records that are not planned yet. With `align_sources`, sources that are far
     /// ahead of others wait. Must be fast.
     ///

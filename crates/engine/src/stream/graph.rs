@@ -89,6 +89,7 @@ pub(crate) struct GraphParts {
     pub(crate) readable: Vec<Readable>,
     pub(crate) key_types: Vec<Arc<super::state::KeyType>>,
     pub(crate) sinks: Vec<SinkEntry>,
+    pub(crate) tables: Vec<super::TableJoins>,
     /// The application has several tasks.
     pub(crate) is_divided: bool,
     /// The reading ends of the shuffles.

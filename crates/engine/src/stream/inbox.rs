@@ -2,7 +2,7 @@
 //! application with other tasks that this one continues. They are state, so every replay delivers them in the same batch.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::codec;
@@ -12,6 +12,7 @@ use millpond_state::{Operator, OperatorSpec, PartitionGuard, Slot, StateReader, 
 use super::delivery::label::{Labelled, Sender};
 use super::delivery::ledger::Ledger;
 use super::state::AnyOperator;
+use super::table_load::{Report, TableLoad};
 
 /// Suffix of the shuffle's name for the stored records.
 pub(crate) const INHERITED: &str = "/inherited";
@@ -43,13 +44,21 @@ pub(crate) struct Inbox {
     pub(crate) shuffle: String,
     /// Takes a record without its label.
     pub(crate) route: fn(&Shuffled) -> Route,
+    /// Set if the shuffle carries the edits of a table.
+    pub(super) table: OnceLock<Arc<TableLoad>>,
     name: String,
     open: RwLock<Option<(Operator<Row>, u16, usize)>>,
 }
 
 impl Inbox {
     pub(super) fn new(shuffle: &str, route: fn(&Shuffled) -> Route) -> Self {
-        Inbox { shuffle: shuffle.to_owned(), route, name: format!("{shuffle}{INHERITED}"), open: RwLock::default() }
+        Inbox {
+            shuffle: shuffle.to_owned(),
+            route,
+            table: OnceLock::new(),
+            name: format!("{shuffle}{INHERITED}"),
+            open: RwLock::default(),
+        }
     }
 
     fn rows(&self) -> Result<Rows<'_>> {
@@ -96,16 +105,19 @@ impl Inbox {
                 }
             }
         }
-        let mut fresh = BTreeMap::<_, Vec<_>>::new();
+        let (mut fresh, mut reports) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for record in records {
             match Labelled::read(&record.value)? {
                 Labelled::Record(None, _) => ready.entry(None).or_default().push(record),
                 Labelled::Record(Some(sender), _) => fresh.entry(sender).or_default().push(record),
-                Labelled::End(sender, shuffles) => ledger.parts.entry(sender).or_default().ends_in = shuffles,
+                Labelled::End(sender, shuffles, report) => {
+                    ledger.parts.entry(sender).or_default().ends_in = shuffles;
+                    reports.push((sender, report));
+                }
             }
         }
         fresh.keys().for_each(|sender| _ = ledger.parts.entry(*sender).or_default());
-        Ok(Arrival { rows, stored, ledger, ready, fresh })
+        Ok(Arrival { rows, stored, ledger, ready, fresh, table: self.table.get().map(|table| (&**table, reports)) })
     }
 }
 
@@ -135,12 +147,13 @@ pub(super) struct Arrival<'a> {
     /// Records that wait for nothing, because they are inherited or have no label. The key is the time in their label.
     ready: BTreeMap<Option<u64>, Vec<Shuffled>>,
     fresh: BTreeMap<Sender, Vec<Shuffled>>,
+    table: Option<(&'a TableLoad, Vec<(Sender, Report)>)>,
 }
 
 impl Arrival<'_> {
     /// Returns the records of the complete batches by time, and stores the others.
     pub(super) fn deliver(self, complete: &[Sender], now_ms: u64) -> Result<BTreeMap<u64, Vec<Shuffled>>> {
-        let Arrival { mut rows, stored, mut ledger, ready, mut fresh } = self;
+        let Arrival { mut rows, stored, mut ledger, ready, mut fresh, table } = self;
         let mut delivered = BTreeMap::<_, Vec<_>>::new();
         // What was sent before an upgrade or by the former tasks comes first, whatever their clocks said.
         let first_ms = complete.first().map_or(now_ms, |(time_ms, _)| *time_ms);
@@ -160,6 +173,9 @@ impl Arrival<'_> {
             let (part, first) = (ledger.parts.entry(sender).or_default(), ledger.next_row);
             part.bytes += rows.store(records, &mut ledger.next_row)?;
             part.rows.extend(first..ledger.next_row);
+        }
+        if let Some((table, reports)) = table {
+            table.receive(reports, &ledger);
         }
         let mut encoded = Vec::new();
         codec::encode(&ledger, &mut encoded)?;

@@ -28,6 +28,7 @@ mod shuffle;
 mod source;
 mod state;
 mod table;
+mod table_load;
 mod target;
 mod update;
 mod updates;
@@ -63,8 +64,9 @@ pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntr
 pub(crate) use output::{BatchOutputs, Output};
 pub(crate) use run::BatchRun;
 pub(crate) use scope::Home;
-pub(crate) use source::{AnySource, Input};
+pub(crate) use source::{AnySource, Input, Withheld};
 pub(crate) use state::{AnyOperator, ReadState, Readable, ScanStored, TIMED};
+pub(crate) use table_load::{TableJoins, Waiting};
 pub(crate) use target::OutputTarget;
 pub(crate) use upstream::Upstream;
 pub(crate) use window::WINDOW;

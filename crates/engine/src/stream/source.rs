@@ -28,7 +28,11 @@ type Partition<T> = Arc<dyn SourcePartition<T>>;
 /// The [`Input`] of a batch whose plan has nothing to read from the source, not even which partitions it has.
 pub(super) struct NoInput(Surveyed);
 
+/// The [`Input`] of a source that waits for a table. It says nothing about the source, which is not idle. It wraps an empty input.
+pub(crate) struct Withheld(pub(crate) Input);
+
 fn partitions_of<T: 'static>(input: &Input) -> Option<(&[Partition<T>], Surveyed)> {
+    let input = input.downcast_ref().map_or(input, |Withheld(empty)| empty);
     match input.downcast_ref() {
         Some(NoInput(surveyed)) => Some((&[], *surveyed)),
         None => input.downcast_ref::<Planned<T>>().map(|(partitions, surveyed)| (&partitions[..], *surveyed)),
@@ -44,6 +48,9 @@ pub(crate) trait AnySource: Send {
         Err(Error::configuration("it cannot continue with another number of tasks"))
     }
     fn survey_partitions(&mut self) {}
+    fn is_loaded(&mut self) -> bool {
+        true
+    }
     fn prefetch(&mut self, _: &Prefetch<'_>) {}
     fn can_follow(&self) -> bool {
         false
@@ -141,6 +148,10 @@ impl<S: Source> AnySource for Typed<S> {
             tracing::warn!(source = %self.name, %error, "a source cannot survey its partitions");
             false
         });
+    }
+    fn is_loaded(&mut self) -> bool {
+        let is_loaded = self.source.call(Place::SourcePlan, Source::is_loaded);
+        self.report(is_loaded)
     }
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         if let Err(error) = self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)) {
@@ -284,6 +295,7 @@ impl<'g> Graph<'g> {
             let refused = refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
             Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions, refused }))
         });
+        stream.lineage.sources.insert(number);
         stream.source = Some(FromSource { number, division, parts: input_parts::<S::Item> });
         if division == Division::Keys {
             stream.scope = Scope::CoPartitioned;

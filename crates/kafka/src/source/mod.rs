@@ -416,6 +416,10 @@ impl<D: Decode> Source for KafkaSource<D> {
         true
     }
 
+    fn is_loaded(&mut self) -> bool {
+        self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
+    }
+
     fn next_time(&self) -> Option<NextTime> {
         self.running.as_ref()?.shared.queues().next_time(|queue| queue.origin.is_read && queues::is_reached(queue))
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::partitioned::limits::Limits;
+use millpond_connector::source::partitioned::load::Load;
 use millpond_connector::source::partitioned::ranges::{PlannedRange, decode_ranges, with_ranges};
 use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::partitioned::shared::BACKLOG_PATIENCE;
@@ -23,7 +24,7 @@ use super::prefetch::{Prefetched, replay_of};
 use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, stored};
 use super::replay::{REPLAY_WAIT_MS, ReadRange, Replayer, Wanted};
 use super::starting::absent_partitions;
-use super::survey::surveyor;
+use super::survey::{load, surveyor};
 use crate::position::{Position, decode_all, parse_partition_name};
 
 /// A started source.
@@ -35,6 +36,7 @@ pub(super) struct Running {
     thread: Option<JoinHandle<()>>,
     waker: Waker,
     surveyor: Option<Surveyor<Key>>,
+    pub(super) load: Load<Key>,
     blocks: BlockLog,
     batches: LiveBatches,
     replayer: Option<Arc<Replayer>>,
@@ -61,6 +63,7 @@ impl Running {
 
     fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
         Running {
+            load: load(&options, start),
             options,
             name: start.name.clone(),
             group: start.application.clone(),

@@ -1,10 +1,11 @@
-//! Asks the cluster for the partitions of a source, and each leader for their ends, on behalf of watermarks.
+//! Asks the cluster for the partitions of a source, and each leader for their ends, on behalf of watermarks and tables.
 
 use std::time::Duration;
 
 use millpond_connector::Result;
 use millpond_connector::source::SourceStart;
-use millpond_connector::source::partitioned::survey::Surveyor;
+use millpond_connector::source::partitioned::load::Load;
+use millpond_connector::source::partitioned::survey::{Survey, Surveyor};
 use rdkafka::Offset;
 
 use super::discovery::{Discovery, offsets};
@@ -17,12 +18,23 @@ use crate::create::create;
 /// Time limit of each of the two requests.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Surveys have a client of their own. On the connections that fetch, each request would wait behind a long poll.
 pub(super) fn surveyor(options: &Options, start: &SourceStart) -> Result<Surveyor<Key>> {
+    Surveyor::start(start, connect(options, &start.name, &start.application)?)
+}
+
+pub(super) fn load(options: &Options, start: &SourceStart) -> Load<Key> {
+    // The last stable offset can be below committed rows: their marker comes later, or another transaction is open.
+    let options = Options { read_uncommitted: true, ..options.clone() };
+    let (name, application) = (start.name.clone(), start.application.clone());
+    Load::new(&start.events, move || connect(&options, &name, &application)?())
+}
+
+/// Surveys have a client of their own. On the connections that fetch, each request would wait behind a long poll.
+fn connect(options: &Options, name: &str, application: &str) -> Result<impl Fn() -> Result<Survey<Key>> + use<>> {
     let discovery = Discovery::new(options)?;
-    let reports = Reports::new(format!("survey of source `{}`", start.name));
-    let consumer: Consumer = create(&options.client(&start.application, 0, LIMIT), reports)?;
-    Surveyor::start(start, move || {
+    let reports = Reports::new(format!("survey of source `{name}`"));
+    let consumer: Consumer = create(&options.client(application, 0, LIMIT), reports)?;
+    Ok(move || {
         let keys: Vec<Key> = keys(&discovery.topics(&consumer, LIMIT)?).collect();
         let ends = offsets(&consumer, &keys, Offset::End, LIMIT)?;
         Ok(keys.into_iter().zip(ends).collect())

@@ -8,7 +8,7 @@
 //! - `recognize` matches a listing with the ledger, using `probe` and `rotation`; `absent` judges what is gone
 //! - `take` fills a batch, `cut` finds whole records, `finished` decides about a last one, and `plan` encodes them
 //! - `running` runs these steps, and `report` tells what they pass over
-//! - `partition` reads a plan, and `released` one of an earlier release
+//! - `partition` reads a plan, and `released` one of an earlier release; `marked` passes malformed records on
 
 mod absent;
 mod baseline;
@@ -19,6 +19,7 @@ mod formats;
 mod ledger;
 mod looks;
 mod mark;
+mod marked;
 mod partition;
 mod place;
 mod plan;
@@ -88,6 +89,7 @@ pub struct FileSource<T = String> {
     decoder: Arc<dyn DecodePiece<T>>,
     /// The same decoder, if it takes single records. Earlier releases had no others.
     record_decoder: Option<Arc<dyn DecodeRun<T>>>,
+    marker: Option<marked::Marker<T>>,
     settings: Settings,
     running: Option<Running>,
 }
@@ -130,6 +132,7 @@ impl FileSource<String> {
             place,
             format: Format::lines(),
             decoder: Arc::new(Utf8),
+            marker: None,
             record_decoder: Some(Arc::new(Utf8)),
             settings: Settings::default(),
             running: None,
@@ -288,7 +291,7 @@ impl<T: Send + 'static> FileSource<T> {
 
     fn decode_pieces<U>(self, decoder: Arc<dyn DecodePiece<U>>) -> FileSource<U> {
         let FileSource { place, format, settings, .. } = self;
-        FileSource { place, format, decoder, record_decoder: None, settings, running: None }
+        FileSource { place, format, decoder, record_decoder: None, marker: None, settings, running: None }
     }
 
     fn record_framing(&self) -> released::Framing {
@@ -349,9 +352,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
         if version >= plan::VERSION {
             let parked = running.map(|running| running.parked.clone()).unwrap_or_default();
             let (format, decoder) = (self.format.clone(), self.decoder.clone());
-            return Ok(
-                Reading { place, format, decoder, on_malformed, losses, parked }.partitions(plan::decode(&plan.read)?)
-            );
+            let partitions =
+                Reading { place, format, decoder, on_malformed, losses, parked }.partitions(plan::decode(&plan.read)?);
+            return Ok(partitions.into_iter().map(|partition| marked::wrap(partition, self.marker)).collect());
         }
         let decoder = self.record_decoder.as_ref().ok_or_else(|| {
             Error::configuration("an earlier release has planned this batch as lines. Start once with the former decoder, and stop gracefully")
@@ -375,6 +378,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
         Ok(())
     }
 
+    fn is_loaded(&mut self) -> bool {
+        self.running.as_mut().is_some_and(Running::is_loaded)
+    }
+
     fn has_pending(&self) -> bool {
         self.running.as_ref().is_some_and(Running::has_pending)
     }
@@ -390,12 +397,13 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
         // Restores the line end, so that an empty record becomes an empty line.
         let end: &[u8] = if matches!(self.format.framing, Framing::FixedLength(_)) { b"" } else { b"\n" };
-        Ok(Arc::new(FedPartition {
+        let fed = FedPartition {
             records: records.into_iter().map(|record| [&record.value.unwrap_or_default(), end].concat()).collect(),
             singly: self.record_decoder.clone().map(|decoder| (decoder, self.record_framing())),
             as_file: (self.decoder.clone(), self.format.clone()),
             on_malformed: self.settings.on_malformed,
-        }))
+        };
+        Ok(marked::wrap(Arc::new(fed), self.marker))
     }
 }
 

@@ -43,6 +43,8 @@ pub(super) struct Running {
     first_start: BatchTime,
     /// When this process has started the source, on the engine's clock and on the system's.
     started_ms: (u64, u64),
+    /// The time of the first call of `is_loaded`, on the system's clock.
+    load_ms: Option<u64>,
     part_bytes: usize,
     looks: Looks,
     arrivals: Arrivals,
@@ -79,7 +81,9 @@ impl Running {
         if by_name.is_some() && place.local.is_some() {
             tracing::warn!(
                 source = start.name,
-                "an earlier release has divided these files among the tasks by name, so a file that is renamed can count twice"
+                "an earlier release has divided these files among the tasks by name, so a file that is renamed can count twice. \
+                 Give each file its final name before it enters the directory. Or wait until all are read, stop all processes gracefully, \
+                 move the files away, and give the source a new name, with removed(..) for the old one"
             );
         }
         let largest = if settings.task.is_some() { CLUSTER_PART_BYTES } else { usize::MAX };
@@ -102,6 +106,7 @@ impl Running {
             rotating: Rotating::default(),
             queue: VecDeque::new(),
             listed: None,
+            load_ms: None,
             parked: Parked::default(),
             planned: PlannedBatches::default(),
             is_receiving: true,
@@ -145,6 +150,13 @@ impl Running {
         let times = entries.filter(|entry| entry.rest != Rest::Unfinished).map(|entry| entry.live.due_ns / 1_000_000);
         let since_ms = if self.has_backlog { Some(0) } else { times.filter(|ms| plausible.contains(ms)).min() };
         Ok(since_ms.map(BatchTime::from_ms))
+    }
+
+    /// Returns whether plans have the complete records of all files from before the first call.
+    pub(super) fn is_loaded(&mut self) -> bool {
+        let until_ms = *self.load_ms.get_or_insert_with(|| self.clock.wall_ms());
+        let waits = |entry: &Entry| entry.rest != Rest::Unfinished && entry.live.due_ns / 1_000_000 <= until_ms;
+        self.listed.is_some() && !self.queue.iter().any(|number| waits(&self.ledger.entries[*number]))
     }
 
     pub(super) fn has_pending(&self) -> bool {

@@ -102,6 +102,10 @@ impl LocalFiles {
     /// Checks that the place can be listed.
     pub(crate) fn check(&self) -> Result<()> {
         match &self.place {
+            Place::Directory if self.root.is_file() => Err(Error::configuration(format!(
+                "{0} is a file, and the path must be that of a directory. To follow this file and its rotations, use the glob pattern `{0}*`",
+                self.root.display()
+            ))),
             Place::Directory => {
                 fs::read_dir(&self.root).map(drop).map_err(|error| input_failed("list", &self.root, error))
             }

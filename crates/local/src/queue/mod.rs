@@ -206,7 +206,8 @@ impl<T: Clone + Send + Sync + 'static> Source for QueueSource<T> {
         }
         let mut queue = self.queue.lock();
         let from = queue.next;
-        let end = self.end.unwrap_or_else(|| queue.end());
+        let is_held = request.max_records == Some(0);
+        let end = if is_held { from } else { self.end.unwrap_or_else(|| queue.end()) };
         let mut records = 0;
         while queue.next < end && !(self.one_at_a_time && queue.next > from) {
             let count = queue.get(queue.next).map_or(0, |element| element.len() as u64);
@@ -218,7 +219,7 @@ impl<T: Clone + Send + Sync + 'static> Source for QueueSource<T> {
         }
         let to = queue.next;
         // After the last element, default records would keep a graceful stop from ever finishing.
-        let default = self.default.as_ref().filter(|_| to == from && self.end.is_none());
+        let default = self.default.as_ref().filter(|_| to == from && self.end.is_none() && !is_held);
         records += default.map_or(0, |default| default.len() as u64);
         let partitions = self.partitions as u32;
         let taken = Taken { queue: queue.id, from, to, default: default.is_some(), partitions, records };

@@ -381,6 +381,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
         self.intake.plan(request)
     }
 
+    fn is_loaded(&mut self) -> bool {
+        self.intake.lock().is_loaded()
+    }
+
     fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
         Ok(self.intake.lock().pending_since())
     }

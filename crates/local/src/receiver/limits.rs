@@ -1,3 +1,5 @@
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// Limits and settings of an intake.
@@ -10,6 +12,8 @@ pub(crate) struct Limits {
     pub(crate) max_rate: Option<u64>,
     /// Returns whether a position of the receiver is inside a transaction.
     pub(crate) is_unfinished: fn(&[u8]) -> bool,
+    /// The receiver has stored what its input had at the start.
+    pub(crate) is_loaded: Arc<AtomicBool>,
 }
 
 impl Default for Limits {
@@ -21,6 +25,7 @@ impl Default for Limits {
             blocks_waiting: 10,
             max_rate: None,
             is_unfinished: |_| false,
+            is_loaded: Arc::new(true.into()),
         }
     }
 }

@@ -13,7 +13,7 @@
 //! - `positions` are what receivers continue from, and `sequences` and `numbers` those of producers that push
 //! - `rate` limits the intake rate
 //! - `ticket` waits for a block to be durable
-//! - `lifecycle` starts and stops the receiver
+//! - `lifecycle` starts and stops the receiver, and `source` is what the engine calls
 
 mod block;
 mod channel;
@@ -36,6 +36,7 @@ mod push_all;
 mod rate;
 mod records;
 mod sequences;
+mod source;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -53,7 +54,8 @@ pub(super) use self::encode::RawValues;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -66,11 +68,7 @@ use self::limits::Limits;
 use self::positions::Producers;
 use self::values::Values;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
-use millpond_connector::source::{
-    Decode, DecodeWith, FedRecord, Json, OnMalformed, OwnedRecord, Plan, PlanRequest, Prefetch, Raw, RecordRef, Replay,
-    Source, SourcePartition, SourceStart, SourceStatus, Utf8,
-};
-use millpond_connector::time::BatchTime;
+use millpond_connector::source::{Decode, DecodeWith, Json, OnMalformed, OwnedRecord, Raw, RecordRef, Utf8};
 
 /// Failpoints where tests stop or kill the process (feature `failpoints`).
 #[cfg_attr(not(feature = "failpoints"), expect(dead_code, reason = "the macro drops them"))]
@@ -82,11 +80,6 @@ mod failpoints {
     /// Records are durable and about to be acknowledged to their producer.
     pub(super) const SOURCE_ACKNOWLEDGED: &str = "source-acknowledged";
 }
-
-/// How long a stop that is not graceful waits for a receiver.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
-/// Minimum time to log stored records, even if the receiver has used up the stop limit.
-const CLOSE_AT_LEAST: Duration = Duration::from_millis(100);
 
 /// Receives records from an external system that cannot send them again.
 ///
@@ -280,6 +273,12 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         self.limit(|limits| limits.is_unfinished = is_unfinished)
     }
 
+    /// Makes joins wait until the receiver sets `flag`, and batches have what it has stored by then. For connectors.
+    #[doc(hidden)]
+    pub fn loaded_when(self, flag: Arc<AtomicBool>) -> Self {
+        self.limit(|limits| limits.is_loaded = flag)
+    }
+
     /// Changes the receiver. Only valid before the start.
     pub(super) fn change_receiver(mut self, change: impl FnOnce(&mut R)) -> Self {
         if let Some(receiver) = &mut self.receiver {
@@ -404,97 +403,5 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
 impl<R: Receiver, T> fmt::Debug for ReceiverSource<R, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReceiverSource").field("kind", &self.kind).field("limits", &self.limits).finish_non_exhaustive()
-    }
-}
-
-impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
-    type Item = T;
-
-    fn kind(&self) -> &'static str {
-        self.kind
-    }
-
-    fn identity(&self) -> String {
-        self.identity.clone()
-    }
-
-    fn replay(&self) -> Replay {
-        Replay::FromLog
-    }
-
-    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
-        self.decoder.prefetch(prefetch);
-    }
-
-    fn start(&mut self, start: SourceStart) -> Result<()> {
-        self.decoder.check_start(&start)?;
-        logger::start(&self.intake, &start)?;
-        self.receive()
-    }
-
-    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
-        self.intake.plan(request)
-    }
-
-    fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
-        Ok(self.intake.lock().pending_since())
-    }
-
-    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
-        partition::read(&self.intake, &self.decoder, plan)
-    }
-
-    fn release(&mut self, committed: BatchTime) {
-        self.intake.release(committed);
-    }
-
-    fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
-        let began = Instant::now();
-        let limit = self.stop_limit.map_or(limit, |own| own.min(limit));
-        self.intake.begin_shutdown();
-        self.lifecycle.stop(None);
-        let ended = self.receiver.is_some() || self.lifecycle.wait_for_end(limit);
-        self.gave_up = !ended;
-        // Even if the receiver did not stop, the records stored so far count.
-        self.intake.close(limit.saturating_sub(began.elapsed()).max(CLOSE_AT_LEAST))?;
-        if ended {
-            return Ok(());
-        }
-        let source = self.intake.outside().map_or(String::new(), |outside| outside.source.to_string());
-        let limit_ms = limit.as_millis();
-        Err(Error::new(
-            ErrorKind::Program,
-            format!("the receiver of source `{source}` was asked to stop and did not within {limit_ms} ms"),
-        ))
-    }
-
-    fn has_pending(&self) -> bool {
-        self.intake.has_pending()
-    }
-
-    fn status(&self) -> SourceStatus {
-        let (waiting_records, waiting_ms) = (self.intake.waiting_records(), self.lifecycle.behind_ms());
-        SourceStatus { waiting_records, waiting_ms, ..SourceStatus::default() }
-    }
-
-    fn stop(&mut self) {
-        self.intake.begin_shutdown();
-        self.lifecycle.stop(None);
-        if self.receiver.is_none() && !self.gave_up {
-            self.lifecycle.wait_for_end(self.stop_limit.unwrap_or(STOP_LIMIT));
-        }
-        self.intake.abandon();
-    }
-
-    fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
-        Ok(partition::fed(self.decoder.clone(), records))
-    }
-}
-
-impl<R: Receiver, T> Drop for ReceiverSource<R, T> {
-    /// Without a preceding stop, behaves like a crash: does not wait, and drops what is not in the log.
-    fn drop(&mut self) {
-        self.lifecycle.stop(None);
-        self.intake.abandon();
     }
 }

@@ -5,6 +5,7 @@
 //! blocks and reports the answers of the log.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar};
 use std::task::Waker;
 
@@ -329,7 +330,10 @@ impl State {
     pub(super) fn prepare_plan(&mut self, request: &PlanRequest) {
         if let Some(outside) = &self.outside {
             let interval_ms = (request.interval.as_millis() as u64).max(1);
-            let asked = request.max_records.map(|records| records.saturating_mul(1000) / interval_ms);
+            let asked = request
+                .max_records
+                .filter(|records| *records > 0)
+                .map(|records| records.saturating_mul(1000) / interval_ms);
             self.rate.update(asked, outside.clock.now_ms());
         }
         self.cut_if_due(request.time.as_ms());
@@ -443,6 +447,10 @@ impl State {
     /// Whether there are blocks that no batch has taken.
     pub(super) fn has_pending(&self) -> bool {
         self.tracker.is_waiting() || self.has_unlogged()
+    }
+
+    pub(super) fn is_loaded(&mut self) -> bool {
+        self.limits.is_loaded.load(Ordering::Acquire) && self.tracker.is_loaded()
     }
 
     pub(super) fn pending_since(&self) -> Option<BatchTime> {

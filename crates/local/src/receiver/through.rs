@@ -282,6 +282,11 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().survey_partitions()
     }
 
+    /// The end of the topic counts only after the receiver has written to it.
+    fn is_loaded(&mut self) -> bool {
+        self.receiver().as_mut().is_none_or(|receiver| receiver.is_loaded()) && self.reader().is_loaded()
+    }
+
     fn next_time(&self) -> Option<NextTime> {
         self.reader().next_time()
     }

@@ -39,12 +39,20 @@ pub(crate) struct Tracker {
     left_over: Option<BlockId>,
     /// Batches up to this time were missed.
     started: BatchTime,
+    /// The newest block that waited at the first call of `is_loaded`.
+    load_end: Option<BlockId>,
 }
 
 impl Tracker {
     /// Continues after a restart, from the positions of the newest plan.
     pub(crate) fn recover(&mut self, positions: Option<&[PartitionPosition]>) {
         *self = Tracker { positions: Positions::of_plan(positions.unwrap_or_default()), ..Tracker::default() };
+    }
+
+    /// Returns whether plans have the blocks that waited at the first call.
+    pub(crate) fn is_loaded(&mut self) -> bool {
+        self.load_end = self.load_end.or(self.waiting.keys().next_back().copied());
+        self.waiting.keys().next().is_none_or(|oldest| Some(*oldest) > self.load_end)
     }
 
     /// Records that the blocks so far are those of earlier processes.
@@ -89,6 +97,7 @@ impl Tracker {
         // What this process has received does not join the blocks that go to a missed batch.
         let last = self.pending_since().and(self.left_over).filter(|_| request.time <= self.started);
         while self.is_waiting()
+            && request.max_records != Some(0)
             && let Some(first) = self.waiting.first_entry()
         {
             let records = first.get().records;

@@ -1,5 +1,6 @@
 //! One connection of the source: turns the messages of the log into records, and acknowledges what is stored.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use millpond_connector::Result;
@@ -20,8 +21,8 @@ const BACKLOG_AGE: Duration = Duration::from_secs(2);
 /// Time between two looks at table and slot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Connects, and captures changes until the source stops.
-pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
+/// Connects, and captures changes until the source stops. Sets `is_loaded` when the copy and the backlog are stored.
+pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
     let server = &Server::open(source)?;
     let mut wire = login::replication(&source.options, &server.session)?;
     let table = &server.table(handle)?;
@@ -43,6 +44,12 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
         rewritten_before: None,
     };
     capture.check_membership()?;
+    let mut backlog_end = match capture.group.position.copied {
+        _ if is_loaded.load(Ordering::Acquire) => None,
+        // The marks of the copy follow the backlog.
+        Some(_) => Some(Lsn(0)),
+        None => Some(server.end_of_log()?),
+    };
     let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
     while !handle.is_stopped() {
         wire.fill()?;
@@ -58,8 +65,13 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle) -> Result<()> {
         }
         let Transaction { is_open, commit, time_ms, .. } = capture.transaction;
         let is_time = acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;
-        if !is_open && (is_time || capture.group.is_due()) {
+        let ends_load = |at: &Position| at.copied.is_none() && backlog_end.is_some_and(|end| at.lsn >= end);
+        if !is_open && (is_time || capture.group.is_due() || ends_load(&capture.group.position)) {
             capture.group.store(false)?;
+        }
+        if ends_load(&capture.group.stored) {
+            is_loaded.store(true, Ordering::Release);
+            backlog_end = None;
         }
         if is_time {
             wire.acknowledge(capture.group.stored.lsn)?;

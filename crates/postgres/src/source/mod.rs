@@ -25,7 +25,8 @@ mod wire;
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::mpsc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use millpond_connector::source::{DataLoss, OwnedRecord};
@@ -164,8 +165,9 @@ impl PostgresSource {
     /// Decodes rows as `R`: a struct whose fields are named after columns, or a map. A row that does not fit is a malformed
     /// record.
     pub fn changes<R: DeserializeOwned + Send + 'static>(self) -> ReceiverSource<PostgresReceiver, Change<R>> {
-        let table = self.options.table.clone();
-        ReceiverSource::raw(PostgresReceiver { source: self, closed: None })
+        let (table, is_loaded) = (self.options.table.clone(), Arc::default());
+        ReceiverSource::raw(PostgresReceiver { source: self, is_loaded: Arc::clone(&is_loaded), closed: None })
+            .loaded_when(is_loaded)
             .of_kind("postgres")
             .identity(table)
             .whole_transactions(Position::is_unfinished)
@@ -184,6 +186,7 @@ impl fmt::Debug for PostgresSource {
 #[derive(Debug)]
 pub struct PostgresReceiver {
     source: PostgresSource,
+    is_loaded: Arc<AtomicBool>,
     /// Disconnects when the thread has closed its connections.
     closed: Option<mpsc::Receiver<()>>,
 }
@@ -192,12 +195,12 @@ impl Receiver for PostgresReceiver {
     type Item = OwnedRecord;
 
     fn on_start(&mut self, handle: Handle) {
-        let (source, (open, closed)) = (self.source.clone(), mpsc::channel());
+        let (source, is_loaded, (open, closed)) = (self.source.clone(), self.is_loaded.clone(), mpsc::channel());
         self.closed = Some(closed);
         handle.spawn("postgres changes", move |handle| {
             let _open = open;
             let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its receiver panicked: {text}")));
-            let outcome = guard::caught(|| capture::run(&source, handle)).unwrap_or_else(panicked);
+            let outcome = guard::caught(|| capture::run(&source, handle, &is_loaded)).unwrap_or_else(panicked);
             match outcome {
                 Err(error) if error.kind() == ErrorKind::Retry => return Err(error),
                 Err(error) if error.kind() != ErrorKind::Stopped => handle.fail(error),

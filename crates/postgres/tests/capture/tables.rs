@@ -53,6 +53,31 @@ fn a_key_that_is_not_the_primary_key_is_an_error() {
 }
 
 #[test]
+fn a_join_waits_for_the_copy_and_for_the_changes_of_downtime() {
+    let (shop, out) = (Shop::with(""), millpond_testkit::Collection::new());
+    for (count, last) in [(1, 10_000_i64), (2, 20_000)] {
+        shop.sql(&format!("INSERT INTO orders SELECT generate_series({last} - 9999, {last})"));
+        let (pusher, ids) = millpond::source::channel::<(i64, ())>();
+        let builder = StreamingContext::builder("shop").directory(shop.place.path().join("pond"));
+        let context = builder.batch_interval(milliseconds(20)).open(|graph| {
+            let orders = table(graph.source("orders", shop.source().changes()));
+            graph
+                .source("ids", ids)
+                .left_join_table(&orders)
+                .map(|(_, ((), row))| row.is_some())
+                .sink("out", out.sink());
+            Ok(())
+        });
+        let running = context.unwrap().start().unwrap();
+        pusher.push_blocking((last, ())).unwrap();
+        let found = || Vec::from_iter(out.committed("out").into_iter().flat_map(|batch| batch.records));
+        until("the join", || found().len() == count);
+        assert_eq!(found()[count - 1].value.as_deref(), Some(&b"true"[..]));
+        running.stop_gracefully().unwrap();
+    }
+}
+
+#[test]
 fn a_cluster_continues_on_another_machine_and_truncate_reaches_every_task() {
     let (shop, kafka) = (
         Shop::with("INSERT INTO orders SELECT n, n + 1, repeat('x', 3000) FROM generate_series(1, 20) n"),
@@ -77,9 +102,8 @@ fn a_cluster_continues_on_another_machine_and_truncate_reaches_every_task() {
         let (state, expected) = (running.state::<i64, Order>("orders.table").unwrap(), shop.select());
         until("the table", || (1..=40).all(|id| state.get(&id).is_ok_and(|row| row.as_ref() == expected.get(&id))));
     };
-    let running = start("first");
-    await_table(&running);
     Producer::new(brokers).unwrap().produce("ids", (1..=9).map(|id| Outgoing::value(id.to_string()))).unwrap();
+    let running = start("first");
     until("the joins", || read_committed(brokers, "out").unwrap().len() >= 9);
     running.stop().unwrap();
 

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::PartitionedLog;
 use super::run::Buffer;
-use super::survey::Surveyor;
+use super::survey::Survey;
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::{self, Place, UserCode};
-use crate::source::SourceStart;
 use crate::source::{OwnedRecord, RecordDetails};
 use crate::task::Task;
 
@@ -71,12 +70,8 @@ impl<L: PartitionedLog> Connection<L> {
         Ok(names.into_iter().map(Arc::from).collect())
     }
 
-    /// Uses this connection for surveys.
-    pub(super) fn into_surveyor(mut self, share: Option<Task>, start: &SourceStart) -> Result<Surveyor<Arc<str>>> {
-        Surveyor::start(start, move || {
-            let names = self.partitions(share.as_ref())?;
-            names.into_iter().map(|name| self.ends(&name).map(|ends| (name, ends.end))).collect()
-        })
+    pub(super) fn survey(&mut self, share: Option<&Task>) -> Result<Survey<Arc<str>>> {
+        self.partitions(share)?.into_iter().map(|name| self.ends(&name).map(|ends| (name, ends.end))).collect()
     }
 
     pub(super) fn ends(&mut self, partition: &str) -> Result<Range<i64>> {

@@ -29,7 +29,7 @@ impl PartitionLimits {
         let most = [self.max_records, self.max_rate.map(of_rate)];
         Limits {
             most: most.into_iter().flatten().min(),
-            least: self.min_records,
+            least: if request.max_records == Some(0) { 0 } else { self.min_records },
             total: request.max_records,
             until_ms: request.until_ms,
         }
@@ -64,7 +64,7 @@ impl Limits {
     pub fn leave_room<K: Ord + Clone, B: Buffer, O>(&mut self, budget: &Budget, queues: &Queues<K, B, O>) {
         let (records, bytes) = queues.in_memory();
         let limit = budget.batch_limit_bytes();
-        if let Some(total) = &mut self.total
+        if let Some(total @ 1..) = &mut self.total
             && bytes > limit
         {
             *total = (*total).min((u128::from(records) * u128::from(limit) / u128::from(bytes)) as u64).max(1);

@@ -9,6 +9,7 @@
 mod connection;
 mod fetcher;
 pub mod limits;
+pub mod load;
 mod partition;
 pub mod position;
 pub mod queues;
@@ -16,6 +17,7 @@ pub mod ranges;
 mod replay;
 pub mod replayed;
 pub mod run;
+mod running;
 pub mod shared;
 mod source;
 pub mod survey;

@@ -1,37 +1,26 @@
 //! [`PartitionedSource`]: makes a source of a [`PartitionedLog`].
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
-use std::thread::Thread;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
 use super::PartitionedLog;
-use super::connection::{Connect, Connection};
-use super::fetcher::{Fetcher, Shared, Task};
+use super::connection::Connect;
 use super::limits::PartitionLimits;
 use super::partition::{Content, Partition};
-use super::position::{End, InDoubt, decode, stored};
-use super::queues::PartitionQueue;
-use super::ranges::{PlannedRange, decode_ranges, with_ranges};
-use super::replay::Replayer;
+use super::position::{End, decode, stored};
+use super::ranges::{decode_ranges, with_ranges};
 use super::replayed::Replayed;
-use super::shared::{BACKLOG_PATIENCE, LiveBatches};
-use super::survey::Surveyor;
+use super::running::Running;
 use crate::error::{BoxError, Error, ErrorKind, Result};
-use crate::guard;
-use crate::log::Budget;
 use crate::source::{
-    DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, OwnedRecord, PartitionPosition,
-    Plan, PlanRequest, PlannedBatches, Raw, RecordRef, Replay, Source, SourceEvents, SourcePartition, SourceStart,
-    SourceStatus, Utf8,
+    DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, PartitionPosition, Plan,
+    PlanRequest, Raw, RecordRef, Replay, Source, SourcePartition, SourceStart, SourceStatus, Utf8,
 };
 use crate::time::BatchTime;
-
-/// How long a stop waits for a call of the log to return.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Makes a source of a [`PartitionedLog`].
 ///
@@ -106,7 +95,7 @@ pub(super) struct Options {
     pub(super) start_at_latest: bool,
     pub(super) broker_timeout: Duration,
     pub(super) discovery_interval: Duration,
-    surveys: bool,
+    pub(super) surveys: bool,
     /// Whose partitions are read. `None`: all are.
     pub(super) share: Option<crate::task::Task>,
 }
@@ -345,6 +334,10 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         true
     }
 
+    fn is_loaded(&mut self) -> bool {
+        self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
+    }
+
     fn next_time(&self) -> Option<NextTime> {
         self.running.as_ref()?.shared.queues().next_time(|_| true)
     }
@@ -378,120 +371,4 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
 
 fn not_started() -> Error {
     Error::new(ErrorKind::Stopped, "the source is not started")
-}
-
-/// A started source.
-struct Running<L> {
-    shared: Arc<Shared>,
-    /// The thread that fetches, and a channel that is disconnected when it has ended. A follower has none.
-    fetcher: Option<(Thread, mpsc::Receiver<()>)>,
-    budget: Arc<Budget>,
-    batches: LiveBatches<Arc<str>, Vec<OwnedRecord>>,
-    planned: PlannedBatches,
-    surveyor: Option<Surveyor<Arc<str>>>,
-    replayer: Arc<Replayer<L>>,
-    /// Remaining time that missed batches may wait for their records.
-    patience: Duration,
-    /// Number of lost records that were skipped.
-    lost: Arc<AtomicU64>,
-}
-
-impl<L: PartitionedLog> Running<L> {
-    /// Returns a source that can replay, and fetches nothing.
-    fn idle(connect: &Connect<L>, options: &Options, start: &SourceStart) -> Self {
-        let lost = Arc::new(AtomicU64::new(0));
-        let replayer = Replayer::new(Arc::clone(connect), options.lost, Arc::clone(&lost), options.broker_timeout);
-        Running {
-            shared: Arc::default(),
-            fetcher: None,
-            surveyor: None,
-            budget: Arc::clone(start.blocks.budget()),
-            batches: LiveBatches::default(),
-            planned: PlannedBatches::default(),
-            replayer: Arc::new(replayer),
-            lost,
-            patience: BACKLOG_PATIENCE,
-        }
-    }
-
-    fn start(connect: &Connect<L>, options: &Options, start: SourceStart) -> Result<Self> {
-        let mut running = Running::idle(connect, options, &start);
-        let shared = Arc::clone(&running.shared);
-        for position in start.positions.iter().flatten() {
-            let (next, end) = decode(&position.position).map_err(|error| error.context(&position.partition))?;
-            let name = Arc::from(&*position.partition);
-            shared.queues().partitions.insert(name, PartitionQueue::new(next, end != End::NotReached, InDoubt(false)));
-        }
-        let task = Task {
-            options: options.clone(),
-            lost: Arc::clone(&running.lost),
-            shared: Arc::clone(&shared),
-            budget: Arc::clone(start.blocks.budget()),
-            events: start.events.clone(),
-            first_start: start.positions.is_none(),
-        };
-        let fetcher = Fetcher::connect(task, Arc::clone(connect))?;
-        let surveyor = || Connection::new(Arc::clone(connect)).into_surveyor(options.share.clone(), &start);
-        running.surveyor = options.surveys.then(surveyor).transpose()?;
-        let (alive, ended) = mpsc::channel::<()>();
-        let body = move || {
-            run(fetcher, &shared, &start.events);
-            drop(alive);
-        };
-        let thread = std::thread::Builder::new().name(format!("fetch {}", start.name)).spawn(body);
-        let thread = thread
-            .map_err(|error| Error::new(ErrorKind::Retry, "cannot start the thread that fetches").with_source(error))?;
-        running.fetcher = Some((thread.thread().clone(), ended));
-        Ok(running)
-    }
-
-    /// Returns the current location of a partition's records, and their number.
-    fn content(&mut self, name: &Arc<str>, range: Option<PlannedRange>, replayed: &Replayed) -> (u64, Content<L>) {
-        let Some(range) = range else { return (0, Content::Empty) };
-        let content = match self.batches.take(name, &range) {
-            Some(held) => Content::Held(held),
-            None => Content::InLog(Arc::clone(&self.replayer), range.clone(), replayed.clone()),
-        };
-        (range.records, content)
-    }
-}
-
-impl<L> Running<L> {
-    fn wake(&self) {
-        self.fetcher.iter().for_each(|(thread, _)| thread.unpark());
-    }
-
-    fn stop_receiving(&mut self) {
-        self.shared.stop();
-        self.wake();
-        // Nothing is added from here on, even if the thread still waits for the log.
-        self.shared.queues().partitions.values_mut().for_each(PartitionQueue::drop_waiting);
-    }
-}
-
-impl<L> Drop for Running<L> {
-    fn drop(&mut self) {
-        self.stop_receiving();
-        if let Some((_, ended)) = &self.fetcher
-            && ended.recv_timeout(STOP_LIMIT) == Err(mpsc::RecvTimeoutError::Timeout)
-        {
-            tracing::warn!("a `PartitionedLog` has not returned within {STOP_LIMIT:?}; its thread is left behind");
-        }
-    }
-}
-
-/// Runs the fetcher, and reports why it failed.
-fn run<L: PartitionedLog>(fetcher: Fetcher<L>, shared: &Shared, events: &SourceEvents) {
-    let panicked = |text| Error::new(ErrorKind::Restart, format!("the thread that fetches has panicked: {text}"));
-    let result = guard::caught(|| fetcher.run()).unwrap_or_else(|text| Err(panicked(text)));
-    let Err(error) = result else { return };
-    shared.queues().fail(&error);
-    shared.announce();
-    // Records that were fetched before the failure are planned first.
-    while shared.goes_on() && shared.queues().has_pending() {
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
-    if shared.goes_on() {
-        events.fatal(error);
-    }
 }

@@ -54,8 +54,9 @@ impl Driver {
             waiting_records: self.machine.waiting_records(),
             is_stopping: self.clock.is_stopping(),
             has_break: self.turn.has_break(),
+            rules: self.resources.control.rules(),
         };
-        let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, self.resources.control.rules());
+        let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, limits.rules);
         fail::fail_point!("plan-appended");
         let (status, now_ms) = (self.reporting.status.clone(), self.clock.now_ms());
         let waits = |error: &Error| status.update(|shown| shown.stuck = Some((format!("the log: {error}"), now_ms)));

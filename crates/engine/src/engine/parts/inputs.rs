@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::holds::{Budgets, Holds, Moment};
 use super::mailbox::{Mailbox, Message};
 use super::observe::Observer;
 use crate::engine::base::manifest::{Manifest, SourceState};
@@ -12,10 +13,10 @@ use crate::engine::base::pace::Pace;
 use crate::engine::base::plan_rules;
 use crate::engine::base::plans::Plans;
 use crate::engine::base::settings::Settings;
-use crate::stream::{AnySource, GraphParts, Input};
+use crate::stream::{AnySource, GraphParts, Input, Withheld};
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, Budget, SourcePlan, Unplanned};
+use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, SourcePlan, Unplanned};
 use millpond_connector::rules::Rules;
 use millpond_connector::sink::SourcePositions;
 use millpond_connector::source::{
@@ -23,12 +24,16 @@ use millpond_connector::source::{
 };
 use millpond_connector::time::BatchTime;
 
+/// The watermark of an empty plan whose source waits for a table (docs/formats.md).
+const WITHHELD: Option<u64> = Some(u64::MAX - 1);
+
 pub(crate) struct Inputs {
     pub(crate) sources: Vec<Box<dyn AnySource>>,
     /// By source: all its positions at a start, and then those that the newest plan lists.
     positions: Vec<Option<Vec<PartitionPosition>>>,
     /// Limits the received records that wait for a batch.
-    budget: Arc<Budget>,
+    budgets: Budgets,
+    holds: Holds,
     /// Blocks in the log that are in no plan.
     unplanned: Arc<Unplanned>,
     /// A plan that could not be completed or logged.
@@ -47,7 +52,7 @@ pub(crate) struct Inputs {
 pub(crate) struct UnloggedPlan {
     extent: Extent,
     /// By source, for the sources queried so far.
-    sources: Vec<SourcePlan>,
+    sources: BTreeMap<usize, SourcePlan>,
 }
 
 /// What the next plan may contain.
@@ -63,6 +68,7 @@ pub(crate) struct PlanLimits<'a> {
     pub(crate) is_stopping: bool,
     /// Other tasks compute before the next plan.
     pub(crate) has_break: bool,
+    pub(crate) rules: Rules,
 }
 
 /// What sources need to start.
@@ -89,10 +95,12 @@ impl Inputs {
         saved_records: u64,
     ) -> Self {
         let sources = std::mem::take(&mut parts.sources);
+        let holds = Holds::new(std::mem::take(&mut parts.tables), settings);
         Inputs {
             positions: newest_positions(&sources, plans, manifest),
+            budgets: holds.budgets(sources.len(), settings.limits.input),
+            holds,
             sources,
-            budget: Budget::new(settings.limits.input),
             unplanned: Arc::default(),
             begun: None,
             batch_interval: settings.batch_interval,
@@ -126,6 +134,7 @@ impl Inputs {
     /// Starts the sources. `blocks` are those in the log that are in no plan, with their sources.
     pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
         let SourceContext { settings, log, clock, zero, observer, mailbox, follows } = context;
+        self.holds.reset();
         let mut by_source: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
         for (block, source) in blocks {
             self.unplanned.add(block);
@@ -139,7 +148,12 @@ impl Inputs {
                     let _ = driver.send(Message::SourceFailed { source: name.clone(), error });
                 }
             };
-            let blocks = BlockLog::tracked((*log).clone(), source.name(), self.budget.clone(), self.unplanned.clone());
+            let blocks = BlockLog::tracked(
+                (*log).clone(),
+                source.name(),
+                self.budgets.of(number).clone(),
+                self.unplanned.clone(),
+            );
             let start = SourceStart {
                 name: source.name().to_string(),
                 application: settings.application.clone(),
@@ -170,15 +184,18 @@ impl Inputs {
     /// Requests the parts of the next plan from the sources. The plan starts at `time` and ends at `until` at the latest.
     /// After an error, the next call completes the same plan.
     pub(crate) fn plan(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<UnloggedPlan> {
-        self.budget.set_breaks(limits.has_break);
+        self.budgets.all.iter().for_each(|budget| budget.set_breaks(limits.has_break));
+        let batch_ms = self.begun.as_ref().map_or(time, |begun| begun.extent.last).as_ms();
+        let moment = Moment { batch_ms, now_ms: until.as_ms(), has_reports: limits.rules > Rules::First };
+        self.holds.update(&mut self.sources, moment);
         let mut plan = match self.begun.take() {
             Some(begun) => begun,
             None => {
                 let extent = self.extent(time, until, limits)?;
-                UnloggedPlan { extent, sources: Vec::with_capacity(self.sources.len()) }
+                UnloggedPlan { extent, sources: BTreeMap::new() }
             }
         };
-        match self.ask_sources(&mut plan, limits) {
+        match self.ask_sources(&mut plan, limits, moment) {
             Ok(()) => Ok(plan),
             Err(error) => {
                 self.begun = Some(plan);
@@ -193,6 +210,10 @@ impl Inputs {
         }
         let mut due = Vec::with_capacity(self.sources.len());
         for (number, source) in self.sources.iter_mut().enumerate() {
+            if self.holds.is_held(number) {
+                due.push(until);
+                continue;
+            }
             let max_records = limits.observer.max_records(number);
             let request =
                 PlanRequest { time: until, interval: self.batch_interval, max_records, ..PlanRequest::default() };
@@ -209,30 +230,55 @@ impl Inputs {
     }
 
     /// Requests the missing parts of a plan from the sources.
-    fn ask_sources(&mut self, plan: &mut UnloggedPlan, limits: &PlanLimits<'_>) -> Result<()> {
+    fn ask_sources(&mut self, plan: &mut UnloggedPlan, limits: &PlanLimits<'_>, moment: Moment) -> Result<()> {
         let UnloggedPlan { extent, sources } = plan;
         let until_ms = if limits.is_stopping { None } else { self.until_ms() };
-        for number in sources.len()..self.sources.len() {
+        // Held sources come last, because this plan may complete their tables.
+        while let Some((is_held, number)) = (0..self.sources.len())
+            .filter(|number| !sources.contains_key(number))
+            .map(|number| (self.is_held(number, limits.is_stopping), number))
+            .min()
+        {
             // A source without records for the plan keeps its positions. If it has none yet, it must be queried.
-            let unchanged = self.positions[number].as_deref().filter(|_| extent.too_early[number]).map(unchanged);
-            let request = PlanRequest { until_ms, ..self.request(number, extent.last, limits) };
+            let unchanged =
+                self.positions[number].as_deref().filter(|_| is_held || extent.too_early[number]).map(unchanged);
+            let request = self.request(number, extent.last, limits);
+            let request =
+                PlanRequest { until_ms, max_records: if is_held { Some(0) } else { request.max_records }, ..request };
             let source = &mut self.sources[number];
-            let plan = unchanged.map_or_else(|| source.plan(&request), Ok).map_err(|error| {
+            let mut plan = unchanged.map_or_else(|| source.plan(&request), Ok).map_err(|error| {
                 // The source may have removed records that are now in no plan. Only a restart returns them.
                 let kind = if error.kind() == ErrorKind::Retry { ErrorKind::Restart } else { error.kind() };
                 Error::new(kind, format!("source `{}`, batch {}: {error}", source.name(), extent.last))
             })?;
-            sources.push(SourcePlan { source: source.name().to_string(), plan });
+            if is_held && plan.records == 0 {
+                plan.watermark_ms = WITHHELD;
+            } else if is_held {
+                tracing::warn!(source = %source.name(), "a source has ignored a max_records of 0, so its first records are joined before their table is loaded");
+            }
+            sources.insert(number, SourcePlan { source: source.name().to_string(), plan });
+            self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment });
         }
         Ok(())
+    }
+
+    /// Returns whether a source waits for a table. At a stop, its records wait for the next start if it can keep them.
+    fn is_held(&self, source: usize, is_stopping: bool) -> bool {
+        self.holds.is_held(source) && !(is_stopping && self.sources[source].replay() == Replay::None)
+    }
+
+    /// Returns the sources that the next plan can take records from, with their numbers.
+    fn active(&self, is_stopping: bool) -> impl Iterator<Item = (usize, &dyn AnySource)> {
+        self.sources.iter().map(Box::as_ref).enumerate().filter(move |(number, _)| !self.is_held(*number, is_stopping))
     }
 
     /// Returns up to which time the next plan may take records, so that no source gets far ahead of the others.
     fn until_ms(&self) -> Option<u64> {
         let align_ms = self.align_ms?;
-        let slowest = self.sources.iter().filter_map(|source| source.next_time()).min()?;
+        let (slowest, number) =
+            self.active(false).filter_map(|(number, source)| Some((source.next_time()?, number))).min()?;
         // Records that are held back could take all memory, and the slowest source would never receive its next one.
-        let is_stuck = slowest.is_awaited && self.is_idle && !self.budget.has_room();
+        let is_stuck = slowest.is_awaited && self.is_idle && !self.budgets.of(number).has_room();
         (!is_stuck).then(|| slowest.earliest_ms.saturating_add(align_ms))
     }
 
@@ -251,7 +297,7 @@ impl Inputs {
         plan.sources.pop_if(|last| last.source == plan_rules::NAME);
         // All sources have been queried.
         let extent = Extent { first: plan.first, last: plan.last, too_early: Vec::new() };
-        self.begun = Some(UnloggedPlan { extent, sources: plan.sources });
+        self.begun = Some(UnloggedPlan { extent, sources: plan.sources.into_iter().enumerate().collect() });
     }
 
     /// Continues from the positions of a plan that is in the log.
@@ -270,9 +316,12 @@ impl Inputs {
         for source in &mut self.sources {
             // A source that was added later is missing from older plans. If the source had no records, the plan only
             // contains its positions.
-            let of_source =
-                planned(plan, source.name()).filter(|plan| !plan.read.is_empty() || !plan.blocks.is_empty());
-            let input = source.read(of_source);
+            let input = match planned(plan, source.name()) {
+                Some(Plan { records: 0, watermark_ms: WITHHELD, .. }) => {
+                    source.read(None).map(|empty| Arc::new(Withheld(empty)) as Input)
+                }
+                plan => source.read(plan.filter(|plan| !plan.read.is_empty() || !plan.blocks.is_empty())),
+            };
             let at = || format!("source `{}`, batch {}", source.name(), plan.last);
             inputs.push(input.map_err(|error| error.context(at()))?);
             empty.push(source.read(None)?);
@@ -309,14 +358,14 @@ impl Inputs {
         self.unplanned.oldest()
     }
 
-    /// Returns whether a source has records that are in no plan.
+    /// Returns whether a source has records that a graceful stop must plan.
     pub(crate) fn have_pending(&self) -> bool {
-        self.sources.iter().any(|source| source.has_pending())
+        self.active(true).any(|(_, source)| source.has_pending())
     }
 
     /// Returns about how many records of the sources' partitions are in no plan.
     pub(crate) fn backlog_records(&self) -> u64 {
-        let partitions = self.sources.iter().flat_map(|source| source.status().partitions);
+        let partitions = self.active(false).flat_map(|(_, source)| source.status().partitions);
         partitions.map(|partition| partition.end.saturating_sub(partition.next)).sum()
     }
 
@@ -327,11 +376,17 @@ impl Inputs {
 
     /// Returns whether the plan of the batch at `time` would get more records if it were made later.
     pub(crate) fn are_fetching(&self, time: BatchTime, observer: &Observer) -> bool {
-        let limits =
-            PlanLimits { observer, state_fits: true, waiting_records: 0, is_stopping: false, has_break: false };
+        let limits = PlanLimits {
+            observer,
+            state_fits: true,
+            waiting_records: 0,
+            is_stopping: false,
+            has_break: false,
+            rules: Rules::NEWEST,
+        };
         let is_fetching = |number: &usize| self.sources[*number].is_fetching(&self.request(*number, time, &limits));
         // Each source has to learn its limit.
-        (0..self.sources.len()).filter(is_fetching).count() > 0 && self.budget.has_room()
+        self.active(false).filter(|(number, _)| is_fetching(number) && self.budgets.of(*number).has_room()).count() > 0
     }
 
     /// Like [`have_pending`](Self::have_pending), but includes records of a plan that is not in the log yet.
@@ -345,21 +400,24 @@ impl Inputs {
 
     /// Changes the limit for received records that wait.
     pub(crate) fn set_limit(&self, bytes: u64) {
-        self.budget.set_limit(bytes);
+        self.budgets.set_limit(bytes);
     }
 
     /// Stops sources that poll for records, or lets them continue.
     pub(crate) fn pause_polling(&self, pause: bool) {
-        self.budget.pause(pause);
+        self.budgets.all.iter().for_each(|budget| budget.pause(pause));
     }
 
     /// Refuses further records. Threads that wait for space in the budget get an error.
     pub(crate) fn refuse(&self) {
-        self.budget.close();
+        self.budgets.all.iter().for_each(|budget| budget.close());
     }
 
     pub(crate) fn stop(&mut self, observer: &Observer) {
         for (number, source) in self.sources.iter_mut().enumerate() {
+            if self.holds.is_held(number) && source.has_pending() {
+                tracing::warn!(source = %source.name(), "records wait for the next start, because their table is not loaded");
+            }
             source.stop();
             observer.source(number).stopped();
         }
@@ -389,8 +447,8 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
     pub(crate) fn chained(self, chain: u64, rules: Rules) -> BatchPlan {
-        let UnloggedPlan { extent, mut sources } = self;
-        sources.extend(plan_rules::entry(rules));
+        let UnloggedPlan { extent, sources } = self;
+        let sources = sources.into_values().chain(plan_rules::entry(rules)).collect();
         let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
         plan.chain = plan.chain_from(chain);
         plan

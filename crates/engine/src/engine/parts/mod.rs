@@ -5,6 +5,7 @@ pub(crate) mod accumulator_totals;
 pub(crate) mod checkpoint_writer;
 pub(crate) mod committer;
 pub(crate) mod cursors;
+pub(crate) mod holds;
 pub(crate) mod inputs;
 pub(crate) mod mailbox;
 pub(crate) mod observe;

@@ -17,6 +17,7 @@ use self::readers::{Differences, Joined};
 use super::DStream;
 use super::scope::Scope;
 use super::state::{Part, Stateful, Types, WindowValues};
+use super::table_load::{TableJoins, TableLoad, Waiting};
 use crate::rdd::{Key, Rdd, Value, shuffle};
 use millpond_connector::source::TableChange;
 
@@ -28,6 +29,8 @@ pub struct MaterializedTable<'g, K, R: Value> {
     /// An empty stream with the table's place in the graph.
     place: DStream<'g, ()>,
     operator: Arc<TableOperator<K, R>>,
+    /// Its index among the tables of the graph.
+    number: usize,
 }
 
 /// A row before and after a batch. The two always differ.
@@ -82,10 +85,26 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
         });
         // Windows and tables that read this one are added later, so their upkeep runs before the state changes.
         graph.with_parts(|parts| parts.upkeep.insert(0, Box::new(operator.clone())));
+        let load = TableLoad::new(graph.tasks().unwrap_or(0), edits.lineage.hops);
+        let number = graph.with_parts(|parts| {
+            // If there are shuffles, that of the edits was added last.
+            if let Some(inbox) = parts.inboxes.last() {
+                inbox.table.get_or_init(|| load.clone());
+            }
+            let (of_rows, of_streams) = (edits.lineage.sources.clone(), Default::default());
+            parts.tables.push(TableJoins {
+                name: name.clone(),
+                waiting: Waiting::UnlessAligned,
+                of_rows,
+                of_streams,
+                load,
+            });
+            parts.tables.len() - 1
+        });
         let upstream = edits.as_upstream().operator(name.clone());
         let mut place = DStream::new(graph, name, upstream, |run| Ok(Rdd::nothing(run.env.clone())));
         place.operator = Some(state);
-        MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator }
+        MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator, number }
     }
 }
 
@@ -107,6 +126,33 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             Ok(Rdd::new(run.env.clone(), Differences(operator.batch(run)?)))
         });
         stream.in_scope(Scope::WholeKeys)
+    }
+
+    /// Makes joins wait until the table is loaded even with `align_sources`, which otherwise orders rows and records by their timestamps.
+    ///
+    /// ```
+    /// # fn f(merchants: millpond::MaterializedTable<'_, u64, String>) {
+    /// let merchants = merchants.loaded_first();
+    /// # }
+    /// ```
+    pub fn loaded_first(self) -> Self {
+        self.with_waiting(Waiting::Always)
+    }
+
+    /// Lets joins run while the table is loading or out of reach. They miss the rows that have not arrived.
+    ///
+    /// ```
+    /// # fn f(nicknames: millpond::MaterializedTable<'_, u64, String>) {
+    /// let nicknames = nicknames.without_waiting();
+    /// # }
+    /// ```
+    pub fn without_waiting(self) -> Self {
+        self.with_waiting(Waiting::Never)
+    }
+
+    fn with_waiting(self, waiting: Waiting) -> Self {
+        self.place.graph.with_parts(|parts| parts.tables[self.number].waiting = waiting);
+        self
     }
 
     /// Sets the schema version of the row type, like [`DStream::schema`].
@@ -191,7 +237,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 
     /// Pairs each record with the row of its key, as it is after the changes of the same batch.
     ///
-    /// A record does not wait for its row, and a later change of the row yields no output. Records of a key keep their order.
+    /// After each start, the sources of this stream wait until the table has all rows that existed at that start. From then on,
+    /// a record does not wait for its row, and a later change of the row yields no output. Records of a key keep their order.
     /// In a cluster, [`shuffle`](Self::shuffle) the stream first; otherwise opening the context fails.
     ///
     /// ```
@@ -209,6 +256,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         if self.slide_ms == table.place.slide_ms {
             upstream = upstream.and(table.place.as_upstream());
         }
+        // A later join holds back the records, and not the rows that they have found here.
+        upstream.lineage.sources.clone_from(&self.lineage.sources);
+        self.graph.with_parts(|parts| parts.tables[table.number].of_streams.extend(&self.lineage.sources));
         let (node, operator) = (self.node(), table.operator.clone());
         let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
             let records = shuffle(node.rdd(run)?, &label, Some(operator.state.key_codec()));

@@ -17,8 +17,8 @@ pub(crate) type Sender = (u64, u32);
 pub(crate) enum Labelled<'a> {
     /// An older release does not name the sender.
     Record(Option<Sender>, &'a [u8]),
-    /// The batch has no more records for this reader. It ends in all shuffles with these ids.
-    End(Sender, Vec<u64>),
+    /// The batch has no more records for this reader. It ends in all shuffles with these ids. The report of a table can follow.
+    End(Sender, Vec<u64>, Vec<u64>),
 }
 
 impl<'a> Labelled<'a> {
@@ -28,7 +28,10 @@ impl<'a> Labelled<'a> {
         };
         let read = match *kind {
             RECORD => codec::take(&mut rest).map(|sender| Labelled::Record(Some(sender), rest)),
-            END => codec::take(&mut rest).map(|(sender, shuffles)| Labelled::End(sender, shuffles)),
+            END => codec::take(&mut rest).and_then(|(sender, shuffles)| {
+                let report = if rest.is_empty() { Vec::new() } else { codec::take(&mut rest)? };
+                Some(Labelled::End(sender, shuffles, report))
+            }),
             _ => return Err(Error::newer_format("a record of a shuffle", format_args!("label {kind}"))),
         };
         read.ok_or_else(|| Error::new(ErrorKind::Program, "a record of a shuffle ends inside its label"))
@@ -42,9 +45,13 @@ pub(super) fn of_record(sender: Sender) -> Result<Vec<u8>> {
 }
 
 /// Returns the value of the record that ends a batch.
-pub(super) fn of_end(sender: Sender, shuffles: &[u64]) -> Result<Vec<u8>> {
+pub(super) fn of_end(sender: Sender, shuffles: &[u64], report: &[u64]) -> Result<Vec<u8>> {
     let mut label = [&MARK[..], &[END]].concat();
-    codec::encode(&(sender, shuffles), &mut label).map(|()| label)
+    codec::encode(&(sender, shuffles), &mut label)?;
+    if !report.is_empty() {
+        codec::encode(&report, &mut label)?;
+    }
+    Ok(label)
 }
 
 /// Returns a record as its operator has written it, or `None` for the end of a batch.
@@ -63,9 +70,12 @@ mod tests {
     fn labels_keep_their_bytes_and_cut_or_newer_ones_are_errors() {
         let (record, end) = (b"\xFF\xC1mfrom\x01\xFB\xE8\x03\x02v", b"\xFF\xC1mfrom\x02\xFB\xE8\x03\x02\x01\x07");
         assert_eq!(of_record((1000, 2)).unwrap(), record[..12]);
-        assert_eq!(of_end((1000, 2), &[7]).unwrap(), end);
+        assert_eq!(of_end((1000, 2), &[7], &[]).unwrap(), end);
+        let with_report = [&end[..], &[2, 9, 8]].concat();
+        assert_eq!(of_end((1000, 2), &[7], &[9, 8]).unwrap(), with_report);
+        assert_eq!(Labelled::read(&with_report).unwrap(), Labelled::End((1000, 2), vec![7], vec![9, 8]));
         assert_eq!(Labelled::read(record).unwrap(), Labelled::Record(Some((1000, 2)), b"v"));
-        assert_eq!(Labelled::read(end).unwrap(), Labelled::End((1000, 2), vec![7]));
+        assert_eq!(Labelled::read(end).unwrap(), Labelled::End((1000, 2), vec![7], vec![]));
         assert_eq!(Labelled::read(b"v").unwrap(), Labelled::Record(None, b"v"));
         assert!(Labelled::read(&end[..13]).is_err());
         assert!(Labelled::read(b"\xFF\xC1mfrom\x03").unwrap_err().to_string().contains("newer"));

@@ -19,6 +19,9 @@ pub(crate) enum Content {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lineage {
     pub(crate) content: Content,
+    /// The numbers of the sources that have read the records, and the most shuffles since then.
+    pub(crate) sources: BTreeSet<usize>,
+    pub(crate) hops: usize,
     /// The last shuffle on each way.
     pub(super) nearest: BTreeSet<usize>,
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
@@ -43,6 +46,8 @@ impl Lineage {
     pub(crate) fn and(mut self, other: Lineage) -> Lineage {
         self.has(other.content);
         self.nearest.extend(other.nearest);
+        self.sources.extend(other.sources);
+        self.hops = self.hops.max(other.hops);
         self.is_divisible &= other.is_divisible;
         other.ways.into_iter().for_each(|(origin, ways)| self.ways.entry(origin).or_default().extend(ways));
         self
@@ -53,7 +58,8 @@ impl Lineage {
         for ways in ways.values_mut() {
             *ways = ways.iter().take(WAYS_LIMIT).map(|way| [&way[..], &[shuffle]].concat()).collect();
         }
-        Lineage { content: self.content, nearest: [shuffle].into(), is_divisible: false, ways }
+        let (sources, hops) = (self.sources.clone(), self.hops + 1);
+        Lineage { content: self.content, sources, hops, nearest: [shuffle].into(), is_divisible: false, ways }
     }
 
     /// Returns an origin whose batches reach the two streams at different times. They arrive together only if the same task sends

@@ -45,6 +45,9 @@ impl Outbox {
                 sent.add(shuffle, time_ms, 0..links.readers(shuffle));
             }
         }
+        if !run.is_missed && wiring.ends[shuffle].inbox.table.get().is_some_and(|table| table.is_awaited()) {
+            sent.add(shuffle, time_ms, 0..tasks);
+        }
         drop(wiring);
         let (label, target) = (label::of_record((time_ms, self.shuffles.task))?, outputs.targets[sink].clone());
         let relabel = move |batch, records: Records| {
@@ -101,7 +104,8 @@ impl Output for EndOfBatch {
             for &shuffle in shuffles {
                 let together = shuffles.iter().filter(|other| links.group(**other) == links.group(shuffle));
                 let ids: Vec<u64> = together.map(|other| ends[*other].id).collect();
-                let end = label::of_end((*time_ms, self.0.task), &ids)?;
+                let report = ends[shuffle].inbox.table.get().map(|table| table.report(run.env.batch.as_ms()));
+                let end = label::of_end((*time_ms, self.0.task), &ids, &report.unwrap_or_default())?;
                 records.entry(ends[shuffle].sink).or_default().push(Some(&[first_shard]), Some(&end));
             }
         }

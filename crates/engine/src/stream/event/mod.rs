@@ -45,7 +45,7 @@ pub(crate) use reading::{InputPart, Reading, Surveyed};
 pub use watermarks::Watermarks;
 pub use window::{Window, Windowed};
 
-use super::source::{FromSource, NoInput};
+use super::source::{FromSource, NoInput, Withheld};
 use super::{BatchRun, DStream};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
@@ -133,7 +133,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let has_partitions = self.graph.tasks().is_some() && division != Division::Records;
         let reading = move |run: &BatchRun| {
             // After downtime, a batch can leave a source out. That must not look like a task without partitions.
-            let is_unknown = run.is_missed || (has_partitions && run.inputs[source].is::<NoInput>());
+            let input = &run.inputs[source];
+            let is_unknown = run.is_missed || input.is::<Withheld>() || (has_partitions && input.is::<NoInput>());
             let interval_ms = (!is_unknown).then_some(run.env.interval_ms);
             run.once(memo, || {
                 parts(run, source).map(|(parts, surveyed)| Arc::new(Reading::new(parts, interval_ms, surveyed)))

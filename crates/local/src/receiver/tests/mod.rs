@@ -12,7 +12,8 @@ use super::*;
 use crate::testing::{Collected, ManualClock, PATIENCE, TestLog, collect, eventually};
 use millpond_connector::clock::Clock;
 use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, Budget, LogEntry, SourcePlan};
-use millpond_connector::source::{BlockId, SourceEvent, SourceEvents};
+use millpond_connector::source::{BlockId, Plan, PlanRequest, Source, SourceEvent, SourceEvents, SourceStart};
+use millpond_connector::time::BatchTime;
 
 /// Events reported by the test receiver.
 #[derive(Debug)]

@@ -1,0 +1,141 @@
+//! Holds the sources of joined streams back until their tables are loaded. They get empty plans, so a replay needs nothing else.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::engine::base::settings::Settings;
+use crate::stream::{AnySource, TableJoins, Waiting};
+use millpond_connector::log::Budget;
+
+/// A task counts as down if its rows are not confirmed for this time and [`SILENT_BATCHES`] batch intervals.
+const SILENT_MS: u64 = 10_000;
+const SILENT_BATCHES: u64 = 5;
+/// Interval between warnings while a source waits.
+const WARN_MS: u64 = 30_000;
+
+/// The tables that sources wait for.
+pub(crate) struct Holds {
+    tables: Vec<(TableJoins, Progress)>,
+    silent_ms: u64,
+    is_aligned: bool,
+}
+
+/// How far a table has come since the sources were started. All times are those of batches.
+#[derive(Default)]
+struct Progress {
+    loaded_sources: BTreeSet<usize>,
+    loaded_ms: Option<u64>,
+    /// What the tasks have confirmed, and when that last rose.
+    confirmed_ms: u64,
+    rose_ms: u64,
+    /// Set while streams wait: the beginning, or the last warning.
+    waits_ms: Option<u64>,
+}
+
+/// The plan that is being made.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    pub(crate) batch_ms: u64,
+    /// The newest batch that is due.
+    pub(crate) now_ms: u64,
+    /// Members of an older release send no reports.
+    pub(crate) has_reports: bool,
+}
+
+impl Holds {
+    pub(crate) fn new(tables: Vec<TableJoins>, settings: &Settings) -> Self {
+        let silent_ms = SILENT_MS + SILENT_BATCHES * settings.interval_ms();
+        let mut holds = Holds { tables: Vec::new(), silent_ms, is_aligned: settings.align_ms.is_some() };
+        for mut table in tables.into_iter().filter(|table| table.waiting != Waiting::Never) {
+            // A source cannot wait for itself, not even through other tables.
+            table.of_streams.retain(|stream| !holds.depend_on(&table.of_rows, *stream));
+            if !table.of_streams.is_empty() {
+                holds.tables.push((table, Progress::default()));
+            }
+        }
+        holds
+    }
+
+    fn awaited_by(&self, source: usize) -> impl Iterator<Item = &(TableJoins, Progress)> {
+        self.tables.iter().filter(move |(table, _)| table.of_streams.contains(&source))
+    }
+
+    fn depend_on(&self, sources: &BTreeSet<usize>, other: usize) -> bool {
+        let mut tables = sources.iter().flat_map(|source| self.awaited_by(*source));
+        sources.contains(&other) || tables.any(|(table, _)| self.depend_on(&table.of_rows, other))
+    }
+
+    /// Forgets what was loaded, because the sources start.
+    pub(crate) fn reset(&mut self) {
+        for (table, progress) in &mut self.tables {
+            table.load.set_loaded(None);
+            *progress = Progress::default();
+        }
+    }
+
+    pub(crate) fn is_held(&self, source: usize) -> bool {
+        self.awaited_by(source).any(|(_, progress)| progress.waits_ms.is_some())
+    }
+
+    /// Asks the sources of tables how far their plans have come.
+    pub(crate) fn update(&mut self, sources: &mut [Box<dyn AnySource>], moment: Moment) {
+        let Moment { batch_ms, now_ms, has_reports } = moment;
+        for (TableJoins { name, waiting, of_rows, load, .. }, progress) in &mut self.tables {
+            for number in &*of_rows - &progress.loaded_sources {
+                let source = &mut sources[number];
+                let is_aligned = self.is_aligned && *waiting == Waiting::UnlessAligned && source.next_time().is_some();
+                if is_aligned {
+                    tracing::warn!(table = %name, "with align_sources, a join misses rows that are newer than its record. Choose loaded_first() or without_waiting() on the table");
+                }
+                if is_aligned || source.is_loaded() {
+                    progress.loaded_sources.insert(number);
+                }
+            }
+            if progress.loaded_ms.is_none() && progress.loaded_sources == *of_rows {
+                progress.loaded_ms = Some(now_ms);
+                load.set_loaded(Some(batch_ms));
+            }
+            let confirmed_ms = load.confirmed_ms().filter(|_| has_reports);
+            if let Some(confirmed_ms) = confirmed_ms.filter(|confirmed_ms| *confirmed_ms > progress.confirmed_ms) {
+                (progress.confirmed_ms, progress.rose_ms) = (confirmed_ms, now_ms);
+            }
+            let is_silent = now_ms > progress.rose_ms + self.silent_ms;
+            let waits_for = match (progress.loaded_ms, confirmed_ms) {
+                (None, _) => "its source",
+                (Some(loaded_ms), Some(confirmed_ms)) if confirmed_ms < loaded_ms || is_silent => "other tasks",
+                _ => {
+                    progress.waits_ms = None;
+                    continue;
+                }
+            };
+            if now_ms >= *progress.waits_ms.get_or_insert(now_ms) + WARN_MS {
+                progress.waits_ms = Some(now_ms);
+                tracing::warn!(table = %name, waits_for, "joined streams wait until their table is loaded. To join with the rows so far, call without_waiting() on the table");
+            }
+        }
+    }
+
+    /// Divides the memory for received records among this many sources.
+    pub(crate) fn budgets(&self, sources: usize, bytes: u64) -> Budgets {
+        let waiting: Vec<usize> = (0..sources).filter(|source| self.awaited_by(*source).next().is_some()).collect();
+        let budgets = Budgets { all: (0..=waiting.len()).map(|_| Budget::new(0)).collect(), waiting };
+        budgets.set_limit(bytes);
+        budgets
+    }
+}
+
+/// Each source that can wait has its own budget, so that its records leave room for the rows. The others share the last one.
+pub(crate) struct Budgets {
+    pub(crate) all: Vec<Arc<Budget>>,
+    waiting: Vec<usize>,
+}
+
+impl Budgets {
+    pub(crate) fn of(&self, source: usize) -> &Arc<Budget> {
+        &self.all[self.waiting.binary_search(&source).unwrap_or(self.waiting.len())]
+    }
+
+    pub(crate) fn set_limit(&self, bytes: u64) {
+        self.all.iter().for_each(|budget| budget.set_limit(bytes / self.all.len() as u64));
+    }
+}

@@ -1,0 +1,112 @@
+//! A [`ReceiverSource`] as the engine drives it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{Receiver, ReceiverSource, logger, partition};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::source::{
+    FedRecord, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus,
+};
+use millpond_connector::time::BatchTime;
+
+/// How long a stop that is not graceful waits for a receiver.
+const STOP_LIMIT: Duration = Duration::from_secs(10);
+/// Minimum time to log stored records, even if the receiver has used up the stop limit.
+const CLOSE_AT_LEAST: Duration = Duration::from_millis(100);
+
+impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
+    type Item = T;
+
+    fn kind(&self) -> &'static str {
+        self.kind
+    }
+
+    fn identity(&self) -> String {
+        self.identity.clone()
+    }
+
+    fn replay(&self) -> Replay {
+        Replay::FromLog
+    }
+
+    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        self.decoder.prefetch(prefetch);
+    }
+
+    fn start(&mut self, start: SourceStart) -> Result<()> {
+        self.decoder.check_start(&start)?;
+        logger::start(&self.intake, &start)?;
+        self.receive()
+    }
+
+    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
+        self.intake.plan(request)
+    }
+
+    fn is_loaded(&mut self) -> bool {
+        self.intake.lock().is_loaded()
+    }
+
+    fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
+        Ok(self.intake.lock().pending_since())
+    }
+
+    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
+        partition::read(&self.intake, &self.decoder, plan)
+    }
+
+    fn release(&mut self, committed: BatchTime) {
+        self.intake.release(committed);
+    }
+
+    fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
+        let began = Instant::now();
+        let limit = self.stop_limit.map_or(limit, |own| own.min(limit));
+        self.intake.begin_shutdown();
+        self.lifecycle.stop(None);
+        let ended = self.receiver.is_some() || self.lifecycle.wait_for_end(limit);
+        self.gave_up = !ended;
+        // Even if the receiver did not stop, the records stored so far count.
+        self.intake.close(limit.saturating_sub(began.elapsed()).max(CLOSE_AT_LEAST))?;
+        if ended {
+            return Ok(());
+        }
+        let source = self.intake.outside().map_or(String::new(), |outside| outside.source.to_string());
+        let limit_ms = limit.as_millis();
+        Err(Error::new(
+            ErrorKind::Program,
+            format!("the receiver of source `{source}` was asked to stop and did not within {limit_ms} ms"),
+        ))
+    }
+
+    fn has_pending(&self) -> bool {
+        self.intake.has_pending()
+    }
+
+    fn status(&self) -> SourceStatus {
+        let (waiting_records, waiting_ms) = (self.intake.waiting_records(), self.lifecycle.behind_ms());
+        SourceStatus { waiting_records, waiting_ms, ..SourceStatus::default() }
+    }
+
+    fn stop(&mut self) {
+        self.intake.begin_shutdown();
+        self.lifecycle.stop(None);
+        if self.receiver.is_none() && !self.gave_up {
+            self.lifecycle.wait_for_end(self.stop_limit.unwrap_or(STOP_LIMIT));
+        }
+        self.intake.abandon();
+    }
+
+    fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
+        Ok(partition::fed(self.decoder.clone(), records))
+    }
+}
+
+impl<R: Receiver, T> Drop for ReceiverSource<R, T> {
+    /// Without a preceding stop, behaves like a crash: does not wait, and drops what is not in the log.
+    fn drop(&mut self) {
+        self.lifecycle.stop(None);
+        self.intake.abandon();
+    }
+}
