@@ -3,7 +3,7 @@
 //! Most documents are parsed here, without the GIL. One whose digits a double could lose is only checked, and goes on as text.
 
 use millpond::datum::Token;
-use millpond::source::RecordRef;
+use millpond::source::{MalformedRecord, RecordRef};
 use millpond::{BoxError, Datum};
 use millpond_connector::rules::Rules;
 use millpond_connector::source::parsed_later;
@@ -50,6 +50,12 @@ pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Resul
 pub(crate) fn marked(record: &RecordRef<'_>, reason: &str) -> Datum {
     let value = record.text().map_or_else(|_| record.value().map_or(Token::Null, Token::Bytes), Token::Text);
     compose(MALFORMED, &[value.into(), reason.into()])
+}
+
+/// Marks what never reaches a decoder: a line that is too long, or a fault of a whole file.
+pub(crate) fn of_fault(fault: MalformedRecord) -> Datum {
+    let record = RecordRef::new("", 0, 0, fault.value.as_deref());
+    Datum::pair(&marked(&record, &fault.reason), &fault.origin.as_str().into())
 }
 
 /// Every value has its origin, because only Python finds out whether it fits its type.

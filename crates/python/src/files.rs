@@ -17,7 +17,7 @@ use crate::sources::object_files;
 
 pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
     let files = with_options(source)?;
-    Ok(match node.text("format")?.as_str() {
+    let parsed = match node.text("format")?.as_str() {
         "csv" => {
             let rows = Rows { fields: node.get("fields")?, parts: node.get("parts")?, is_list: node.flag("is_list")? };
             files.csv_rows(csv(source)?, rows)
@@ -29,8 +29,9 @@ pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decod
             "scalar" => files.json::<()>().decode(decode),
             _ => files.json::<serde::de::IgnoredAny>().decode(decode),
         },
-        _ => files.decode(decode),
-    })
+        _ => return Ok(files.decode(decode)),
+    };
+    Ok(if source.flag("skip_malformed")? { parsed } else { parsed.mark_malformed(documents::of_fault) })
 }
 
 fn with_options(source: &Arguments<'_>) -> Result<FileSource> {

@@ -1,5 +1,6 @@
 """Files as people save them, the options of their source, and where a malformed record was read."""
 
+import bz2
 import dataclasses
 import enum
 import gzip
@@ -136,6 +137,24 @@ def test_a_pattern_a_filter_and_a_limit_choose_what_is_read(read):
     files = {"a": b"a\n", "b": b"b\n", "c": b"too long\nc\n"}
     options = {"filter": lambda path: not path.endswith("b"), "line_limit_bytes": 3, "skip_malformed": True}
     assert read(files, 1, path="in/[bc]", mtime=time.time() + 7200, future_files=True, **options) == (["c"], 1)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"), [({}, b'{"size":1}\n{"size":1%s}\n{"size":2}\n'), ({"format": "csv"}, b"size\n1\n1%s\n2\n")]
+)
+def test_split_errors_gets_long_lines_and_faults_of_whole_files(read, options, text):
+    files = {"long": text % (b"0" * 200), "packed": bz2.compress(text)}
+    seen, malformed = read(files, 4, Keys, split=True, line_limit_bytes=100, **options)
+    assert [one for one in seen if isinstance(one, dict)] == [{"size": 1}, {"size": 2}]
+    long, packed = (repr(one) for one in seen if isinstance(one, mp.Failed))
+    assert "in/long, line " in long and "in/packed" in packed and "bzip2" in packed
+    assert malformed == 2
+
+
+def test_a_file_in_place_of_a_directory_is_refused_with_a_pattern_that_reads_it(read):
+    with pytest.raises(mp.ConfigurationError, match=r"pattern `.*in/a\.log\*`"):
+        read({"a.log": b"a\n"}, 1, path="in/a.log")
+    assert read({}, 1, path="in/a.log*") == (["a"], 0)
 
 
 def test_a_lost_file_can_be_skipped(read, tmp_path):
