@@ -9,6 +9,9 @@ struct Guide;
 #[doc = include_str!("../docs/cluster.md")]
 struct Clusters;
 
+#[doc = include_str!("../docs/connectors/kafka-hosted.md")]
+struct HostedKafka;
+
 #[doc = include_str!("../docs/ml/README.md")]
 struct Models;
 

@@ -25,6 +25,7 @@ pub mod guard;
 pub mod inspect;
 pub mod json;
 pub mod log;
+mod needs;
 mod plan;
 #[doc(hidden)]
 pub mod printable;
@@ -37,5 +38,6 @@ pub mod time;
 
 pub use datum::Datum;
 pub use error::{BoxError, Error, ErrorKind, Result};
+pub use needs::{Need, Needs};
 pub use size::{gibibytes, mebibytes};
 pub use time::{BatchTime, milliseconds, minutes, seconds};

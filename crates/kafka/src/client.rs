@@ -78,12 +78,14 @@ struct ReportState {
     last_failure: Option<String>,
     /// That connection was accepted, and then closed by the other side.
     was_cut: bool,
+    is_denied: bool,
 }
 
 /// A record that the broker or the client rejected: the largest one among those with the first error code.
 #[derive(Clone, Debug)]
 pub(crate) struct Undelivered {
     pub(crate) topic: String,
+    pub(crate) key: Option<Vec<u8>>,
     pub(crate) bytes: usize,
     pub(crate) code: Code,
 }
@@ -125,7 +127,7 @@ impl Reports {
 
     /// Reports a record that could not be written.
     pub(crate) fn set_undelivered(&self, topic: &str, code: Code) {
-        self.kept().undelivered = Some(Undelivered { topic: topic.to_owned(), bytes: 0, code });
+        self.kept().undelivered = Some(Undelivered { topic: topic.to_owned(), key: None, bytes: 0, code });
     }
 
     /// Whether a request may have been lost since the client was created.
@@ -147,6 +149,12 @@ impl Reports {
     /// librdkafka only logs this, and asks again after half a second.
     pub(crate) fn is_put_off(&self) -> bool {
         self.0.is_put_off.load(Ordering::Relaxed)
+    }
+
+    /// Whether a transaction has failed since the last call because a topic may not be written. librdkafka only logs this, without
+    /// the topic.
+    pub(crate) fn take_denial(&self) -> bool {
+        std::mem::take(&mut self.kept().is_denied)
     }
 
     pub(crate) fn set_protocol(&self, protocol: &str) {
@@ -217,6 +225,12 @@ impl ClientContext for Reports {
         if matches!(facility, "FAIL" | "REQTMOUT") && cuts_requests_off(message) {
             self.set_indefinite();
         }
+        if facility == "TXNERR"
+            && message.contains("partition(s) to transaction")
+            && message.contains("Topic authorization failed")
+        {
+            self.kept().is_denied = true;
+        }
         if facility == "GETPID" && message.contains("retrying") {
             self.0.is_put_off.store(true, Ordering::Relaxed);
         }
@@ -281,7 +295,8 @@ impl ProducerContext for Reports {
         let is_larger =
             |known: &Undelivered| known.code == code && known.bytes < bytes && known.topic == message.topic();
         if kept.undelivered.as_ref().is_none_or(is_larger) {
-            kept.undelivered = Some(Undelivered { topic: message.topic().to_owned(), bytes, code });
+            kept.undelivered =
+                Some(Undelivered { topic: message.topic().to_owned(), key: message.key().map(Vec::from), bytes, code });
         }
     }
 }

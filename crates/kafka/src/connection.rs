@@ -110,6 +110,25 @@ impl KafkaConnection {
         if is_set { connection } else { connection.setting("security.protocol", "SASL_SSL") }
     }
 
+    /// Adds a setting to the topics that Millpond creates: those for cursors, tasks, shuffles and members.
+    ///
+    /// It replaces Millpond's value, except for `cleanup.policy`. A topic that you have made may then have this value too. With a
+    /// limited `retention.ms`, a cluster that is down for longer needs its directories.
+    ///
+    /// ```
+    /// let kafka = millpond::kafka::KafkaConnection::to("kafka:9092").own_topic_setting("min.insync.replicas", "2").own_topic_replicas(3);
+    /// ```
+    pub fn own_topic_setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.settings.own_topics.settings.insert(key.into(), value.into());
+        self
+    }
+
+    /// Number of replicas of the topics that Millpond creates. Default: as many as the output has, or the brokers' default if it has one.
+    pub fn own_topic_replicas(mut self, count: u16) -> Self {
+        self.settings.own_topics.replicas = Some(count);
+        self
+    }
+
     /// Like [`KafkaSource::subscribe`].
     pub fn subscribe(&self, topics: impl IntoIterator<Item = impl Into<String>>) -> KafkaSource {
         self.source(KafkaSource::subscribe(&self.brokers, topics))

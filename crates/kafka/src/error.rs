@@ -24,6 +24,7 @@ pub(crate) fn kind_of(code: Option<Code>) -> ErrorKind {
             | Code::InvalidMessageSize
             | Code::InvalidTransactionTimeout
             | Code::InvalidConfig
+            | Code::InvalidRecord
             | Code::InvalidReplicationFactor
             | Code::PolicyViolation
             | Code::UnsupportedFeature
@@ -37,6 +38,8 @@ pub(crate) fn kind_of(code: Option<Code>) -> ErrorKind {
 /// broker is unavailable.
 pub(crate) fn is_refusal(code: Code, reason: &str) -> bool {
     match code {
+        // MSK limits the rate of logins, which the start of many tasks can exceed.
+        _ if reason.contains("Too many connects") => false,
         Code::Authentication | Code::SaslAuthenticationFailed | Code::UnsupportedSASLMechanism => true,
         Code::SSL => !reason.contains("isconnect"),
         // With TLS 1.3, the verdict on a client's certificate comes after the handshake.
@@ -44,6 +47,22 @@ pub(crate) fn is_refusal(code: Code, reason: &str) -> bool {
             .iter()
             .any(|alert| reason.contains(alert)),
     }
+}
+
+/// Returns the advice to append to a message, if the code says that a right is missing. `right` is what a topic needs.
+pub(crate) fn grant(code: Option<Code>, right: &str) -> String {
+    let (right, resource) = match code {
+        Some(Code::TopicAuthorizationFailed) => (right, "topic"),
+        Some(Code::GroupAuthorizationFailed) => ("Read", "group"),
+        Some(Code::TransactionalIdAuthorizationFailed) => ("Write", "transactional id"),
+        _ => return String::new(),
+    };
+    format!(" (grant {right} on the {resource}; check() lists all rights that the application needs)")
+}
+
+/// Whether an error of a consumer that joins no group lasts. It needs no right on its group.
+pub(crate) fn stops_reader(code: Option<Code>) -> bool {
+    kind_of(code) == ErrorKind::Configuration && code != Some(Code::GroupAuthorizationFailed)
 }
 
 /// Error of a failed request, with a description of the request.
@@ -77,4 +96,15 @@ fn needs_tls(why: &str) -> bool {
         && ["not available at build time", "not built with", "requires OpenSSL", "No provider for SASL"]
             .iter()
             .any(|part| why.contains(part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_on_the_rate_of_logins_is_waited_for() {
+        let refuses = |why| is_refusal(Code::Authentication, &format!("SASL authentication error: [id]: {why}"));
+        assert!(refuses("Access denied") && !refuses("Too many connects"));
+    }
 }

@@ -4,7 +4,9 @@
 //! Use the `millpond` crate, which re-exports everything a program needs. No librdkafka type appears in a public
 //! signature.
 
+mod asker;
 mod client;
+mod commands;
 mod config;
 mod connection;
 mod create;
@@ -15,10 +17,13 @@ mod failpoint;
 #[cfg(test)]
 mod formats_tests;
 mod java;
+mod limits;
 mod messages;
 mod native;
+mod needs;
 mod position;
 mod probe;
+mod purpose;
 mod registry;
 mod relay;
 mod settings;

@@ -10,6 +10,7 @@ use rdkafka::types::RDKafkaConfRes;
 
 use crate::config::Config;
 use crate::java;
+use crate::purpose::Chosen;
 use crate::tokens::{Function, MECHANISMS};
 
 /// What the program has set for its clients.
@@ -17,6 +18,7 @@ use crate::tokens::{Function, MECHANISMS};
 pub(crate) struct Settings {
     properties: BTreeMap<String, String>,
     pub(crate) tokens: Option<Function>,
+    pub(crate) own_topics: Chosen,
 }
 
 /// Substrings of property names whose values are secrets.
@@ -122,6 +124,11 @@ impl Settings {
         self.properties.extend(java::translate(key, value));
     }
 
+    /// Sets a property, unless the program has.
+    pub(crate) fn set_default(&mut self, key: &str, value: u64) {
+        self.properties.entry(key.into()).or_insert_with(|| value.to_string());
+    }
+
     /// Limits the output that waits for a broker, unless the program does.
     pub(crate) fn limit_queue(&mut self, bytes: u64) {
         /// Memory of a waiting message, in addition to its key and value.
@@ -129,13 +136,10 @@ impl Settings {
         /// librdkafka's default of `message.max.bytes`.
         const LARGEST_BYTES: u64 = 1_000_000;
         let largest = self.get("message.max.bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(LARGEST_BYTES);
-        let kbytes = bytes.max(4 * largest) >> 10;
+        let kbytes = bytes.max(largest + 3 * LARGEST_BYTES) >> 10;
         let messages = (bytes / MESSAGE_BYTES).clamp(20_000, 1_000_000);
-        for (key, value) in [("queue.buffering.max.kbytes", kbytes), ("queue.buffering.max.messages", messages)] {
-            if self.get(key).is_none() {
-                self.set(key.into(), value.to_string());
-            }
-        }
+        self.set_default("queue.buffering.max.kbytes", kbytes);
+        self.set_default("queue.buffering.max.messages", messages);
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&str> {

@@ -13,8 +13,8 @@
 #![doc = include_str!("../features.md")]
 
 pub use millpond_connector::{
-    BatchTime, BoxError, Datum, Error, ErrorKind, Result, datum, failpoints, gibibytes, json, mebibytes, milliseconds,
-    minutes, seconds,
+    BatchTime, BoxError, Datum, Error, ErrorKind, Need, Needs, Result, datum, failpoints, gibibytes, json, mebibytes,
+    milliseconds, minutes, seconds,
 };
 pub use millpond_engine::{
     Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Difference,

@@ -1,11 +1,13 @@
 //! Kafka as companies run it. All these tests share one broker with logins, an authorizer and a policy for topics.
 
 mod logins;
+mod rights;
+mod topics;
 
 use std::sync::LazyLock;
 
-use millpond::kafka::KafkaConnection;
-use millpond::{Error, ErrorKind};
+use millpond::kafka::{KafkaConnection, Token};
+use millpond::{Error, ErrorKind, minutes};
 use millpond_chaos::broker::{SecureKafka, unique_name};
 
 static SECURE: LazyLock<SecureKafka> = LazyLock::new(|| SecureKafka::start().expect("a broker"));
@@ -21,6 +23,12 @@ fn file(name: &str) -> String {
 
 fn scram() -> KafkaConnection {
     KafkaConnection::from_properties(file("client.properties")).unwrap()
+}
+
+/// Returns the login that is cheapest for the broker.
+fn cheap() -> KafkaConnection {
+    let kafka = KafkaConnection::to(SECURE.unencrypted_servers()).setting("security.protocol", "SASL_PLAINTEXT");
+    kafka.tokens(|| Ok::<_, Error>(Token::new(SecureKafka::token(minutes(60)), minutes(60))))
 }
 
 /// Creates a topic. The user has all rights on what begins with its name.

@@ -52,6 +52,14 @@ pub trait Sink: Send + 'static {
         let _ = task;
     }
 
+    /// Asks the server for all that the sink needs there, such as topics and rights, and changes nothing. Default: nothing.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or refuses the login.
+    fn needs(&self, _application: &str) -> Result<Vec<crate::Need>> {
+        Ok(Vec::new())
+    }
+
     /// Connects and returns the newest committed cursor, or `None` if this sink has never committed. Must not disturb a
     /// process that may still be writing. Sinks without cursors ([`Guarantee::AtLeastOnce`]) return `None`.
     ///

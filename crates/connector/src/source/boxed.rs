@@ -32,6 +32,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn reads(&self, partition: &str) -> Result<bool> {
         (**self).reads(partition)
     }
+    fn needs(&self, application: &str) -> Result<Vec<crate::Need>> {
+        (**self).needs(application)
+    }
     fn join_cluster(&mut self) {
         (**self).join_cluster();
     }

@@ -100,6 +100,14 @@ pub trait Source: Send + 'static {
     /// before the source starts. Default: does nothing.
     fn join_cluster(&mut self) {}
 
+    /// Asks the server for all that the source needs there, such as topics and rights, and changes nothing. Default: nothing.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or refuses the login.
+    fn needs(&self, _application: &str) -> Result<Vec<crate::Need>> {
+        Ok(Vec::new())
+    }
+
     /// Limits the source to the share of a task. Called before all other methods, if the application has several tasks, each with
     /// its own copy of this source. Every record must belong to exactly one of them.
     ///

@@ -30,6 +30,15 @@ pub trait Relay: Send + Sync + 'static {
         Err(Error::configuration("id_retention needs a relay that implements first_task_writer, such as KafkaTopic"))
     }
 
+    /// Asks the server for all that a writer needs there, such as topics and rights, and changes nothing. Default: nothing.
+    /// The argument is the application of an [exclusive](Relay::exclusive_writer) one.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or refuses the login.
+    fn needs(&self, _exclusive_for: Option<&str>) -> Result<Vec<crate::Need>> {
+        Ok(Vec::new())
+    }
+
     /// Fences the earlier writers of an application. Returns a writer that stores values and positions atomically, and the newest
     /// positions, which are empty at first.
     ///

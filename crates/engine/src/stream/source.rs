@@ -9,6 +9,7 @@ use super::repeated::Repeated;
 use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
 use crate::rdd::{Rdd, SourceRdd};
+use millpond_connector::Need;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
@@ -46,6 +47,9 @@ pub(crate) trait AnySource: Send {
     fn replay(&self) -> Replay;
     fn reads(&self, _partition: &str) -> Result<bool> {
         Err(Error::configuration("it cannot continue with another number of tasks"))
+    }
+    fn needs(&self, _application: &str) -> Result<Vec<Need>> {
+        Ok(Vec::new())
     }
     fn survey_partitions(&mut self) {}
     fn is_loaded(&mut self) -> bool {
@@ -142,6 +146,9 @@ impl<S: Source> AnySource for Typed<S> {
     }
     fn reads(&self, partition: &str) -> Result<bool> {
         self.source.ask(Place::SourceStart, |source| source.reads(partition)).map_err(broken)?
+    }
+    fn needs(&self, application: &str) -> Result<Vec<Need>> {
+        self.source.ask(Place::SourceStart, |source| source.needs(application))?
     }
     fn survey_partitions(&mut self) {
         self.surveys = self.source.call(Place::SourceStart, Source::survey_partitions).unwrap_or_else(|error| {

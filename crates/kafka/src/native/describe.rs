@@ -40,7 +40,7 @@ impl Drop for AnswerQueue {
 }
 
 /// An answer. Everything read from it is copied before it is dropped.
-struct Answer(*mut rd::rd_kafka_event_t);
+pub(super) struct Answer(pub(super) *mut rd::rd_kafka_event_t);
 
 impl Drop for Answer {
     fn drop(&mut self) {
@@ -60,11 +60,11 @@ impl Drop for Options {
 }
 
 /// Sends one admin request and waits for the answer.
-fn ask<C: ClientContext>(
+pub(super) fn ask<C: ClientContext>(
     client: &Client<C>,
     operation: rd::rd_kafka_admin_op_t,
     limit: Duration,
-    request: impl FnOnce(*mut rd::rd_kafka_t, *const rd::rd_kafka_AdminOptions_t, *mut rd::rd_kafka_queue_t),
+    request: impl FnOnce(*mut rd::rd_kafka_t, *mut rd::rd_kafka_AdminOptions_t, *mut rd::rd_kafka_queue_t),
 ) -> KafkaResult<Answer> {
     let limit_ms = limit.as_millis().clamp(1, 300_000) as i32;
     let handle = client.native_ptr();
@@ -91,7 +91,7 @@ fn ask<C: ClientContext>(
     outcome(unsafe { rd::rd_kafka_event_error(answer.0) }).map(|()| answer)
 }
 
-fn outcome(code: RDKafkaRespErr) -> KafkaResult<()> {
+pub(super) fn outcome(code: RDKafkaRespErr) -> KafkaResult<()> {
     if code == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
         Ok(())
     } else {

@@ -10,11 +10,12 @@ use millpond_connector::{Error, ErrorKind, Result};
 
 use super::{KafkaTopic, random_id};
 use crate::client::after;
+use crate::limits::{fit, sizes};
+use crate::purpose::CURSOR_TOPIC;
 use crate::sink::client::{Cluster, Place};
 use crate::sink::fence::fence;
 use crate::sink::own_topic::OwnTopic;
-use crate::sink::{CURSOR_TOPIC, Failure, Librdkafka, Placement, TransactionalProducer};
-use crate::source::CURSOR_TOPIC_SUFFIX;
+use crate::sink::{Failure, Librdkafka, Placement, TransactionalProducer};
 
 const VERSION: u8 = 1;
 /// Time between two attempts of a write.
@@ -69,13 +70,15 @@ fn error_of(failure: Failure) -> Error {
 
 impl ExclusiveWriter {
     /// Fences earlier writers, and returns their last positions.
-    pub(super) fn open(topic: KafkaTopic, application: &str) -> Result<(Self, Vec<u8>)> {
+    pub(super) fn open(mut topic: KafkaTopic, application: &str) -> Result<(Self, Vec<u8>)> {
         let KafkaTopic { brokers, name, settings, broker_timeout } = &topic;
         settings.check_sink()?;
-        let (clients, id): (Arc<dyn Cluster>, _) = (Arc::new(Librdkafka), format!("{application}.{name}"));
-        let place = Place { topic: format!("{name}.receiver{CURSOR_TOPIC_SUFFIX}"), partition: 0, partitions: 1 };
+        let (clients, id): (Arc<dyn Cluster>, _) = (Arc::new(Librdkafka), topic.transactional_id(application));
+        let place = Place { topic: topic.cursor_topic(), partition: 0, partitions: 1 };
         let (cursors, _) = OwnTopic::connect(&CURSOR_TOPIC, &clients, brokers, place, &id, settings, *broker_timeout)?;
-        cursors.create(cursors.describe(name)?.map_or(1, |found| found.replicas.max(1)))?;
+        let found = cursors.describe(name)?;
+        cursors.create(found.as_ref().map_or(1, |found| found.replicas.max(1)))?;
+        fit(&mut topic.settings, sizes(&found.and_then(|found| cursors.limits(&found.name))));
         let mut writer =
             ExclusiveWriter { topic, clients, id, cursors, cursor: Cursor::default(), header: None, producer: None };
         let producer = writer.fence()?;
@@ -101,15 +104,12 @@ impl ExclusiveWriter {
 
     /// Reads the newest cursor. `is_final` waits until all transactions are decided (H1).
     fn stored(&self, is_final: bool) -> Result<Cursor> {
-        let mut newest = Cursor::default();
-        let mut visit = |_: i64, key: &[u8], value: &[u8]| {
+        self.cursors.read_newest(is_final, &[self.id.clone()].into(), |newest, key, value| {
             if key == self.id.as_bytes() {
-                newest = Cursor::decode(value)?;
+                *newest = Cursor::decode(value)?;
             }
             Ok(())
-        };
-        if is_final { self.cursors.read_all(&mut visit) } else { self.cursors.read_committed(&mut visit) }?;
-        Ok(newest)
+        })
     }
 
     /// Returns the number of the last committed write, unless another writer has made it.

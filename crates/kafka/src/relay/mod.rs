@@ -8,13 +8,16 @@ mod shared;
 
 use std::time::Duration;
 
-use millpond_connector::Result;
 use millpond_connector::source::{OwnedRecord, Relay, RelayWriter, Source};
+use millpond_connector::{Need, Result};
 
 use self::exclusive::ExclusiveWriter;
 use self::shared::SharedWriter;
+use crate::native::Right;
+use crate::needs::Checklist;
+use crate::purpose::CURSOR_TOPIC;
 use crate::settings::Settings;
-use crate::source::KafkaSource;
+use crate::source::{CURSOR_TOPIC_SUFFIX, KafkaSource};
 
 /// The topic through which a receiver or a channel runs in a cluster. It must exist, and belongs to one source.
 ///
@@ -50,9 +53,27 @@ impl KafkaTopic {
         self.broker_timeout = limit;
         self
     }
+
+    fn transactional_id(&self, application: &str) -> String {
+        format!("{application}.{}", self.name)
+    }
+
+    fn cursor_topic(&self) -> String {
+        format!("{}.receiver{CURSOR_TOPIC_SUFFIX}", self.name)
+    }
 }
 
 impl Relay for KafkaTopic {
+    fn needs(&self, exclusive_for: Option<&str>) -> Result<Vec<Need>> {
+        let mut list = Checklist::connect(&self.brokers, &self.settings, self.broker_timeout)?;
+        list.topic(&self.name, &[Right::Write, Right::DescribeConfigs])?;
+        if let Some(application) = exclusive_for {
+            list.own_topic(&CURSOR_TOPIC, &self.cursor_topic(), 1)?;
+            list.transactional_id(&self.transactional_id(application));
+        }
+        Ok(list.needs)
+    }
+
     fn source(&self) -> Box<dyn Source<Item = OwnedRecord>> {
         let mut source = KafkaSource::subscribe(&self.brokers, [&self.name]).broker_timeout(self.broker_timeout);
         source.options.settings = self.settings.common();

@@ -33,8 +33,9 @@ impl SharedWriter {
     }
 
     fn connect(&self) -> Result<Connected<BaseProducer<Reports>>> {
-        let KafkaTopic { brokers, name, settings, .. } = &self.topic;
+        let KafkaTopic { brokers, name, settings, broker_timeout } = &self.topic;
         settings.check_sink()?;
+        let settings = crate::limits::fitted(brokers, name, settings, *broker_timeout)?;
         let ours = [("linger.ms", "1"), ("message.timeout.ms", "0"), ("allow.auto.create.topics", "false")];
         let config = settings.client(brokers, &ours, &[("enable.idempotence", "true")]);
         create(&config, Reports::new(format!("the writer of topic {name}")))
@@ -82,7 +83,8 @@ impl RelayWriter for SharedWriter {
         self.send(&producer, values).map_err(|code| {
             let KafkaTopic { brokers, name, .. } = &self.topic;
             let advice = match code {
-                Code::MessageSizeTooLarge => "Raise max.message.bytes of the topic, and the setting message.max.bytes",
+                Code::MessageSizeTooLarge => "Raise max.message.bytes of the topic, and grant DescribeConfigs on it",
+                Code::TopicAuthorizationFailed => "Grant Write on the topic",
                 _ => "Check that the brokers are available, and that the topic exists and may be written",
             };
             let what = format!(

@@ -8,7 +8,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::cluster::ModelCluster;
 use crate::client::Time;
-use crate::native::{TopicInfo, TopicSettings};
+use crate::native::{NewTopic, TopicInfo, TopicSettings};
 use crate::sink::client::{CallError, GroupMetadata, Isolation, Polled, TopicReader};
 
 /// Pause between attempts to reach the broker.
@@ -59,8 +59,8 @@ impl TopicReader for ModelReader {
         Ok(false)
     }
 
-    fn create_topic(&self, topic: &str, _: i32, _: usize, _: &[(&str, &str)], _: Duration) -> Result<(), CallError> {
-        match self.cluster.ask("CreateTopics", |broker| broker.create_topic(topic))? {
+    fn create_topic(&self, topic: &NewTopic<'_>, _: Duration) -> Result<(), CallError> {
+        match self.cluster.ask("CreateTopics", |broker| broker.create_topic(topic.name))? {
             true => Ok(()),
             false => Err(Code::TopicAlreadyExists.into()),
         }

@@ -11,6 +11,7 @@ use millpond_connector::sink::Records;
 use super::broker::Generation;
 use super::cluster::{Fate, Fates, ModelCluster};
 use crate::client::retry_by;
+use crate::native::NewTopic;
 use crate::settings::Settings;
 use crate::sink::client::{Cluster, Isolation, Place, Polled, TopicReader};
 use crate::sink::{Failure, Librdkafka, Outcome, Placement, TransactionalProducer};
@@ -50,7 +51,8 @@ pub fn play(seed: u64, calls: usize, name: &str, side: Side<'_>) -> Result<Vec<S
         let reader = cluster.reader(brokers, &place, name, &Settings::default())?;
         reader.wait_for_cluster(LIMIT)?;
         // Exists already if the script ran before.
-        let _ = reader.create_topic(topic, 1, 1, &[], LIMIT);
+        let new = NewTopic { name: topic, partitions: 1, replicas: None, settings: Default::default() };
+        let _ = reader.create_topic(&new, LIMIT);
         Ok(reader)
     };
     let readers = topics.iter().map(reader).collect::<Result<Vec<_>>>()?;

@@ -14,7 +14,8 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
 use super::partitioner::Placement;
 use crate::client::{HasCode, Reports, Time};
-use crate::native::{TopicInfo, TopicSettings};
+use crate::limits::Limits;
+use crate::native::{NewTopic, Rights, TopicInfo, TopicSettings};
 use crate::settings::Settings;
 
 /// Creates clients of a Kafka cluster.
@@ -85,15 +86,14 @@ pub(crate) trait TopicReader: Send + Sync {
     fn topic_settings(&self, topic: &str, limit: Duration) -> Result<TopicSettings, CallError>;
     /// Returns whether the group that offsets are committed to has members.
     fn group_has_members(&self, limit: Duration) -> Result<bool, CallError>;
-    /// Creates a topic with the given numbers of partitions and replicas, and settings.
-    fn create_topic(
-        &self,
-        topic: &str,
-        partitions: i32,
-        replicas: usize,
-        settings: &[(&str, &str)],
-        limit: Duration,
-    ) -> Result<(), CallError>;
+    /// Returns what a topic accepts, if the cluster tells.
+    fn limits(&self, _topic: &str) -> Option<Limits> {
+        None
+    }
+    fn rights(&self, _topic: &str) -> Rights {
+        Rights::Unknown
+    }
+    fn create_topic(&self, topic: &NewTopic<'_>, limit: Duration) -> Result<(), CallError>;
     /// Returns the first offset and the end offset.
     fn watermarks(&self, isolation: Isolation, limit: Duration) -> Result<(i64, i64), CallError>;
     /// Deletes the records of a partition before an offset.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::client::Cluster;
 use super::group::{Group, State, Transaction};
 use super::producer::{Failure, Outcome, TransactionalProducer};
+use crate::limits::{fit, sizes};
 use crate::settings::Settings;
 use millpond_connector::sink::Cursor;
 use millpond_connector::{Error, ErrorKind, Result, controls};
@@ -69,9 +70,13 @@ impl Group {
             let believed = (controls::broken("break-commit-code-trusted") || controls::broken("break-expired-ignored"))
                 && !state.committed.is_empty();
             if !believed {
-                state.committed = self.cursors.read_cursors()?;
+                state.committed = self.cursors.read_cursors(&state.names)?;
             }
             state.transaction = Transaction::None;
+            state.searched = state.names.clone();
+        } else if !state.searched.contains(sink) {
+            state.committed = self.cursors.read_cursors(&state.names)?;
+            state.searched = state.names.clone();
         }
         Ok((state.generation, state.committed.get(sink).cloned()))
     }
@@ -122,6 +127,7 @@ impl Group {
             id += &format!("-{}", std::process::id());
         }
         let mut settings = state.settings.for_application(&self.application);
+        fit(&mut settings, sizes(state.limits.values()));
         settings.limit_queue(self.buffer_bytes);
         TransactionalProducer::new(&self.clients, &self.brokers, &id, &settings)
     }
@@ -147,7 +153,7 @@ impl Group {
         tracing::info!(id = self.transactional_id, "the connection was lost: a new producer is needed");
         let committed = std::mem::take(&mut state.committed);
         self.replace_producer(state)?;
-        let found = self.cursors.read_cursors()?;
+        let found = self.cursors.read_cursors(&state.names)?;
         // The cursors must match what this process believes it committed.
         let differs = committed.iter().find(|(sink, cursor)| found.get(*sink) != Some(cursor));
         if let Some((sink, cursor)) = differs {

@@ -17,6 +17,7 @@ use super::offsets::{Offsets, SentOffsets};
 use super::own_topic::OwnTopic;
 use super::partitioner::Placement;
 use super::producer::{Failure, Outcome, TransactionalProducer};
+use crate::limits::Limits;
 use crate::settings::Settings;
 use millpond_connector::controls;
 use millpond_connector::sink::{Cursor, Records, SourcePositions};
@@ -48,6 +49,8 @@ pub(super) struct State {
     pub(super) names: BTreeSet<String>,
     pub(super) topics: BTreeMap<String, Placement>,
     pub(super) settings: Settings,
+    /// Those of the topics that could be read.
+    pub(super) limits: BTreeMap<String, Limits>,
     /// Largest replica count of any output topic.
     pub(super) replicas: usize,
     pub(super) producer: Option<TransactionalProducer>,
@@ -58,6 +61,8 @@ pub(super) struct State {
     pub(super) transaction: Transaction,
     /// The cursors read by the last fence, updated by later commits.
     pub(super) committed: BTreeMap<String, Cursor>,
+    /// The sinks whose cursors the last fence has looked for.
+    pub(super) searched: BTreeSet<String>,
     /// Cursors read without fencing, for sinks that have not asked for theirs yet.
     pub(super) peeked: HashMap<String, Option<Cursor>>,
     fenced_in_a_row: u32,
@@ -105,10 +110,11 @@ impl Group {
             return Ok(cursor);
         }
         self.connect_ahead();
-        let mut cursors = self.cursors.peek_cursors()?;
+        let names = self.state().names.clone();
+        let mut cursors = self.cursors.peek_cursors(&names)?;
         let mut state = self.state();
         let cursor = cursors.remove(sink);
-        state.peeked = state.names.iter().map(|name| (name.clone(), cursors.remove(name))).collect();
+        state.peeked = names.iter().map(|name| (name.clone(), cursors.remove(name))).collect();
         state.peeked.remove(sink);
         Ok(cursor)
     }
@@ -166,6 +172,14 @@ impl Group {
                 Transaction::Unknown => undecided(),
                 _ => Error::new(ErrorKind::Program, "output was written before its batch began"),
             });
+        }
+        if state.limits.get(topic).is_some_and(|limits| limits.is_compacted)
+            && records.iter().any(|record| record.key().is_none())
+        {
+            let what = format!(
+                "topic {topic} is compacted, so each record needs a key: write pairs, or set cleanup.policy=delete"
+            );
+            return self.decide(&mut state, Err(Failure::Abort(Error::configuration(what))));
         }
         let Some(producer) = &mut state.producer else { return Err(undecided()) };
         let produced = producer.produce(topic, records);

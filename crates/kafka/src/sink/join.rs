@@ -8,10 +8,11 @@ use millpond_connector::{Error, ErrorKind, Result};
 
 use super::Options;
 use super::client::{Cluster, deadline};
-use super::cursors::CURSOR_TOPIC;
 use super::group::Group;
 use super::own_topic::OwnTopic;
+use crate::limits::sizes;
 use crate::position::cluster_hash;
+use crate::purpose::CURSOR_TOPIC;
 
 /// Maximum time that an output topic may be unknown: brokers learn of new topics with a delay.
 const UNKNOWN_TOPIC_LIMIT: Duration = Duration::from_secs(10);
@@ -119,7 +120,10 @@ impl Group {
             return differs("the offsets group", &self.offsets_group, &group);
         }
         let replicas = self.output_replicas(&options.topic)?;
+        let limits = self.cursors.limits(&options.topic);
         let mut state = self.state();
+        let sizes_before = sizes(state.limits.values());
+        state.limits.extend(limits.map(|limits| (options.topic.clone(), limits)));
         state.replicas = state.replicas.max(replicas);
         let before = state.settings.clone();
         state.settings.merge(&options.settings)?;
@@ -131,7 +135,7 @@ impl Group {
         }
         state.names.insert(start.name.clone());
         // A producer's settings are fixed, so the next fence creates a new one.
-        if state.settings != before {
+        if state.settings != before || sizes(state.limits.values()) != sizes_before {
             state.producer = None;
             state.spare.clear();
         }

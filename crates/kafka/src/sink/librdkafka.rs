@@ -10,19 +10,22 @@ use std::time::{Duration, Instant};
 use millpond_connector::Result;
 use millpond_connector::sink::Records;
 use rdkafka::Message as _;
-use rdkafka::admin::{NewTopic, TopicReplication};
+use rdkafka::admin::AdminClient;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use super::admin::Admin;
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, Producer, TopicReader};
 use super::on_demand::OnDemand;
 use super::partitioner::Placement;
 use crate::client::{Consumer, REQUEST_LIMIT, Reports, Time, client_of, serve, wait_for_cluster};
 use crate::create::create;
-use crate::native::{Outputs, TopicInfo, TopicSettings, delete_records, describe_topics, has_members, topic_settings};
+use crate::limits::Limits;
+use crate::native::{
+    NewTopic, Outputs, Right, Rights, TopicInfo, TopicSettings, create_topic, delete_records, describe_topics,
+    has_members, topic_rights, topic_settings,
+};
 use crate::registry::Registry;
 use crate::settings::Settings;
 
@@ -98,7 +101,7 @@ impl Cluster for Librdkafka {
                 Ok(Clients { uncommitted, committed, is_reading: AtomicBool::new(false), metadata: OnceLock::new() })
             })?;
         let own = OnDemand::new(config("read_committed"), Reports::new(of.clone()));
-        let admin = Admin::new(settings.client(brokers, &[], &[]), Reports::new(of));
+        let admin = OnDemand::new(settings.client(brokers, &[], &[]), Reports::new(of));
         let (place, brokers, group) = (place.clone(), brokers.to_owned(), group.to_owned());
         Ok(Box::new(Reader { shared, own, reading: Mutex::default(), admin, place, brokers, group }))
     }
@@ -186,6 +189,13 @@ impl Producer for Outputs {
 
     fn serve(&self) {
         Outputs::serve(self);
+        let client = self.producer().client();
+        if client.context().take_denial() {
+            let may_be_it = |topic: &&str| topic_rights(client, topic, REQUEST_LIMIT).has(Right::Write) != Some(true);
+            let topics = Vec::from_iter(self.topics().filter(may_be_it));
+            let topics = if topics.is_empty() { self.topics().collect() } else { topics };
+            client.context().set_undelivered(&topics.join(" or "), Code::TopicAuthorizationFailed);
+        }
     }
 }
 
@@ -231,7 +241,8 @@ struct Reader {
     own: OnDemand<BaseConsumer<Reports>>,
     /// The consumer that has the partition.
     reading: Mutex<Option<Arc<Consumer>>>,
-    admin: Admin,
+    /// Created for each request. librdkafka (2.12) keeps asking the first controller that it knew, even if that one has died.
+    admin: OnDemand<AdminClient<Reports>>,
     place: Place,
     brokers: String,
     group: String,
@@ -271,23 +282,18 @@ impl TopicReader for Reader {
         Ok(has_members(client_of(&self.shared.uncommitted), &self.group, limit)?)
     }
 
-    fn create_topic(
-        &self,
-        topic: &str,
-        partitions: i32,
-        replicas: usize,
-        settings: &[(&str, &str)],
-        limit: Duration,
-    ) -> Result<(), CallError> {
-        // -1 is the cluster's default. Never request fewer replicas than that.
-        let replicas = if replicas <= 1 { -1 } else { i32::try_from(replicas).unwrap_or(i32::MAX) };
-        let new = NewTopic::new(topic, partitions, TopicReplication::Fixed(replicas));
-        let new = settings.iter().fold(new, |topic, (key, value)| topic.set(key, value));
-        let results = self.admin.ask(limit, |client, options| client.create_topics([&new], options))?;
-        match results.into_iter().next() {
-            None | Some(Ok(_)) => Ok(()),
-            Some(Err((_, code))) => Err(code.into()),
-        }
+    fn limits(&self, topic: &str) -> Option<Limits> {
+        Limits::read(client_of(&self.shared.uncommitted), topic)
+    }
+
+    fn rights(&self, topic: &str) -> Rights {
+        topic_rights(client_of(&self.shared.uncommitted), topic, REQUEST_LIMIT)
+    }
+
+    fn create_topic(&self, topic: &NewTopic<'_>, limit: Duration) -> Result<(), CallError> {
+        let refusal = create_topic(self.admin.get()?.inner(), topic, false, limit);
+        self.admin.close();
+        refusal?.map_or(Ok(()), |(code, why)| Err(CallError { text: format!("{code:?}: {why}"), ..code.into() }))
     }
 
     fn watermarks(&self, isolation: Isolation, limit: Duration) -> Result<(i64, i64), CallError> {

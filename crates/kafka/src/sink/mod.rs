@@ -1,12 +1,12 @@
 //! [`KafkaSink`]: commits a batch's output, its cursor and its input offsets in one transaction.
 
-mod admin;
 pub(crate) mod client;
 mod cursors;
 pub(crate) mod fence;
 mod group;
 mod join;
 mod librdkafka;
+mod needs;
 mod offsets;
 mod on_demand;
 pub(crate) mod own_topic;
@@ -26,7 +26,6 @@ use millpond_connector::sink::{
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use self::client::{Cluster, Place};
-pub(crate) use self::cursors::CURSOR_TOPIC;
 use self::group::Group;
 use self::join::Groups;
 pub(crate) use self::librdkafka::Librdkafka;
@@ -38,7 +37,7 @@ use crate::settings::Settings;
 use crate::source::{CURSOR_TOPIC_SUFFIX, is_topic_name};
 
 /// Keeps the default group apart from the consumer group of a service that the application replaces.
-const OFFSETS_GROUP_SUFFIX: &str = ".millpond";
+pub(crate) const OFFSETS_GROUP_SUFFIX: &str = ".millpond";
 
 /// Writes a stream to a Kafka topic, exactly once.
 ///
@@ -320,6 +319,10 @@ impl Sink for KafkaSink {
             let output = (task.application.clone(), self.options.topic.clone());
             OUTPUTS.lock().unwrap_or_else(PoisonError::into_inner).insert(output);
         }
+    }
+
+    fn needs(&self, application: &str) -> Result<Vec<millpond_connector::Need>> {
+        self.options.needs(application)
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {

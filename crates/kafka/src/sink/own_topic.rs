@@ -1,5 +1,6 @@
 //! A topic that belongs to the application: the cursor topic, or the task topic of a cluster. Each task has one partition of it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,29 +10,15 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, TopicReader, deadline};
 use super::partitioner::Placement;
 use crate::client::{REQUEST_LIMIT, retry_by};
-use crate::error::failed;
-use crate::native::{TopicInfo, TopicSettings};
+use crate::commands;
+use crate::error::{failed, grant, kind_of, stops_reader};
+use crate::limits::Limits;
+use crate::native::{NewTopic, Right, TopicInfo, TopicSettings};
+use crate::purpose::{Chosen, Purpose, TASK_TOPIC};
 use crate::settings::Settings;
 
-/// What a topic is for, and the settings that it needs.
-pub(crate) struct Purpose {
-    /// For messages.
-    pub(crate) name: &'static str,
-    /// The only cleanup policy that keeps what is needed.
-    pub(crate) policy: &'static str,
-    /// What another policy would do.
-    pub(crate) otherwise: &'static str,
-    /// Settings of a new topic.
-    pub(crate) settings: &'static [(&'static str, &'static str)],
-}
-
-/// The settings of a [`Purpose`] that an existing topic should have too, with what another value would do.
-const EXPECTED: [(&str, &str); 3] = [
-    ("retention.ms", "records that are still needed expire during a long downtime"),
-    ("retention.bytes", "records that are still needed are deleted during a backlog"),
-    ("message.timestamp.type", "processes can count as dead because their clocks differ"),
-];
-
+/// Number of offsets in which the newest records are looked for first, and the factor by which it grows.
+const WINDOW: (i64, i64) = (1024, 16);
 /// Time limit of the request for the members of the offsets group.
 const GROUP_LIMIT: Duration = Duration::from_secs(3);
 
@@ -45,6 +32,8 @@ pub(crate) struct OwnTopic {
     reader: Box<dyn TopicReader>,
     place: Place,
     limit: Duration,
+    brokers: String,
+    chosen: Chosen,
 }
 
 impl OwnTopic {
@@ -60,7 +49,8 @@ impl OwnTopic {
     ) -> Result<(Self, String)> {
         let reader = cluster.reader(brokers, &place, group, settings)?;
         let id = reader.wait_for_cluster(limit)?;
-        Ok((OwnTopic { purpose, cluster: Arc::clone(cluster), reader, place, limit }, id))
+        let (brokers, chosen) = (brokers.to_owned(), settings.own_topics.clone());
+        Ok((OwnTopic { purpose, cluster: Arc::clone(cluster), reader, place, limit, brokers, chosen }, id))
     }
 
     /// Waits for a broker again after the connection may have been lost.
@@ -80,9 +70,10 @@ impl OwnTopic {
             .map_err(|error| failed(format!("cannot describe topic {topic}"), error))?;
         match found.into_iter().next() {
             Some(TopicInfo { error: Some(Code::UnknownTopicOrPartition | Code::UnknownTopic), .. }) | None => Ok(None),
-            Some(TopicInfo { error: Some(code), .. }) => {
-                Err(Error::new(crate::error::kind_of(Some(code)), format!("topic {topic} cannot be used: {code}")))
-            }
+            Some(TopicInfo { error: Some(code), .. }) => Err(Error::new(
+                kind_of(Some(code)),
+                format!("topic {topic} cannot be used: {code}{}", grant(Some(code), "Write")),
+            )),
             Some(found) => Ok(Some(found)),
         }
     }
@@ -108,11 +99,7 @@ impl OwnTopic {
             return Err(Error::new(ErrorKind::Configuration, what));
         }
         let settings = self.retry(|limit| self.reader.topic_settings(topic, limit)).map_err(|error| {
-            let hint = match error.code {
-                Some(Code::TopicAuthorizationFailed) => ": grant DescribeConfigs on it",
-                _ => "",
-            };
-            failed(format!("cannot read the settings of {name} {topic}{hint}"), error)
+            failed(format!("cannot read the settings of {name} {topic}{}", grant(error.code, "DescribeConfigs")), error)
         })?;
         match settings.get("cleanup.policy").map(String::as_str) {
             Some(policy) if policy == *needed => Ok(Some((found, settings))),
@@ -152,58 +139,100 @@ impl OwnTopic {
 
     /// Like [`create`](Self::create), for another topic of the application.
     pub(crate) fn create_other(&self, purpose: &Purpose, place: &Place, replicas: usize) -> Result<()> {
-        let Place { topic, partitions, .. } = place;
-        if let Some((found, settings)) = self.check_other(purpose, place)? {
-            for (key, otherwise) in EXPECTED {
-                if let Some((_, needed)) = purpose.settings.iter().find(|(name, _)| *name == key)
-                    && let Some(value) = settings.get(key).filter(|value| value != needed)
-                {
-                    tracing::warn!("{} {topic} has {key}={value}: {otherwise}. Set {key}={needed}", purpose.name);
-                }
+        let (Purpose { name, .. }, topic) = (purpose, &place.topic);
+        let (found, settings) = match self.check_other(purpose, place)? {
+            Some(found) => found,
+            None => self.create_missing(purpose, place, replicas)?,
+        };
+        // An empty topic is not read, so this would show only after a crash.
+        self.require(Right::Read, topic)?;
+        if let Some((wrong, right)) = purpose.faults(&settings, &self.chosen) {
+            let command = commands::alter(&self.brokers, topic, &right);
+            let what = format!(
+                "{name} {topic} has {wrong}. Accept that with own_topic_setting() on a KafkaConnection, or run: {command}"
+            );
+            // A refusal must not stop an application that works. Only a task without a plan has never run.
+            if self.purpose.name == TASK_TOPIC.name && self.watermarks(Isolation::Uncommitted)?.1 == 0 {
+                return Err(Error::configuration(what));
             }
-            if found.replicas < replicas {
-                tracing::warn!(
-                    topic,
-                    "the {} has {} replicas, but the output has {replicas}: if all its brokers are down, \
-                     nothing can be committed, and if their disks fail, its records are lost. Add replicas to it \
-                     (kafka-reassign-partitions.sh)",
-                    purpose.name,
-                    found.replicas
-                );
-            }
-            return Ok(());
+            tracing::warn!("{what}");
         }
+        if found.replicas < replicas && self.chosen.replicas.is_none() {
+            tracing::warn!(
+                topic,
+                "the {name} has {} replicas, but the output has {replicas}: if all its brokers are down, \
+                 nothing can be committed, and if their disks fail, its records are lost. Add replicas to it \
+                 (kafka-reassign-partitions.sh)",
+                found.replicas
+            );
+        }
+        Ok(())
+    }
+
+    /// Creates a topic with as much tuning as the cluster allows, and waits until it is visible.
+    fn create_missing(&self, purpose: &Purpose, place: &Place, replicas: usize) -> Result<(TopicInfo, TopicSettings)> {
+        let (Purpose { name, .. }, topic) = (purpose, &place.topic);
+        // Never fewer than the cluster's default because an output has one.
+        let of_output = u16::try_from(replicas).ok().filter(|count| *count > 1 && self.chosen.replicas.is_none());
+        let chosen = Chosen { replicas: self.chosen.replicas.or(of_output), ..self.chosen.clone() };
         // A broker that has just started, or is overloaded, may not count as available yet.
         let patience = deadline(&*self.cluster, REQUEST_LIMIT);
-        let create = |limit| match self.reader.create_topic(topic, *partitions, replicas, purpose.settings, limit) {
-            Err(error) if error.code == Some(Code::InvalidReplicationFactor) && self.cluster.now() < patience => {
-                Err(CallError::from(Code::BrokerNotAvailable))
-            }
-            // Created concurrently by another process, so it still has to be checked.
-            Err(error) if error.code == Some(Code::TopicAlreadyExists) => Ok(()),
-            outcome => outcome,
+        let create = |new: &NewTopic<'_>| {
+            self.retry(|limit| match self.reader.create_topic(new, limit) {
+                Err(error) if error.code == Some(Code::InvalidReplicationFactor) && self.cluster.now() < patience => {
+                    Err(CallError::from(Code::BrokerNotAvailable))
+                }
+                // Created concurrently by another process, so it still has to be checked.
+                Err(error) if error.code == Some(Code::TopicAlreadyExists) => Ok(()),
+                Err(error) if matches!(error.code, Some(Code::InvalidConfig | Code::InvalidRequest)) => {
+                    Err(CallError { code: Some(Code::PolicyViolation), ..error })
+                }
+                outcome => outcome,
+            })
         };
-        self.retry(create).map_err(|error| match error.code {
-            Some(Code::InvalidReplicationFactor) if replicas > 1 => {
-                let what = format!(
-                    "cannot create {} {topic} with {replicas} replicas, like the output: too few brokers are available. Start \
-                     again when they are back, or create the topic yourself (partitions: {partitions}, cleanup.policy={})",
-                    purpose.name, purpose.policy
-                );
-                Error::new(ErrorKind::Retry, what).with_source(error)
-            }
-            _ => failed(format!("cannot create {} {topic}", purpose.name), error),
+        let instead =
+            |error: CallError, new| if error.code == Some(Code::PolicyViolation) { create(new) } else { Err(error) };
+        let [tuned, hosted, plain] = &purpose.requests(topic, place.partitions, &chosen);
+        create(tuned).or_else(|error| instead(error, hosted)).or_else(|error| instead(error, plain)).map_err(|error| {
+            let (kind, advice) = match error.code {
+                Some(Code::InvalidReplicationFactor) if of_output.is_some() => (
+                    ErrorKind::Retry,
+                    format!(" with {replicas} replicas, like the output: too few brokers are available. Start again when they are back"),
+                ),
+                Some(Code::PolicyViolation | Code::InvalidReplicationFactor) => (
+                    ErrorKind::Configuration,
+                    format!(": {error}. Follow that with own_topic_setting() or own_topic_replicas() on a KafkaConnection"),
+                ),
+                code => (kind_of(code), format!(": {error}{}", grant(code, "Create"))),
+            };
+            let command = commands::create(&self.brokers, plain);
+            Error::new(kind, format!("cannot create {name} {topic}{advice}. To create the topic yourself, run: {command}"))
         })?;
         let deadline = deadline(&*self.cluster, REQUEST_LIMIT);
-        while self.check_other(purpose, place)?.is_none() {
+        loop {
+            if let Some(found) = self.check_other(purpose, place)? {
+                return Ok(found);
+            }
             if self.cluster.now() >= deadline {
-                let what =
-                    format!("{} {topic} was created, but is still not visible after {REQUEST_LIMIT:?}", purpose.name);
+                let what = format!("{name} {topic} was created, but is still not visible after {REQUEST_LIMIT:?}");
                 return Err(Error::new(ErrorKind::Retry, what));
             }
             self.cluster.sleep(Duration::from_millis(20));
         }
-        Ok(())
+    }
+
+    /// Returns what any topic accepts, if the cluster tells.
+    pub(crate) fn limits(&self, topic: &str) -> Option<Limits> {
+        self.reader.limits(topic)
+    }
+
+    /// Fails if the cluster says that a right on a topic is missing.
+    pub(crate) fn require(&self, right: Right, topic: &str) -> Result<()> {
+        if self.reader.rights(topic).has(right) != Some(false) {
+            return Ok(());
+        }
+        let advice = grant(Some(Code::TopicAuthorizationFailed), &format!("{right:?}"));
+        Err(Error::configuration(format!("topic {topic} cannot be used{advice}")))
     }
 
     /// Returns the topic and what it is for, for messages.
@@ -213,23 +242,56 @@ impl OwnTopic {
 
     /// Reads the committed records. Does not wait for open transactions.
     pub(crate) fn read_committed(&self, visit: &mut VisitRecord<'_>) -> Result<()> {
-        if self.check()?.is_none() {
-            return Ok(());
-        }
-        let (low, end) = self.watermarks(Isolation::Committed)?;
+        let (low, end) = self.committed_range()?;
         self.read(low, end, visit)
     }
 
-    /// Reads all records. Waits until every transaction before the end is decided and its markers have arrived (H1).
+    /// Reads all records, when every transaction is decided.
     pub(crate) fn read_all(&self, visit: &mut VisitRecord<'_>) -> Result<()> {
+        let (low, end) = self.final_range()?;
+        self.read(low, end, visit)
+    }
+
+    /// Folds the last records: enough of them to have each key, if the topic has it. `is_final` waits until every transaction is decided.
+    pub(crate) fn read_newest<T: Default>(
+        &self,
+        is_final: bool,
+        keys: &BTreeSet<String>,
+        add: impl Fn(&mut T, &[u8], &[u8]) -> Result<()>,
+    ) -> Result<T> {
+        let (low, end) = if is_final { self.final_range() } else { self.committed_range() }?;
+        let mut window = WINDOW.0;
+        loop {
+            let (from, mut folded) = (low.max(end - window), T::default());
+            let mut missing = BTreeSet::from_iter(keys.iter().map(String::as_bytes));
+            self.read(from, end, &mut |offset, key, value| {
+                // A delayed record can follow the newest one, so those before it are needed too (H1).
+                if offset >= from + WINDOW.0 / 2 {
+                    missing.remove(key);
+                }
+                add(&mut folded, key, value)
+            })?;
+            if from == low || missing.is_empty() {
+                return Ok(folded);
+            }
+            window = window.saturating_mul(WINDOW.1);
+        }
+    }
+
+    fn committed_range(&self) -> Result<(i64, i64)> {
+        self.check()?.map_or(Ok((0, 0)), |_| self.watermarks(Isolation::Committed))
+    }
+
+    /// Waits until every transaction before the end is decided and its markers have arrived (H1).
+    fn final_range(&self) -> Result<(i64, i64)> {
         let (_, high) = self.watermarks(Isolation::Uncommitted)?;
         let deadline = deadline(&*self.cluster, self.limit);
         let mut rest = Duration::from_millis(1);
         loop {
             let (low, stable) = self.watermarks(Isolation::Committed)?;
             if stable >= high {
-                tracing::debug!(topic = self.place.topic, low, high, stable, "reading all records");
-                return self.read(low, high, visit);
+                tracing::debug!(topic = self.place.topic, low, high, stable, "all transactions are decided");
+                return Ok((low, high));
             }
             if self.cluster.now() >= deadline {
                 let (topic, partition, limit) = (self.describe_self(), self.place.partition, self.limit);
@@ -262,7 +324,7 @@ impl OwnTopic {
     }
 
     fn cannot_read(&self, error: CallError) -> Error {
-        failed(format!("cannot read {}", self.describe_self()), error)
+        failed(format!("cannot read {}{}", self.describe_self(), grant(error.code, "Read")), error)
     }
 
     fn read_assigned(&self, mut next: i64, mut end: i64, visit: &mut VisitRecord<'_>) -> Result<()> {
@@ -292,7 +354,7 @@ impl OwnTopic {
                     (next, end) = (next.max(low), end.max(stable));
                     self.reader.assign(next).map_err(|error| self.cannot_read(error))?;
                 }
-                Some(Polled::Failed(error)) if crate::error::kind_of(error.code) == ErrorKind::Configuration => {
+                Some(Polled::Failed(error)) if stops_reader(error.code) => {
                     return Err(self.cannot_read(error));
                 }
                 Some(Polled::Failed(error)) => last_error = format!(" after the error `{error}`"),
@@ -307,8 +369,9 @@ impl OwnTopic {
 
     /// Deletes the records of a partition of any topic before an offset.
     pub(crate) fn delete_before(&self, topic: &str, partition: i32, offset: i64) -> Result<()> {
-        self.retry(|limit| self.reader.delete_before(topic, partition, offset, limit))
-            .map_err(|error| failed(format!("cannot delete old records of topic {topic}"), error))
+        self.retry(|limit| self.reader.delete_before(topic, partition, offset, limit)).map_err(|error| {
+            failed(format!("cannot delete old records of topic {topic}{}", grant(error.code, "Delete")), error)
+        })
     }
 
     pub(crate) fn topic(&self) -> &str {

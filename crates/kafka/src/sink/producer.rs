@@ -14,7 +14,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use super::client::{CallError, Cluster, GroupMetadata, Producer, deadline};
 use super::partitioner::Placement;
 use crate::client::{Reports, Undelivered};
-use crate::error::kind_of;
+use crate::error::{grant, kind_of};
 use crate::settings::Settings;
 
 /// librdkafka's default transaction timeout, from a batch's first record to its commit.
@@ -212,7 +212,8 @@ impl TransactionalProducer {
                         record.key().map_or(0, <[u8]>::len) + record.value().map_or(0, <[u8]>::len)
                     };
                     let bytes = records.iter().nth(done).map_or(0, size);
-                    return Err(Failure::Abort(refused(&Undelivered { topic: topic.to_owned(), bytes, code })));
+                    let key = records.iter().nth(done).and_then(|record| record.key().map(Vec::from));
+                    return Err(Failure::Abort(refused(&Undelivered { topic: topic.to_owned(), key, bytes, code })));
                 }
             }
         }
@@ -326,7 +327,7 @@ impl TransactionalProducer {
         let refusal = undelivered.filter(|record| kind_of(Some(record.code)) == ErrorKind::Configuration);
         let reason = fatal.map_or(String::new(), |(_, reason)| format!(" ({reason})"));
         let kind = kind_of(code);
-        let what = format!("transactional id `{}`: {what}{reason}", self.id);
+        let what = format!("transactional id `{}`: {what}{reason}{}", self.id, grant(code, "Read"));
         let error = match refusal {
             Some(record) => refused(&record),
             None => Error::new(kind, what).with_source(error),
@@ -341,7 +342,8 @@ impl TransactionalProducer {
 
     fn check_alive(&self) -> Outcome<()> {
         let Some((code, reason)) = self.client.fatal_error() else { return Ok(()) };
-        let what = format!("transactional id `{}`: the producer has failed: {reason}", self.id);
+        let what =
+            format!("transactional id `{}`: the producer has failed: {reason}{}", self.id, grant(Some(code), "Write"));
         Err(Failure::Producer { error: Error::new(kind_of(Some(code)), what), fenced: is_fence(code) })
     }
 
@@ -366,13 +368,20 @@ impl TransactionalProducer {
 
 /// Error for a record that could not be written.
 fn refused(record: &Undelivered) -> Error {
-    let Undelivered { topic, bytes, code } = record;
+    let Undelivered { topic, key, bytes, code } = record;
+    let key = key
+        .as_ref()
+        .map_or("no key".to_owned(), |key| format!("the key `{}`", key[..key.len().min(100)].escape_ascii()));
     let what = match code {
         Code::MessageSizeTooLarge | Code::InvalidMessageSize => format!(
-            "a record of {bytes} bytes is too large for topic {topic}: raise `max.message.bytes` of the topic and the \
-             setting `message.max.bytes` of the sink (or lower the sink's `batch.size` below the topic's limit, if \
-             each record fits on its own)"
+            "a record of {bytes} bytes with {key} is too large for topic {topic}: raise `max.message.bytes` of the topic. The sink \
+             follows that limit if it has DescribeConfigs on the topic, unless it has the settings `message.max.bytes` and `batch.size`"
         ),
+        Code::InvalidRecord => format!(
+            "topic {topic} refuses a record as invalid. If it is compacted, each record needs a key. If the broker validates \
+             schemas, write with the topic's schema"
+        ),
+        Code::TopicAuthorizationFailed => format!("topic {topic} may not be written{}", grant(Some(*code), "Write")),
         Code::UnknownTopic | Code::UnknownTopicOrPartition => format!("topic {topic} does not exist: create it"),
         code => format!("a record of {bytes} bytes could not be written to topic {topic}: {code}"),
     };

@@ -166,7 +166,10 @@ impl Discovery {
     fn missing(&self, topics: &[TopicInfo], may_miss: impl Fn(&str) -> bool) -> Option<Error> {
         let refused = |topic: &TopicInfo, code: Code| {
             let kind = crate::error::kind_of(Some(code));
-            Error::new(kind, format!("topic {} cannot be read: {code}", topic.name))
+            Error::new(
+                kind,
+                format!("topic {} cannot be read: {code}{}", topic.name, crate::error::grant(Some(code), "Read")),
+            )
         };
         for topic in topics.iter().filter(|topic| !may_miss(&topic.name)) {
             match topic.error {

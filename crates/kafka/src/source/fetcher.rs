@@ -348,9 +348,10 @@ impl Fetcher {
                 Ok(())
             }
             code if is_damage(code) => self.rest_damaged(key, text),
-            code if kind_of(Some(code)) == ErrorKind::Configuration => {
-                Err(Error::new(ErrorKind::Configuration, format!("{name} cannot be read: {text}")))
-            }
+            code if kind_of(Some(code)) == ErrorKind::Configuration => Err(Error::new(
+                ErrorKind::Configuration,
+                format!("{name} cannot be read: {text}{}", crate::error::grant(Some(code), "Read")),
+            )),
             _ => {
                 self.report(text, Error::new(ErrorKind::Retry, format!("source `{}`, {name}: {text}", self.task.name)));
                 Ok(())

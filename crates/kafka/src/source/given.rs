@@ -18,7 +18,7 @@ use super::queues::Key;
 use super::replay::{REPLAY_WAIT_MS, Replayer, Wanted};
 use crate::position::{Next, Position, TopicId, partition_name};
 
-/// Consumer group id of the client, for the broker's ACLs. The client does not join the group.
+/// Takes the place of an application's name. The client joins no group, and needs no right on one.
 const GROUP: &str = "millpond-ranges";
 /// Maximum number of ranges that a message lists individually.
 const NAMED: usize = 4;

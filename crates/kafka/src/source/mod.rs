@@ -11,6 +11,7 @@ mod follow;
 mod given;
 mod keyed;
 mod metrics;
+mod needs;
 mod options;
 mod partition;
 mod prefetch;
@@ -311,6 +312,10 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn division(&self) -> Division {
         if self.options.is_co_partitioned { Division::Keys } else { Division::Partitions }
+    }
+
+    fn needs(&self, _: &str) -> Result<Vec<millpond_connector::Need>> {
+        self.options.needs()
     }
 
     fn join_cluster(&mut self) {

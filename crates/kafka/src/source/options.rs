@@ -157,8 +157,10 @@ impl Options {
         // librdkafka rejects a value below `message.max.bytes` and raises its own default accordingly.
         let ours = if self.settings.get("message.max.bytes").is_some() { &ours[..ours.len() - 1] } else { &ours };
         let isolation = if self.read_uncommitted { "read_uncommitted" } else { "read_committed" };
+        // librdkafka looks for the coordinator of some group. Brokers log each refusal, so it is one that the application may use.
+        let application = self.task.as_ref().map_or(group, |task| &task.application);
         let must = [
-            ("group.id", group),
+            ("group.id", &*format!("{application}{}", crate::sink::OFFSETS_GROUP_SUFFIX)),
             ("enable.auto.commit", "false"),
             ("enable.auto.offset.store", "false"),
             ("auto.offset.reset", "error"),

@@ -416,9 +416,10 @@ impl Replayer {
                     wanted.name()
                 ),
             )),
-            code if crate::error::kind_of(Some(code)) == ErrorKind::Configuration => {
-                Err(Error::new(ErrorKind::Configuration, format!("{} cannot be read: {text}", wanted.name())))
-            }
+            code if crate::error::kind_of(Some(code)) == ErrorKind::Configuration => Err(Error::new(
+                ErrorKind::Configuration,
+                format!("{} cannot be read: {text}{}", wanted.name(), crate::error::grant(Some(code), "Read")),
+            )),
             _ => {
                 tracing::warn!(partition = wanted.name(), "replay: {text}");
                 Ok(())

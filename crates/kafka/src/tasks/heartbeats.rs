@@ -10,25 +10,9 @@ use super::members_name;
 use super::tail::{KafkaTail, Tails};
 use crate::client::{Reports, after, retry, wait_for_cluster};
 use crate::create::{Connected, create};
-use crate::error::failed;
+use crate::error::{failed, grant};
 use crate::native::describe_topics;
 use crate::sink::Options;
-use crate::sink::own_topic::Purpose;
-
-/// Small segments that are compacted early, because a start reads the whole topic.
-pub(super) const MEMBER_TOPIC: Purpose = Purpose {
-    name: "member topic",
-    policy: "compact",
-    otherwise: "each start would read days of heartbeats",
-    settings: &[
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", "1048576"),
-        ("min.cleanable.dirty.ratio", "0.1"),
-        ("delete.retention.ms", "600000"),
-        // One clock for the heartbeats of all machines.
-        ("message.timestamp.type", "LogAppendTime"),
-    ],
-};
 
 /// Maximum time that the topic may be unknown: brokers learn of new topics with a delay.
 const UNKNOWN_TOPIC_LIMIT: Duration = Duration::from_secs(2);
@@ -78,7 +62,7 @@ impl MemberLog for Heartbeats {
     fn append(&self, key: &str, value: Option<&[u8]>, limit: Duration) {
         let record = BaseRecord { payload: value, ..BaseRecord::to(&self.topic).partition(0).key(key) };
         if let Err((error, _)) = self.producer.send(record) {
-            tracing::warn!(topic = self.topic, %error, "a heartbeat could not be sent");
+            tracing::warn!(topic = self.topic, %error, "a heartbeat could not be sent{}", grant(error.rdkafka_error_code(), "Write"));
         }
         let deadline = after(limit);
         loop {
@@ -90,7 +74,12 @@ impl MemberLog for Heartbeats {
             std::thread::sleep(Duration::from_millis(1));
         }
         if let Some(lost) = self.producer.context().take_undelivered() {
-            tracing::debug!(topic = self.topic, code = %lost.code, "a heartbeat was lost");
+            match grant(Some(lost.code), "Write") {
+                advice if advice.is_empty() => {
+                    tracing::debug!(topic = self.topic, code = %lost.code, "a heartbeat was lost")
+                }
+                advice => tracing::warn!(topic = self.topic, "a heartbeat was refused{advice}"),
+            }
         }
     }
 

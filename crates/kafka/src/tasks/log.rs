@@ -11,28 +11,11 @@ use millpond_connector::{Error, ErrorKind, Result};
 use super::tail::{KafkaTail, Tails};
 use super::{place, task_topic};
 use crate::position::decode_all;
+use crate::purpose::{Purpose, SHUFFLE_TOPIC, TASK_TOPIC};
 use crate::sink::client::Cluster;
-use crate::sink::own_topic::{OwnTopic, Purpose};
+use crate::sink::own_topic::OwnTopic;
 use crate::sink::{KafkaSink, Options, Placement, hide_from_patterns, output_topics};
 use crate::source::KafkaSource;
-
-/// What it keeps is deleted by the application, when no checkpoint needs it.
-const KEPT: &[(&str, &str)] =
-    &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1"), ("segment.bytes", "16777216")];
-
-const TASK_TOPIC: Purpose = Purpose {
-    name: "task topic",
-    policy: "delete",
-    otherwise: "plans would be missing that another machine needs",
-    settings: KEPT,
-};
-
-const SHUFFLE_TOPIC: Purpose = Purpose {
-    name: "shuffle topic",
-    policy: "delete",
-    otherwise: "records on their way to another task would be lost",
-    settings: KEPT,
-};
 
 /// The log of one task.
 pub(super) struct KafkaTaskLog {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millpond_connector::cluster::Membership;
 use millpond_connector::{Error, ErrorKind, Result};
@@ -18,11 +18,13 @@ use rdkafka::topic_partition_list::TopicPartitionList;
 use super::{members_name, task_topic};
 use crate::client::{Consumer, Reports, client_of};
 use crate::create::create;
-use crate::error::failed;
+use crate::error::{failed, grant};
 use crate::sink::Options;
 
 /// How long to poll at a time. A member that leaves waits for the end of a poll.
 const STEP: Duration = Duration::from_millis(200);
+/// Time between two warnings of a missing right.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 /// Number of sessions that a rebalance waits for a member. With the default of five minutes, no task could move for that long.
 const REBALANCE_SESSIONS: u32 = 3;
 
@@ -104,11 +106,16 @@ impl Member {
 
 /// Takes part in the group until the member leaves.
 fn poll(consumer: &Consumer, shared: &Shared) {
-    let mut paused = BTreeSet::new();
+    let (mut paused, mut next_warning) = (BTreeSet::new(), Instant::now());
     while !shared.lock().leaves {
         if let Some(Err(error)) = consumer.poll(STEP) {
             // The client recovers by itself. Until then all tasks go on (CL9).
             tracing::debug!(%error, "the group of this application cannot be reached");
+            let advice = grant(error.rdkafka_error_code(), "Read");
+            if !advice.is_empty() && Instant::now() >= next_warning {
+                tracing::warn!(%error, "{} cannot spread the tasks over the processes{advice}", consumer.context().of());
+                next_warning = Instant::now() + WARN_EVERY;
+            }
         }
         if let Some((code, reason)) = client_of(consumer).fatal_error() {
             shared.lock().error = Some(format!("{reason} ({code})"));

@@ -17,10 +17,12 @@ use std::time::Duration;
 use millpond_connector::cluster::{MemberLog, Membership, Task, TaskLog, Tasks};
 use millpond_connector::{Error, ErrorKind, Result};
 
-use self::heartbeats::{Heartbeats, MEMBER_TOPIC};
+use self::heartbeats::Heartbeats;
 use self::log::KafkaTaskLog;
 use self::member::Member;
 use self::tail::Tails;
+use crate::native::Right;
+use crate::purpose::MEMBER_TOPIC;
 use crate::registry::Registry;
 use crate::sink::client::{Cluster, Place};
 use crate::sink::{KafkaSink, Librdkafka, Options};
@@ -83,7 +85,11 @@ impl Tasks for KafkaTasks {
         let members = place(members_name(application), &Task::only(application))?;
         // Connecting creates the task topic, and checks the number of tasks.
         let log = KafkaTaskLog::new(&self.options, &self.clients, &self.tails, first);
-        log.with_topic(|topic| topic.create_other(&MEMBER_TOPIC, &members, log.replicas(topic)))
+        log.with_topic(|topic| {
+            topic.create_other(&MEMBER_TOPIC, &members, log.replicas(topic))?;
+            // Nothing waits for a heartbeat's acknowledgement.
+            topic.require(Right::Write, &members.topic)
+        })
     }
 
     fn members(&self, application: &str) -> Result<Arc<dyn MemberLog>> {

@@ -4,15 +4,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use millpond_connector::Result;
 use millpond_connector::cluster::{Tail, TailRecord};
-use millpond_connector::{ErrorKind, Result};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use crate::client::{Consumer, Reports, client_of, retry, serve, wait_for_cluster};
 use crate::create::create;
-use crate::error::{failed, kind_of};
+use crate::error::{failed, grant, stops_reader};
 use crate::native::{FetchQueue, Fetched};
 use crate::registry::Registry;
 use crate::sink::Options;
@@ -107,8 +107,13 @@ impl KafkaTail {
             Fetched::Event { code, .. } => errors.push(KafkaError::MessageConsumption(code)),
         });
         // After other errors, the client reconnects by itself.
-        let lasting = errors.into_iter().find(|error| kind_of(error.rdkafka_error_code()) == ErrorKind::Configuration);
-        lasting.map_or(Ok(()), |error| Err(failed(format!("cannot read topic {}", self.place.0), error)))
+        let lasting = errors.into_iter().find(|error| stops_reader(error.rdkafka_error_code()));
+        lasting.map_or(Ok(()), |error| {
+            Err(failed(
+                format!("cannot read topic {}{}", self.place.0, grant(error.rdkafka_error_code(), "Read")),
+                error,
+            ))
+        })
     }
 }
 

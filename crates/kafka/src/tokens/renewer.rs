@@ -1,8 +1,8 @@
 //! The thread that gets the tokens of a login, and passes them to its clients. rdkafka would ask only while a client is polled.
 
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::{Error, ErrorKind, Result};
@@ -14,15 +14,16 @@ use crate::registry::Registry;
 
 /// Shortest time between two requests for a token, and the longest after an error.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// Time that a token is kept without a client. A start closes some clients before it opens the next.
+const LINGER: Duration = Duration::from_secs(30);
 /// A longer lifetime counts as this one.
 const LONGEST_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 type Client = Arc<dyn HasHandle + Send + Sync>;
 
-/// Its thread ends with it. Nothing waits for that, because the program's function may hang.
+/// Nothing waits for the end of its thread, because the program's function may hang.
 pub(crate) struct Renewer {
-    state: Arc<Mutex<State>>,
-    _stop: Sender<()>,
+    state: Mutex<State>,
 }
 
 struct State {
@@ -40,22 +41,35 @@ impl Renewer {
     /// Returns the renewer of this process for a login.
     pub(crate) fn of(login: Login) -> std::io::Result<Arc<Renewer>> {
         static ALL: Registry<Login, Renewer> = Registry::new();
-        ALL.get(login.clone(), || {
+        let (start, started) = channel();
+        let renewer = ALL.get(login.clone(), || {
             let obstacle = Some((ErrorKind::Retry, "the first request has not returned".to_owned()));
-            let state = State { login: login.clone(), clients: Vec::new(), token: None, obstacle, pause: PAUSE.0 };
-            let (state, (_stop, stopped)) = (Arc::new(Mutex::new(state)), channel());
-            let renewed = Arc::clone(&state);
-            std::thread::Builder::new().name("kafka tokens".into()).spawn(move || {
-                // Brokers and librdkafka judge tokens by the real time, whatever clock the context has.
-                let now = || Duration::from_millis(SystemClock::new().wall_ms());
-                let mut pause = Duration::ZERO;
-                while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            let state = State { login, clients: Vec::new(), token: None, obstacle, pause: PAUSE.0 };
+            let thread = std::thread::Builder::new().name("kafka tokens".into());
+            thread.spawn(move || started.recv().map(Renewer::run)).map(|_| Renewer { state: Mutex::new(state) })
+        })?;
+        // Only a new renewer has a receiver.
+        let _ = start.send(Arc::clone(&renewer));
+        Ok(renewer)
+    }
+
+    fn run(mut self: Arc<Self>) {
+        // Brokers and librdkafka judge tokens by the real time, whatever clock the context has.
+        let now = || Duration::from_millis(SystemClock::new().wall_ms());
+        let (login, mut due, mut used) = (lock(&self.state).login.clone(), Instant::now(), Instant::now());
+        loop {
+            if Arc::strong_count(&self) > 1 {
+                used = Instant::now();
+                if used >= due {
                     let fetched = login.fetch(now());
-                    pause = lock(&renewed).take(fetched, now());
+                    due = Instant::now() + lock(&self.state).take(fetched, now());
                 }
-            })?;
-            Ok(Renewer { state, _stop })
-        })
+            } else if used.elapsed() >= LINGER || Instant::now() >= due {
+                let Err(used_again) = Arc::try_unwrap(self) else { return };
+                self = used_again;
+            }
+            std::thread::sleep(PAUSE.0);
+        }
     }
 
     /// Adds a client, which connects as soon as there is a token.

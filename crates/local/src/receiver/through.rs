@@ -203,6 +203,11 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.channel.as_deref()?.as_ref().ok()?.id_retention
     }
 
+    fn needs(&self, application: &str) -> Result<Vec<millpond_connector::Need>> {
+        Ok([self.reader().needs(application)?, self.relay.needs(self.channel.is_none().then_some(application))?]
+            .concat())
+    }
+
     fn join_cluster(&mut self) {
         self.reader().join_cluster();
     }

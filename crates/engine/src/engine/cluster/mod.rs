@@ -5,11 +5,13 @@
 //! task log comes from a run that it knows. Otherwise another process has continued the task, and the directory is made again.
 //!
 //! - `open` checks a pipeline, and opens its tasks; `shuffles` sees that a changed program leaves no record behind
+//! - `check` lists the topics and rights that it needs
 //! - `report` fills in what a process says of itself, and `roster` is what it knows of all others
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
 //! - `verdict` decides what the error of a task means for the process, and `ready` when the process is ready
 //! - `running` is the handle to the process, `state` reads keys, `status` describes the application, `console` shows it
 
+mod check;
 #[cfg(feature = "console")]
 mod console;
 mod open;

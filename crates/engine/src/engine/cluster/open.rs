@@ -31,7 +31,7 @@ use millpond_connector::guard::UserCode;
 /// Marks a [`Builder`] of an application in a cluster.
 #[derive(Debug)]
 pub struct InCluster {
-    storage: Result<ClusterStorage>,
+    pub(super) storage: Result<ClusterStorage>,
     /// The id and the storage of the application to continue.
     predecessor: Option<(String, Result<ClusterStorage>)>,
 }
@@ -339,7 +339,7 @@ pub(super) struct Tasks {
     unsaved_limit: Option<Duration>,
     #[cfg(feature = "console")]
     pub(super) console: crate::engine::context::console::ConsoleSettings,
-    describe: Arc<Describe>,
+    pub(super) describe: Arc<Describe>,
 }
 
 impl Tasks {

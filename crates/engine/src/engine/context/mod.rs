@@ -1,6 +1,7 @@
 //! Opens a context, and starts it.
 
 pub(crate) mod builder;
+pub(crate) mod check;
 #[cfg(feature = "console")]
 pub(crate) mod console;
 pub(crate) mod exit;

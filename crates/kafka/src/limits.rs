@@ -1,0 +1,58 @@
+//! What topics accept, and the settings of a producer that follow from it.
+
+use std::time::Duration;
+
+use millpond_connector::Result;
+use rdkafka::client::Client;
+
+use crate::asker::Asker;
+use crate::client::{REQUEST_LIMIT, Reports, retry};
+use crate::native::topic_settings;
+use crate::settings::Settings;
+
+/// librdkafka's default for a record, and for a batch of records.
+const DEFAULT_BYTES: u64 = 1_000_000;
+/// Largest record without the setting `message.max.bytes`. Consumers take responses of 100 MB.
+const LARGEST_BYTES: u64 = 64 << 20;
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) struct Limits {
+    /// `max.message.bytes`, which is for a batch of records after compression.
+    pub(crate) bytes: Option<u64>,
+    pub(crate) is_compacted: bool,
+}
+
+impl Limits {
+    /// Reads the limits of a topic. The right for that is optional.
+    pub(crate) fn read(client: &Client<Reports>, topic: &str) -> Option<Limits> {
+        let settings = retry(REQUEST_LIMIT, |limit| topic_settings(client, topic, limit), || ()).inspect_err(|error| {
+            tracing::warn!(%error, "cannot read the size limit of topic {topic}, which needs the right DescribeConfigs on it. 1 MB is assumed");
+        });
+        let settings = settings.ok()?;
+        let is_compacted = settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        Some(Limits { bytes: settings.get("max.message.bytes").and_then(|bytes| bytes.parse().ok()), is_compacted })
+    }
+}
+
+/// Returns the size of a batch that all these topics accept, and of the largest record that one of them may accept.
+pub(crate) fn sizes<'a>(topics: impl IntoIterator<Item = &'a Limits>) -> (u64, u64) {
+    topics.into_iter().filter_map(|topic| topic.bytes).fold((DEFAULT_BYTES, DEFAULT_BYTES), |(batch, record), bytes| {
+        // Compression can enlarge a batch.
+        (batch.min(bytes - bytes / 32).max(1), record.max(bytes).min(LARGEST_BYTES))
+    })
+}
+
+/// Sets the [`sizes`] of a producer, unless the program does.
+pub(crate) fn fit(settings: &mut Settings, (batch, record): (u64, u64)) {
+    settings.set_default("batch.size", batch);
+    settings.set_default("message.max.bytes", record);
+}
+
+/// Waits for a broker, and returns the settings of a producer that writes to one topic.
+pub(crate) fn fitted(brokers: &str, topic: &str, settings: &Settings, limit: Duration) -> Result<Settings> {
+    let (asker, mut settings) = (Asker::connect(format!("topic {topic}"), brokers, settings, limit)?, settings.clone());
+    if asker.describe(topic)?.error.is_none() {
+        fit(&mut settings, sizes(&Limits::read(asker.client(), topic)));
+    }
+    Ok(settings)
+}
