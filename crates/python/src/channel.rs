@@ -34,8 +34,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Option<
         *lock(&channel.get().0) = Some(Connection { pusher, through: None });
         return Ok(Some(graph.source(&name, source)));
     };
-    let topic =
-        topic.set_settings(KafkaTopic::on(topic.text("brokers")?, topic.text("topic")?), KafkaTopic::setting)?;
+    let topic = topic.set_settings(crate::connection::of(&topic)?.topic(topic.text("topic")?), KafkaTopic::setting)?;
     let connect = || Connection { pusher, through: Some(source.through(topic)) };
     let through = lock(&channel.get().0).get_or_insert_with(connect).through.clone();
     Ok(Some(graph.source(&name, through.ok_or_else(|| unknown("through"))?)))

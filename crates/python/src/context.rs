@@ -48,6 +48,23 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     detached(py, || context?.start()).map(Running::of_one)
 }
 
+/// What is needed, its command, and whether it is met.
+type Need = (String, String, Option<bool>);
+
+/// Returns what the application needs, and the same as a script.
+#[pyfunction]
+pub(crate) fn check(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>) -> PyResult<(Vec<Need>, String)> {
+    let (py, settings) = (settings.py(), Arguments(settings));
+    let (builder, cluster) =
+        (builder(&settings), settings.part("cluster").and_then(|part| part.as_ref().map(cluster).transpose()));
+    let describe = |graph: &Graph<'_>| graph::describe(graph, &nodes, false);
+    let needs = detached(py, || match cluster? {
+        Some(cluster) => builder?.cluster(cluster).check(describe),
+        None => builder?.check(describe),
+    })?;
+    Ok((needs.all().iter().cloned().map(|need| (need.what, need.command, need.is_met)).collect(), needs.to_string()))
+}
+
 fn check_key_classes(operator: &str, classes: &BTreeSet<String>) -> Result<()> {
     attach(|py| {
         let ask = || py.import("millpond._states")?.call_method1("changed_key_class", (operator, classes))?.extract();
@@ -92,7 +109,7 @@ fn builder(settings: &Arguments<'_>) -> Result<Builder> {
 }
 
 fn cluster(settings: &Arguments<'_>) -> Result<Cluster> {
-    let mut cluster = Cluster::on(settings.text("brokers")?).checkpoints(settings.text("checkpoints")?);
+    let mut cluster = Cluster::over(&crate::connection::of(settings)?).checkpoints(settings.text("checkpoints")?);
     cluster = settings.set(cluster, "tasks", Cluster::tasks)?;
     cluster = settings.set(cluster, "only", |cluster, (first, end): (u32, u32)| cluster.only(first..end))?;
     cluster = settings.set(cluster, "followers", Cluster::followers)?;

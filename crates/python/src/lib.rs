@@ -5,7 +5,7 @@
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
 //! - calling Python: `gil`, `function`, `reducer`, `rules`
-//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `files`, `channel`, `sinks`
+//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `files`, `channel`, `sinks`, `connection`
 //! - running it: `context`, `running`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
@@ -13,6 +13,7 @@
 mod arguments;
 mod channel;
 mod columns;
+mod connection;
 mod context;
 mod convert;
 mod details;
@@ -44,9 +45,11 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<running::Running>()?;
     module.add_class::<channel::Channel>()?;
     module.add_class::<channel::Push>()?;
+    module.add_class::<connection::Connection>()?;
     module.add_class::<sources::Queue>()?;
     module.add_class::<state::State>()?;
     module.add_class::<testing::Rig>()?;
+    module.add_function(wrap_pyfunction!(context::check, module)?)?;
     module.add_function(wrap_pyfunction!(context::start, module)?)?;
     module.add_function(wrap_pyfunction!(convert::decode, module)?)?;
     module.add_function(wrap_pyfunction!(convert::encode, module)?)?;

@@ -86,7 +86,7 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
         },
         "kafka" => {
-            let kafka = KafkaSink::to(sink.text("brokers")?, sink.text("topic")?);
+            let kafka = crate::connection::of(sink)?.sink(sink.text("topic")?);
             let kafka = sink.set::<_, String>(kafka, "transactional_id", KafkaSink::transactional_id)?;
             let kafka = sink.set_duration(kafka, "broker_timeout", KafkaSink::broker_timeout)?;
             sink.set_settings(kafka, KafkaSink::setting)?.into_sink()

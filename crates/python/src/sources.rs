@@ -89,10 +89,10 @@ pub(crate) fn object_files(connector: &Arguments<'_>) -> Result<Option<ObjectFil
 }
 
 fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
-    let brokers = source.text("brokers")?;
+    let brokers = crate::connection::of(source)?;
     let kafka = match source.optional::<String>("pattern")? {
-        Some(pattern) => KafkaSource::subscribe_pattern(brokers, pattern),
-        None => KafkaSource::subscribe(brokers, source.get::<Vec<String>>("topics")?),
+        Some(pattern) => brokers.subscribe_pattern(pattern),
+        None => brokers.subscribe(source.get::<Vec<String>>("topics")?),
     };
     let kafka = source.set_flag(kafka, "from_latest", |kafka| kafka.starting_offsets(StartingOffsets::Latest))?;
     let kafka = source.set(kafka, "from_ms", |kafka, ms| kafka.starting_offsets(StartingOffsets::ByTimestamp(ms)))?;
@@ -105,7 +105,7 @@ fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
 }
 
 fn relay(topic: &Arguments<'_>) -> Result<KafkaTopic> {
-    topic.set_settings(KafkaTopic::on(topic.text("brokers")?, topic.text("topic")?), KafkaTopic::setting)
+    topic.set_settings(crate::connection::of(topic)?.topic(topic.text("topic")?), KafkaTopic::setting)
 }
 
 /// Batches in memory.

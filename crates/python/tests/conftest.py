@@ -98,6 +98,12 @@ def brokers():
         yield server["brokers"]
 
 
+@pytest.fixture(scope="module")
+def secure_kafka():
+    with _server("secure-kafka") as server:
+        yield server
+
+
 @pytest.fixture
 def postgres():
     with _server("postgres") as server:

@@ -249,12 +249,11 @@ def test_a_parked_task_continues(brokers, start, tmp_path, way_out):
 
 
 def test_a_cluster_gets_past_deleted_input_as_its_error_advises(brokers, start):
-    create(brokers, "trimmed-in", "trimmed-out", "trimmed.millpond-tasks", partitions=1)
+    create(brokers, "trimmed-in", "trimmed-out", partitions=1)
     reader, old = Reader(brokers, "trimmed-out"), start(MEMBER, brokers, "trimmed", "old")
     for count in (b"1", b"2"):
         produce(brokers, "trimmed-in", ["gone"])
         old.until("a count", lambda: (b"gone", count) in reader.read())  # noqa: B023
-    old.says("Set retention.ms=-1")
     old.end(signal.SIGKILL)
     admin = AdminClient({"bootstrap.servers": brokers})
     for deleted in admin.delete_records([TopicPartition("trimmed-in", 0, 2)]).values():

@@ -16,6 +16,7 @@ from millpond._codec import pickled, register
 from millpond._functions import State
 from millpond._millpond import __version__
 from millpond.aggregations import Aggregation, count, max, min, sum
+from millpond.connection import KafkaConnection
 from millpond.connectors import FileSink, FileSource, PostgresSink, Sink, SocketSource, Source
 from millpond.context import StreamingContext
 from millpond.errors import (
@@ -32,6 +33,7 @@ from millpond.errors import (
 from millpond.events import EventStream, Late, Window, Windowed
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
+from millpond.needs import Need, Needs
 from millpond.running import Batch, Progress, Running
 from millpond.state import LiveState
 from millpond.streams import DStream
@@ -49,12 +51,15 @@ __all__ = [
     "FileSink",
     "FileSource",
     "ForkedError",
+    "KafkaConnection",
     "KafkaRecord",
     "KafkaSink",
     "KafkaSource",
     "KafkaTopic",
     "Late",
     "LiveState",
+    "Need",
+    "Needs",
     "PostgresSink",
     "Progress",
     "Queue",

@@ -18,6 +18,7 @@ from millpond.connectors import Path, Source, as_list
 from millpond.errors import ConfigurationError
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord
+from millpond.needs import Need, Needs
 from millpond.running import Running
 from millpond.streams import DStream
 
@@ -174,6 +175,20 @@ class StreamingContext:
     def from_savepoint(self, savepoint: Path) -> None:
         """Starts a new directory with the state and the positions of a savepoint."""
         self._settings["savepoint"] = os.fspath(savepoint)
+
+    def check(self) -> Needs:
+        """Returns the Kafka topics and rights that the application needs, as commands, and which of them are missing.
+
+        It changes nothing, and does not disturb a running process.
+        """
+        _process.prepare()
+        # A channel belongs to the last pipeline that was built with it.
+        nodes = [
+            node | {"source": node["source"] | {"channel": _millpond.Channel()}} if "channel" in node.get("source", {}) else node
+            for node in self._plan.compile()
+        ]
+        needs, script = _process.interruptibly(lambda: _millpond.check(self._settings, nodes))
+        return Needs([Need(*need) for need in needs], script)
 
     def start(self) -> Running:
         """Recovers, and returns while the application runs on threads of its own. Use the result in `with` or `async with`.

@@ -100,6 +100,8 @@ _TRANSLATIONS = [
     (r"on_data_loss\(DataLoss::Skip\)", 'on_data_loss="skip"'),
     (r"Read such records with split_malformed\(\), or replace", "Correct the producer, or replace"),
     (r"\.?keep_records_in_log\(\)", "keep_records_in_log=True"),
+    (r"own_topic_setting\(\)", "own_topic_settings="),
+    (r"\b(own_topic_replicas|tokens)\(\) on", r"\1= on"),
     (r"for_each_rdd", "for_each_batch"),
     (r"update_touched_by_key", "update_active_by_key"),
     (r"stores .*? declared as ", "stores "),

@@ -1,6 +1,7 @@
 """Kafka: the source, the transactional sink, and the cluster of processes that share an application through it.
 
-`settings` are those of librdkafka, such as `{"security.protocol": "SASL_SSL"}`.
+`brokers` is a list of `host:port`, or a `KafkaConnection`.
+`settings` are those of librdkafka or Java, such as `{"security.protocol": "SASL_SSL"}`.
 """
 
 from collections.abc import Sequence
@@ -8,6 +9,7 @@ from datetime import datetime
 from typing import Literal, NamedTuple
 
 from millpond._types import Duration, epoch_ms, milliseconds
+from millpond.connection import KafkaConnection
 from millpond.connectors import Format, Settings, Sink, Source, as_list, as_texts, checked_format
 
 
@@ -37,7 +39,7 @@ class KafkaSource(Source):
 
     def __init__(
         self,
-        brokers: str,
+        brokers: str | KafkaConnection,
         topics: str | Sequence[str] | None = None,
         *,
         pattern: str | None = None,
@@ -96,7 +98,7 @@ class KafkaSink(Sink):
 
     def __init__(
         self,
-        brokers: str,
+        brokers: str | KafkaConnection,
         topic: str,
         *,
         format: Format = "text",
@@ -122,7 +124,7 @@ class KafkaSink(Sink):
 class KafkaTopic:
     """The topic through which a `Channel` or a `SocketSource` reaches the tasks of a cluster."""
 
-    def __init__(self, brokers: str, topic: str, *, settings: Settings | None = None) -> None:
+    def __init__(self, brokers: str | KafkaConnection, topic: str, *, settings: Settings | None = None) -> None:
         self._arguments = {"brokers": brokers, "topic": topic, "settings": as_texts(settings)}
 
 
@@ -141,7 +143,7 @@ class Cluster:
 
     def __init__(
         self,
-        brokers: str,
+        brokers: str | KafkaConnection,
         *,
         checkpoints: str,
         tasks: int | None = None,
