@@ -78,7 +78,6 @@ struct ReportState {
     last_failure: Option<String>,
     /// That connection was accepted, and then closed by the other side.
     was_cut: bool,
-    is_denied: bool,
 }
 
 /// A record that the broker or the client rejected: the largest one among those with the first error code.
@@ -151,12 +150,6 @@ impl Reports {
         self.0.is_put_off.load(Ordering::Relaxed)
     }
 
-    /// Whether a transaction has failed since the last call because a topic may not be written. librdkafka only logs this, without
-    /// the topic.
-    pub(crate) fn take_denial(&self) -> bool {
-        std::mem::take(&mut self.kept().is_denied)
-    }
-
     pub(crate) fn set_protocol(&self, protocol: &str) {
         self.kept().protocol = protocol.to_owned();
     }
@@ -167,7 +160,7 @@ impl Reports {
     }
 
     /// Returns the reported error that no retry can fix, such as a wrong password or certificate, with its remedy.
-    fn refusal(&self) -> Option<String> {
+    pub(crate) fn refusal(&self) -> Option<String> {
         let kept = self.kept();
         if let Some((ErrorKind::Configuration, why)) = &kept.token_obstacle {
             return Some(why.clone());
@@ -225,16 +218,19 @@ impl ClientContext for Reports {
         if matches!(facility, "FAIL" | "REQTMOUT") && cuts_requests_off(message) {
             self.set_indefinite();
         }
-        if facility == "TXNERR"
-            && message.contains("partition(s) to transaction")
+        // librdkafka then drops the records without a report.
+        if facility == "ADDPARTS"
             && message.contains("Topic authorization failed")
+            && let Some(topic) = message.split('"').nth(1)
         {
-            self.kept().is_denied = true;
+            self.set_undelivered(topic, Code::TopicAuthorizationFailed);
         }
         if facility == "GETPID" && message.contains("retrying") {
             self.0.is_put_off.store(true, Ordering::Relaxed);
         }
         match level {
+            // A login on a connection that was closed already.
+            _ if message.contains("in state DOWN") => tracing::debug!(%of, facility, "{message}"),
             RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical | RDKafkaLogLevel::Error => {
                 // Errors are also returned as errors, and reported by the code that receives them.
                 tracing::warn!(%of, facility, "{message}");
@@ -257,6 +253,7 @@ impl ClientContext for Reports {
             (Code::GroupAuthorizationFailed, _) => return,
             // The token has expired during an outage of its provider.
             (Code::Authentication, Some((ErrorKind::Retry, _))) => Code::BrokerTransportFailure,
+            (Code::Authentication, _) if !is_refusal(code, reason) => Code::BrokerTransportFailure,
             _ => code,
         };
         if kept.errors.len() < MAX_KEPT_ERRORS && !kept.errors.iter().any(|(_, text)| text == reason) {

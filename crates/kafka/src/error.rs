@@ -34,10 +34,11 @@ pub(crate) fn kind_of(code: Option<Code>) -> ErrorKind {
     }
 }
 
-/// Whether a broker rejected the client's credentials. A connection cut during the TLS handshake does not count: the
+/// Whether a broker rejected the client's credentials. A connection cut during a handshake does not count: the
 /// broker is unavailable.
 pub(crate) fn is_refusal(code: Code, reason: &str) -> bool {
     match code {
+        _ if reason.contains("Local: Broker transport failure") || reason.contains("Local: Timed out") => false,
         // MSK limits the rate of logins, which the start of many tasks can exceed.
         _ if reason.contains("Too many connects") => false,
         Code::Authentication | Code::SaslAuthenticationFailed | Code::UnsupportedSASLMechanism => true,
@@ -60,9 +61,11 @@ pub(crate) fn grant(code: Option<Code>, right: &str) -> String {
     format!(" (grant {right} on the {resource}; check() lists all rights that the application needs)")
 }
 
-/// Whether an error of a consumer that joins no group lasts. It needs no right on its group.
+/// Whether an error of a consumer that joins no group lasts. It needs no right on its group, and the code of a failed login
+/// does not tell.
 pub(crate) fn stops_reader(code: Option<Code>) -> bool {
-    kind_of(code) == ErrorKind::Configuration && code != Some(Code::GroupAuthorizationFailed)
+    kind_of(code) == ErrorKind::Configuration
+        && !matches!(code, Some(Code::GroupAuthorizationFailed | Code::Authentication | Code::SSL))
 }
 
 /// Error of a failed request, with a description of the request.
@@ -103,8 +106,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_on_the_rate_of_logins_is_waited_for() {
+    fn a_login_that_is_throttled_or_cut_is_no_refusal() {
         let refuses = |why| is_refusal(Code::Authentication, &format!("SASL authentication error: [id]: {why}"));
         assert!(refuses("Access denied") && !refuses("Too many connects"));
+        assert!(!refuses("SaslAuthenticateRequest failed: Local: Broker transport failure"));
     }
 }

@@ -87,10 +87,6 @@ impl Outputs {
         unsafe { rd::rd_kafka_flush(self.producer.client().native_ptr(), limit_ms) };
     }
 
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
-        self.topics.keys().map(|topic| &**topic)
-    }
-
     pub(crate) fn producer(&self) -> &Arc<Connected<BaseProducer<Reports>>> {
         &self.producer
     }

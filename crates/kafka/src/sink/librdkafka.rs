@@ -23,8 +23,8 @@ use crate::client::{Consumer, REQUEST_LIMIT, Reports, Time, client_of, serve, wa
 use crate::create::create;
 use crate::limits::Limits;
 use crate::native::{
-    NewTopic, Outputs, Right, Rights, TopicInfo, TopicSettings, create_topic, delete_records, describe_topics,
-    has_members, topic_rights, topic_settings,
+    NewTopic, Outputs, Rights, TopicInfo, TopicSettings, create_topic, delete_records, describe_topics, has_members,
+    topic_rights, topic_settings,
 };
 use crate::registry::Registry;
 use crate::settings::Settings;
@@ -189,13 +189,6 @@ impl Producer for Outputs {
 
     fn serve(&self) {
         Outputs::serve(self);
-        let client = self.producer().client();
-        if client.context().take_denial() {
-            let may_be_it = |topic: &&str| topic_rights(client, topic, REQUEST_LIMIT).has(Right::Write) != Some(true);
-            let topics = Vec::from_iter(self.topics().filter(may_be_it));
-            let topics = if topics.is_empty() { self.topics().collect() } else { topics };
-            client.context().set_undelivered(&topics.join(" or "), Code::TopicAuthorizationFailed);
-        }
     }
 }
 

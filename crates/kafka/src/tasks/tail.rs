@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use millpond_connector::Result;
 use millpond_connector::cluster::{Tail, TailRecord};
+use millpond_connector::{Error, Result};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
@@ -106,6 +106,11 @@ impl KafkaTail {
             Fetched::Event { code: Code::PartitionEOF, .. } => self.has_fetched_end = true,
             Fetched::Event { code, .. } => errors.push(KafkaError::MessageConsumption(code)),
         });
+        if !errors.is_empty()
+            && let Some(reason) = self.client.consumer.context().refusal()
+        {
+            return Err(Error::configuration(format!("cannot read topic {}: {reason}", self.place.0)));
+        }
         // After other errors, the client reconnects by itself.
         let lasting = errors.into_iter().find(|error| stops_reader(error.rdkafka_error_code()));
         lasting.map_or(Ok(()), |error| {
