@@ -346,9 +346,6 @@ impl Driver {
 
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
     pub(crate) fn finish(self, mut failure: Option<Error>) {
-        if let Some(member) = &self.member {
-            failure = failure.map(|failure| member.cause_of(failure));
-        }
         let now_ms = self.clock.now_ms();
         let last_upload = self.prepare_last_upload(failure.as_ref());
         let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, turn, .. } = self;

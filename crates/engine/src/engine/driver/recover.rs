@@ -149,10 +149,13 @@ impl Driver {
 
     /// Returns the error that stops a running context. A successor's fence, or its cleaning, can look like damage.
     pub(super) fn blame_at_end(&self, error: Error) -> Error {
-        // An open transaction would hold up the read of the task log.
-        let may_be_replaced =
-            self.member.is_some() && error.kind() == ErrorKind::Restore && self.outputs.abort().is_ok();
-        if may_be_replaced { self.blame(error) } else { error }
+        let is_owner = self.member.as_ref().is_some_and(|member| !member.role.is_copy());
+        if !is_owner || error.kind() != ErrorKind::Restore {
+            return error;
+        }
+        // An open transaction would hold up the read of the task log. Without an answer, the next start of the task finds out.
+        let doubt = self.outputs.abort().and_then(|()| self.check_owner()).err();
+        doubt.filter(|found| matches!(found.kind(), ErrorKind::TakenOver | ErrorKind::Retry)).unwrap_or(error)
     }
 
     fn check_owner(&self) -> Result<()> {

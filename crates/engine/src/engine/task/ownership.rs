@@ -118,12 +118,6 @@ impl Member {
         }
     }
 
-    /// Returns the cause of a failure. Input that an owner misses may have been deleted by its successor.
-    pub(crate) fn cause_of(&self, failure: Error) -> Error {
-        let may_be_replaced = failure.kind() == ErrorKind::Restore && self.control.lock().epoch > 0;
-        may_be_replaced.then(|| self.await_successor(Duration::ZERO).err()).flatten().unwrap_or(failure)
-    }
-
     fn check_newest(&self, history: &TaskHistory) -> Result<()> {
         if history.newest.as_ref().is_none_or(|newest| self.runs.contains(&newest.run)) {
             return Ok(());
