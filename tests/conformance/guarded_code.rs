@@ -45,7 +45,7 @@ fn panics_are_caught_by_the_guard_alone() {
 /// really use the guard is checked by the test above. Fields of a generic type are not checked.
 #[test]
 fn what_is_kept_of_the_program_stands_behind_the_guard() {
-    let kept: [(&str, &[Place]); 11] = [
+    let kept: [(&str, &[Place]); 12] = [
         ("engine/src/rdd", &[Place::Task]),
         ("engine/src/stream", &[Place::Task, Place::Output, Place::OpenState]),
         // Forwards to the operators above.
@@ -59,6 +59,8 @@ fn what_is_kept_of_the_program_stands_behind_the_guard() {
         ("engine/src/engine/context/builder.rs", &[]),
         // Called by `open`, and by the threads that open tasks of a cluster, which catch panics.
         ("engine/src/engine/cluster/open.rs", &[]),
+        // Called through `guard::caught` in `tokens`, where a panic counts as an error of the function.
+        ("kafka/src/connection.rs", &[]),
         ("kafka/src/source", &[Place::Task]),
         ("kafka/src/decode.rs", &[Place::Task]),
         ("state/src/spec.rs", &[Place::OpenState]),
