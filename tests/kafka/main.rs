@@ -34,6 +34,7 @@ mod source_retention;
 mod source_starts;
 mod tables;
 mod threads;
+mod whole_records;
 
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]

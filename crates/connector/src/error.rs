@@ -14,7 +14,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[non_exhaustive]
 pub enum ErrorKind {
     /// The same call may succeed later, for example because a broker is unavailable, a disk is full or a limit is
-    /// reached.
+    /// reached. If a decoder or a function of the pipeline returns it, its batch is computed again after a pause.
     Retry,
     /// A setting, a name or the structure of the pipeline is invalid, or stored data needs a newer program. The message
     /// says which.
@@ -48,12 +48,13 @@ struct Inner {
     kind: ErrorKind,
     message: String,
     source: Option<BoxError>,
+    is_later: bool,
 }
 
 impl Error {
     /// Creates an error. The message should say what failed and what to do.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Error { inner: Box::new(Inner { kind, message: message.into(), source: None }) }
+        Error { inner: Box::new(Inner { kind, message: message.into(), source: None, is_later: false }) }
     }
 
     /// Creates the error for data in a format that this program does not know yet. Its kind is
@@ -68,6 +69,32 @@ impl Error {
         Error::configuration(format!(
             "{what} was written by a newer Millpond: this program does not know its {unknown}. Use the newer program"
         ))
+    }
+
+    /// Wraps what a function of the user has returned. If the first [`Error`] among its causes is a `Retry`, the function says "later".
+    #[doc(hidden)]
+    #[cold]
+    pub fn of_function(what: impl Into<String>, cause: impl Into<BoxError>) -> Self {
+        let cause = cause.into();
+        let kind = if Error::says_later(&cause) { ErrorKind::Retry } else { ErrorKind::Program };
+        Error::new(kind, what).with_source(cause).or_later()
+    }
+
+    pub(crate) fn says_later(error: &BoxError) -> bool {
+        let mut causes = std::iter::successors(Some(&**error as &(dyn StdError + 'static)), |cause| (*cause).source());
+        causes.find_map(|cause| cause.downcast_ref::<Error>()).is_some_and(|error| error.kind() == ErrorKind::Retry)
+    }
+
+    /// Makes a `Retry` postpone its batch without limit. The engine's own errors of that kind count against `recovery_attempts`.
+    #[doc(hidden)]
+    pub fn or_later(mut self) -> Self {
+        self.inner.is_later = self.kind() == ErrorKind::Retry;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn is_later(&self) -> bool {
+        self.inner.is_later
     }
 
     /// Adds the underlying cause.

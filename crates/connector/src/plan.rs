@@ -46,6 +46,15 @@ impl PartitionPosition {
         self.partition == CHANGES_ONLY
     }
 
+    /// The name of the positions in which a source keeps [answers](crate::source::lookup), before their number.
+    #[doc(hidden)]
+    pub const ANSWERS: &str = "\0answers/";
+
+    #[doc(hidden)]
+    pub fn is_answer(&self) -> bool {
+        self.partition.starts_with(Self::ANSWERS)
+    }
+
     /// Returns all positions after consecutive plans of a source, given oldest first. Returns `None` without a plan.
     pub fn after<'a>(plans: impl IntoIterator<Item = &'a [Self]>) -> Option<Vec<Self>> {
         let has_changes = |plan: &[Self]| plan.first().is_some_and(Self::is_changes_only);

@@ -39,7 +39,9 @@ pub use deprecated::*;
 pub use describe::InspectKafka;
 pub use millpond_connector::source::{Decode, DecodeWith, Json, OwnedRecord, Raw, RecordRef, Utf8};
 pub use relay::KafkaTopic;
-pub use sink::{KafkaSink, Partitioner};
-pub use source::{KafkaRanges, KafkaSource, KafkaSourceMetrics, OffsetRange, StartingOffsets, WithKey};
+pub use sink::{Formats, KafkaOutput, KafkaSink, Partitioner, ValueFormat};
+pub use source::{
+    KafkaInput, KafkaRanges, KafkaSource, KafkaSourceMetrics, OffsetRange, StartingOffsets, Whole, WithKey,
+};
 pub use tasks::KafkaTasks;
 pub use tokens::Token;

@@ -80,6 +80,10 @@ impl<'a> Checklist<'a> {
         self.rights("group", name, &[Read], &group_rights(self.asker.client(), name, REQUEST_LIMIT));
     }
 
+    pub(crate) fn group_of_others(&mut self, name: &str) {
+        self.rights("group", name, &[Right::Describe], &group_rights(self.asker.client(), name, REQUEST_LIMIT));
+    }
+
     /// Asking for this right would fence a running process.
     pub(crate) fn transactional_id(&mut self, name: &str) {
         self.rights("transactional-id", name, &[Write], &Rights::Unknown);

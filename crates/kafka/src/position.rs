@@ -118,10 +118,11 @@ pub(crate) fn parse_partition_name(name: &str) -> Result<(&str, i32)> {
         .ok_or_else(|| Error::new(ErrorKind::Restore, format!("`{name}` is not a partition of a Kafka topic")))
 }
 
-/// Decodes the positions of a plan or a restart, without those of absent partitions. A plan has these last, so its ranges keep their indexes.
+/// Decodes the positions of a plan or a restart, without those of absent partitions and answers. A plan has these last, so its ranges keep their indexes.
 pub(crate) fn decode_all(positions: &[PartitionPosition]) -> Result<Vec<(String, i32, Position)>> {
     positions
         .iter()
+        .filter(|position| !position.is_answer())
         .map(|position| {
             let (topic, partition) = parse_partition_name(&position.partition)?;
             let decoded = Position::decode(&position.position).map_err(|error| error.context(&position.partition))?;

@@ -33,7 +33,8 @@ pub use structure::{Body, Fields, Leaf, Special, Structure, Type};
 pub use tokens::{DEPTH_LIMIT, MARK, Scalar};
 use tokens::{Failure, after_mark};
 pub use trace::Shape;
-pub(crate) use trace::names::is_unordered;
+#[doc(hidden)]
+pub use trace::names::is_unordered;
 pub use typed::{Codec, KeyCodec};
 
 /// Maximum length of an encoded value: 64 MiB. Encoding a longer value fails.

@@ -4,9 +4,11 @@ use std::fmt::Display;
 
 use serde::Serialize;
 
+use super::format::is_none;
 use super::{AtLeastOnce, IntoSink, Records, Sink};
 use crate::error::Result;
 use crate::json::Written;
+use crate::rules::Rules;
 
 /// Encodes records of type `T` as keys and values. The compiler infers `M`, which distinguishes pairs from other
 /// records.
@@ -46,7 +48,7 @@ pub struct Text;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Json;
 
-/// Encodes pairs: the first element as a text key, the second as a JSON value.
+/// Encodes pairs: the first element as a text key, the second as a JSON value. For Kafka, `None` is a tombstone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KeyedJson;
 
@@ -81,7 +83,12 @@ impl<T: Serialize> Encode<T, ValueOnly> for Json {
 
 impl<K: Display, V: Serialize> Encode<(K, V), KeyValue> for KeyedJson {
     fn encode(&self, (key, value): &(K, V), out: &mut Records) -> Result<()> {
-        out.push_json(Some(key.to_string().as_bytes()), &Written::of(value)?);
+        let (key, json) = (key.to_string(), Written::of(value)?);
+        if out.has_tombstones && is_none::<V>(&json.text) && Rules::of_batch() > Rules::First {
+            out.push(Some(key.as_bytes()), None);
+        } else {
+            out.push_json(Some(key.as_bytes()), &json);
+        }
         Ok(())
     }
 }

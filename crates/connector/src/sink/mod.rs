@@ -6,10 +6,12 @@
 
 mod cursor;
 mod encode;
+mod format;
 mod records;
 
 pub use cursor::{Cursor, Digest};
 pub use encode::{Encode, Encoded, EncodedSink, Json, KeyValue, KeyedJson, Text, ValueOnly};
+pub use format::{Binary, Format, is_option};
 pub use records::{RecordView, RecordWriter, Records};
 
 use std::path::PathBuf;
@@ -96,6 +98,17 @@ pub trait Sink: Send + 'static {
     /// Returns whether the sink keeps output or its cursor on the disk of this machine, so that the application cannot
     /// continue on another one. Default: false.
     fn is_local(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a record without a value deletes its key. [`KeyedJson`] then writes `None` like that. Default: false.
+    fn has_tombstones(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the program has already accepted at-least-once delivery, by the name of a call on this sink.
+    #[doc(hidden)]
+    fn is_at_least_once_by_name(&self) -> bool {
         false
     }
 
@@ -253,17 +266,32 @@ pub fn at_least_once<S>(sink: S) -> AtLeastOnce<S> {
 pub trait IntoSink {
     /// Returns the sink, and whether at-least-once delivery is accepted.
     fn into_sink(self) -> (Box<dyn Sink>, bool);
+
+    /// Returns [`Sink::has_tombstones`].
+    #[doc(hidden)]
+    fn takes_tombstones(&self) -> bool {
+        false
+    }
 }
 
 impl<S: Sink> IntoSink for S {
     fn into_sink(self) -> (Box<dyn Sink>, bool) {
-        (Box::new(self), false)
+        let is_accepted = self.is_at_least_once_by_name();
+        (Box::new(self), is_accepted)
+    }
+
+    fn takes_tombstones(&self) -> bool {
+        self.has_tombstones()
     }
 }
 
 impl<S: Sink> IntoSink for AtLeastOnce<S> {
     fn into_sink(self) -> (Box<dyn Sink>, bool) {
         (Box::new(self.0), true)
+    }
+
+    fn takes_tombstones(&self) -> bool {
+        self.0.has_tombstones()
     }
 }
 

@@ -1,8 +1,11 @@
 //! The encoded output of one task, stored in a single buffer, with its digest.
 
+use std::collections::BTreeMap;
+
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Digest;
+use crate::error::Result;
 use crate::json::Written;
 
 const ABSENT: u32 = u32::MAX;
@@ -33,6 +36,13 @@ pub struct Records {
     stamp_ms: Option<u64>,
     /// The notes of the first records, and where each ends.
     notes: (Vec<u8>, Vec<usize>),
+    /// The topics and partitions of the first records; empty unless one is set.
+    routes: Vec<(Span, Option<u32>)>,
+    /// The indexes of the headers that the digest leaves out, in order.
+    unchecked: Vec<u32>,
+    pub(super) has_tombstones: bool,
+    /// Only the digest is needed.
+    is_dropped: bool,
     digest: Digest,
     /// The values before encoding, recorded only in tests.
     #[doc(hidden)]
@@ -93,6 +103,16 @@ impl<'a> RecordView<'a> {
         time_ms.filter(|time_ms| *time_ms != NO_TIME)
     }
 
+    /// Returns the topic, if one is set.
+    pub fn topic(&self) -> Option<&'a str> {
+        std::str::from_utf8(self.records.routes.get(self.entry.number as usize)?.0.of(&self.records.arena)?).ok()
+    }
+
+    /// Returns the partition, if one is set.
+    pub fn partition(&self) -> Option<u32> {
+        self.records.routes.get(self.entry.number as usize)?.1
+    }
+
     /// Returns what [`Records::push_noted`] has added; empty for other records.
     #[doc(hidden)]
     pub fn note(&self) -> &'a [u8] {
@@ -120,6 +140,39 @@ impl Records {
     /// Creates an empty buffer.
     pub fn new() -> Self {
         Records::default()
+    }
+
+    /// Creates the buffer of a task. Its output is not written if the sink has committed it, or in a test.
+    #[doc(hidden)]
+    pub fn for_sink(has_tombstones: bool, is_written: bool) -> Self {
+        Records { has_tombstones, is_dropped: !is_written, ..Records::default() }
+    }
+
+    /// Passes the key of the last record with `true`, and its value, unless they will not be written. The digest stays as it is.
+    #[doc(hidden)]
+    pub fn complete_last(&mut self, complete: impl Fn(bool, &mut [u8]) -> Result<()>) -> Result<()> {
+        let last = self.entries.last().filter(|_| !self.is_dropped);
+        let parts = last.into_iter().flat_map(|last| [(true, last.key), (false, last.value)]);
+        let mut parts = parts.filter(|(_, span)| span.len != ABSENT);
+        parts.try_for_each(|(is_key, span)| complete(is_key, &mut self.arena[span.start..][..span.len as usize]))
+    }
+
+    /// Divides the records by their topics, for a sink. Those of a topic keep their order.
+    #[doc(hidden)]
+    pub fn by_topic(self, default: &str) -> Vec<(String, Records)> {
+        if self.routes.is_empty() {
+            return vec![(default.to_owned(), self)];
+        }
+        let mut parts = BTreeMap::<&str, Records>::new();
+        for record in self.iter() {
+            let copy = parts.entry(record.topic().unwrap_or(default)).or_default().record();
+            let copy = record.key().into_iter().fold(copy, RecordWriter::key);
+            let copy = record.value().into_iter().fold(copy, RecordWriter::value);
+            let copy = record.partition().into_iter().fold(copy, RecordWriter::partition);
+            let copy = record.timestamp_ms().into_iter().fold(copy, RecordWriter::timestamp_ms);
+            copy.headers(record.headers()).end();
+        }
+        parts.into_iter().map(|(topic, records)| (topic.to_owned(), records)).collect()
     }
 
     /// Returns the number of records.
@@ -196,6 +249,7 @@ impl Records {
     pub fn record(&mut self) -> RecordWriter<'_> {
         // Of a record that was begun and not appended.
         self.timestamps.truncate(self.entries.len());
+        self.routes.truncate(self.entries.len());
         let first_header = self.headers.len() as u32;
         RecordWriter {
             entry: Entry {
@@ -267,6 +321,46 @@ impl RecordWriter<'_> {
         self
     }
 
+    /// Adds several headers, with or without values.
+    pub fn headers<'h>(self, headers: impl IntoIterator<Item = (&'h str, Option<&'h [u8]>)>) -> Self {
+        headers.into_iter().fold(self, |record, (name, value)| match value {
+            Some(value) => record.header(name, value),
+            None => record.null_header(name),
+        })
+    }
+
+    /// Adds a header that may differ in a replay, such as the id of a span.
+    pub fn header_unchecked(self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        self.records.unchecked.push(self.entry.headers.1);
+        self.header(name, value)
+    }
+
+    /// Chooses one of the topics of a Kafka sink. Other sinks ignore it.
+    ///
+    /// ```
+    /// let [mut one, mut other] = [(); 2].map(|()| millpond_connector::sink::Records::new());
+    /// one.record().value("a coffee").topic("drinks").partition(2).header_unchecked("span", "1").end();
+    /// other.record().value("a coffee").topic("drinks").partition(2).header_unchecked("span", "2").end();
+    /// assert!(one.iter().all(|record| record.topic() == Some("drinks") && record.partition() == Some(2)));
+    /// assert_eq!(one.digest(), other.digest());
+    /// ```
+    pub fn topic(mut self, topic: &str) -> Self {
+        self.route().0 = self.records.append(topic.as_bytes());
+        self
+    }
+
+    /// Chooses the partition in a Kafka topic. Other sinks ignore it.
+    pub fn partition(mut self, partition: u32) -> Self {
+        self.route().1 = Some(partition);
+        self
+    }
+
+    fn route(&mut self) -> &mut (Span, Option<u32>) {
+        let number = self.entry.number as usize;
+        self.records.routes.resize(number + 1, (Span::NONE, None));
+        &mut self.records.routes[number]
+    }
+
     /// Sets the timestamp: a batch time, or milliseconds since the Unix epoch. Kafka stores it with the record; without one, it
     /// takes the time of the write. Files and Postgres ignore it.
     ///
@@ -302,7 +396,11 @@ impl RecordWriter<'_> {
 
 /// Hashes a record. Lengths are included, so that records with the same bytes but different boundaries differ.
 fn record_hash(record: RecordView<'_>) -> u64 {
-    let content = content_hash(record);
+    let mut content = content_hash(record);
+    if let Some((topic, partition)) = record.records.routes.get(record.entry.number as usize) {
+        let seed = content.wrapping_add(partition.map_or(u64::MAX, u64::from));
+        content = xxhash_rust::xxh3::xxh3_64_with_seed(topic.of(&record.records.arena).unwrap_or_default(), seed);
+    }
     match record.timestamp_ms() {
         Some(time_ms) => xxhash_rust::xxh3::xxh3_64_with_seed(&time_ms.to_le_bytes(), content),
         None => content,
@@ -310,7 +408,7 @@ fn record_hash(record: RecordView<'_>) -> u64 {
 }
 
 fn content_hash(record: RecordView<'_>) -> u64 {
-    let mut headers = record.headers();
+    let headers = record.headers();
     if headers.len() == 0 {
         // The common case avoids the streaming hasher: two short hashes, combined.
         let key = record.key().map_or(0x9e37_79b9_7f4a_7c15, |key| xxhash_rust::xxh3::xxh3_64_with_seed(key, 1));
@@ -323,7 +421,8 @@ fn content_hash(record: RecordView<'_>) -> u64 {
     };
     part(record.key());
     part(record.value());
-    headers.by_ref().for_each(|(name, value)| {
+    let is_checked = |index: &u32| record.records.unchecked.binary_search(index).is_err();
+    headers.zip(record.entry.headers.0..).filter(|(_, index)| is_checked(index)).for_each(|((name, value), _)| {
         part(Some(name.as_bytes()));
         part(value);
     });

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{Decode, MalformedRecord, RecordRef, SourceOutput};
 use crate::chunk::{chunk, chunk_len};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::rules::Rules;
 
 /// Stands before the reason why a record is malformed, which may quote the record.
@@ -102,8 +102,20 @@ impl<'a, T> Chunks<'a, T> {
         }
         match decoder.decode(record) {
             Ok(item) => self.push(item),
-            Err(reason) => self.reject(|| record.malformed(origin(), reason.to_string())),
+            Err(reason) => {
+                self.failed(reason, |reason| record.malformed(origin(), format!("{reason}{}", record.hint())))
+            }
         }
+    }
+
+    /// Handles the error of a decoder.
+    #[doc(hidden)]
+    #[cold]
+    pub fn failed(&mut self, reason: BoxError, record: impl FnOnce(&BoxError) -> MalformedRecord) -> Result<()> {
+        if Error::says_later(&reason) {
+            return Err(Error::of_function(format!("{}: the decoder has to wait", record(&reason).origin), reason));
+        }
+        self.reject(|| record(&reason))
     }
 
     /// Adds a decoded record.

@@ -5,8 +5,11 @@ use std::marker::PhantomData;
 
 use serde::de::DeserializeOwned;
 
+use super::lookup::Lookups;
 use super::{OwnedRecord, RecordRef};
 use crate::error::BoxError;
+use crate::rules::Rules;
+use crate::sink::is_option;
 
 /// Decodes a record into an item.
 ///
@@ -39,8 +42,15 @@ pub trait Decode: Send + Sync + 'static {
     /// Decodes one record.
     ///
     /// # Errors
-    /// Returns why the record is malformed. The source's settings decide whether it is skipped.
+    /// Returns why the record is malformed. The source's settings decide whether it is skipped. An [`Error`](crate::Error) of the
+    /// kind [`Retry`](crate::ErrorKind::Retry) says nothing about the record: its batch is computed again after a pause.
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError>;
+
+    /// Returns the servers that the decoder needs answers from.
+    #[doc(hidden)]
+    fn lookups(&self) -> Lookups {
+        Lookups::default()
+    }
 }
 
 /// Copies the whole record: key, value, headers, timestamp and where it was read.
@@ -67,7 +77,7 @@ impl Decode for Utf8 {
     }
 }
 
-/// Deserializes the value from JSON, [with all digits](crate::json::from_slice) of its numbers.
+/// Deserializes the value from JSON, [with all digits](crate::json::from_slice) of its numbers. For an `Option`, a tombstone is `None`.
 pub struct Json<T>(PhantomData<fn() -> T>);
 
 impl<T> Default for Json<T> {
@@ -80,7 +90,8 @@ impl<T: DeserializeOwned + Send + 'static> Decode for Json<T> {
     type Item = T;
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<T, BoxError> {
-        crate::json::from_slice(record.value().ok_or("it has no value")?)
+        let tombstone = || (is_option::<T>() && Rules::of_batch() > Rules::First).then_some(&b"null"[..]);
+        crate::json::from_slice(record.value().or_else(tombstone).ok_or("it has no value")?)
     }
 }
 

@@ -7,6 +7,9 @@
 mod boxed;
 mod chunks;
 mod decode;
+mod events;
+#[doc(hidden)]
+pub mod lookup;
 mod output;
 #[doc(hidden)]
 pub mod parsed_later;
@@ -21,12 +24,13 @@ pub use crate::chunk::{chunk, chunk_len};
 pub use crate::plan::{BlockId, PartitionPosition, Plan, PlanRequest};
 pub use chunks::{Chunks, OnMalformed, without_record};
 pub use decode::{Decode, DecodeWith, Json, Raw, Utf8};
+pub use events::{SourceEvent, SourceEvents};
 pub use output::{FedRecord, MalformedRecord, RecordId, SourceOutput};
 pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
 pub use relay::{Relay, RelayWriter};
-pub use table::{RowEdit, TableChange, TableEdit};
+pub use table::{KeyedChange, RowEdit, TableChange, TableEdit};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,6 +111,10 @@ pub trait Source: Send + 'static {
     fn needs(&self, _application: &str) -> Result<Vec<crate::Need>> {
         Ok(Vec::new())
     }
+
+    /// Notes that the source feeds a table, so its server may drop records that have a newer version. Called before all other methods,
+    /// and not in a cluster. Default: does nothing.
+    fn expect_compaction(&mut self) {}
 
     /// Limits the source to the share of a task. Called before all other methods, if the application has several tasks, each with
     /// its own copy of this source. Every record must belong to exactly one of them.
@@ -372,84 +380,6 @@ pub struct PartitionStatus {
     pub next: u64,
     /// Offset after the newest record that the server has. Equal to `next` if all records are in batches.
     pub end: u64,
-}
-
-/// Sends events to the engine at any time. Can be cloned and used from any thread.
-#[derive(Clone)]
-pub struct SourceEvents {
-    report: Arc<dyn Fn(SourceEvent) + Send + Sync>,
-}
-
-/// An event reported by a source.
-#[derive(Debug)]
-pub enum SourceEvent {
-    /// An error from which the source recovers, such as a lost connection. It goes to the log and to listeners.
-    Error(Error),
-    /// An error from which the source cannot recover. The context stops.
-    Fatal(Error),
-    /// The source has started to receive, for the first time or again.
-    Started,
-    /// The source has stopped receiving. It may start again.
-    Stopped,
-    /// Number of partitions that cannot be read at present.
-    Unreadable(u64),
-}
-
-impl SourceEvents {
-    /// Sends events to a function. For tests of a source.
-    ///
-    /// ```
-    /// use millpond_connector::source::{SourceEvent, SourceEvents};
-    /// let (sender, receiver) = std::sync::mpsc::channel();
-    /// let events = SourceEvents::new(move |event| drop(sender.send(event)));
-    /// events.unreadable(3);
-    /// assert!(matches!(receiver.recv(), Ok(SourceEvent::Unreadable(3))));
-    /// ```
-    pub fn new(report: impl Fn(SourceEvent) + Send + Sync + 'static) -> Self {
-        SourceEvents { report: Arc::new(report) }
-    }
-
-    /// Reports an error from which the source recovers.
-    ///
-    /// ```
-    /// use millpond_connector::source::SourceEvents;
-    /// use millpond_connector::{Error, ErrorKind};
-    /// /// Called by the thread that reads from the server.
-    /// fn lost_connection(events: &SourceEvents, attempts: u32) {
-    ///     let error = Error::new(ErrorKind::Retry, "the server has closed the connection");
-    ///     if attempts > 100 {
-    ///         return events.fatal(error);
-    ///     }
-    ///     events.error(error);
-    ///     events.stopped();
-    ///     // ... connect again ...
-    ///     events.started();
-    /// }
-    /// ```
-    pub fn error(&self, error: Error) {
-        (self.report)(SourceEvent::Error(error));
-    }
-
-    /// Reports that the source receives, for the first time or again. After `start`, the engine reports this itself.
-    pub fn started(&self) {
-        (self.report)(SourceEvent::Started);
-    }
-
-    /// Reports that the source has stopped receiving. After `stop_receiving` and `stop`, the engine reports this
-    /// itself.
-    pub fn stopped(&self) {
-        (self.report)(SourceEvent::Stopped);
-    }
-
-    /// Reports how many partitions cannot be read at present. Call it when the number changes; a metric shows it.
-    pub fn unreadable(&self, partitions: u64) {
-        (self.report)(SourceEvent::Unreadable(partitions));
-    }
-
-    /// Reports an error from which the source cannot recover.
-    pub fn fatal(&self, error: Error) {
-        (self.report)(SourceEvent::Fatal(error));
-    }
 }
 
 /// One partition of a batch's input. It may be computed more than once, because failed tasks are repeated.

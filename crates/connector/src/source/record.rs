@@ -4,8 +4,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::lookup::{Answer, Answered};
 use super::{FedRecord, MalformedRecord};
 use crate::error::BoxError;
+use crate::rules::Rules;
+
+/// The topic of the records of a test.
+const FED: &str = "fed by the test";
+const REGISTRY_HINT: &str = ". It begins with zero bytes, like the id of a schema: read it with a SchemaRegistry";
 
 /// A received record, borrowed from the source's buffer. Nothing is copied unless a decoder asks for it.
 ///
@@ -27,6 +33,9 @@ pub struct RecordRef<'a> {
     key: Option<&'a [u8]>,
     value: Option<&'a [u8]>,
     more: &'a dyn RecordDetails,
+    /// Sorted.
+    answers: &'a [Answered],
+    is_key: bool,
 }
 
 /// Parts of a record that few decoders use. Sources look them up on demand.
@@ -68,7 +77,7 @@ impl<'a> RecordRef<'a> {
     /// # Ok::<_, millpond_connector::BoxError>(())
     /// ```
     pub fn new(topic: &'a str, partition: i32, offset: i64, value: Option<&'a [u8]>) -> Self {
-        RecordRef { topic, partition, offset, key: None, value, more: &() }
+        RecordRef { topic, partition, offset, key: None, value, more: &(), answers: &[], is_key: false }
     }
 
     /// Returns the record with this key.
@@ -96,11 +105,45 @@ impl<'a> RecordRef<'a> {
         RecordRef { more, ..self }
     }
 
+    /// Returns the record with the answers of its plan, which must be sorted.
+    #[doc(hidden)]
+    pub fn with_answers(self, answers: &'a [Answered]) -> Self {
+        RecordRef { answers, ..self }
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn answer(&self, question: &[u8]) -> Option<&'a Answer> {
+        let at = self.answers.binary_search_by(|one| one.order().cmp(&(self.is_key, question))).ok()?;
+        Some(&self.answers[at].answer)
+    }
+
+    /// Returns the record for the decoder of its key.
+    #[doc(hidden)]
+    pub fn key_as_value(&self) -> Self {
+        RecordRef { value: self.key, is_key: true, ..*self }
+    }
+
+    #[doc(hidden)]
+    pub fn is_key(&self) -> bool {
+        self.is_key
+    }
+
+    #[doc(hidden)]
+    pub fn is_fed(&self) -> bool {
+        self.topic == FED
+    }
+
+    /// Returns what to add to the reason why the record is malformed.
+    #[doc(hidden)]
+    pub fn hint(&self) -> &'static str {
+        let has_id = matches!(self.value, Some([0, 0, _, _, _, _, ..])) && self.timestamp_ms().is_some();
+        if has_id && self.answers.is_empty() && Rules::of_batch() > Rules::First { REGISTRY_HINT } else { "" }
+    }
+
     /// Returns a record that a test feeds to a source.
     pub fn fed(record: &'a FedRecord, offset: i64) -> Self {
-        RecordRef::new("fed by the test", 0, offset, record.value.as_deref())
-            .with_key(record.key.as_deref())
-            .with_details(record)
+        RecordRef::new(FED, 0, offset, record.value.as_deref()).with_key(record.key.as_deref()).with_details(record)
     }
 
     /// Returns the name of what the record was read from: a Kafka topic, a stream, or the path of a file.
@@ -139,6 +182,10 @@ impl<'a> RecordRef<'a> {
     /// If the record has no value, or the value is not valid UTF-8.
     pub fn text(&self) -> Result<&'a str, BoxError> {
         let value = self.value.ok_or("it has no value")?;
+        if value.first() == Some(&0) && !self.hint().is_empty() {
+            static WARNING: std::sync::Once = std::sync::Once::new();
+            WARNING.call_once(|| tracing::warn!("a record of {} is read as text{REGISTRY_HINT}", self.topic));
+        }
         std::str::from_utf8(value).map_err(|error| format!("not UTF-8: {error}").into())
     }
 

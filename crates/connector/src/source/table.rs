@@ -73,3 +73,42 @@ pub enum RowEdit<R> {
     /// Removes the row if it exists.
     Remove,
 }
+
+/// A record that has a key, and sets or removes its row. Streams of such records have the operator `to_table`.
+///
+/// ```
+/// use millpond_connector::source::{KeyedChange, RowEdit};
+/// assert_eq!(("tea", None::<u64>).into_edit()?, ("tea", RowEdit::Remove));
+/// # Ok::<(), millpond_connector::BoxError>(())
+/// ```
+#[diagnostic::on_unimplemented(note = "a table needs keys and tombstones: call `.records(Utf8)` on a Kafka source")]
+pub trait KeyedChange: Send + 'static {
+    /// The type of the table's keys.
+    type Key;
+    /// The type of the table's rows.
+    type Row;
+
+    /// Returns the key, and what happens to its row.
+    ///
+    /// # Errors
+    /// The record has no key.
+    fn into_edit(self) -> Result<(Self::Key, RowEdit<Self::Row>), BoxError>;
+
+    /// Returns a row after a [`RowEdit::Patch`]. It is called even if the row does not exist.
+    ///
+    /// # Errors
+    /// The result is not a valid row, or the source has no patches, which is the default.
+    fn patch(row: Option<&Self::Row>, patch: &[u8]) -> Result<Self::Row, BoxError> {
+        let _ = (row, patch);
+        Err("the source has made a patch, and does not implement KeyedChange::patch".into())
+    }
+}
+
+impl<K: Send + 'static, R: Send + 'static> KeyedChange for (K, Option<R>) {
+    type Key = K;
+    type Row = R;
+
+    fn into_edit(self) -> Result<(K, RowEdit<R>), BoxError> {
+        Ok((self.0, self.1.map_or(RowEdit::Remove, RowEdit::Put)))
+    }
+}

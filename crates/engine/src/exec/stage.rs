@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use super::reports::TaskReports;
 use super::task::{Failed, Task};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
 use millpond_connector::time::BatchTime;
+
+/// Pause before the next attempt of a task that has said "later". Its batch has longer ones, but they cost a recovery.
+const LATER_PAUSE: Duration = Duration::from_millis(100);
 
 /// A set of independent tasks.
 pub(crate) trait Stage: Send + Sync {
@@ -82,6 +86,9 @@ pub(super) fn try_task(
         if attempt < max_attempts && !hopeless && stage.can_retry() {
             tracing::warn!(error = %printable::lines(&error), attempt, "a task failed and is tried again");
             reports.retried();
+            if error.is_later() {
+                std::thread::sleep(LATER_PAUSE);
+            }
             continue;
         }
         let error = if attempt == 1 { error } else { error.context(format!("tried {attempt} times")) };

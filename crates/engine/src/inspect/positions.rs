@@ -17,7 +17,7 @@ pub(super) fn read(connectors: &[&dyn Inspect], description: &str, positions: &[
         position: text(position),
         bytes: position.position.clone(),
     };
-    positions.iter().filter(|position| !position.is_changes_only()).map(one).collect()
+    positions.iter().filter(|position| !position.is_changes_only() && !position.is_answer()).map(one).collect()
 }
 
 /// Formats bytes as hexadecimal digits.

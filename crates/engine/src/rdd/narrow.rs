@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{Compute, Env, Out, Rdd, in_chunks};
 use crate::exec::{Stage, Task};
-use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
+use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::source::{chunk, chunk_len};
 
 /// An operator that maps a chunk to chunks.
@@ -177,7 +177,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     ) -> Rdd<'b, U> {
         let label = self.label("try_map");
         self.try_map_labelled(&label, move |record| {
-            f(record).map_err(|error| Error::new(ErrorKind::Program, "a function failed").with_source(error))
+            f(record).map_err(|error| Error::of_function("a function failed", error))
         })
     }
 

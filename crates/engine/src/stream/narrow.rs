@@ -10,7 +10,7 @@ use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
 use crate::rdd::in_chunks;
 use crate::rdd::{Rdd, StorageLevel};
-use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
+use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::time::BatchTime;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
@@ -471,5 +471,5 @@ impl<'g> Graph<'g> {
 }
 
 fn failed(error: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::Program, "a function failed").with_source(error)
+    Error::of_function("a function failed", error)
 }

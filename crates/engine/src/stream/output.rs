@@ -54,6 +54,7 @@ struct SinkOutput<T, F> {
     name: Arc<str>,
     number: usize,
     keep_values: Option<ToValue<T>>,
+    has_tombstones: bool,
     node: Arc<dyn super::Node<T>>,
     encode: Arc<F>,
 }
@@ -62,6 +63,7 @@ struct SinkStage<T, F> {
     label: Arc<str>,
     rdd: Rdd<'static, T>,
     keep_values: Option<ToValue<T>>,
+    has_tombstones: bool,
     encode: Arc<F>,
     target: Arc<OutputTarget>,
     done: AtomicBool,
@@ -81,6 +83,7 @@ where
             label: self.name.clone(),
             rdd: self.node.rdd(run)?,
             keep_values: self.keep_values,
+            has_tombstones: self.has_tombstones,
             encode: self.encode.clone(),
             target: outputs.targets[self.number].clone(),
             done: AtomicBool::new(false),
@@ -104,11 +107,12 @@ where
     }
 
     fn run(&self, task: &Task) -> Result<()> {
-        let mut records = Records::new();
+        let mut records =
+            Records::for_sink(self.has_tombstones, self.target.is_written() && self.keep_values.is_none());
         self.rdd.op.compute(task.partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
             for record in &chunk {
-                (self.encode)(record, task.batch, &mut records)?;
+                (self.encode)(record, task.batch, &mut records).map_err(Error::or_later)?;
             }
             if let Some(to_value) = self.keep_values {
                 for record in &chunk {
@@ -140,11 +144,11 @@ pub(super) fn sink_output<T: Send + 'static>(
     node: Arc<dyn super::Node<T>>,
     encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
 ) -> Box<dyn Output> {
-    Box::new(SinkOutput { name, number, keep_values: None, node, encode: Arc::new(encode) })
+    Box::new(SinkOutput { name, number, keep_values: None, has_tombstones: false, node, encode: Arc::new(encode) })
 }
 
-fn encoding_failed(error: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::Program, "a record cannot be encoded for the sink").with_source(error)
+pub(super) fn encoding_failed(error: impl Into<BoxError>) -> Error {
+    Error::of_function("a record cannot be encoded for the sink", error)
 }
 
 impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
@@ -209,9 +213,11 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
         encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
         self.needs_complete_results();
+        let has_tombstones = sink.takes_tombstones();
         let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
         let keep_values = keep_values.then_some(to_value);
-        let output = SinkOutput { name, number, keep_values, node: self.node(), encode: Arc::new(encode) };
+        let output =
+            SinkOutput { name, number, keep_values, has_tombstones, node: self.node(), encode: Arc::new(encode) };
         self.graph.add_output(Box::new(output));
     }
 
@@ -292,12 +298,7 @@ impl DStream<'_, MalformedRecord> {
                 if let Some(value) = &record.value {
                     writer = writer.value(value);
                 }
-                for (name, value) in &record.headers {
-                    writer = match value {
-                        Some(value) => writer.header(name, value),
-                        None => writer.null_header(name),
-                    };
-                }
+                writer = writer.headers(record.headers.iter().map(|(name, value)| (&**name, value.as_deref())));
                 writer.header("refused-from", &record.origin).header("refused-because", &record.reason).end();
                 Ok(())
             },
@@ -367,9 +368,8 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
             return;
         }
         self.graph.needs_every_batch();
-        let f = move |rdd: Rdd<'_, T>, time| {
-            f(rdd, time).map_err(|error| Error::new(ErrorKind::Program, "for_each_rdd failed").with_source(error))
-        };
+        let f =
+            move |rdd: Rdd<'_, T>, time| f(rdd, time).map_err(|error| Error::of_function("for_each_rdd failed", error));
         self.graph.with_parts(|parts| parts.with_effects = Some(self.label.clone()));
         self.graph.add_output(Box::new(ForEachRdd {
             label: format!("{}.for_each_rdd", self.label).into(),
@@ -435,7 +435,7 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
             match writeln!(out, "{text}").and_then(|()| out.flush()) {
                 // Whoever read it has gone, as `head` does: no reason to fail a batch.
                 Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-                Err(error) => Err(Error::new(ErrorKind::Retry, "cannot write to standard output").with_source(error).into()),
+                Err(error) => Err(Error::new(ErrorKind::Program, "cannot write to standard output").with_source(error).into()),
                 Ok(()) => Ok(()),
             }
         });

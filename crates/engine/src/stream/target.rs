@@ -34,6 +34,10 @@ impl OutputTarget {
         Arc::new(OutputTarget { order: Mutex::default(), send })
     }
 
+    pub(super) fn is_written(&self) -> bool {
+        self.send.is_some()
+    }
+
     pub(crate) fn digest(&self) -> Digest {
         self.lock().digest
     }

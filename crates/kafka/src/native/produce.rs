@@ -123,7 +123,7 @@ impl Outputs {
         let mut taken = 0;
         let mut batch: Vec<rd::rd_kafka_message_t> = Vec::with_capacity(BATCH);
         for record in records.iter().skip(from) {
-            if record.headers().len() > 0 || record.timestamp_ms().is_some() {
+            if record.headers().len() > 0 || record.timestamp_ms().is_some() || record.partition().is_some() {
                 let (count, error) = handle.produce_batch(&mut batch);
                 taken += count;
                 if error.is_some() {
@@ -284,6 +284,12 @@ impl TopicHandle {
             rd::rd_kafka_vu_t {
                 vtype: vtype::RD_KAFKA_VTYPE_MSGFLAGS,
                 u: rd::rd_kafka_vu_s__bindgen_ty_1 { i: rd::RD_KAFKA_MSG_F_COPY },
+            },
+            rd::rd_kafka_vu_t {
+                vtype: vtype::RD_KAFKA_VTYPE_PARTITION,
+                u: rd::rd_kafka_vu_s__bindgen_ty_1 {
+                    i32_: record.partition().map_or(ANY_PARTITION, |number| number.try_into().unwrap_or(i32::MAX)),
+                },
             },
             memory(vtype::RD_KAFKA_VTYPE_VALUE, record.value()),
             memory(vtype::RD_KAFKA_VTYPE_KEY, record.key()),

@@ -15,7 +15,7 @@ use crate::position::cluster_hash;
 use crate::purpose::CURSOR_TOPIC;
 
 /// Maximum time that an output topic may be unknown: brokers learn of new topics with a delay.
-const UNKNOWN_TOPIC_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const UNKNOWN_TOPIC_LIMIT: Duration = Duration::from_secs(10);
 
 /// The sink groups of one context.
 #[derive(Default)]
@@ -54,6 +54,7 @@ impl Groups {
             }
         };
         group.add(options, start)?;
+        crate::source::groups::leave_offsets_to_sink(&start.application, group.cluster);
         Ok(group)
     }
 }

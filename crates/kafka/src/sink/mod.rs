@@ -11,8 +11,11 @@ mod offsets;
 mod on_demand;
 pub(crate) mod own_topic;
 mod partitioner;
+mod plain;
 mod producer;
 pub(crate) mod remembered;
+mod routes;
+mod whole;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,6 +36,7 @@ pub use self::partitioner::Partitioner;
 pub(crate) use self::partitioner::Placement;
 pub(crate) use self::producer::{Failure, Outcome, TransactionalProducer};
 pub(crate) use self::remembered::Remembered;
+pub use self::whole::{Formats, KafkaOutput, ValueFormat};
 use crate::settings::Settings;
 use crate::source::{CURSOR_TOPIC_SUFFIX, is_topic_name};
 
@@ -57,12 +61,16 @@ pub struct KafkaSink {
     pub(crate) options: Options,
     clients: Arc<dyn Cluster>,
     joined: Option<Joined>,
+    /// Set if the sink writes without transactions.
+    plain: Option<plain::Plain>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) brokers: String,
     pub(crate) topic: String,
+    /// Further topics that records can name.
+    pub(crate) more_topics: Vec<String>,
     pub(crate) transactional_id: Option<String>,
     pub(crate) cursor_topic: Option<String>,
     pub(crate) offsets_group: Option<String>,
@@ -116,6 +124,7 @@ impl KafkaSink {
         let options = Options {
             brokers: brokers.into(),
             topic: topic.into(),
+            more_topics: Vec::new(),
             transactional_id: None,
             cursor_topic: None,
             offsets_group: None,
@@ -128,7 +137,7 @@ impl KafkaSink {
     }
 
     pub(crate) fn of(options: Options, clients: Arc<dyn Cluster>) -> Self {
-        KafkaSink { options, clients, joined: None }
+        KafkaSink { options, clients, joined: None, plain: None }
     }
 
     /// Sets the transactional id. Default: the application's name.
@@ -202,7 +211,7 @@ impl KafkaSink {
         Encoded(self, Json)
     }
 
-    /// Writes pairs: the first element as a text key, the second as a JSON value. Call it last.
+    /// Writes pairs: the first element as a text key, the second as a JSON value. `None` is a tombstone. Call it last.
     ///
     /// ```
     /// use millpond::prelude::*;
@@ -242,9 +251,14 @@ impl KafkaSink {
         Ok(())
     }
 
-    fn joined(&mut self) -> Result<&mut Joined> {
-        self.joined.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "the Kafka sink is not started"))
+    /// Returns `None` for a sink without transactions.
+    fn joined(&mut self) -> Result<Option<&mut Joined>> {
+        self.plain.is_none().then(|| self.joined.as_mut().ok_or_else(not_started)).transpose()
     }
+}
+
+fn not_started() -> Error {
+    Error::new(ErrorKind::Stopped, "the Kafka sink is not started")
 }
 
 impl Options {
@@ -301,7 +315,11 @@ where
 
 impl Sink for KafkaSink {
     fn guarantee(&self) -> Guarantee {
-        Guarantee::Transactional
+        if self.plain.is_some() { Guarantee::AtLeastOnce } else { Guarantee::Transactional }
+    }
+
+    fn is_at_least_once_by_name(&self) -> bool {
+        self.plain.is_some()
     }
 
     fn describe(&self) -> String {
@@ -322,13 +340,20 @@ impl Sink for KafkaSink {
     }
 
     fn needs(&self, application: &str) -> Result<Vec<millpond_connector::Need>> {
-        self.options.needs(application)
+        self.options.needs(application, self.plain.is_none())
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         self.check(start)?;
+        if let Some(plain) = &mut self.plain {
+            return plain.connect(&self.options, start).map(|()| None);
+        }
         let groups = start.shared.get::<Groups>();
         let group = groups.join(&self.clients, &self.options, start)?;
+        for options in self.options.for_each_topic().skip(1) {
+            KafkaSink::of(options.clone(), self.clients.clone()).check(start)?;
+            groups.join(&self.clients, &options, start)?;
+        }
         let mut remembered = Remembered::decode(&start.remembered)?;
         remembered.check(group.cluster_id(), &self.options.brokers)?;
         remembered.add(group.cluster_id(), group.transactional_id());
@@ -345,7 +370,7 @@ impl Sink for KafkaSink {
     }
 
     fn fence(&mut self, _start: &SinkStart) -> Result<Option<Cursor>> {
-        let joined = self.joined()?;
+        let Some(joined) = self.joined()? else { return Ok(None) };
         let old_ids = joined.remembered.other_ids(joined.group.transactional_id());
         let (generation, cursor) = joined.group.fence(&joined.name, joined.generation, &old_ids)?;
         joined.generation = generation;
@@ -361,7 +386,7 @@ impl Sink for KafkaSink {
     }
 
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
-        let joined = self.joined()?;
+        let Some(joined) = self.joined()? else { return Ok(()) };
         joined.group.begin(&joined.name, batch, positions)
     }
 
@@ -371,25 +396,31 @@ impl Sink for KafkaSink {
     }
 
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {
-        let topic = self.options.topic.clone();
-        let joined = self.joined()?;
-        joined.group.write(&topic, &records)
+        self.options.route(records, |topic, records| match &self.plain {
+            Some(plain) => plain.write(topic, records, self.options.broker_timeout),
+            None => self.joined.as_ref().ok_or_else(not_started)?.group.write(topic, records),
+        })
+    }
+
+    fn has_tombstones(&self) -> bool {
+        true
     }
 
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
-        let joined = self.joined()?;
+        self.plain.iter().try_for_each(|plain| plain.drain(self.options.broker_timeout))?;
+        let Some(joined) = self.joined()? else { return Ok(()) };
         joined.group.prepare(&joined.name, cursor)
     }
 
     fn commit(&mut self) -> Result<()> {
-        let joined = self.joined()?;
+        let Some(joined) = self.joined()? else { return Ok(()) };
         joined.group.commit(&joined.name)?;
         joined.has_committed = true;
         Ok(())
     }
 
     fn abort(&mut self) -> Result<()> {
-        let joined = self.joined()?;
+        let Some(joined) = self.joined()? else { return Ok(()) };
         joined.group.abort(&joined.name)
     }
 

@@ -9,12 +9,14 @@ use crate::purpose::{CURSOR_TOPIC, MEMBER_TOPIC, SHUFFLE_TOPIC, TASK_TOPIC};
 use crate::source::MEMBERS_SUFFIX;
 
 impl Options {
-    pub(super) fn needs(&self, application: &str) -> Result<Vec<Need>> {
+    pub(super) fn needs(&self, application: &str, has_transactions: bool) -> Result<Vec<Need>> {
         self.settings.check_sink()?;
         let mut list = Checklist::connect(&self.brokers, &self.settings, self.broker_timeout)?;
         let (cursors, id) = (self.cursors(application), self.transactional_id(application));
         match self.placement {
-            Placement::By(_) => list.topic(&self.topic, &[Write, DescribeConfigs])?,
+            Placement::By(_) => {
+                self.topics().iter().try_for_each(|topic| list.topic(topic, &[Write, DescribeConfigs]))?
+            }
             Placement::ByShard { .. } => list.own_topic(&SHUFFLE_TOPIC, &self.topic, cursors.partitions)?,
             Placement::To(_) => {
                 let members = format!("{}{MEMBERS_SUFFIX}", self.whole(application));
@@ -22,6 +24,9 @@ impl Options {
                 list.own_topic(&MEMBER_TOPIC, &members, 1)?;
                 list.group(&members);
             }
+        }
+        if !has_transactions {
+            return Ok(list.needs);
         }
         list.own_topic(&CURSOR_TOPIC, &cursors.topic, cursors.partitions)?;
         list.group(&self.offsets_group(application));

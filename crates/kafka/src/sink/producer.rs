@@ -208,12 +208,7 @@ impl TransactionalProducer {
                 Some(code) => {
                     self.check_alive()?;
                     self.check_delivery()?;
-                    let size = |record: millpond_connector::sink::RecordView<'_>| {
-                        record.key().map_or(0, <[u8]>::len) + record.value().map_or(0, <[u8]>::len)
-                    };
-                    let bytes = records.iter().nth(done).map_or(0, size);
-                    let key = records.iter().nth(done).and_then(|record| record.key().map(Vec::from));
-                    return Err(Failure::Abort(refused(&Undelivered { topic: topic.to_owned(), key, bytes, code })));
+                    return Err(Failure::Abort(refused_at(topic, records, done, code)));
                 }
             }
         }
@@ -366,8 +361,15 @@ impl TransactionalProducer {
     }
 }
 
+/// Error for the record at an index, which the client has not taken.
+pub(super) fn refused_at(topic: &str, records: &Records, index: usize, code: Code) -> Error {
+    let [key, value] = records.iter().nth(index).map(|record| [record.key(), record.value()]).unwrap_or_default();
+    let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+    refused(&Undelivered { topic: topic.to_owned(), key: key.map(Vec::from), bytes, code })
+}
+
 /// Error for a record that could not be written.
-fn refused(record: &Undelivered) -> Error {
+pub(super) fn refused(record: &Undelivered) -> Error {
     let Undelivered { topic, key, bytes, code } = record;
     let key = key
         .as_ref()
@@ -383,6 +385,9 @@ fn refused(record: &Undelivered) -> Error {
         ),
         Code::TopicAuthorizationFailed => format!("topic {topic} may not be written{}", grant(Some(*code), "Write")),
         Code::UnknownTopic | Code::UnknownTopicOrPartition => format!("topic {topic} does not exist: create it"),
+        Code::UnknownPartition => {
+            format!("a record names a partition that topic {topic} does not have. Add it, or choose another one")
+        }
         code => format!("a record of {bytes} bytes could not be written to topic {topic}: {code}"),
     };
     let kind = match code {

@@ -1,4 +1,4 @@
-//! Compacted input in a cluster. Other machines read committed batches again, so compaction has to leave new records alone.
+//! Compacted input. A replay reads committed batches again, so the log has to keep them, or compaction has to leave new records alone.
 
 use millpond_connector::source::DataLoss;
 use millpond_connector::{Error, Result};
@@ -16,7 +16,10 @@ impl Fetcher {
     /// Checks the topics that this run has not seen yet. Refuses one at the first start, and otherwise warns, because a
     /// refusal would stop an application that works.
     pub(super) fn check_compaction(&mut self, topics: &[TopicInfo]) -> Result<()> {
-        if !self.task.options.is_in_cluster || self.task.options.lost == DataLoss::Skip {
+        let is_alone = !self.task.options.is_in_cluster;
+        if is_alone && (self.task.options.keep_records_in_log || !self.task.first_start)
+            || self.task.options.lost == DataLoss::Skip
+        {
             return Ok(());
         }
         for TopicInfo { name, .. } in topics.iter().filter(|topic| topic.error.is_none()) {
@@ -26,6 +29,13 @@ impl Fetcher {
             let ask = |limit| topic_settings(client_of(self.consumers.first()), name, limit);
             match retry(METADATA_LIMIT, ask, || ()).map(|settings| lag_ms(&settings)) {
                 Ok(None) => {}
+                Ok(Some(_)) if is_alone => tracing::warn!(
+                    source = self.task.name,
+                    "topic {name} is compacted, so records can be gone when a start after a crash has to read them again. Set \
+                     keep_records_in_log on the source"
+                ),
+                // One process does not need the right to ask.
+                Err(_) if is_alone => {}
                 Ok(Some(lag_ms @ LEAST_LAG_MS..)) => _ = self.compaction_lags_ms.insert(name.clone(), lag_ms),
                 Ok(Some(lag_ms)) if self.task.first_start => return Err(too_early(name, lag_ms)),
                 Ok(Some(lag_ms)) => self.report(&format!("compacted {name}"), too_early(name, lag_ms)),

@@ -218,7 +218,8 @@ pub(crate) fn starting_offsets(
     limit: Duration,
 ) -> Result<Vec<i64>> {
     match starting {
-        StartingOffsets::Earliest => offsets(consumer, keys, Offset::Beginning, limit),
+        // The offsets of a group are given by the time that a partition needs them.
+        StartingOffsets::Earliest | StartingOffsets::OfGroup(_) => offsets(consumer, keys, Offset::Beginning, limit),
         StartingOffsets::Latest => offsets(consumer, keys, Offset::End, limit),
         StartingOffsets::Given(given) => {
             let earliest = offsets(consumer, keys, Offset::Beginning, limit)?;

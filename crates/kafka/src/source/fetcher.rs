@@ -13,6 +13,7 @@ use millpond_connector::source::{BlockId, SourceEvents};
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
+use super::answers::Answers;
 use super::blocks::log_run;
 use super::consumers::Consumers;
 use super::damage::is_damage;
@@ -65,6 +66,7 @@ pub(crate) struct Task {
     pub(crate) batch_interval: Duration,
     pub(crate) shared: Arc<Shared>,
     pub(crate) waker: Waker,
+    pub(crate) answers: Arc<Answers>,
     pub(crate) blocks: BlockLog,
     pub(crate) events: SourceEvents,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
@@ -256,6 +258,11 @@ impl Fetcher {
             }
         }
         runs.iter().for_each(|(topic, _, messages)| self.check_age(topic, messages));
+        for (topic, partition, messages) in &runs {
+            if self.task.answers.are_needed() && !self.await_answers(&(topic.as_str().into(), *partition), messages)? {
+                return Ok(());
+            }
+        }
         if !self.damaged.is_empty() {
             runs.iter().for_each(|(topic, partition, _)| self.is_whole_again(&(topic.as_str().into(), *partition)));
         }

@@ -149,6 +149,7 @@ impl<D: Decode> BatchSource for KafkaRanges<D> {
             partitions.push(Arc::new(Partition {
                 is_at_end: true,
                 keyed_tasks: None,
+                answers: Arc::default(),
                 key,
                 records: range.until - range.from,
                 content: Content::AtBroker { replayer: replayer.clone(), wanted, replayed: Replayed::unlimited() },

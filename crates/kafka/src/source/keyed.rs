@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use millpond_connector::cluster::{Task, task_of_record_key};
+use millpond_connector::source::lookup::Lookups;
 use millpond_connector::source::{Decode, RecordRef};
 use millpond_connector::{BoxError, Error, Result};
 
@@ -23,6 +24,10 @@ impl<D: Decode> Decode for WithKey<D> {
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError> {
         let key = std::str::from_utf8(record.key().ok_or("it has no key")?);
         Ok((key.map_err(|error| format!("its key is not UTF-8: {error}"))?.to_owned(), self.0.decode(record)?))
+    }
+
+    fn lookups(&self) -> Lookups {
+        self.0.lookups()
     }
 }
 

@@ -1,5 +1,6 @@
 //! [`KafkaSource`]: records of Kafka topics, replayed by offset or from the log.
 
+mod answers;
 mod blocks;
 mod compaction;
 mod consumers;
@@ -9,6 +10,7 @@ mod discovery;
 mod fetcher;
 mod follow;
 mod given;
+pub(crate) mod groups;
 mod keyed;
 mod metrics;
 mod needs;
@@ -23,6 +25,7 @@ mod starting;
 mod survey;
 mod topics;
 mod watch;
+mod whole;
 
 use std::fmt;
 use std::sync::Arc;
@@ -45,6 +48,7 @@ use self::options::{Options, Subscription};
 use self::partition::{Content, Partition};
 use self::prefetch::Prefetched;
 use self::running::Running;
+pub use self::whole::{KafkaInput, Whole};
 use crate::position::partition_name;
 
 pub(crate) use self::discovery::{CURSOR_TOPIC_SUFFIX, MEMBERS_SUFFIX, TASK_TOPIC_SUFFIX};
@@ -131,7 +135,7 @@ impl<D> KafkaSource<D> {
         self.with_decoder(Utf8)
     }
 
-    /// Decodes values as JSON. A tombstone or a value that does not deserialize into `T` is malformed.
+    /// Decodes values as JSON. A value that does not deserialize into `T` is malformed, and so is a tombstone unless `T` is an `Option`.
     pub fn json<T: DeserializeOwned + Send + 'static>(self) -> KafkaSource<Json<T>> {
         self.with_decoder(Json::default())
     }
@@ -314,12 +318,16 @@ impl<D: Decode> Source for KafkaSource<D> {
         if self.options.is_co_partitioned { Division::Keys } else { Division::Partitions }
     }
 
-    fn needs(&self, _: &str) -> Result<Vec<millpond_connector::Need>> {
-        self.options.needs()
+    fn needs(&self, application: &str) -> Result<Vec<millpond_connector::Need>> {
+        self.options.needs(application)
     }
 
     fn join_cluster(&mut self) {
         self.options.is_in_cluster = true;
+    }
+
+    fn expect_compaction(&mut self) {
+        self.options.keep_records_in_log = true;
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {
@@ -356,7 +364,8 @@ impl<D: Decode> Source for KafkaSource<D> {
         let follower = self.running.as_mut().and_then(|running| running.follower.take());
         self.stop();
         self.options.check()?;
-        let running = Running::start(Arc::new(self.options.clone()), start, &self.metrics, prefetched)?;
+        let running =
+            Running::start(Arc::new(self.options.clone()), start, &self.metrics, prefetched, self.decoder.lookups())?;
         self.running.insert(running).follower = follower;
         Ok(())
     }
@@ -376,13 +385,14 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<D::Item>>>> {
         let running = self.running.as_mut().ok_or_else(not_started)?;
-        let parts = running.read(plan)?;
+        let (parts, answers) = (running.read(plan)?, running.answers.of_plan(&plan.positions)?);
         let partition = |(key, records, is_at_end, content)| -> Arc<dyn SourcePartition<D::Item>> {
             Arc::new(Partition {
                 key,
                 records,
                 is_at_end,
                 content,
+                answers: Arc::clone(&answers),
                 keyed_tasks: self
                     .options
                     .task
@@ -458,6 +468,7 @@ impl<D: Decode> Source for KafkaSource<D> {
             is_at_end: true,
             content: Content::Fed(records),
             keyed_tasks: None,
+            answers: Arc::default(),
             decoder: Arc::clone(&self.decoder),
             on_malformed: self.options.on_malformed,
             metrics: Arc::clone(&self.metrics),

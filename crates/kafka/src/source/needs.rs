@@ -9,7 +9,7 @@ use crate::native::Right::{DescribeConfigs, Read};
 use crate::needs::Checklist;
 
 impl Options {
-    pub(super) fn needs(&self) -> Result<Vec<Need>> {
+    pub(super) fn needs(&self, application: &str) -> Result<Vec<Need>> {
         self.check()?;
         let mut list = Checklist::connect(&self.brokers, &self.settings, self.broker_timeout)?;
         let rights: &[_] = if self.is_in_cluster { &[Read, DescribeConfigs] } else { &[Read] };
@@ -19,11 +19,15 @@ impl Options {
             Subscription::Assigned(partitions) => topics.extend(partitions.iter().map(|(topic, _)| topic)),
             Subscription::Pattern(pattern) => list.pattern(pattern, rights),
         }
-        // The sink of a shuffle lists its topic.
-        topics
-            .into_iter()
-            .filter(|topic| !crate::sink::is_cursor_topic(topic))
-            .try_for_each(|topic| list.topic(topic, rights))?;
+        // The sink of a shuffle lists all that it needs.
+        if topics.iter().any(|topic| crate::sink::is_cursor_topic(topic)) {
+            return Ok(Vec::new());
+        }
+        topics.into_iter().try_for_each(|topic| list.topic(topic, rights))?;
+        if let super::StartingOffsets::OfGroup(group) = &self.starting {
+            list.group_of_others(group);
+        }
+        list.group(&self.offsets_group(application));
         Ok(list.needs)
     }
 }

@@ -33,6 +33,9 @@ pub enum StartingOffsets {
     /// The first record with a timestamp at or after this one, in milliseconds since the epoch. If there is none, after
     /// the newest record.
     ByTimestamp(u64),
+    /// Where a consumer group has stopped. A partition without an offset begins at its first record. The start fails if the group still
+    /// has members, or no offsets in these topics. Its offsets are not changed.
+    OfGroup(String),
 }
 
 /// Which partitions a source reads.
@@ -158,9 +161,8 @@ impl Options {
         let ours = if self.settings.get("message.max.bytes").is_some() { &ours[..ours.len() - 1] } else { &ours };
         let isolation = if self.read_uncommitted { "read_uncommitted" } else { "read_committed" };
         // librdkafka looks for the coordinator of some group. Brokers log each refusal, so it is one that the application may use.
-        let application = self.task.as_ref().map_or(group, |task| &task.application);
         let must = [
-            ("group.id", &*format!("{application}{}", crate::sink::OFFSETS_GROUP_SUFFIX)),
+            ("group.id", &*self.offsets_group(group)),
             ("enable.auto.commit", "false"),
             ("enable.auto.offset.store", "false"),
             ("auto.offset.reset", "error"),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millpond_connector::log::BlockLog;
+use millpond_connector::source::lookup::Answered;
 use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::{
     BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, RecordDetails, RecordRef,
@@ -42,6 +43,7 @@ pub(crate) struct Partition<D> {
     /// The number of tasks, if each key must be in a partition of its own task.
     pub(crate) keyed_tasks: Option<u32>,
     pub(crate) decoder: Arc<D>,
+    pub(crate) answers: Arc<[Answered]>,
     pub(crate) on_malformed: OnMalformed,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
 }
@@ -55,6 +57,7 @@ impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
             keyed_tasks: self.keyed_tasks,
             wants_malformed: out.wants_malformed(),
             decoder: &*self.decoder,
+            answers: &self.answers,
             chunks: Chunks::new(out, self.on_malformed),
         };
         match &self.content {
@@ -124,6 +127,7 @@ struct Decoding<'a, 'o, D: Decode> {
     keyed_tasks: Option<u32>,
     wants_malformed: bool,
     decoder: &'a D,
+    answers: &'a [Answered],
     chunks: Chunks<'o, D::Item>,
 }
 
@@ -131,12 +135,12 @@ impl<D: Decode> Decoding<'_, '_, D> {
     #[inline]
     fn message(&mut self, message: MessageView<'_>) -> Result<()> {
         let record = RecordRef::new(self.topic, self.partition, message.offset(), message.value());
-        self.record(&record.with_key(message.key()).with_details(&message))
+        self.record(&record.with_key(message.key()).with_details(&message).with_answers(self.answers))
     }
 
     fn stored(&mut self, stored: &StoredRecord<'_>) -> Result<()> {
         let record = RecordRef::new(self.topic, self.partition, stored.offset, stored.value);
-        self.record(&record.with_key(stored.key).with_details(stored))
+        self.record(&record.with_key(stored.key).with_details(stored).with_answers(self.answers))
     }
 
     #[inline]

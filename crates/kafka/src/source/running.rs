@@ -5,6 +5,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use millpond_connector::log::BlockLog;
+use millpond_connector::source::lookup::Lookups;
 use millpond_connector::source::partitioned::limits::Limits;
 use millpond_connector::source::partitioned::load::Load;
 use millpond_connector::source::partitioned::ranges::{PlannedRange, decode_ranges, with_ranges};
@@ -14,9 +15,11 @@ use millpond_connector::source::partitioned::survey::Surveyor;
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceEvents, SourceStart};
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
+use super::answers::Answers;
 use super::blocks;
 use super::fetcher::{Fetcher, Task, Waker};
 use super::follow::Follower;
+use super::groups::Lag;
 use super::metrics::KafkaSourceMetrics;
 use super::options::Options;
 use super::partition::Content;
@@ -35,10 +38,12 @@ pub(super) struct Running {
     pub(super) shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
     waker: Waker,
+    pub(super) answers: Arc<Answers>,
     surveyor: Option<Surveyor<Key>>,
     pub(super) load: Load<Key>,
     blocks: BlockLog,
     batches: LiveBatches,
+    lag: Lag,
     replayer: Option<Arc<Replayer>>,
     /// Reads the plans of another process.
     pub(super) follower: Option<Follower>,
@@ -70,9 +75,11 @@ impl Running {
             shared: Arc::default(),
             thread: None,
             waker: Waker::default(),
+            answers: Arc::default(),
             surveyor: None,
             blocks: start.blocks.clone(),
             batches: LiveBatches::default(),
+            lag: Lag::default(),
             replayer: None,
             follower: None,
             prefetched: None,
@@ -85,11 +92,13 @@ impl Running {
         start: SourceStart,
         metrics: &Arc<KafkaSourceMetrics>,
         prefetched: Option<Prefetched>,
+        lookups: Lookups,
     ) -> Result<Self> {
         let mut running = Running::idle(Arc::clone(&options), &start);
         let shared = Arc::clone(&running.shared);
         add_known(&mut shared.queues(), &start)?;
         running.surveyor = options.surveys.then(|| surveyor(&options, &start)).transpose()?;
+        running.answers = Arc::new(Answers::new(lookups, start.positions.as_deref().unwrap_or_default())?);
         let first_start = start.positions.is_none();
         let names = start.positions.iter().flatten().flat_map(|position| parse_partition_name(&position.partition));
         let task = Task {
@@ -103,6 +112,7 @@ impl Running {
             batch_interval: start.batch_interval,
             shared: Arc::clone(&shared),
             waker: Arc::clone(&running.waker),
+            answers: Arc::clone(&running.answers),
             blocks: start.blocks.clone(),
             events: start.events.clone(),
             metrics: Arc::clone(metrics),
@@ -123,10 +133,13 @@ impl Running {
         let mut queues = self.shared.queues();
         let surveyed_ms = self.surveyor.as_mut().map(|surveyor| surveyor.confirm(request, &mut queues));
         limits.leave_room(self.blocks.budget(), &queues);
+        let answers = self.answers.for_plan(&queues);
         let (mut plan, taken) = queues.plan(&limits, stored)?;
         plan.watermark_ms = surveyed_ms;
         plan.positions.extend(absent_partitions(&self.options, &queues));
+        plan.positions.extend(answers);
         drop(queues);
+        self.lag.planned(&self.group, request.time, &plan);
         self.batches.keep(request.time, taken);
         self.wake_fetcher();
         Ok(plan)
@@ -205,6 +218,7 @@ impl Running {
     }
 
     pub(super) fn release(&mut self, committed: BatchTime) {
+        self.lag.committed(&self.group, &self.options, committed);
         if self.batches.release(committed) {
             close(self.replayer.take());
             close(self.prefetched.take());

@@ -70,7 +70,8 @@ impl Fetcher {
         };
         for key in new {
             match &self.task.options.starting {
-                StartingOffsets::Earliest => {}
+                // The offsets of a group are given by the time that a partition needs them.
+                StartingOffsets::Earliest | StartingOffsets::OfGroup(_) => {}
                 StartingOffsets::Latest => self.add(&key, self.task.started_ms as i64, Next::Time),
                 StartingOffsets::ByTimestamp(time_ms) => self.add(&key, *time_ms as i64, Next::Time),
                 StartingOffsets::Given(given) => {

@@ -77,6 +77,7 @@ impl Fetcher {
         if self.task.first_start {
             self.by_starting_offsets.extend(keys(topics));
         }
+        self.look_up_group()?;
         self.add_new(topics, METADATA_LIMIT)?;
         self.fix_starts_without_leader();
         Ok(())

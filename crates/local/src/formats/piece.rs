@@ -38,7 +38,7 @@ impl<D: Decode> DecodePiece<D::Item> for D {
             };
             match self.decode(&record.for_decoder(&path, &text)) {
                 Ok(item) => out.push(item),
-                Err(reason) => out.reject(|| {
+                Err(reason) => out.failed(reason, |reason| {
                     let is_text = record.line.is_some() && cursor.units == Units::Bytes;
                     let advice = (is_text && str::from_utf8(&text).is_err()).then(|| format!(". {ADVICE}"));
                     piece.malformed(&record, &text, format!("{reason}{}", advice.unwrap_or_default()))

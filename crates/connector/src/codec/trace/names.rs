@@ -11,7 +11,8 @@ pub(in crate::codec) fn is_decimal(name: &str) -> bool {
 }
 
 /// Whether equal collections of a type can have their elements in different orders.
-pub(crate) fn is_unordered(name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_unordered(name: &str) -> bool {
     let path = name.split('<').next().unwrap_or_default();
     path.ends_with("HashMap") && !path.ends_with("LinkedHashMap")
         || path.ends_with("HashSet") && !path.ends_with("LinkedHashSet")

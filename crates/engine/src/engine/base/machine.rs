@@ -22,6 +22,7 @@
 //! - A follower plans and commits nothing. It learns P and C from the owner of its task.
 //! - S <= C <= P holds after every event.
 
+mod later;
 mod messages;
 
 use std::collections::VecDeque;
@@ -108,6 +109,7 @@ pub(crate) struct Machine {
     /// Attempts at the first batch after C.
     attempts: u32,
     recoveries: u32,
+    postponed: later::Postponed,
 }
 
 impl Machine {
@@ -143,6 +145,7 @@ impl Machine {
             now_ms: 0,
             attempts: 0,
             recoveries: 0,
+            postponed: later::Postponed::default(),
         }
     }
 
@@ -256,6 +259,8 @@ impl Machine {
                 self.plans.retain(|plan| plan.last > batch);
             }
             Event::Failed(failure) => self.failed(failure, &mut commands),
+            Event::Postponed { batch } => self.postpone(batch, &mut commands),
+            Event::Rested => self.postponed.is_resting = false,
             Event::Recovered { snapshot, committed } => self.recovered(snapshot, committed),
             Event::TookOver { committed, plans } => {
                 self.planned = plans.last().map_or(self.planned, |plan| plan.last);
@@ -383,7 +388,7 @@ impl Machine {
         }
         let next = self.plans.iter().find(|plan| plan.last > self.computed)?.last;
         // Before the final stop, only committed batches are recomputed.
-        (self.phase != Phase::Closing || next <= self.committed).then_some(next)
+        (self.phase != Phase::Closing || next <= self.committed).then_some(next).filter(|_| !self.postponed.holds(next))
     }
 
     /// Returns what to freeze now, between two batches.

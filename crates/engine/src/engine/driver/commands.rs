@@ -42,6 +42,10 @@ impl Driver {
                 let recovered = self.recover_inside();
                 recovered.map(|recovered| vec![recovered, self.waiting(), Event::Tick(self.clock.now_ms())])
             }
+            Command::Rest(pause) => {
+                self.rest_ends = Some(self.clock.now() + pause);
+                Ok(Vec::new())
+            }
             Command::Finish { .. } => Ok(Vec::new()),
         };
         outcome.unwrap_or_else(|error| vec![self.failed(None, 0, error)])
@@ -111,7 +115,7 @@ impl Driver {
         match report {
             Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
                 let took = self.state.computing_for(self.clock.now());
-                self.reporting.computed(took);
+                self.reporting.computed(batch, took);
                 tracing::debug!(%batch, ?took, "computed");
                 let unread = unread / self.settings.threads() as u32;
                 let queued = reported.waits.queued;
@@ -135,6 +139,11 @@ impl Driver {
                 Event::Computed { batch, took_ms: took_ms.saturating_sub(queued.as_millis() as u64), over_limit }
             }
             Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),
+            Computed::Failed { batch, error, .. } if error.is_later() => {
+                self.member.iter_mut().for_each(|member| member.probation.end(None));
+                self.reporting.postponed(batch, error, self.clock.now_ms());
+                Event::Postponed { batch }
+            }
             Computed::Failed { batch, attempts, error } => {
                 let to_blame = matches!(error.kind(), ErrorKind::Program | ErrorKind::Configuration);
                 self.failed(to_blame.then_some(batch), attempts, error)

@@ -68,6 +68,8 @@ pub(crate) struct Driver {
     start_took: Duration,
     /// The commands being executed freeze the state after the last computed batch.
     is_freezing_next: bool,
+    /// When a postponed batch may be computed again.
+    rest_ends: Option<Instant>,
     replay: Replay,
 }
 
@@ -102,6 +104,9 @@ impl Driver {
             Ok(Some(event)) => self.handle(event)?,
             Ok(None) => {}
             Err(failure) => return Flow::Break(failure),
+        }
+        if self.rest_ends.take_if(|end| *end <= self.clock.now()).is_some() {
+            self.handle(Event::Rested)?;
         }
         self.turn.computed(self.machine.computed, self.clock.now());
         if self.plan_waits() {
@@ -148,7 +153,10 @@ impl Driver {
     pub(crate) fn due(&self) -> Option<Instant> {
         let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.plan_waits()));
         let (now, handover) = (self.clock.now(), self.member.as_ref().and_then(|member| member.role.due()));
-        [next, self.turn.due(now), self.replay.due(now), self.questions.due(), handover].into_iter().flatten().min()
+        [next, self.turn.due(now), self.replay.due(now), self.questions.due(), handover, self.rest_ends]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Passes an event to the machine and executes the commands, including those that result from them.

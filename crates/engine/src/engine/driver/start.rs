@@ -126,6 +126,7 @@ impl Opened {
             questions: Questions::default(),
             start_took: Duration::ZERO,
             is_freezing_next: false,
+            rest_ends: None,
             replay: Replay::default(),
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());

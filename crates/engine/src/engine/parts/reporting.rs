@@ -103,8 +103,22 @@ impl Reporting {
         });
     }
 
-    pub(crate) fn computed(&self, took: Duration) {
-        self.status.update(|shown| keep(&mut shown.batch_us, took));
+    pub(crate) fn computed(&self, batch: BatchTime, took: Duration) {
+        self.status.update(|shown| {
+            keep(&mut shown.batch_us, took);
+            shown.postponed.take_if(|(postponed, _)| *postponed <= batch);
+        });
+    }
+
+    /// Reports that a function or a decoder has said "later".
+    pub(crate) fn postponed(&mut self, batch: BatchTime, error: Error, now_ms: u64) {
+        tracing::warn!(error = %millpond_connector::printable::lines(&error), "a batch waits, and is computed again after a pause");
+        self.status.update(|shown| {
+            let since_ms = shown.postponed.as_ref().map_or(now_ms, |(_, (_, since_ms))| *since_ms);
+            // The cause and further lines may quote a record.
+            shown.postponed = Some((batch, (error.message().lines().take(1).collect(), since_ms)));
+        });
+        self.failed(error);
     }
 
     /// Reports that every sink has committed up to `batch`, which completes `plans` plans.

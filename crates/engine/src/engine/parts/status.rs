@@ -73,6 +73,8 @@ pub(crate) struct StatusSnapshot {
     pub(crate) waits_for: String,
     /// What keeps the driver from going on, and since when: a full disk.
     pub(crate) stuck: Option<(String, u64)>,
+    /// The batch that has to be computed later, what has said so, and since when.
+    pub(crate) postponed: Option<(BatchTime, (String, u64))>,
     /// Address of the console's server.
     #[cfg(feature = "console")]
     pub(crate) console_address: Option<SocketAddr>,
@@ -127,6 +129,7 @@ impl Default for StatusSnapshot {
             stop_limit: Duration::from_secs(10),
             waits_for: "recovery".into(),
             stuck: None,
+            postponed: None,
             #[cfg(feature = "console")]
             console_address: None,
             active_ms: 0,

@@ -24,7 +24,7 @@ pub(super) struct Stored<R> {
     pub(super) generation: u64,
 }
 
-type Patch<R> = fn(&R, &[u8]) -> Result<R, BoxError>;
+pub(super) type Patch<R> = fn(Option<&R>, &[u8]) -> Result<Option<R>, BoxError>;
 
 /// What the batches of a table share.
 pub(super) struct TableOperator<K, R> {
@@ -173,7 +173,7 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
                 RowEdit::Remove => None,
                 RowEdit::Patch(patch) => {
                     let before = slots.next().and_then(|slot| edited.newest(&state, slot));
-                    before.map(|before| (self.patch)(&before.row, &patch)).transpose().map_err(|error| {
+                    (self.patch)(before.map(|before| &before.row), &patch).map_err(|error| {
                         Error::new(ErrorKind::Program, "an update does not fit the type of the rows").with_source(error)
                     })?
                 }

@@ -6,20 +6,21 @@
 
 mod batch;
 mod edits;
+mod keyed;
 mod readers;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use self::batch::{Stored, TableOperator};
+use self::batch::{Patch, Stored, TableOperator};
 use self::readers::{Differences, Joined};
 use super::DStream;
 use super::scope::Scope;
 use super::state::{Part, Stateful, Types, WindowValues};
 use super::table_load::{TableJoins, TableLoad, Waiting};
 use crate::rdd::{Key, Rdd, Value, shuffle};
-use millpond_connector::source::TableChange;
+use millpond_connector::source::{TableChange, TableEdit};
 
 /// The kind of the operator in checkpoints.
 pub(crate) const TABLE: &str = "as_table";
@@ -68,18 +69,26 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
         self,
         key: impl Fn(&C::Row) -> K + Send + Sync + 'static,
     ) -> MaterializedTable<'g, K, C::Row> {
-        let (graph, name) = (self.graph.clone(), format!("{}.table", self.upstream.join(".")));
-        let edits = edits::to_tasks(edits::of_changes(self, key), &format!("{name}.edits"));
-        edits.needs_whole_keys(&name);
-        let name = graph.name(&name, TABLE, "", &edits.upstream);
-        let types = Types::new(graph.key_type::<K>(&name), Part::at::<Stored<C::Row>>(&[]));
-        let state = Stateful::<Stored<C::Row>>::with_types::<K>(name.clone(), TABLE, Some(types));
+        let name = format!("{}.table", self.upstream.join("."));
+        MaterializedTable::of_edits(&name, edits::of_changes(self, key), |row, patch| {
+            row.map(|row| C::patch(row, patch)).transpose()
+        })
+    }
+}
+
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    fn of_edits(name: &str, edits: DStream<'g, TableEdit<K, R>>, patch: Patch<R>) -> Self {
+        let (graph, edits) = (edits.graph(), edits::to_tasks(edits, &format!("{name}.edits")));
+        edits.needs_whole_keys(name);
+        let name = graph.name(name, TABLE, "", &edits.upstream);
+        let types = Types::new(graph.key_type::<K>(&name), Part::at::<Stored<R>>(&[]));
+        let state = Stateful::<Stored<R>>::with_types::<K>(name.clone(), TABLE, Some(types));
         graph.add_operator(state.clone());
         graph.add_readable(WindowValues::readable(&state, |_: &K, stored| Some(stored.row.clone())));
         let operator = Arc::new(TableOperator {
             name: name.clone(),
             edits: edits.node(),
-            patch: C::patch,
+            patch,
             state: state.clone(),
             memo: graph.next_memo(),
         });

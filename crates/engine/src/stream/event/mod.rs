@@ -52,8 +52,9 @@ use crate::rdd::{Compute, Out, Rdd};
 use inputs::{InputKind, Origin};
 use late::Lates;
 use millpond_connector::error::{BoxError, Result};
-use millpond_connector::sink::EncodedSink;
+use millpond_connector::sink::{EncodedSink, IntoSink, Records};
 use millpond_connector::source::Division;
+use millpond_connector::time::BatchTime;
 use neighbours::Times;
 use watermarks::{END_MS, InSilence};
 
@@ -262,6 +263,20 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.apply(|records| records.map(move |(time_ms, record)| (time_ms, f(record))))
     }
 
+    /// Like [`DStream::try_map`]. Each result has the time of its record.
+    ///
+    /// ```
+    /// # fn f(lines: millpond::event::EventStream<'_, String>) {
+    /// let numbers = lines.try_map(|line| line.parse::<u64>());
+    /// # }
+    /// ```
+    pub fn try_map<U: Send + 'static, E: Into<BoxError>>(
+        self,
+        f: impl Fn(T) -> Result<U, E> + Send + Sync + 'static,
+    ) -> EventStream<'g, U> {
+        self.apply(|records| records.try_map(move |(time_ms, record)| f(record).map(|result| (time_ms, result))))
+    }
+
     /// Like [`map`](Self::map), for a chunk of consecutive records at a time, as in [`DStream::try_map_chunks`]. The task fails
     /// unless the function returns one result for each record.
     ///
@@ -408,10 +423,45 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     {
         use millpond_connector::sink::Encode;
         let (sink, encoder) = sink.into_parts();
+        self.sink_stamped(name, sink, move |record, _, out| encoder.encode(record, out));
+    }
+
+    /// Like [`DStream::sink_records`]. A record that sets no timestamp gets its event time.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(lines: millpond::event::EventStream<'_, String>) {
+    /// lines.sink_records("out", FileSink::text("out"), |line, _, out| {
+    ///     out.record().value(line).end();
+    ///     millpond::Result::<()>::Ok(())
+    /// });
+    /// # }
+    /// ```
+    pub fn sink_records<E: Into<BoxError>>(
+        self,
+        name: &str,
+        sink: impl IntoSink,
+        encode: impl Fn(&T, BatchTime, &mut Records) -> Result<(), E> + Send + Sync + 'static,
+    ) where
+        T: serde::Serialize,
+    {
+        self.sink_stamped(name, sink, move |record, batch, out| {
+            encode(record, batch, out).map_err(super::output::encoding_failed)
+        });
+    }
+
+    fn sink_stamped(
+        self,
+        name: &str,
+        sink: impl IntoSink,
+        encode: impl Fn(&T, BatchTime, &mut Records) -> millpond_connector::Result<()> + Send + Sync + 'static,
+    ) where
+        T: serde::Serialize,
+    {
         let to_value = |(_, record): &(u64, T)| serde_json::to_value(record);
         self.records.sink_encoded(name, sink, to_value, move |(time_ms, record), batch, out| {
             out.stamp(Some((*time_ms).min(batch.as_ms().saturating_add(MOST_AHEAD_MS))));
-            let outcome = encoder.encode(record, out);
+            let outcome = encode(record, batch, out);
             out.stamp(None);
             outcome
         });

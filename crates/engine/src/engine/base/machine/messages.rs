@@ -45,6 +45,10 @@ pub(crate) enum Event {
     Written { batch: BatchTime },
     /// A failure that was not retried in place.
     Failed(Failure),
+    /// A function or a decoder has asked for this batch to be computed later.
+    Postponed { batch: BatchTime },
+    /// The time of [`Command::Rest`] has passed.
+    Rested,
     /// The state of the newest checkpoint is open again, and the sinks' cursors have been read.
     Recovered { snapshot: BatchTime, committed: BatchTime },
     /// A follower has become the owner, and has read the sinks' cursors and the last plans of the old owner.
@@ -91,6 +95,8 @@ pub(crate) enum Command {
     StopReceiving,
     /// Drop the state in memory, open the newest checkpoint and read the sinks' cursors.
     Recover,
+    /// Report [`Event::Rested`] after this time.
+    Rest(std::time::Duration),
     /// Stop the context. `failed`: because of the last failure.
     Finish {
         failed: bool,

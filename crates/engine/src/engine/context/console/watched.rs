@@ -214,7 +214,8 @@ fn event_times(batches: &[BatchInfo]) -> Vec<EventTime> {
 }
 
 fn waits(shown: &StatusSnapshot, slow_ms: u64, now_ms: u64) -> Vec<Wait> {
-    let stuck = shown.stuck.as_ref().map(|(what, since_ms)| Wait {
+    let postponed = shown.postponed.as_ref().map(|(_, why)| why);
+    let stuck = shown.stuck.as_ref().or(postponed).map(|(what, since_ms)| Wait {
         stage: String::new(),
         what: what.clone(),
         since_ms: *since_ms,

@@ -146,7 +146,8 @@ pub(super) fn positions(old: &[OldTask], parts: &GraphParts) -> Result<Vec<Sourc
     for source in parts.sources.iter().filter(|source| !is_shuffle(source.name(), parts)) {
         let name = source.name().to_string();
         let (mut own, mut seen) = (Vec::new(), BTreeSet::new());
-        for position in old.iter().filter_map(|task| task.manifest.positions_of(&name)).flatten() {
+        let positions = old.iter().filter_map(|task| task.manifest.positions_of(&name)).flatten();
+        for position in positions.filter(|position| !position.is_answer()) {
             if source.reads(&position.partition).map_err(|error| error.context(format!("source `{name}`")))? {
                 own.push(position.clone());
             }

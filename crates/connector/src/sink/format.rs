@@ -1,0 +1,65 @@
+//! Formats, which turn a key or a value alone into bytes.
+
+use std::any::type_name;
+use std::fmt::Display;
+
+use serde::Serialize;
+
+use super::{Json, Text};
+use crate::error::Result;
+
+/// Encodes the key or the value of a record.
+///
+/// ```
+/// use millpond_connector::sink::{Format, Json, Text};
+///
+/// assert_eq!(Text.write(&7)?, Some(b"7".to_vec()));
+/// assert_eq!(Json.write(&None::<u64>)?, None);
+/// # Ok::<(), millpond_connector::Error>(())
+/// ```
+pub trait Format<T>: Send + Sync + 'static {
+    /// Returns the bytes, which must be the same in a replay. `None` is no key, or a tombstone.
+    ///
+    /// # Errors
+    /// The value has no form in this format.
+    fn write(&self, value: &T) -> Result<Option<Vec<u8>>>;
+
+    /// Fills in what only a server knows, such as the id of a schema. A replay of committed output does not call it.
+    #[doc(hidden)]
+    fn complete(&self, topic: &str, is_key: bool, written: &mut [u8]) -> Result<()> {
+        let _ = (topic, is_key, written);
+        Ok(())
+    }
+}
+
+/// Writes bytes as they are.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Binary;
+
+impl<T: AsRef<[u8]>> Format<T> for Binary {
+    fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
+        Ok(Some(value.as_ref().to_vec()))
+    }
+}
+
+impl<T: Display> Format<T> for Text {
+    fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
+        Ok(Some(value.to_string().into_bytes()))
+    }
+}
+
+impl<T: Serialize> Format<T> for Json {
+    fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
+        Ok(Some(crate::json::to_vec(value)?).filter(|json| !is_none::<T>(json)))
+    }
+}
+
+/// Other values than `None` are `null` too, such as `()`, and must not delete their key.
+pub(super) fn is_none<T>(json: &[u8]) -> bool {
+    json == b"null" && is_option::<T>()
+}
+
+#[doc(hidden)]
+pub fn is_option<T>() -> bool {
+    type_name::<T>().starts_with("core::option::Option<")
+}
