@@ -64,6 +64,10 @@ enum Workload {
     KafkaStamp(kafka_throughput::Options),
     /// Count records per key and window of event time from Kafka to Kafka, exactly once.
     KafkaEvents(kafka_throughput::Options),
+    /// Like `kafka-count`, over Avro records of ten fields with a schema registry.
+    KafkaAvro(kafka_throughput::Options),
+    /// The same records in JSON.
+    KafkaJson(kafka_throughput::Options),
     /// CPU time of a count that is divided into tasks, by the number of processes.
     KafkaTasks(tasks::Options),
     /// Pauses of tasks with large state when processes are killed, stopped and added.
@@ -115,6 +119,8 @@ impl Arguments {
                 Workload::KafkaPass(options) => kafka_throughput::run(Kind::Pass, options, directory.path())?,
                 Workload::KafkaStamp(options) => kafka_throughput::run(Kind::Stamp, options, directory.path())?,
                 Workload::KafkaEvents(options) => kafka_throughput::run(Kind::Events, options, directory.path())?,
+                Workload::KafkaAvro(options) => kafka_throughput::run(Kind::Avro, options, directory.path())?,
+                Workload::KafkaJson(options) => kafka_throughput::run(Kind::Json, options, directory.path())?,
                 Workload::KafkaLatency(options) => kafka_latency::run(options, directory.path())?,
                 Workload::Window(options) => window::run(options, directory.path())?,
                 Workload::Recover(options) => recover::run(options, directory.path())?,

@@ -1,4 +1,4 @@
-//! `kafka-count`, `kafka-pass`, `kafka-stamp` and `kafka-events`: from Kafka to Kafka, exactly once, with the broker on the same machine.
+//! `kafka-count` and its relatives: from Kafka to Kafka, exactly once, with the broker on the same machine.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use crate::event_count::DISORDER_MS;
 use crate::generated::{mix, uniform};
 use crate::pipeline::{Kind, Pipeline, WINDOW_MS};
 use crate::report::Report;
+use crate::sales;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -51,6 +52,8 @@ pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Rep
         Kind::Pass => "kafka-pass",
         Kind::Stamp => "kafka-stamp",
         Kind::Events => "kafka-events",
+        Kind::Avro => "kafka-avro",
+        Kind::Json => "kafka-json",
         Kind::Count | Kind::Keep => "kafka-count",
     };
     let Options { records, keys, value_bytes, batch_ms, checkpoint_ms, .. } = *options;
@@ -60,10 +63,19 @@ pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Rep
     let begin_ms = SystemClock::new().now_ms() - 1000 * records / EVENTS_PER_S - DISORDER_MS;
     let key_of = |n: u64| if options.in_turn { n % keys } else { uniform(n, keys) };
     let time_of = |n: u64| begin_ms + 1000 * n / EVENTS_PER_S + mix(!n) % DISORDER_MS;
+    let registry = (kind == Kind::Avro).then(millpond_chaos::RegistryServer::start).transpose()?;
+    let url = registry.as_ref().map_or("", |registry| registry.url());
+    std::fs::write(directory.join(workload).with_extension("registry"), url)?;
+    let avro = sales::avro(url)?;
     for n in 0..records {
         let key = cluster::key_of(key_of(n), options.key_bytes);
         let time_ms = (kind == Kind::Events).then(|| time_of(n));
-        input.send_at(&key, crate::disk::filler(n, value_bytes).as_bytes(), time_ms)?;
+        let value = match kind {
+            Kind::Avro => sales::encoded(n, &key, &avro)?,
+            Kind::Json => sales::encoded(n, &key, &millpond::sink::Json)?,
+            _ => crate::disk::filler(n, value_bytes).into_bytes(),
+        };
+        input.send_at(&key, &value, time_ms)?;
         if n % 1024 == 0 {
             input.poll();
         }

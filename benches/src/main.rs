@@ -27,6 +27,7 @@ mod reads;
 mod recover;
 mod report;
 mod resident;
+mod sales;
 mod tasks;
 mod ten_fields;
 mod timeouts;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use millpond::event::Watermarks;
 use millpond::kafka::{KafkaSink, KafkaSource};
+use millpond::schemas::SchemaRegistry;
 use millpond::sink::Records;
 use millpond::{ContextState, ErrorKind, StreamingContext, milliseconds};
 use serde_json::{Value, json};
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use crate::Failure;
 use crate::disk::filler;
 use crate::event_count::DISORDER_MS;
+use crate::sales::Sale;
 use crate::usage::{Meter, Used};
 
 /// Settings of a pipeline process.
@@ -56,6 +58,10 @@ pub(crate) enum Kind {
     Events,
     /// Like `count`, but stores a value with each count.
     Keep,
+    /// Like `count`, by a field of records in Avro. The file beside the directory has the URL of their registry.
+    Avro,
+    /// The same in JSON.
+    Json,
 }
 
 impl Kind {
@@ -66,6 +72,8 @@ impl Kind {
             Kind::Stamp => "stamp",
             Kind::Events => "events",
             Kind::Keep => "keep",
+            Kind::Avro => "avro",
+            Kind::Json => "json",
         }
     }
 }
@@ -111,6 +119,7 @@ impl Pipeline {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let meter = Meter::start()?;
         let value_bytes = self.value_bytes;
+        let registry = std::fs::read_to_string(self.directory.with_extension("registry")).unwrap_or_default();
         let mut builder = StreamingContext::builder(APPLICATION);
         if let Some(bytes) = self.memory_bytes {
             builder = builder.memory(bytes);
@@ -124,6 +133,16 @@ impl Pipeline {
                 let source = KafkaSource::subscribe(&self.brokers, [INPUT]);
                 let sink = KafkaSink::to(&self.brokers, OUTPUT);
                 match self.kind {
+                    Kind::Avro | Kind::Json => {
+                        let sales = match self.kind {
+                            Kind::Json => graph.source("records", source.json::<Sale>()),
+                            _ => graph.source("records", source.with_decoder(SchemaRegistry::at(&registry).decoder())),
+                        };
+                        sales
+                            .map(|sale| (sale.card, 1_u64))
+                            .update_active_by_key("counts", |ones, count| Some(count.unwrap_or(0) + ones.sum()))
+                            .sink("out", sink);
+                    }
                     Kind::Pass => graph
                         .source("records", source.decode(|record| pair(record.key(), record.value())))
                         .map(|(key, value)| (key, value.to_uppercase()))

@@ -23,6 +23,7 @@ const TOGETHER: &[&str] = &[
     "onnx",
     "postgres",
     "receivers",
+    "schemas",
     "state",
     "testkit",
     "wal",

@@ -66,7 +66,8 @@ pub use record::{Outgoing, Record};
 pub use report::{Control, FoundWhere, Recovery, Report, Sample, Soak, VictimReport};
 pub use run::Chaos;
 pub use servers::{
-    AzureServer, FlumeAgent, GcsServer, HdfsCluster, KinesisServer, Link, MosquittoBroker, PostgresServer, S3Server,
+    AzureServer, FlumeAgent, GcsServer, HdfsCluster, KinesisServer, Link, MosquittoBroker, PostgresServer,
+    RegistryServer, S3Server,
 };
 pub use servers::{IcebergCatalog, TableReaders};
 pub use soak::soak;

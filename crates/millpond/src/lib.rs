@@ -36,6 +36,8 @@ pub use millpond_objects as objects;
 pub use millpond_postgres as postgres;
 #[cfg(any(feature = "flume", feature = "http", feature = "kinesis", feature = "mqtt"))]
 pub use millpond_receivers as receivers;
+#[cfg(feature = "schemas")]
+pub use millpond_schemas as schemas;
 
 #[cfg(feature = "kafka")]
 mod cluster;

@@ -20,6 +20,7 @@ struct Arguments {
 enum Server {
     Kafka,
     SecureKafka,
+    Registry,
     Postgres,
     S3,
 }
@@ -48,6 +49,10 @@ fn run(server: Server) -> Result<()> {
             let (brokers, sasl, mtls) =
                 (secure.broker().bootstrap_servers(), secure.sasl_servers(), secure.mtls_servers());
             serve(&json!({ "brokers": brokers, "sasl": sasl, "mtls": mtls, "files": secure.file("") }));
+        }
+        Server::Registry => {
+            let server = millpond_chaos::RegistryServer::start()?;
+            serve(&json!({ "url": server.url() }));
         }
         Server::Postgres => {
             let server = PostgresServer::start(&[])?;

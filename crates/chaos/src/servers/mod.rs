@@ -11,6 +11,7 @@ mod lake;
 mod link;
 mod mosquitto;
 mod postgres;
+mod registry;
 mod s3;
 
 pub use azure::AzureServer;
@@ -22,6 +23,7 @@ pub use lake::{IcebergCatalog, TableReaders};
 pub use link::Link;
 pub use mosquitto::MosquittoBroker;
 pub use postgres::PostgresServer;
+pub use registry::RegistryServer;
 pub use s3::S3Server;
 
 use std::fs;

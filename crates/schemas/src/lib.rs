@@ -1,0 +1,25 @@
+//! Records with a schema for Millpond: Avro, Protobuf and JSON Schema, with a schema registry.
+//!
+//! Use the `millpond` crate, which re-exports this one as `millpond::schemas`.
+
+#[cfg(feature = "avro")]
+mod avro;
+mod debezium;
+#[cfg(feature = "json-schema")]
+mod json_schema;
+#[cfg(feature = "protobuf")]
+mod protobuf;
+#[cfg(feature = "registry")]
+mod registry;
+#[cfg(feature = "registry")]
+mod schema;
+#[doc(hidden)]
+pub mod value;
+#[cfg(any(feature = "avro", feature = "protobuf"))]
+mod zigzag;
+
+pub use debezium::{Debezium, DebeziumChange, LACKS_EARLIER_ROW, is_unavailable};
+#[cfg(feature = "registry")]
+pub use registry::{Decoded, SchemaDecoder, SchemaFormat, SchemaRegistry, Subject};
+#[cfg(feature = "registry")]
+pub use schema::Schema;

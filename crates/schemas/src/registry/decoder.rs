@@ -1,0 +1,196 @@
+//! Reads keys and values that name their schema.
+
+use std::collections::HashMap;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use millpond_connector::source::lookup::{Answer, Lookup, Lookups};
+use millpond_connector::source::{Decode, RecordRef};
+use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
+use serde::de::DeserializeOwned;
+
+use super::{SchemaRegistry, lacks_feature, unusable};
+use crate::schema::{self, Schema};
+use crate::value::Value;
+
+/// Maximum number of schemas that a decoder keeps.
+const CACHED: usize = 1_000;
+
+/// Decodes Avro, Protobuf and JSON Schema, whichever a record has. [`SchemaRegistry::decoder`] creates it.
+pub struct SchemaDecoder<T> {
+    schemas: Arc<Schemas>,
+    reader: Option<Parsed>,
+    item: PhantomData<fn() -> T>,
+}
+
+#[doc(hidden)]
+pub enum Decoded<'a> {
+    Value(Value<'a>),
+    Json(&'a [u8]),
+}
+
+enum Parsed {
+    #[cfg(feature = "avro")]
+    Avro(Box<crate::avro::Avro>),
+    #[cfg(feature = "protobuf")]
+    Protobuf(crate::protobuf::Protobuf),
+    Json,
+}
+
+impl Parsed {
+    fn of(schema: &Schema) -> Result<Parsed> {
+        let parsed = match &*schema.kind {
+            #[cfg(feature = "avro")]
+            schema::AVRO => crate::avro::Avro::parse(schema).map(|avro| Parsed::Avro(avro.into())),
+            #[cfg(feature = "protobuf")]
+            schema::PROTOBUF => crate::protobuf::Protobuf::parse(schema).map(Parsed::Protobuf),
+            schema::JSON => Ok(Parsed::Json),
+            kind => Err(lacks_feature(kind)),
+        };
+        parsed.map_err(|why| unusable(schema, why))
+    }
+
+    /// A schema that cannot be used fails the task, because it says nothing about the record.
+    #[inline]
+    fn in_answer(answer: &Answer) -> Option<&Parsed> {
+        let parse = || {
+            let damaged = |error| Error::new(ErrorKind::Restore, "a schema in a plan is damaged").with_source(error);
+            let parsed = serde_json::from_slice(&answer.bytes).map_err(damaged).and_then(|schema| Parsed::of(&schema));
+            Box::new(parsed.unwrap_or_else(|error| guard::fail(error))) as _
+        };
+        if answer.bytes.is_empty() { None } else { answer.parsed.get_or_init(parse).downcast_ref() }
+    }
+}
+
+impl SchemaRegistry {
+    /// Returns a decoder for values or keys. Fields are matched by name: those that `T` lacks are ignored, and those that a record lacks
+    /// need an `Option` or a default. For an `Option<T>`, a tombstone is `None`.
+    pub fn decoder<T>(&self) -> SchemaDecoder<T> {
+        let schemas = Arc::new(Schemas { registry: self.clone(), cache: Mutex::default() });
+        SchemaDecoder { schemas, reader: None, item: PhantomData }
+    }
+}
+
+impl<T> SchemaDecoder<T> {
+    /// Converts each record to this version of its schema first. Avro then uses its defaults and aliases, and Protobuf its names.
+    ///
+    /// ```
+    /// # use millpond::schemas::{Schema, SchemaRegistry};
+    /// let numbers = SchemaRegistry::at("http://registry:8081").decoder::<f64>().reader_schema(Schema::avro(r#""double""#))?;
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The schema is invalid.
+    pub fn reader_schema(self, schema: Schema) -> Result<Self> {
+        Ok(SchemaDecoder { reader: Some(Parsed::of(&schema)?), ..self })
+    }
+
+    #[doc(hidden)]
+    pub fn has_id(&self, record: &RecordRef<'_>) -> bool {
+        parts(record).is_some()
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn read<R>(
+        &self,
+        record: &RecordRef<'_>,
+        then: impl FnOnce(Decoded<'_>) -> Result<R, BoxError>,
+    ) -> Result<R, BoxError> {
+        let value = record.value().ok_or("it has no value")?;
+        let Some([id, _path, body]) = parts(record) else {
+            return if record.is_fed() { then(Decoded::Json(value)) } else { Err("it has no id of a schema".into()) };
+        };
+        let asked;
+        let answer = match record.answer(id) {
+            Some(answer) => answer,
+            None => {
+                asked = self.schemas.ask(id).unwrap_or_else(|error| guard::fail(error.or_later()));
+                &asked
+            }
+        };
+        let writer = Parsed::in_answer(answer).ok_or_else(|| format!("the schema registry has no {}", path_of(id)))?;
+        match (writer, &self.reader) {
+            (Parsed::Json, _) => then(Decoded::Json(body)),
+            #[cfg(feature = "avro")]
+            (Parsed::Avro(writer), Some(Parsed::Avro(reader))) => {
+                then(Decoded::Value(reader.read(&reader.evolve(&writer.read(body)?)?)?))
+            }
+            #[cfg(feature = "avro")]
+            (Parsed::Avro(writer), _) => then(Decoded::Value(writer.read(body)?)),
+            #[cfg(feature = "protobuf")]
+            (Parsed::Protobuf(writer), reader) => {
+                let reader = if let Some(Parsed::Protobuf(reader)) = reader { reader } else { writer };
+                then(Decoded::Value(writer.read(reader, _path, body)?))
+            }
+        }
+    }
+}
+
+impl<T: DeserializeOwned + Send + 'static> Decode for SchemaDecoder<T> {
+    type Item = T;
+
+    fn decode(&self, record: &RecordRef<'_>) -> Result<T, BoxError> {
+        if record.value().is_none() && millpond_connector::sink::is_option::<T>() {
+            return Ok(T::deserialize(&Value::Null)?);
+        }
+        self.read(record, |decoded| match decoded {
+            Decoded::Value(value) => Ok(T::deserialize(&value)?),
+            Decoded::Json(json) => millpond_connector::json::from_slice(json),
+        })
+    }
+
+    fn lookups(&self) -> Lookups {
+        Lookups { key: None, value: Some(self.schemas.clone()) }
+    }
+}
+
+impl<T> std::fmt::Debug for SchemaDecoder<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("SchemaDecoder").field(&self.schemas.registry).finish()
+    }
+}
+
+/// Returns the id of a record's schema, what follows the id in its header, and its body. An id has 4 bytes, or 16 if it is a GUID.
+#[inline]
+fn parts<'a>(record: &RecordRef<'a>) -> Option<[&'a [u8]; 3]> {
+    let value = record.value()?;
+    let Some(header) = record.header(if record.is_key() { "__key_schema_id" } else { "__value_schema_id" }) else {
+        return value.strip_prefix(&[0])?.split_at_checked(4).map(|(id, body)| [id, &[], body]);
+    };
+    let (version, rest) = header.split_first()?;
+    rest.split_at_checked(*[4, 16].get(usize::from(*version))?).map(|(id, path)| [id, path, value])
+}
+
+fn path_of(id: &[u8]) -> String {
+    match id.try_into() {
+        Ok(id) => format!("schemas/ids/{}", i32::from_be_bytes(id)),
+        Err(_) => format!("schemas/guids/{}", uuid::Uuid::from_slice(id).unwrap_or_default()),
+    }
+}
+
+struct Schemas {
+    registry: SchemaRegistry,
+    cache: Mutex<HashMap<Vec<u8>, Arc<Answer>>>,
+}
+
+impl Lookup for Schemas {
+    fn question<'a>(&self, record: &RecordRef<'a>) -> Option<&'a [u8]> {
+        parts(record).map(|[id, ..]| id)
+    }
+
+    fn ask(&self, id: &[u8]) -> Result<Arc<Answer>> {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = cache().get(id) {
+            return Ok(known.clone());
+        }
+        let Some(schema) = self.registry.fetch(&path_of(id))? else { return Ok(Arc::default()) };
+        let answer = Answer::of(millpond_connector::json::to_vec(&schema)?);
+        let mut cache = cache();
+        if cache.len() == CACHED {
+            cache.clear();
+        }
+        Ok(cache.entry(id.to_vec()).or_insert(answer).clone())
+    }
+}
