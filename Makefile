@@ -86,7 +86,7 @@ wheel: setup-prebuilt ## the Python package, into target/wheels
 
 # The programs are there when `make test` has run.
 python: setup-prebuilt+postgres+objects+files ## the tests of the Python package, installed from a wheel; ARGS go to pytest
-	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --example word_count
+	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --bin priced_orders --example word_count
 	$(LINT) scripts/test-python $(ARGS)
 
 bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpark; ARGS="--rounds 1 memory"
@@ -124,6 +124,9 @@ chaos: setup-prebuilt+postgres+objects+mqtt ## faults at random; KILLS=100, MINU
 chaos-cluster: setup-prebuilt+postgres+objects ## processes that share an application are killed, paused and replaced; ARGS="--events 100 --seed 1"
 	$(LINT) $(CARGO) build --workspace --all-features --bin shared_processes
 	"$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
+
+chaos-schemas: ## the gallery's service with Avro, Debezium and Protobuf is killed while its registry comes and goes; KILLS=100
+	MILLPOND_KILLS=$(or $(KILLS),100) $(MAKE) python ARGS="tests/test_schemas.py -k gallery --timeout=3600"
 
 chaos-tables: setup-prebuilt+objects ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
 	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \

@@ -19,7 +19,7 @@ const SAFE_DIGITS: usize = 18;
 pub(crate) type Decode = fn(&RecordRef<'_>) -> Result<Datum, BoxError>;
 
 /// With `AS_TEXT`, every document goes on as text: the type has a `Decimal`, or a class that parses itself.
-fn parse<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
+pub(crate) fn parse<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
     let json = record.value().ok_or("the record has no value")?;
     let parsed = serde_json::from_slice(json);
     let has_long_number = || json.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS);
@@ -40,7 +40,10 @@ pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Resul
         let is_foreign = record.line().is_some() && record.text().is_err();
         marked(
             record,
-            &format!("{error}{}", if is_foreign { ". If the file is not UTF-8, set `encoding`" } else { "" }),
+            &format!(
+                "{error}{}",
+                if is_foreign { ". If the file is not UTF-8, set `encoding`" } else { record.hint() }
+            ),
         )
     });
     Ok(with_origin(&value, record))

@@ -66,8 +66,11 @@ pub(crate) fn failed(py: Python<'_>, error: PyErr, arguments: &[(&str, &Datum)])
 #[cold]
 pub(crate) fn explained(py: Python<'_>, error: PyErr, shown: Vec<(&str, Bound<'_, PyAny>)>) -> Error {
     let plain = error.to_string();
+    let is_later =
+        py.import(ERRORS).and_then(|errors| errors.call_method1("_says_later", (error.value(py),))?.extract());
+    let kind = if is_later.unwrap_or(false) { ErrorKind::Retry } else { ErrorKind::Program };
     let explain = || py.import(ERRORS)?.call_method1("_explain", (error.into_value(py), shown))?.extract::<String>();
-    Error::new(ErrorKind::Program, explain().unwrap_or(plain))
+    Error::new(kind, explain().unwrap_or(plain)).or_later()
 }
 
 /// Fails the task, for operators whose functions cannot return an error.

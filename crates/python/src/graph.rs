@@ -12,7 +12,7 @@ use crate::gil::attach;
 use crate::keys::{self, KeyType, Keyed, with_key_type, with_pairs};
 use crate::reducer::Reducer;
 use crate::sources::Piece;
-use crate::{columns, convert, events, keyed, migrations, sinks, sources};
+use crate::{columns, convert, events, keyed, migrations, sinks, sources, tables};
 
 /// The beginning of the names of `millpond.Failed`.
 const FAILED: &str = "millpond.errors:Failed\0";
@@ -25,6 +25,7 @@ pub(crate) enum Stream<'g> {
     /// The records of a queue, many in one.
     Pieces(DStream<'g, Piece>),
     Keyed(Keyed<'g>),
+    Table(std::rc::Rc<tables::Table<'g>>),
     Events(EventStream<'g, Datum>),
     KeyedEvents(EventStream<'g, (Datum, Datum)>),
 }
@@ -37,6 +38,7 @@ impl<'g> Stream<'g> {
             Stream::Keyed(keyed) => {
                 with_pairs!(keyed, pairs => pairs.map(|(key, value)| Datum::pair(&key.datum(), &value)))
             }
+            Stream::Table(table) => table.updates().map(|(key, row)| Datum::pair(&key, &row.unwrap_or_default())),
             Stream::Events(events) => events.into_stream(),
             Stream::KeyedEvents(events) => Stream::Keyed(Keyed::Any(events.into_stream())).records(),
         }
@@ -57,6 +59,7 @@ impl<'g> Streams<'g> {
             Some(Stream::Records(records)) => Some(Stream::Records(records.clone())),
             Some(Stream::Pieces(pieces)) => Some(Stream::Pieces(pieces.clone())),
             Some(Stream::Keyed(keyed)) => Some(Stream::Keyed(keyed.clone())),
+            Some(Stream::Table(table)) => Some(Stream::Table(table.clone())),
             _ => None,
         }
         .ok_or_else(|| unknown(argument))
@@ -78,6 +81,9 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 "late" => late.take().map(Stream::Records),
                 "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,
                 "for_each_batch" => for_each_batch(streams.take(&node, "input")?.records(), &node).map(|()| None)?,
+                operator @ ("to_table" | "table_updates" | "join_table") => {
+                    Some(tables::apply(operator, &node, &mut streams)?)
+                }
                 "discard" => {
                     discard(streams.take(&node, "input")?);
                     None

@@ -10,6 +10,7 @@ use crate::arguments::Arguments;
 use crate::convert::{self, Encoder};
 use crate::function::{Function, failed, or_fail, result_of};
 use crate::gil::attach;
+use crate::tables::Table;
 
 #[derive(Clone)]
 pub(crate) struct Migration {
@@ -44,6 +45,11 @@ impl Migration {
 pub(crate) fn add<'g, T: Send + 'static>(stream: DStream<'g, T>, node: &Arguments<'_>) -> Result<DStream<'g, T>> {
     let steps = Migration::all_of(node, Datum::ARGUMENT)?.into_iter();
     Ok(steps.fold(stream, |stream, step| stream.schema(step.version, move |old: Datum| step.apply(&old))))
+}
+
+pub(crate) fn add_to_table<'g>(table: Table<'g>, node: &Arguments<'_>) -> Result<Table<'g>> {
+    let steps = Migration::all_of(node, Datum::ARGUMENT)?.into_iter();
+    Ok(steps.fold(table, |table, step| table.schema(step.version, move |old: Datum| step.apply(&old))))
 }
 
 /// What an operator over event time stores for Python. The engine chooses a migration by its type.

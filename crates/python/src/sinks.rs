@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use millpond::datum::Token;
-use millpond::kafka::KafkaSink;
+use millpond::kafka::{KafkaSink, Partitioner};
 use millpond::objects::ObjectSink;
 use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{CsvCells, Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
@@ -12,6 +12,7 @@ use millpond::{BatchTime, Datum, Error, Result};
 use crate::arguments::{Arguments, unknown};
 use crate::events;
 use crate::graph::Stream;
+use crate::kafka_output::Whole;
 use crate::published::{Publisher, to_json};
 use crate::sources::object_files;
 
@@ -27,9 +28,11 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
     let publisher = Publisher::new(match format {
         Format::Csv | Format::Rows => "ROWS",
         _ if sink.flag("own_json")? => "OWN_JSON",
+        _ if sink.part("value_format")?.is_some() => "ROWS",
         _ => "FIELDS",
     });
-    let encoder = Encoder { format, publisher, batch_header: sink.optional("batch_header")?, is_test };
+    let whole = (sink.text("kind")? == "kafka").then(|| Whole::of(&sink, kafka(&sink)?)).transpose()?;
+    let encoder = Encoder { format, whole, publisher, batch_header: sink.optional("batch_header")?, is_test };
     let sink = connect(&sink, format)?;
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
@@ -85,12 +88,7 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             }
             (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
         },
-        "kafka" => {
-            let kafka = crate::connection::of(sink)?.sink(sink.text("topic")?);
-            let kafka = sink.set::<_, String>(kafka, "transactional_id", KafkaSink::transactional_id)?;
-            let kafka = sink.set_duration(kafka, "broker_timeout", KafkaSink::broker_timeout)?;
-            sink.set_settings(kafka, KafkaSink::setting)?.into_sink()
-        }
+        "kafka" => kafka(sink)?.into_sink(),
         "postgres" => {
             let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
             let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
@@ -101,6 +99,26 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
         }
         other => return Err(unknown(other)),
     }))
+}
+
+fn kafka(sink: &Arguments<'_>) -> Result<KafkaSink> {
+    let mut topics = sink.get::<Vec<String>>("topics")?.into_iter();
+    let kafka = crate::connection::of(sink)?.sink(topics.next().unwrap_or_default()).more_topics(topics);
+    let kafka = kafka.partitioner(match &*sink.text("partitioner")? {
+        "murmur2" => Partitioner::Murmur2,
+        "crc32" => Partitioner::Crc32,
+        "fnv1a" => Partitioner::Fnv1a,
+        "random" => Partitioner::Random,
+        other => {
+            return Err(Error::configuration(format!(
+                "partitioner must be murmur2, crc32, fnv1a or random, but it is {other}"
+            )));
+        }
+    });
+    let kafka = sink.set::<_, String>(kafka, "transactional_id", KafkaSink::transactional_id)?;
+    let kafka = sink.set_duration(kafka, "broker_timeout", KafkaSink::broker_timeout)?;
+    let kafka = sink.set_flag(kafka, "at_least_once", KafkaSink::at_least_once)?;
+    sink.set_settings(kafka, KafkaSink::setting)
 }
 
 fn objects<E>(objects: ObjectSink<E>, sink: &Arguments<'_>) -> Result<ObjectSink<E>> {
@@ -120,6 +138,7 @@ enum Format {
 
 struct Encoder {
     format: Format,
+    whole: Option<Whole>,
     publisher: Publisher,
     batch_header: Option<String>,
     /// A test reads records as Python has made them, but still sees if they cannot be encoded.
@@ -139,7 +158,7 @@ impl Encoder {
             && let Token::Bytes(record) = record.reader().token()?
         {
             out.push(None, Some(record));
-            return self.write_formatted(&Datum::from_bytes(record), batch, &mut Records::new());
+            return self.write_formatted(&Datum::from_bytes(record), batch, &mut Records::for_sink(true, false));
         }
         self.write_formatted(record, batch, out)
     }
@@ -147,6 +166,10 @@ impl Encoder {
     #[inline]
     fn write_formatted(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
         let record = &*self.publisher.form_of(record)?;
+        let header = self.batch_header.as_ref().zip(batch).map(|(name, batch)| (name, batch.as_ms().to_string()));
+        if let Some(whole) = self.whole.as_ref().filter(|whole| whole.takes(record)) {
+            return whole.write(record, !matches!(self.format, Format::Json), header, out);
+        }
         let pair = record.as_pair();
         let (key, value) = match (self.format, &pair) {
             (Format::Text, Some((key, value))) => (text(key)?, text(value)?),
@@ -159,17 +182,14 @@ impl Encoder {
         };
         let written = key.iter().fold(out.record(), RecordWriter::key);
         let written = value.iter().fold(written, RecordWriter::value);
-        match self.batch_header.as_ref().zip(batch) {
-            Some((name, batch)) => written.header(name, batch.as_ms().to_string()).end(),
-            None => written.end(),
-        }
+        header.into_iter().fold(written, |written, (name, batch)| written.header(name, batch)).end();
         Ok(())
     }
 }
 
 /// Returns texts and bytes as they are, nothing for `None`, and other values as JSON.
 #[inline]
-fn text(value: &Datum) -> Result<Option<Cow<'_, [u8]>>> {
+pub(crate) fn text(value: &Datum) -> Result<Option<Cow<'_, [u8]>>> {
     let mut reader = value.reader();
     let mut token = reader.token()?;
     // Dates and the like are records with one text.

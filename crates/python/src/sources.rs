@@ -6,7 +6,7 @@ use millpond::datum::Token;
 use millpond::kafka::{KafkaSource, KafkaTopic, StartingOffsets};
 use millpond::objects::ObjectFiles;
 use millpond::source::{self, QueueSource, RecordRef, SocketSource};
-use millpond::{BoxError, Datum, Graph, Result};
+use millpond::{Datum, Graph, Result};
 use pyo3::prelude::*;
 use pyo3_arrow::PyRecordBatch;
 
@@ -17,7 +17,7 @@ use crate::documents::{self, Decode};
 use crate::files;
 use crate::function::raised;
 use crate::graph::{Stream, compose};
-use crate::keys::{self, KeyType, Text};
+use crate::keys::{self, KeyType};
 
 const KAFKA_RECORD: Token<'_> =
     Token::Record("millpond.kafka:KafkaRecord\0key\0value\0topic\0partition\0offset\0timestamp_ms\0headers");
@@ -43,11 +43,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
     let through = source.part("through")?.map(|topic| relay(&topic)).transpose()?;
     Ok(Stream::Records(match source.text("kind")?.as_str() {
         "files" => graph.source(&name, files::source(node, &source, decode)?),
-        "kafka" if source.flag("co_partitioned")? => {
-            let pairs = kafka(&source)?.decode(move |record| Ok::<_, BoxError>((key_of(record)?, decode(record)?)));
-            return Ok(Stream::Keyed(Text::wrap(graph.source(&name, pairs.keyed_by_decoder()))));
-        }
-        "kafka" => graph.source(&name, kafka(&source)?.decode(decode)),
+        "kafka" => return crate::kafka_input::add(graph, node, &source, kafka(&source)?, decode),
         "socket" => {
             let socket = SocketSource::connect(source.text("address")?).decode(decode);
             let socket = source.set_flag(socket, "skip_malformed", SocketSource::skip_malformed)?;
@@ -65,21 +61,20 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
     }))
 }
 
-fn key_of(record: &RecordRef<'_>) -> Result<Text, BoxError> {
-    let key = std::str::from_utf8(record.key().ok_or("it has no key")?);
-    Ok(Text::of(key.map_err(|error| format!("its key is not UTF-8: {error}"))?.into())?)
-}
-
-fn bytes(bytes: Option<&[u8]>) -> Datum {
+pub(crate) fn bytes(bytes: Option<&[u8]>) -> Datum {
     bytes.map_or(Token::Null, Token::Bytes).into()
 }
 
 fn kafka_record(record: &RecordRef<'_>) -> Datum {
+    compose(KAFKA_RECORD, &[&[bytes(record.key()), bytes(record.value())][..], &details(record)].concat())
+}
+
+/// Returns the fields of a whole record after its key and its value.
+pub(crate) fn details(record: &RecordRef<'_>) -> [Datum; 5] {
     let headers: Vec<Datum> = record.headers().map(|(name, value)| Datum::pair(&name.into(), &bytes(value))).collect();
-    let place = [record.topic().into(), i64::from(record.partition()).into(), record.offset().into()];
-    let rest =
-        [record.timestamp_ms().map(Datum::from).unwrap_or_default(), compose(Token::Tuple(headers.len()), &headers)];
-    compose(KAFKA_RECORD, &[&[bytes(record.key()), bytes(record.value())][..], &place, &rest].concat())
+    let (time, headers) =
+        (record.timestamp_ms().map(Datum::from).unwrap_or_default(), compose(Token::Tuple(headers.len()), &headers));
+    [record.topic().into(), i64::from(record.partition()).into(), record.offset().into(), time, headers]
 }
 
 /// Returns the files at a URL, or `None` for a local path.
@@ -96,6 +91,8 @@ fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
     };
     let kafka = source.set_flag(kafka, "from_latest", |kafka| kafka.starting_offsets(StartingOffsets::Latest))?;
     let kafka = source.set(kafka, "from_ms", |kafka, ms| kafka.starting_offsets(StartingOffsets::ByTimestamp(ms)))?;
+    let kafka =
+        source.set(kafka, "continue_group", |kafka, group| kafka.starting_offsets(StartingOffsets::OfGroup(group)))?;
     let kafka = source.set_flag(kafka, "skip_malformed", KafkaSource::skip_malformed)?;
     let kafka = source.set(kafka, "max_rate_per_partition", KafkaSource::max_rate_per_partition)?;
     let kafka = source.set_duration(kafka, "broker_timeout", KafkaSource::broker_timeout)?;

@@ -34,9 +34,12 @@ from millpond.events import EventStream, Late, Window, Windowed
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
 from millpond.needs import Need, Needs
+from millpond.records import KafkaInput, KafkaOutput
 from millpond.running import Batch, Progress, Running
+from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
 from millpond.state import LiveState
 from millpond.streams import DStream
+from millpond.tables import Table
 
 __all__ = [
     "Aggregation",
@@ -52,6 +55,8 @@ __all__ = [
     "FileSource",
     "ForkedError",
     "KafkaConnection",
+    "KafkaInput",
+    "KafkaOutput",
     "KafkaRecord",
     "KafkaSink",
     "KafkaSource",
@@ -67,12 +72,16 @@ __all__ = [
     "RestoreError",
     "RetryError",
     "Running",
+    "Schema",
+    "SchemaFormat",
+    "SchemaRegistry",
     "Sink",
     "SocketSource",
     "Source",
     "State",
     "StoppedError",
     "StreamingContext",
+    "Table",
     "TaskFailed",
     "Window",
     "Windowed",

@@ -10,7 +10,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from millpond import _millpond, _states, _types
 from millpond._types import epoch_ms
-from millpond.errors import Failed, _failed, _RecordFailed
+from millpond.errors import Failed, _failed, _RecordFailed, _says_later
 
 S = TypeVar("S")
 Function = Callable[[Any], Any]
@@ -76,7 +76,7 @@ def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
             results.append(function(value))
         except Exception as error:
             _millpond.note_malformed(origin)
-            if not skips or isinstance(error, MemoryError):
+            if not skips or isinstance(error, MemoryError) or _says_later(error):
                 raise _RecordFailed(value, origin) from error
     return results
 
@@ -142,7 +142,7 @@ def fuse_catching(steps: Sequence[Step]) -> OfList:
             parts = functions[depth]([record])
         except _RecordFailed as failure:
             # These say nothing about the record, and a replay would not raise them.
-            if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError):
+            if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError) or _says_later(failure):
                 raise
             origin = None if _millpond.has_first_rules() else failure.origin
             results.append(_encodable(_failed(failure.record, failure.__cause__, origin)))

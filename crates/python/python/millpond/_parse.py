@@ -80,7 +80,7 @@ class Parser:
 
     def arguments(self) -> dict[str, Any]:
         """Returns what the native module must know about the type."""
-        return {"as_text": self.needs_text, "shape": _shape(self._annotation)}
+        return {"as_text": self.needs_text, "shape": _shape(self._annotation), "is_optional": _is_optional(self._annotation)}
 
     def parse(self, value: Any) -> Any:
         if type(value) is _Document:
@@ -284,6 +284,11 @@ class Parser:
             raise TypeError(f"{where} fits none of its types: {'; '.join(errors)}")
 
         return parse
+
+
+def _is_optional(annotation: Any) -> bool:
+    annotation = _types.unwrapped(annotation)
+    return typing.get_origin(annotation) in _types.UNIONS and type(None) in typing.get_args(annotation)
 
 
 def _shape(annotation: Any) -> str:

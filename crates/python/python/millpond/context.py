@@ -11,16 +11,17 @@ from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _parse, _process, _rows, _version
+from millpond import _codec, _millpond, _parse, _process, _rows, _typed, _version
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
 from millpond.errors import ConfigurationError
 from millpond.inputs import Channel, Queue
-from millpond.kafka import Cluster, CoPartitioned, KafkaRecord
+from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
 from millpond.needs import Need, Needs
 from millpond.running import Running
 from millpond.streams import DStream
+from millpond.tables import Table, pair_of
 
 T = TypeVar("T")
 
@@ -120,6 +121,8 @@ class StreamingContext:
     @overload
     def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...
     @overload
+    def source(self, name: str, source: Keyed, record_type: object = str) -> DStream[Any]: ...
+    @overload
     def source(self, name: str, source: Source) -> DStream[str]: ...
     @overload
     def source(self, name: str, source: Source, record_type: type[T]) -> DStream[T]: ...
@@ -139,18 +142,35 @@ class StreamingContext:
         if isinstance(source, Channel) and any(node.arguments.get("source") is source._arguments for node in self._plan.nodes):
             raise ConfigurationError(_ONE_SOURCE)
         format = "datum" if is_pushed else source._arguments.get("format") or _FORMATS.get(record_type, "json")
+        if source._arguments.get("registry") or isinstance(source, Keyed):
+            format = "typed"
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        if format not in ("json", "csv"):
+        if format not in ("json", "csv", "typed"):
             return stream
-        parser = (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
+        parser = (
+            _typed.Parser(source._arguments, record_type)
+            if format == "typed"
+            else (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
+        )
         for warning in parser.warnings:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
         node.arguments |= parser.arguments()
-        skips = format == "csv" and source._arguments["skip_malformed"]
+        skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
         return DStream(self._plan, stream._step(kind, parser.parse))
+
+    def table(self, name: str, source: KafkaSource | Keyed, row_type: type[T]) -> Table[Any, T]:
+        """Reads a compacted topic, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row.
+
+        Keys are `str`, unless the source is the result of `records(key_type)` or of `debezium()`.
+        """
+        if not isinstance(source, KafkaSource | Keyed):
+            raise TypeError(f"table needs a KafkaSource, but it got {source!r}. For other sources, call to_table on their pairs")
+        arguments = {"key_type": str} | source._arguments | {"keep_records_in_log": not self._plan.is_shared}
+        records = self.source(name, Keyed(arguments), row_type)
+        return Table(records if "debezium" in arguments else records.map(pair_of), f"{name}.table")
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""

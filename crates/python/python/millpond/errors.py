@@ -22,7 +22,10 @@ class ConfigurationError(Error):
 
 
 class RetryError(Error):
-    """A server is away, or a time limit has passed. The same call may succeed later."""
+    """A server is away, or a time limit has passed. The same call may succeed later.
+
+    If a function of the pipeline raises it, its batch is computed again after a pause. `split_errors` does not catch it.
+    """
 
 
 class RestartError(Error):
@@ -102,6 +105,7 @@ _TRANSLATIONS = [
     (r"\.?keep_records_in_log\(\)", "keep_records_in_log=True"),
     (r"own_topic_setting\(\)", "own_topic_settings="),
     (r"\b(own_topic_replicas|tokens)\(\) on", r"\1= on"),
+    (r"partitioner\(\)", "partitioner="),
     (r"for_each_rdd", "for_each_batch"),
     (r"update_touched_by_key", "update_active_by_key"),
     (r"stores .*? declared as ", "stores "),
@@ -128,6 +132,10 @@ def _headline(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}".removesuffix(": ")
 
 
+def _says_later(error: BaseException) -> bool:
+    return isinstance(error.__cause__ if isinstance(error, _RecordFailed) else error, RetryError)
+
+
 def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> str:
     """Returns the text of the engine's error for an exception. Arguments without a name are not the user's."""
     way_out, origin = "Correct the program, then start it again", None
@@ -140,7 +148,7 @@ def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> s
     frames = traceback.extract_tb(_users_frames(error))
     # The first frame is the function that the pipeline was given. Later ones may be in libraries.
     lines += [f'  File "{frame.filename}", line {frame.lineno}, in {frame.name}: {frame.line}' for frame in frames[:1]]
-    text = "\n".join([*lines, way_out])
+    text = "\n".join(lines if _says_later(error) else [*lines, way_out])
     _explained.append((text, error))
     return text
 

@@ -4,13 +4,15 @@
 `settings` are those of librdkafka or Java, such as `{"security.protocol": "SASL_SSL"}`.
 """
 
+import copy
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from millpond._types import Duration, epoch_ms, milliseconds
 from millpond.connection import KafkaConnection
 from millpond.connectors import Format, Settings, Sink, Source, as_list, as_texts, checked_format
+from millpond.schemas import Schema, SchemaFormat, SchemaRegistry, arguments_of
 
 
 class KafkaRecord(NamedTuple):
@@ -35,6 +37,9 @@ class KafkaSource(Source):
     If the broker no longer has unread records, the pipeline stops; with `on_data_loss="skip"` it counts them and continues.
     `keep_records_in_log` copies records to the local log, so that a replay does not need the broker. Compacted topics need it,
     except in a `Cluster`, where they need the topic setting `min.compaction.lag.ms`.
+
+    With `continue_group`, the first start begins where that consumer group has stopped.
+    With a `registry`, values are Avro, Protobuf or JSON with the id of their schema. Each is first converted to `reader_schema`, if given.
     """
 
     def __init__(
@@ -44,6 +49,9 @@ class KafkaSource(Source):
         *,
         pattern: str | None = None,
         starting_offsets: Literal["earliest", "latest"] | datetime = "earliest",
+        continue_group: str | None = None,
+        registry: SchemaRegistry | None = None,
+        reader_schema: Schema | None = None,
         skip_malformed: bool = False,
         on_data_loss: Literal["stop", "skip"] = "stop",
         keep_records_in_log: bool = False,
@@ -55,6 +63,10 @@ class KafkaSource(Source):
             raise TypeError("KafkaSource needs either topics or a pattern")
         if not isinstance(starting_offsets, datetime) and starting_offsets not in ("earliest", "latest"):
             raise ValueError(f"starting_offsets must be 'earliest', 'latest' or a datetime, but it is {starting_offsets!r}")
+        if reader_schema is not None and registry is None:
+            raise TypeError("reader_schema needs a registry")
+        if continue_group is not None and starting_offsets != "earliest":
+            raise TypeError("KafkaSource takes either continue_group or starting_offsets")
         if on_data_loss not in ("stop", "skip"):
             raise ValueError(f"on_data_loss must be 'stop' or 'skip', but it is {on_data_loss!r}")
         self._arguments = {
@@ -64,6 +76,9 @@ class KafkaSource(Source):
             "pattern": pattern,
             "from_latest": starting_offsets == "latest",
             "from_ms": epoch_ms(starting_offsets) if isinstance(starting_offsets, datetime) else None,
+            "continue_group": continue_group,
+            "registry": arguments_of(registry, SchemaRegistry, "registry"),
+            "reader_schema": arguments_of(reader_schema, Schema, "reader_schema"),
             "skip_malformed": skip_malformed,
             "skips_lost": on_data_loss == "skip",
             "keep_records_in_log": keep_records_in_log,
@@ -80,6 +95,23 @@ class KafkaSource(Source):
         """
         return CoPartitioned(self)
 
+    def records(self, key_type: object = str) -> "Keyed":
+        """Returns a source of `KafkaInput`, tombstones included. A key is read like a value; with a registry, it need not have a schema."""
+        return Keyed(self._arguments | {"key_type": key_type})
+
+    def debezium(self, key_type: object = object) -> "Keyed":
+        """Returns a source of pairs from Debezium's envelopes: the primary key, and the row or None. Several columns are a tuple."""
+        if self._arguments["reader_schema"]:
+            raise TypeError("Debezium's envelopes take no reader_schema. Give the class of the rows defaults instead")
+        return Keyed(self._arguments | {"key_type": key_type, "debezium": True})
+
+
+class Keyed(Source):
+    """The result of `KafkaSource.records` and `KafkaSource.debezium`."""
+
+    def __init__(self, arguments: dict[str, Any]) -> None:
+        self._arguments = arguments
+
 
 class CoPartitioned(Source):
     """The result of `KafkaSource.co_partitioned`."""
@@ -94,14 +126,20 @@ class KafkaSink(Sink):
     Readers see each result once if they have `isolation.level=read_committed`. A value that is None is a tombstone. The
     `transactional_id` is the application's name by default. `batch_header` names a header that gets the time of each record's batch, in
     milliseconds. With `own_json`, classes of pydantic and msgspec write their own JSON.
+
+    `key_format` and `value_format` write by a schema. A record that is a `KafkaOutput` sets its own headers, partition and time, and
+    can choose among several topics. Other records go to the first one. `partitioner` is that of Java, of librdkafka or of Sarama.
     """
 
     def __init__(
         self,
         brokers: str | KafkaConnection,
-        topic: str,
+        topic: str | Sequence[str],
         *,
         format: Format = "text",
+        key_format: SchemaFormat | None = None,
+        value_format: SchemaFormat | None = None,
+        partitioner: Literal["murmur2", "crc32", "fnv1a", "random"] = "murmur2",
         own_json: bool = False,
         transactional_id: str | None = None,
         batch_header: str | None = None,
@@ -111,7 +149,10 @@ class KafkaSink(Sink):
         self._arguments = {
             "kind": "kafka",
             "brokers": brokers,
-            "topic": topic,
+            "topics": as_list(topic),
+            "key_format": arguments_of(key_format, SchemaFormat, "key_format"),
+            "value_format": arguments_of(value_format, SchemaFormat, "value_format"),
+            "partitioner": partitioner,
             "format": checked_format(format),
             "own_json": own_json,
             "transactional_id": transactional_id,
@@ -119,6 +160,12 @@ class KafkaSink(Sink):
             "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
             "settings": as_texts(settings),
         }
+
+    def at_least_once(self) -> "KafkaSink":
+        """Returns this sink without transactions. After a crash, readers see the output since the last checkpoint again."""
+        sink = copy.copy(self)
+        sink._arguments = self._arguments | {"at_least_once": True}
+        return sink
 
 
 class KafkaTopic:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _functions, _states, _types
+from millpond import _batches, _functions, _states, _types, tables
 from millpond._functions import State, checked
 from millpond._plan import Node, key_type_name, reducer
 from millpond._stream import Stream
@@ -211,6 +211,18 @@ class DStream(Stream, Generic[T]):
     ) -> DStream[tuple[K, tuple[V | None, W | None]]]:
         """Like `join`, and pairs all values that have no partner with None."""
         return self._join(other, match_none, keeps_left=True, keeps_right=True)
+
+    def to_table(self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]:
+        """Keeps the newest value of each key as state. None removes its key."""
+        return tables.Table(self, name)
+
+    def join_table(self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W]]]:
+        """Pairs each value with the row of its key, and drops those without one. In a cluster, `shuffle` the stream first."""
+        return tables.join(self, table, keeps_left=False)
+
+    def left_join_table(self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W | None]]]:
+        """Like `join_table`, but pairs a value without a row with None."""
+        return tables.join(self, table, keeps_left=True)
 
     def _join(self: DStream[Any], other: DStream[Any], match_none: bool, **keeps: bool) -> DStream[Any]:
         if match_none or self._node.key_type not in (None, "any"):

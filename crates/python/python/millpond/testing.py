@@ -147,6 +147,6 @@ def _fed(record: Any, format: str) -> tuple[bytes | None, bytes | None, int]:
         return record.key, record.value, record.timestamp_ms or 0
     if isinstance(record, str | bytes):
         return None, record.encode() if isinstance(record, str) else record, 0
-    if format != "json":
+    if format not in ("json", "typed"):
         raise TypeError(f"this source reads lines or values, so it needs str or bytes, but it got {record!r}")
     return None, _millpond.json(record, is_fed=True).encode(), 0

@@ -1,0 +1,120 @@
+"""Parses the records of a Kafka source that has a registry, typed keys or Debezium's envelopes.
+
+Unlike JSON, their values can already be a `Decimal`, a `datetime` or `bytes`, and records have names.
+"""
+
+import functools
+import importlib
+import threading
+import typing
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from millpond import _libraries, _parse, _types
+from millpond._parse import Parse
+from millpond.errors import _Document, _Malformed
+from millpond.records import KafkaInput
+
+# The key under which the native module adds the name of a record.
+_NAME = "\0"
+# By an annotation and the type of a value.
+_CONVERSIONS: dict[Any, dict[type, Parse]] = {
+    str: {Decimal: str, UUID: str, datetime: datetime.isoformat, date: date.isoformat, time: time.isoformat, bytes: bytes.decode},
+    float: {Decimal: float},
+    int: {Decimal: lambda number: int(number) if number == int(number) else number},
+}
+
+
+class _Values(_parse.Parser):
+    def __init__(self, annotation: Any) -> None:
+        self.needs_names = False
+        self._current = threading.local()
+        super().__init__(annotation)
+        plain = _types.without_none(annotation) if typing.get_origin(annotation) in _types.UNIONS else [annotation]
+        self.format = "text" if list(plain) == [str] else "bytes" if list(plain) == [bytes] else "json"
+
+    def parse(self, value: Any) -> Any:
+        if self.needs_names:
+            self._current.names = {}
+            self._take_names(value)
+        return super().parse(value) if type(value) is _Document else self._of_value(value)
+
+    def _take_names(self, value: Any) -> None:
+        if type(value) is dict:
+            self._current.names[id(value)] = value.pop(_NAME, None)
+        for part in value.values() if type(value) is dict else value if type(value) is list else ():
+            self._take_names(part)
+
+    def _parser(self, annotation: Any, where: str) -> Parse:
+        parse = super()._parser(annotation, where)
+        if not isinstance(annotation, type) or (conversions := _CONVERSIONS.get(annotation)) is None:
+            return parse
+        return lambda value: parse(conversions[type(value)](value) if type(value) in conversions else value)
+
+    def _union(self, annotation: Any, where: str) -> Parse:
+        known = len(self.warnings)
+        parse, options = super()._union(annotation, where), _types.without_none(annotation)
+        if len(options) == 1:
+            return parse
+        by_name = {one.__name__: self._parser(one, where) for one in options if _types.is_record(one)}
+        self.needs_names |= bool(by_name)
+        self.warnings[known:] = [
+            one.replace(" is read as ", " without the name of a record is read as ") for one in self.warnings[known:]
+        ]
+
+        def choose(value: Any) -> Any:
+            if type(value) is dict and by_name:
+                return by_name.get(self._current.names.get(id(value)), parse)(value)
+            return value if type(value) in options and type(value) in _CONVERSIONS[str] else parse(value)
+
+        return choose
+
+    def _of_library(self, annotation: Any, where: str) -> Parse | None:
+        name = _libraries.library_of(annotation)
+        # Pydantic would not see the name of a record.
+        if name == "pydantic" and typing.get_origin(annotation) in _types.UNIONS:
+            return None
+        if (of_json := super()._of_library(annotation, where)) is None:
+            return None
+        library = importlib.import_module(str(name))
+        convert: Parse = (
+            library.TypeAdapter(annotation).validate_python
+            if name == "pydantic"
+            else functools.partial(library.convert, type=annotation, str_keys=True)
+        )
+
+        def parse(value: Any) -> Any:
+            try:
+                _libraries.dumps(value)
+            except TypeError:
+                return convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
+            return of_json(value)
+
+        return parse
+
+
+class Parser:
+    """The function that makes the records of such a source."""
+
+    def __init__(self, source: dict[str, Any], annotation: Any) -> None:
+        self._values = _Values(annotation)
+        self._keys = _Values(source["key_type"]) if "key_type" in source else None
+        both = [one for one in (self._values, self._keys) if one is not None]
+        self.warnings = [warning for one in both for warning in one.warnings]
+        for one in both:
+            one.needs_names = any(other.needs_names for other in both)
+
+    def arguments(self) -> dict[str, Any]:
+        keys, values = self._keys, self._values
+        return {"key_format": keys and keys.format, "value_format": values.format, "with_names": values.needs_names}
+
+    def parse(self, record: Any) -> Any:
+        if type(record) is _Malformed:
+            raise ValueError(f"the record is malformed: {record.reason}")
+        if self._keys is None:
+            return self._values.parse(record)
+        key, value, *details = record
+        key, value = None if key is None else self._keys.parse(key), None if value is None else self._values.parse(value)
+        return KafkaInput(key, value, *details) if details else (tuple(key) if type(key) is list else key, value)

@@ -1,0 +1,67 @@
+"""`Table`: the newest row of each key."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from millpond._plan import Node
+from millpond._stream import Stream
+from millpond.records import KafkaInput
+
+if TYPE_CHECKING:
+    from millpond.streams import DStream
+
+K = TypeVar("K")
+R = TypeVar("R")
+
+
+class Table(Stream, Generic[K, R]):
+    """The newest row of each key, as state. `StreamingContext.table` and `DStream.to_table` make it.
+
+    After each start, a stream that is joined with it waits until it has the rows that existed at that start.
+    """
+
+    def __init__(self, pairs: DStream[Any], name: str) -> None:
+        source = pairs._node.origin().arguments.get("source", {})
+        node = Node("to_table", {"name": name, "debezium": source.get("debezium")}, pairs._keyed("any"), has_state=True)
+        super().__init__(pairs._plan, pairs._plan.add(node))
+        self._stream_of = pairs._of
+
+    def updates(self) -> DStream[tuple[K, R | None]]:
+        """Returns the rows that each batch has changed, with None for a removed one. A `KafkaSink` writes that as a tombstone."""
+        return self._stream_of(self._plan.add(Node("table_updates", {}, self._node, key_type="any")))
+
+    def loaded_first(self) -> Table[K, R]:
+        """Makes joins wait until the table is loaded even with `align_sources`."""
+        self._node.arguments["waits"] = True
+        return self
+
+    def without_waiting(self) -> Table[K, R]:
+        """Lets joins run while the table is loading or out of reach. They miss the rows that have not arrived."""
+        self._node.arguments["waits"] = False
+        return self
+
+    def schema(self, version: int, migrate: Callable[[Any], R]) -> Table[K, R]:
+        """Sets the version of the rows, like `DStream.schema`."""
+        self._schema(version, migrate)
+        return self
+
+
+def join(stream: DStream[Any], table: Table[Any, Any], *, keeps_left: bool) -> DStream[Any]:
+    if not isinstance(table, Table):
+        raise TypeError(f"join_table needs a Table, but it got {table!r}. Make one with to_table")
+    pairs = stream._of(stream._keyed("any"))
+    # A shuffle by keys of one type puts them into other tasks than those of the table.
+    if stream._plan.is_shared and stream._node.key_type not in (None, "any"):
+        named = stream._node
+        while "name" not in named.arguments and named.input is not None:
+            named = named.input
+        pairs = pairs.shuffle(f"{named.arguments['name']}-{table._node.arguments['name']}-keys")
+    return stream._of(stream._plan.add(Node("join_table", {"keeps_left": keeps_left}, pairs._node, table._node, "any")))
+
+
+def pair_of(record: KafkaInput[K, R]) -> tuple[K, R | None]:
+    if record.key is None:
+        raise ValueError("a record of a table has no key. Read its topic with source(), filter it, and call to_table")
+    return record.key, record.value

@@ -1,0 +1,89 @@
+//! Tables, and the operators that read them. Their keys can be any value.
+
+use std::rc::Rc;
+
+use millpond::datum::Token;
+use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
+use millpond::source::{KeyedChange, RowEdit};
+use millpond::{BoxError, Datum, MaterializedTable, Result};
+
+use crate::arguments::{Arguments, unknown};
+use crate::graph::{Stream, Streams, compose, parts};
+use crate::keys::Keyed;
+use crate::{migrations, schemas};
+
+pub(crate) type Table<'g> = MaterializedTable<'g, Datum, Datum>;
+
+pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
+    let pairs = match (operator, streams.take(node, "input")?) {
+        ("to_table", Stream::Keyed(Keyed::Any(pairs))) => {
+            let may_be_partial = node.flag("debezium")?;
+            let table = pairs.map(move |(key, row)| Change { key, row, may_be_partial }).to_table(&node.text("name")?);
+            let table = node.set(
+                table,
+                "waits",
+                |table, waits| if waits { table.loaded_first() } else { table.without_waiting() },
+            )?;
+            return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));
+        }
+        ("table_updates", Stream::Table(table)) => table.updates().map_values(Option::unwrap_or_default),
+        (_, Stream::Keyed(Keyed::Any(pairs))) => {
+            let (Stream::Table(table), keeps_left) = (streams.take(node, "other")?, node.flag("keeps_left")?) else {
+                return Err(unknown(operator));
+            };
+            let joined = pairs.left_join_table(&table).filter(move |(_, (_, row))| keeps_left || row.is_some());
+            joined.map_values(|(value, row)| Datum::pair(&value, &row.unwrap_or_default()))
+        }
+        _ => return Err(unknown(operator)),
+    };
+    Ok(Stream::Keyed(Keyed::Any(pairs)))
+}
+
+struct Change {
+    key: Datum,
+    row: Datum,
+    /// Debezium leaves out large values that have not changed.
+    may_be_partial: bool,
+}
+
+impl KeyedChange for Change {
+    type Key = Datum;
+    type Row = Datum;
+
+    fn into_edit(self) -> Result<(Datum, RowEdit<Datum>), BoxError> {
+        let edit = match self.row {
+            row if row.is_null() => RowEdit::Remove,
+            row if self.may_be_partial && completed(&row, None).is_none() => RowEdit::Patch(row.as_bytes().to_vec()),
+            row => RowEdit::Put(row),
+        };
+        Ok((self.key, edit))
+    }
+
+    fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Datum, BoxError> {
+        Ok(completed(&Datum::from_bytes(patch), row).ok_or(LACKS_EARLIER_ROW)?)
+    }
+}
+
+/// Returns a row with the columns of `old` in place of its placeholders.
+fn completed(new: &Datum, old: Option<&Datum>) -> Option<Datum> {
+    let (first, mut all) = (new.reader().token().ok()?, parts(new));
+    if matches!(first, Token::Record(names) if names.starts_with("detailed\0")) {
+        all[1] = completed(&all[1], old)?;
+    }
+    for (name, at) in columns(new) {
+        if schemas::value(&mut all[at].reader(), 0).is_ok_and(|column| is_unavailable(&column)) {
+            let old = crate::details::without(old?);
+            all[at] = parts(&old).swap_remove(columns(&old).into_iter().find(|(other, _)| *other == name)?.1);
+        }
+    }
+    Some(compose(first, &all))
+}
+
+/// Returns the name of each column, and its index among the parts of the row.
+fn columns(row: &Datum) -> Vec<(Datum, usize)> {
+    match row.reader().token() {
+        Ok(Token::Record(names)) => names.split('\0').skip(1).map(Datum::from).zip(0..).collect(),
+        Ok(Token::Map(_)) => parts(row).into_iter().zip(1..).step_by(2).collect(),
+        _ => Vec::new(),
+    }
+}
