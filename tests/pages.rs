@@ -12,6 +12,9 @@ struct Clusters;
 #[doc = include_str!("../docs/connectors/kafka-hosted.md")]
 struct HostedKafka;
 
+#[doc = include_str!("../docs/connectors/kafka-records.md")]
+struct KafkaRecords;
+
 #[doc = include_str!("../docs/ml/README.md")]
 struct Models;
 

@@ -22,4 +22,5 @@ mod rescued;
 mod rules;
 mod state;
 mod stored;
+mod tables;
 mod values;

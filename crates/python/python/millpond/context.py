@@ -161,11 +161,14 @@ class StreamingContext:
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
         return DStream(self._plan, stream._step(kind, parser.parse))
 
-    def table(self, name: str, source: KafkaSource | Keyed, row_type: type[T]) -> Table[Any, T]:
+    def table(self, name: str, source: KafkaSource | Keyed | Channel[Any] | Queue[Any], row_type: type[T]) -> Table[Any, T]:
         """Reads a compacted topic, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row.
 
-        Keys are `str`, unless the source is the result of `records(key_type)` or of `debezium()`.
+        Keys are `str`, unless the source is the result of `records(key_type)` or of `debezium()`. A `Channel` or a `Queue` must get
+        pairs of a key and a row or None.
         """
+        if isinstance(source, Channel | Queue):
+            return Table(self.source(name, source), f"{name}.table")
         if not isinstance(source, KafkaSource | Keyed):
             raise TypeError(f"table needs a KafkaSource, but it got {source!r}. For other sources, call to_table on their pairs")
         arguments = {"key_type": str} | source._arguments | {"keep_records_in_log": not self._plan.is_shared}

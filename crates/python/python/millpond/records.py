@@ -21,9 +21,9 @@ class KafkaInput(Generic[K, V]):
     timestamp_ms: int | None
     headers: tuple[tuple[str, bytes | None], ...]
 
-    def header(self, name: str) -> bytes | None:
-        """Returns the value of the last header with this name."""
-        return dict(self.headers).get(name)
+    def header(self, key: str) -> bytes | None:
+        """Returns the value of the last header with this key."""
+        return dict(self.headers).get(key)
 
 
 @dataclass(frozen=True)

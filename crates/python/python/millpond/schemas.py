@@ -27,12 +27,12 @@ class Schema:
         """Takes a JSON Schema, as text or parsed."""
         return Schema({"kind": "json", "text": _text(schema)})
 
-    def reference(self, name: str, subject: str, schema: "Schema") -> "Schema":
+    def reference(self, target: str, subject: str, schema: "Schema") -> "Schema":
         """Returns this schema with one that it uses, and that the registry has under `subject`.
 
-        `name` is the full name of an Avro type, the path of an `import`, or the target of a `$ref`.
+        `target` is the full name of an Avro type, the path of an `import`, or the value of a `$ref`.
         """
-        return Schema(self._arguments | {"references": [*self._arguments["references"], (name, subject, schema._arguments)]})
+        return Schema(self._arguments | {"references": [*self._arguments["references"], (target, subject, schema._arguments)]})
 
 
 def _text(schema: object) -> str:

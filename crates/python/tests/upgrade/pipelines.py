@@ -90,6 +90,10 @@ def calendar(pairs):
     yield events.calendar("day", "Europe/Berlin").count("days").with_time().into_stream()
 
 
+def tables(updates):
+    yield updates.map(lambda pair: ("e", pair)).left_join_table(updates.to_table("copy"))
+
+
 def values(records):
     keys = records.filter(can_be_key)
     yield keys.running_count("keys").map(lambda pair: f"key {show(pair[0])} {pair[1]}")
@@ -111,11 +115,13 @@ PIPELINES = {"batch_time": (batch_time, PAIRS), "event_time": (event_time, PAIRS
 """Each with the records of six batches."""
 if hasattr(mp.EventStream, "calendar"):  # Older packages write their fixtures with this module too.
     PIPELINES["calendar"] = (calendar, PAIRS)
+if hasattr(mp, "Table"):  # Only the stored row shows that the last record changes nothing.
+    PIPELINES["tables"] = (tables, [*PAIRS[:5], [("a", None), ("z", 1), ("c", 6)]])
 
 
 def describe(app, name, channel, on_batch=lambda time_ms: None):
     """Writes each result as a line that begins with the number of its stream."""
-    records, lines = app.source("in", channel), None
+    records, lines = app.table("in", channel, int).updates() if name == "tables" else app.source("in", channel), None
     for number, results in enumerate(PIPELINES[name][0](records)):
         numbered = results.map(f"{number} {{}}".format)
         lines = numbered if lines is None else lines.union(numbered)
