@@ -45,6 +45,10 @@ impl fmt::Debug for Token {
 #[derive(Clone)]
 pub(crate) struct Function(Arc<dyn Fn() -> Result<Token, BoxError> + Send + Sync>);
 
+// `call` catches its panics, and a released type that holds it has these traits.
+impl std::panic::UnwindSafe for Function {}
+impl std::panic::RefUnwindSafe for Function {}
+
 impl Function {
     pub(crate) fn new(get: impl Fn() -> Result<Token, BoxError> + Send + Sync + 'static) -> Self {
         Function(Arc::new(get))
