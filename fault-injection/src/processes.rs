@@ -7,18 +7,19 @@ mod events;
 mod machine;
 mod network;
 mod store;
+mod trouble;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use millpond::{BatchTime, Cluster, ClusterStatus};
+use millpond::{Cluster, ClusterStatus};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, S3Server, read_committed, wait_until};
 
 pub use self::broker::BrokerFault;
+use self::events::OUTAGE;
 pub use self::events::{Event, Report};
-use self::events::{KINDS, OUTAGE};
 pub use self::machine::MachineFault;
 use self::machine::{Ailment, Course};
 use self::network::Network;
@@ -68,6 +69,8 @@ pub struct Processes {
     has_poison: bool,
     loses_directories: bool,
     has_long_events: bool,
+    /// The events that are left of the current round.
+    due: Vec<Event>,
 }
 
 impl Processes {
@@ -130,6 +133,7 @@ impl Processes {
             has_poison: false,
             loses_directories: false,
             has_long_events: false,
+            due: Vec::new(),
         };
         (0..processes).try_for_each(|_| all.add_member())?;
         Ok(all)
@@ -205,56 +209,9 @@ impl Processes {
         Ok(())
     }
 
-    /// Lets `events` things happen, one after the other, while lines arrive.
-    ///
-    /// # Errors
-    /// If a process ends by itself.
-    pub fn trouble(&mut self, events: u64) -> Result<()> {
-        for _ in 0..events {
-            // From the middle of a start to long after it.
-            let time = Duration::from_millis(self.dice.below(4_000));
-            self.calm(time)?;
-            let (has_network, has_all) = (self.members[0].network.is_some(), self.broker.proxy().is_some());
-            let event = events::draw(&mut self.dice, has_network, has_all, self.has_long_events);
-            if events::LONG_EVENTS.contains(&event) {
-                self.await_end_of_faults()?;
-            }
-            let at = self.dice.below(self.members.len() as u64) as usize;
-            if self.is_possible(event, at) {
-                let (now, directory) = (BatchTime::from_ms(wall_ms()), &self.members[at].directory);
-                println!("{now} {event:?} of process {at}, {}", directory.file_name().unwrap_or_default().display());
-                *self.report.events.entry(event).or_default() += 1;
-                self.happen(event, at).map_err(|finding| finding.at(format!("{event:?} of process {at}")))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the number of processes that were killed so far.
     pub fn kills(&self) -> u64 {
         self.report.kills
-    }
-
-    fn is_possible(&self, event: Event, at: usize) -> bool {
-        let lasting: BTreeSet<Event> = self.members.iter().flat_map(Member::lasting).collect();
-        let member = &self.members[at];
-        // A graceful stop without its servers ends with an error, as it should.
-        let needs_servers = matches!(
-            event,
-            Event::Replaced
-                | Event::Upgraded
-                | Event::Changed
-                | Event::Removed
-                | Event::SecondInstance
-                | Event::Machine(_)
-        );
-        let is_hindered = needs_servers && member.lasting().next().is_some();
-        // One that is away, paused or ailing has enough.
-        member.returns.is_none()
-            && member.ailment.is_none()
-            && !is_hindered
-            && self.has_room_for(event)
-            && (lasting.len() < KINDS || lasting.contains(&event))
     }
 
     /// Returns what `millpond inspect` shows.
@@ -363,7 +320,7 @@ impl Processes {
             }
             Event::StoreAway => {
                 let networks = self.members.iter().flat_map(|member| &member.network);
-                networks.for_each(|network| network.cut(event, OUTAGE.1));
+                networks.for_each(|network| network.cut(event, OUTAGE));
                 return Ok(());
             }
             Event::SecondInstance => return self.start_second(at),

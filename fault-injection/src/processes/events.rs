@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use millpond_chaos::Dice;
-
 use super::{BrokerFault, MachineFault, StoreFault};
 
 /// What happens to one of the processes.
@@ -70,24 +68,18 @@ pub(super) const LONG_EVENTS: [Event; 4] = [
     Event::Store(StoreFault::ObjectsLost),
     Event::Store(StoreFault::CheckpointsCut),
 ];
-/// Mean number of events between two of them.
-const LONG_EVERY: u64 = 10;
+/// Number of events in a round. It has every kind: each long one twice, and one outage of the store.
+pub(super) const ROUND: usize = 100;
 
 /// In addition, if the processes have links of their own.
 const NETWORK_EVENTS: [Event; 3] = [Event::CutFromKafka, Event::CutFromKafka, Event::CutFromStore];
-/// Mean number of events between outages of the object store, and the length of an outage.
-pub(super) const OUTAGE: (u64, Duration) = (150, Duration::from_secs(120));
+/// Length of an outage of the object store.
+pub(super) const OUTAGE: Duration = Duration::from_secs(120);
 /// Maximum number of kinds of events that last at the same time.
 pub(super) const KINDS: usize = 3;
 
-/// Returns the next event. `has_network` allows those that cut links, `has_long` the long ones, and `has_all` all others.
-pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool, has_long: bool) -> Event {
-    if has_long && dice.below(LONG_EVERY) == 0 {
-        return *dice.one_of(&LONG_EVENTS);
-    }
-    if has_network && dice.below(OUTAGE.0) == 0 {
-        return Event::StoreAway;
-    }
+/// Returns the events of a round. `has_network` allows those that cut links, `has_long` the long ones, and `has_all` all others.
+pub(super) fn round(has_network: bool, has_all: bool, has_long: bool) -> Vec<Event> {
     let mut events = [&EVENTS[..], if has_network { &NETWORK_EVENTS } else { &[] }].concat();
     if has_all {
         events.extend([
@@ -99,7 +91,9 @@ pub(super) fn draw(dice: &mut Dice, has_network: bool, has_all: bool, has_long: 
         ]);
         events.extend(MachineFault::ALL.map(Event::Machine).into_iter().chain(BrokerFault::ALL.map(Event::Broker)));
     }
-    *dice.one_of(&events)
+    let long = LONG_EVENTS.repeat(if has_long { 2 } else { 0 });
+    let rare = long.into_iter().chain(has_network.then_some(Event::StoreAway));
+    rare.chain(events.into_iter().cycle()).take(ROUND).collect()
 }
 
 /// What has happened.
