@@ -237,6 +237,18 @@ fn a_shuffle_cannot_send_keys_away_from_their_state() {
 }
 
 #[test]
+fn the_shuffle_before_state_of_single_tasks_cannot_get_another_type_of_keys() {
+    fn by<K: millpond::rdd::Key>(pairs: Pairs<'_>, key: fn(&Click) -> K) -> Pairs<'_> {
+        counted(pairs.key_by(key).shuffle("spread").map(|(_, click)| click).per_task(), "counts")
+    }
+    let app = Application::new(2);
+    app.counts_to(1, |pairs| by(pairs, |click| click.0), NO_CALLS).stop_gracefully().unwrap();
+    app.assert_refuses(|pairs| by(pairs, |click| click.0.to_string()), NO_CALLS, MOVED);
+    app.assert_refuses(|pairs| by(pairs, |click| (click.0, true)), NO_CALLS, MOVED);
+    app.counts_to(2, |pairs| by(pairs, |click| click.0), NO_CALLS);
+}
+
+#[test]
 fn keys_cannot_stay_away_from_their_state_but_may_reach_it_through_another_shuffle() {
     let app = Application::stopped(COUNTS);
     app.assert_refuses(|pairs| counted(pairs.per_task(), "counts"), &|builder| builder.removed("counts-keys"), MOVED);

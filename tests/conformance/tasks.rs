@@ -316,6 +316,27 @@ fn the_results_of_single_tasks_may_be_shuffled_and_combined_again() {
 }
 
 #[test]
+fn a_shuffle_that_may_change_results_is_warned_of_with_the_line_to_add() {
+    let warnings = crate::event_hard_cases::Warnings::listen();
+    let opened = opened(|lines| {
+        let source = || PartitionedSource::new("lines", || Ok(Lines::default())).utf8();
+        let everywhere = |name| lines.graph().source_for_every_task(name, source()).map(|line| (line, 1));
+        everywhere("shuffled-rules").shuffle("a").print();
+        everywhere("gathered-rules").gather("b").print();
+        everywhere("accepted-rules").per_task().shuffle("c").print();
+        let ones = lines.graph().source("squared-lines", source()).map(|line| (line, 1));
+        totals(sums(ones).map_values(|sum| sum * sum).shuffle("d")).print();
+        lines.print();
+    });
+    assert!(opened.is_ok(), "{opened:?}");
+    let warns = |name| warnings.of("").iter().any(|warning| warning.contains(name) && warning.contains(".per_task()"));
+    assert_eq!(
+        ["shuffled-rules", "gathered-rules", "accepted-rules", "squared-lines"].map(warns),
+        [true, true, false, true]
+    );
+}
+
+#[test]
 fn each_key_has_its_initial_state_in_one_task() {
     let words = WordCount::new();
     let (lines, out) = (words.lines.clone(), words.counts.clone());

@@ -112,8 +112,9 @@ fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
 
 #[test]
 fn what_the_tasks_have_combined_is_merged_after_the_shuffle() {
-    let sums: [fn(Pairs<'_>) -> Pairs<'_>; 3] = [
+    let sums: [fn(Pairs<'_>) -> Pairs<'_>; 4] = [
         |pairs| pairs.reduce_by_key(add).clone().shuffle("keys"),
+        |pairs| pairs.reduce_by_key(add).inspect(|_| ()).repartition(3).coalesce(2).shuffle("keys"),
         |pairs| pairs.combine_by_key(|_| 1, |count, _| count + 1, add).shuffle("keys"),
         |pairs| pairs.group_by_key().shuffle("keys").map_values(|ones| ones.len() as u64),
     ];

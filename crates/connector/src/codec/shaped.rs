@@ -86,10 +86,16 @@ impl<'a> Shaped<'a> {
     /// [`Configuration`](ErrorKind::Configuration), with both types.
     #[inline]
     pub fn check_key(&self, wanted: &Shape) -> Result<()> {
-        if ["", wanted.text()].contains(&self.key_shape) || compare(self.key_shape, wanted).keeps_keys {
+        if self.key_shape.is_empty() || Shaped::keeps_keys(self.key_shape, wanted) {
             return Ok(());
         }
         Err(changed("key", self.key_shape, wanted))
+    }
+
+    /// Returns whether keys of a recorded shape have the same bytes with the wanted one.
+    #[doc(hidden)]
+    pub fn keeps_keys(recorded: &str, wanted: &Shape) -> bool {
+        recorded == wanted.text() || compare(recorded, wanted).keeps_keys
     }
 
     /// Returns whether the record was written with this shape, apart from the names of its types.

@@ -92,8 +92,8 @@ impl<'g> Graph<'g> {
     /// Adds a source of which every task of a cluster reads all records, for example a topic with rules. The stream is as after
     /// [`per_task`](DStream::per_task). Without a cluster, this is [`source`](Self::source).
     ///
-    /// A sink, a shuffle or a gather gets each record once from every task. To use the records in another stream, keep them in a
-    /// [`global_state`](DStream::global_state).
+    /// A sink, a shuffle or a gather gets each record once from every task, and `open` warns of the last two unless `per_task` precedes
+    /// them. To use the records in another stream, keep them in a [`global_state`](DStream::global_state).
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -102,7 +102,9 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source_for_every_task<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
-        self.add_stream(name, source, Scope::Own).in_scope(Scope::Own)
+        let mut stream = self.add_stream(name, source, Scope::Own).in_scope(Scope::Own);
+        stream.lineage.repeats = Some(name.into());
+        stream
     }
 
     /// Returns the store for the checkpoints of a cluster, or `None` without a cluster. An operator can keep files there that

@@ -101,8 +101,8 @@ impl Fingerprint {
 pub(crate) fn keys_have_moved(name: &str) -> Error {
     Error::configuration(format!(
         "the keys of `{name}` are divided among the tasks in another way than its state, because a shuffle(), gather() or \
-         co_partitioned() before it was added or removed. Undo that; or, to begin it anew, give it another name, and call \
-         .removed(\"{name}\")"
+         co_partitioned() before it was added or removed, or has other keys. Undo that; or, to begin it anew, give it another name, \
+         and call .removed(\"{name}\")"
     ))
 }
 

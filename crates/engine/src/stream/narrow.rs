@@ -115,12 +115,12 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn inspect(self, f: impl Fn(&T) + Send + Sync + 'static) -> DStream<'g, T> {
-        let scope = self.scope.clone();
-        let inspected = self.map(move |record| {
-            f(&record);
-            record
-        });
-        inspected.in_scope(scope)
+        self.with_same_records(|stream| {
+            stream.map(move |record| {
+                f(&record);
+                record
+            })
+        })
     }
 
     /// The records for which `f` is true. The function must be deterministic.
@@ -234,8 +234,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn coalesce(self, partitions: usize) -> DStream<'g, T> {
-        let scope = self.scope.clone();
-        self.apply("coalesce", move |rdd, _, _| Ok(rdd.coalesce(partitions))).in_scope(scope)
+        self.with_same_records(|stream| stream.apply("coalesce", move |rdd, _, _| Ok(rdd.coalesce(partitions))))
     }
 
     /// The records of each batch spread evenly over so many partitions (at least one): more tasks for what follows, or fewer.
@@ -247,8 +246,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn repartition(self, partitions: usize) -> DStream<'g, T> {
-        let scope = self.scope.clone();
-        self.apply("repartition", move |rdd, label, _| Ok(rdd.repartition_labelled(label, partitions))).in_scope(scope)
+        self.with_same_records(|stream| {
+            stream.apply("repartition", move |rdd, label, _| Ok(rdd.repartition_labelled(label, partitions)))
+        })
     }
 
     /// Keeps each batch where the level says until it is done, for all that read it: what [`clone`](Clone::clone) keeps in memory otherwise. Files lie in the
@@ -266,8 +266,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     where
         T: Clone + Serialize + DeserializeOwned,
     {
-        let (memo, scope) = (self.graph.next_memo(), self.scope.clone());
-        self.apply("persist", move |rdd, _, run| run.once(memo, || Ok(rdd.persist(level)))).in_scope(scope)
+        let memo = self.graph.next_memo();
+        self.with_same_records(|stream| {
+            stream.apply("persist", move |rdd, _, run| run.once(memo, || Ok(rdd.persist(level))))
+        })
     }
 
     /// Each partition as one element.

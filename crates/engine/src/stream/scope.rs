@@ -112,7 +112,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.per_task().count().print();
     /// # }
     /// ```
-    pub fn per_task(self) -> DStream<'g, T> {
+    pub fn per_task(mut self) -> DStream<'g, T> {
+        self.lineage.repeats = None;
         if self.scope == Scope::Gathered { self } else { self.in_scope(Scope::Own) }
     }
 
@@ -142,6 +143,23 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn in_scope(mut self, scope: Scope) -> Self {
         self.scope = scope;
         self
+    }
+
+    /// Adds an operator that neither changes nor drops records, so that a shuffle after it can still merge them.
+    pub(super) fn with_same_records(self, operator: impl FnOnce(Self) -> Self) -> Self {
+        let (scope, merge) = (self.scope.clone(), self.merge.clone());
+        DStream { scope, merge, ..operator(self) }
+    }
+
+    /// Warns if a shuffle or a gather would get the same records from every task. Programs may rely on that, so it is not refused.
+    pub(super) fn warn_of_repetitions(&self) {
+        if let Some(source) = self.lineage.repeats.as_ref().filter(|_| self.graph.task_number() == 0) {
+            tracing::warn!(
+                "every task reads all of `{source}`, so the records of `{}` arrive once from each task. To get them once, use \
+                 graph.source(..) instead of source_for_every_task(..). To accept this, add .per_task() before the shuffle or gather",
+                self.label
+            );
+        }
     }
 
     /// Refuses an operator that needs all records of each key. `operator` is its name or label.

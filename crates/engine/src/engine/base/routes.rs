@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::manifest::{Manifest, SinkState};
 use super::settings::Settings;
 use crate::stream::{Fingerprint, GraphParts, keys_have_moved};
+use millpond_connector::codec::Shaped;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// The routes take the place of a sink that the program no longer has, so a release that does not know them keeps them.
@@ -27,12 +28,16 @@ pub(crate) struct Routes {
     pub(crate) first_names: BTreeMap<String, String>,
     /// The operators in which a key alone decides about its task. `None` if the release has not recorded them.
     by_key: Option<BTreeSet<String>>,
+    /// The shape of the keys of each shuffle.
+    keys: BTreeMap<String, String>,
 }
 
 impl Routes {
     pub(crate) fn of(parts: &GraphParts) -> Routes {
+        let shuffles = || parts.inboxes.iter().map(|inbox| &inbox.shuffle);
         Routes {
-            shuffles: parts.inboxes.iter().map(|inbox| inbox.shuffle.clone()).collect(),
+            shuffles: shuffles().cloned().collect(),
+            keys: shuffles().filter_map(|name| Some((name.clone(), parts.key_shape(name)?.text().into()))).collect(),
             first_names: parts.first_names.clone(),
             by_key: Some(parts.homes.keys().cloned().collect()),
         }
@@ -129,6 +134,11 @@ impl Routes {
         let (now, by_key) = (&parts.fingerprint, self.by_key.as_ref().map(renamed));
         let mut shuffles = Routes::of(parts).shuffles;
         shuffles.extend(renamed(&self.shuffles).into_iter().filter(|name| !now.0.contains_key(name)));
+        let has_other_keys = |shuffle: &&str| {
+            self.keys
+                .get(*shuffle)
+                .is_some_and(|was| parts.key_shape(shuffle).is_none_or(|is| !Shaped::keeps_keys(was, is)))
+        };
         let has_moved = |name: &&str| {
             let (was, is) = (earlier.ways_to(name, &shuffles), now.ways_to(name, &shuffles));
             let is_by_key = parts.homes.contains_key(*name);
@@ -140,6 +150,7 @@ impl Routes {
                 // It has no keys itself, but after a shuffle the next operator can take its records for all those of a key.
                 (_, _, Some("window")) => !was_shuffled && is.values().flatten().all(Option::is_some),
                 (_, _, Some("global_state")) => false,
+                _ if parts.key_shape(name).is_some() && is.values().flatten().flatten().any(has_other_keys) => true,
                 _ => was.iter().any(|(source, ways)| is.get(source).is_some_and(|now| now.is_disjoint(ways))),
             }
         };

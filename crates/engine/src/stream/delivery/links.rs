@@ -22,6 +22,8 @@ pub(crate) struct Lineage {
     /// The numbers of the sources that have read the records, and the most shuffles since then.
     pub(crate) sources: BTreeSet<usize>,
     pub(crate) hops: usize,
+    /// A source of which every task has the same records, unless the program has accepted that.
+    pub(crate) repeats: Option<Arc<str>>,
     /// The last shuffle on each way.
     pub(super) nearest: BTreeSet<usize>,
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
@@ -47,6 +49,7 @@ impl Lineage {
         self.has(other.content);
         self.nearest.extend(other.nearest);
         self.sources.extend(other.sources);
+        self.repeats = self.repeats.or(other.repeats);
         self.hops = self.hops.max(other.hops);
         self.is_divisible &= other.is_divisible;
         other.ways.into_iter().for_each(|(origin, ways)| self.ways.entry(origin).or_default().extend(ways));
@@ -59,7 +62,7 @@ impl Lineage {
             *ways = ways.iter().take(WAYS_LIMIT).map(|way| [&way[..], &[shuffle]].concat()).collect();
         }
         let (sources, hops) = (self.sources.clone(), self.hops + 1);
-        Lineage { content: self.content, sources, hops, nearest: [shuffle].into(), is_divisible: false, ways }
+        Lineage { content: self.content, sources, hops, nearest: [shuffle].into(), ways, ..Lineage::default() }
     }
 
     /// Returns an origin whose batches reach the two streams at different times. They arrive together only if the same task sends

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use millpond_connector::codec::KeyCodec;
+use millpond_connector::codec::{KeyCodec, Shape};
 use millpond_connector::{Datum, Result};
 use millpond_state::{OperatorRecord, OperatorSpec};
 
 use crate::rdd::{Key, Value};
-use crate::stream::Graph;
+use crate::stream::{Graph, GraphParts};
 
 type CheckClasses = fn(&str, &BTreeSet<String>) -> Result<()>;
 
@@ -46,6 +46,16 @@ impl KeyType {
     /// Adds what is settled to the spec of a table that has these keys.
     pub(super) fn apply<V: Value>(&self, spec: OperatorSpec<V>) -> OperatorSpec<V> {
         spec.key_codec(self.codec()).check_key_classes(self.check_classes.get().copied())
+    }
+}
+
+impl GraphParts {
+    /// Returns the shape of the keys of an operator or a shuffle, if it has keys.
+    pub(crate) fn key_shape(&self, name: &str) -> Option<&Shape> {
+        let is_of = |keys: &&Arc<KeyType>| {
+            keys.operators.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|operator| operator == name)
+        };
+        self.key_types.iter().find(is_of).map(|keys| keys.merging.shape())
     }
 }
 
