@@ -275,6 +275,30 @@ fn cl7_an_owner_that_recovers_ends_an_open_transaction_of_its_task_instead_of_wa
 }
 
 #[test]
+fn a_task_gives_up_waiting_for_a_transaction_that_its_fence_has_not_ended() {
+    let waits_in = |topic: &str| {
+        let (place, words) = (tempfile::tempdir().expect("a directory"), WordCount::new());
+        let start = || {
+            let cluster = cluster().checkpoints(place.path().join("checkpoints").display().to_string());
+            words.open_with(words.builder(&place.path().join("machine")), cluster).and_then(StreamingContext::start)
+        };
+        start().expect("it starts").stop().expect("it stops");
+        let mut rival = Transaction::begin(support::brokers(), &unique_name("rival"), minutes(10)).expect("it begins");
+        rival
+            .produce(&format!("{}.{topic}", words.application), [Outgoing::value("no record").key("none")])
+            .expect("written");
+        let error = start().expect_err("the transaction is open");
+        assert_eq!(error.kind(), millpond::ErrorKind::Retry, "{error}");
+        assert!(error.to_string().contains("still open after 10s"), "{error}");
+        rival.abort().expect("it ends");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| waits_in("millpond-cursor"));
+        waits_in("millpond-tasks");
+    });
+}
+
+#[test]
 fn the_task_log_is_read_to_its_end_while_its_owner_deletes_old_records() {
     let application = unique_name("trimmed");
     let place = tempfile::tempdir().expect("a directory");

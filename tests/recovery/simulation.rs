@@ -73,7 +73,22 @@ fn a_replaced_owner_that_misses_shuffled_records_does_not_end_its_process() {
 
 #[test]
 fn an_old_version_that_starts_again_after_a_deployment_lives_on() {
-    in_own_process(|| cases::old_version_returns().unwrap());
+    in_own_process(|| [false, true].into_iter().try_for_each(cases::old_version_returns).unwrap());
+}
+
+#[test]
+fn a_takeover_does_not_wait_for_the_timeout_of_the_transaction_of_a_rival() {
+    in_own_process(|| cases::rival_leaves_transaction_open().unwrap());
+}
+
+#[test]
+fn a_batch_that_the_last_owner_has_survived_does_not_count_against_its_task() {
+    in_own_process(|| cases::batch_withdrawn_during_takeover().unwrap());
+}
+
+#[test]
+fn another_version_continues_as_soon_as_it_can_fetch_the_last_checkpoint() {
+    in_own_process(|| [false, true].into_iter().try_for_each(cases::last_checkpoint_comes_late).unwrap());
 }
 
 #[test]

@@ -20,6 +20,10 @@ use crate::plan::PartitionPosition;
 use crate::sink::Sink;
 use crate::source::Source;
 
+/// Maximum time that a task waits for an open transaction in a partition that only its owner writes. Its fence has ended all earlier
+/// ones, so this is that of a rival. If the rival has failed, only another fence ends it before its timeout.
+pub const RIVAL_LIMIT: Duration = Duration::from_secs(10);
+
 /// Gives each task its log, and spreads the tasks over the processes.
 ///
 /// Implemented over Kafka in `millpond-kafka`, and in memory for tests.
@@ -104,7 +108,7 @@ pub trait TaskLog: Send + Sync + 'static {
     fn read(&self, visit: &mut Visit<'_>) -> Result<()>;
 
     /// Like [`read`](Self::read), but waits until all open transactions are decided. After a fence, no record of an earlier
-    /// process can follow.
+    /// process can follow. After [`RIVAL_LIMIT`], it fails with an error that is retried.
     fn read_final(&self, visit: &mut Visit<'_>) -> Result<()> {
         self.read(visit)
     }

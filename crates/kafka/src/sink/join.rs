@@ -46,6 +46,7 @@ impl Groups {
                 match groups.iter().find(|group| group.cluster_id == cluster_id && !cluster_id.is_empty()) {
                     Some(group) => Arc::clone(group),
                     None => {
+                        let cursors = cursors.with_rivals(options.task.is_some());
                         let group = Arc::new(Group::new(clients, cluster_id, cursors, options, start));
                         groups.push(Arc::clone(&group));
                         group

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_connector::cluster::RIVAL_LIMIT;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
@@ -32,6 +33,8 @@ pub(crate) struct OwnTopic {
     reader: Box<dyn TopicReader>,
     place: Place,
     limit: Duration,
+    /// Other processes may try to take the partition over.
+    has_rivals: bool,
     brokers: String,
     chosen: Chosen,
 }
@@ -50,7 +53,24 @@ impl OwnTopic {
         let reader = cluster.reader(brokers, &place, group, settings)?;
         let id = reader.wait_for_cluster(limit)?;
         let (brokers, chosen) = (brokers.to_owned(), settings.own_topics.clone());
-        Ok((OwnTopic { purpose, cluster: Arc::clone(cluster), reader, place, limit, brokers, chosen }, id))
+        Ok((
+            OwnTopic {
+                purpose,
+                cluster: Arc::clone(cluster),
+                reader,
+                place,
+                limit,
+                has_rivals: false,
+                brokers,
+                chosen,
+            },
+            id,
+        ))
+    }
+
+    /// Limits the wait for an open transaction to [`RIVAL_LIMIT`].
+    pub(crate) fn with_rivals(self, has_rivals: bool) -> Self {
+        OwnTopic { has_rivals, ..self }
     }
 
     /// Waits for a broker again after the connection may have been lost.
@@ -285,7 +305,8 @@ impl OwnTopic {
     /// Waits until every transaction before the end is decided and its markers have arrived (H1).
     fn final_range(&self) -> Result<(i64, i64)> {
         let (_, high) = self.watermarks(Isolation::Uncommitted)?;
-        let deadline = deadline(&*self.cluster, self.limit);
+        let limit = if self.has_rivals { self.limit.min(RIVAL_LIMIT) } else { self.limit };
+        let deadline = deadline(&*self.cluster, limit);
         let mut rest = Duration::from_millis(1);
         loop {
             let (low, stable) = self.watermarks(Isolation::Committed)?;
@@ -294,12 +315,17 @@ impl OwnTopic {
                 return Ok((low, high));
             }
             if self.cluster.now() >= deadline {
-                let (topic, partition, limit) = (self.describe_self(), self.place.partition, self.limit);
+                let (topic, partition) = (self.describe_self(), self.place.partition);
+                let way_out = if self.has_rivals {
+                    "Another process may have failed while it took the task over. If this error repeats, find and end that \
+                     transaction (kafka-transactions.sh)"
+                } else {
+                    "Only this application may write to the topic: find and end that transaction (kafka-transactions.sh), or set \
+                     another topic with cursor_topic()"
+                };
                 let what = format!(
                     "partition {partition} of {topic} ends at offset {high}, but a transaction that is \
-                     still open after {limit:?} holds readers at {stable}. Only this application may write to the \
-                     topic: find and end that transaction (kafka-transactions.sh), or set another topic with \
-                     cursor_topic()"
+                     still open after {limit:?} holds readers at {stable}. {way_out}"
                 );
                 return Err(Error::new(ErrorKind::Retry, what));
             }

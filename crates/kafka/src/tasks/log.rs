@@ -58,7 +58,7 @@ impl KafkaTaskLog {
     fn connected<'t>(&self, known: &'t mut Option<OwnTopic>) -> Result<&'t mut OwnTopic> {
         Ok(match known {
             Some(topic) => topic,
-            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?),
+            none => none.insert(self.connect(&TASK_TOPIC, task_topic(&self.task.application))?.with_rivals(true)),
         })
     }
 

@@ -2,8 +2,15 @@
 //!
 //! Each returns the guarantee that it has found violated as its error.
 
+use std::time::Duration;
+
+use millpond_connector::cluster::MemberLog;
+
 use super::Shape;
+use super::broker::{TASK_LOG, Transaction};
+use super::client::Client;
 use super::process::Process;
+use super::store::Damage;
 use super::threads::Timeline;
 use super::world::World;
 
@@ -65,14 +72,85 @@ pub fn input_deleted_by_successor(seed: u64) -> Result<(), String> {
 }
 
 /// A supervisor starts the old version again, which no heartbeat names any more. It must leave the tasks to the new one, and live on.
-pub fn old_version_returns() -> Result<(), String> {
+/// With `is_alone`, the new one has left before.
+pub fn old_version_returns(is_alone: bool) -> Result<(), String> {
     let mut world = settled_pair(0)?;
     let (old, processes) = (world.program, world.living.clone());
     (world.program.is_renamed, world.shape.processes) = (Some(true), 1);
     world.fill();
     processes.iter().for_each(Process::stop);
     world.settle()?;
+    if is_alone {
+        let new = world.living.clone();
+        new.iter().for_each(Process::stop);
+        world.await_exits(&new)?;
+    }
     world.start(old, None);
     world.run(10_000)?;
+    world.settle()
+}
+
+/// Returns the owner of a single task, and its standby. Only a stop uploads another checkpoint.
+fn owner_and_standby(is_changed: bool) -> Result<World, String> {
+    let time = Timeline::new(0);
+    let shape = Shape { processes: 1, tasks: 1, followers: 0, standbys: 1, ..Shape::random(&time) };
+    let mut world = World::new(&time, Shape { checkpoint_ms: 600_000, ..shape });
+    world.settle()?;
+    world.program.has_extra = is_changed.then_some(true);
+    world.start(world.program, None);
+    world.run(4_000).map(|()| world)
+}
+
+/// Kills the owner, and waits until the standby is at a point of its takeover.
+fn take_over_until(world: &mut World, point: &'static str) -> Result<(), String> {
+    let processes = world.living.clone();
+    world.kill(&processes[0]);
+    world.run_to(point, &processes[1..], &[])
+}
+
+/// A rival fences right after a new owner, and dies in its first transaction. The task must not wait for its timeout.
+pub fn rival_leaves_transaction_open() -> Result<(), String> {
+    let mut world = owner_and_standby(false)?;
+    take_over_until(&mut world, "broker: query an end")?;
+    let claim = Transaction { records: [((TASK_LOG.into(), 0), Vec::new())].into(), ..Transaction::default() };
+    world.broker().fence(0, 0);
+    world.broker().produce(0, claim, world.time.ms());
+    world.settle()
+}
+
+/// The owner has announced a batch when a takeover begins, and its withdrawal arrives later. That must not count as a death.
+pub fn batch_withdrawn_during_takeover() -> Result<(), String> {
+    const KEY: &str = "attempt/0";
+    let mut world = owner_and_standby(false)?;
+    let (log, version) = (Client(world.living[1].link.clone()), world.program);
+    let attempt = format!(r#"{{"attempts":1,"version":"{version:?}","batch_ms":0,"input":{{"`input`":""}}}}"#);
+    log.append(KEY, Some(attempt.as_bytes()), Duration::ZERO);
+    take_over_until(&mut world, "task-claimed")?;
+    log.append(KEY, None, Duration::ZERO);
+    let before = world.broker().heartbeats.len();
+    world.settle()?;
+    let next = world.broker().heartbeats[before..].iter().find(|record| record.key == KEY.as_bytes()).cloned();
+    let next = String::from_utf8_lossy(&next.ok_or("no batch is announced")?.value).into_owned();
+    if next.contains(r#""attempts":1,"#) { Ok(()) } else { Err(format!("the first attempt is announced as {next}")) }
+}
+
+/// The last checkpoint of the old version is out of reach for a time, or lost until the store is repaired. The new version has the
+/// one before, from which it cannot continue.
+pub fn last_checkpoint_comes_late(is_lost: bool) -> Result<(), String> {
+    let mut world = owner_and_standby(true)?;
+    let processes = world.living.clone();
+    processes[0].stop();
+    world.wait(|world| {
+        world.hold(&processes[1..]);
+        processes[0].exit.get().map(drop).ok_or("the owner does not stop".into())
+    })?;
+    if is_lost {
+        world.may_need_help = true;
+        world.servers.store.damage(world.checkpoints(0).last().ok_or("there is no checkpoint")?, Damage::Lost);
+    } else {
+        world.servers.store.away.extend(world.time.ms() + 5_000);
+        world.run(4_000)?;
+        world.shown().remove(0).parked.map_or(Ok(()), Err)?;
+    }
     world.settle()
 }

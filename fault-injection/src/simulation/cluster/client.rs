@@ -9,7 +9,7 @@ use millpond::source::PartitionPosition;
 use millpond::{Error, ErrorKind, Result};
 use millpond_connector::clock::Clock;
 use millpond_connector::cluster::{
-    MemberLog, Membership, Shuffle, Shuffled, Tail, TailRecord, Task, TaskLog, Tasks, Visit,
+    MemberLog, Membership, RIVAL_LIMIT, Shuffle, Shuffled, Tail, TailRecord, Task, TaskLog, Tasks, Visit,
 };
 
 use super::broker::{Broker, SESSION_MS, TASK_LOG};
@@ -219,11 +219,18 @@ impl Log {
         Ok(partition.readable(self.link.now_ms()).map(|offset| (offset, partition.records[offset].clone())).collect())
     }
 
-    fn await_transactions(&self, topic: &str) -> Result<()> {
+    fn await_transactions(&self, topic: &str, limit: Duration) -> Result<()> {
         let (link, task) = (&self.link, self.task.number);
         let end = link.request("broker: query an end")?.partition(topic, task).records.len();
         let first_open = || lock(&link.servers.broker).partition(topic, task).first_open(link.now_ms());
+        let since_ms = link.now_ms();
         while first_open().is_some_and(|offset| offset <= end) {
+            if Duration::from_millis(link.now_ms() - since_ms) >= limit {
+                if lock(&link.servers.broker).tasks[task as usize].owner == Some(link.host.number) {
+                    link.host.time.broken(format!("the owner of task {task} waits for its own transaction"));
+                }
+                return Err(Error::new(ErrorKind::Retry, "a transaction is still open"));
+            }
             link.host.sleep(LOOK_MS);
         }
         Ok(())
@@ -245,7 +252,7 @@ impl TaskLog for Log {
     }
 
     fn read_final(&self, visit: &mut Visit<'_>) -> Result<()> {
-        self.await_transactions(TASK_LOG)?;
+        self.await_transactions(TASK_LOG, RIVAL_LIMIT)?;
         self.read(visit)
     }
 
@@ -277,7 +284,7 @@ impl TaskLog for Log {
         visit: &mut dyn FnMut(Shuffled) -> Result<()>,
     ) -> Result<()> {
         let from = offset_of(positions, name, self.task.number)?;
-        self.await_transactions(name)?;
+        self.await_transactions(name, Duration::MAX)?;
         self.records(name)?.into_iter().filter(|(offset, _)| *offset >= from).try_for_each(|(_, record)| visit(record))
     }
 

@@ -233,12 +233,12 @@ impl World {
     }
 
     /// Pauses processes for the next step of a wait.
-    fn hold(&self, paused: &[Arc<Process>]) {
+    pub(super) fn hold(&self, paused: &[Arc<Process>]) {
         paused.iter().for_each(|process| process.link.host.paused.extend(self.time.ms() + STEP_MS + 1));
     }
 
     /// Waits until one of the `running` processes is at a failpoint.
-    fn run_to(&mut self, point: &'static str, running: &[Arc<Process>], paused: &[Arc<Process>]) -> Checked {
+    pub(super) fn run_to(&mut self, point: &'static str, running: &[Arc<Process>], paused: &[Arc<Process>]) -> Checked {
         running.iter().for_each(|process| *lock(&process.link.host.trap) = Some(Trap::Stall(point, 2 * STEP_MS)));
         self.wait(|world| {
             world.hold(paused);

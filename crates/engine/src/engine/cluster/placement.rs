@@ -25,6 +25,9 @@ const TAKEOVER_MS: u64 = 1_500;
 const FOLLOW_RETRIES: u32 = 5;
 /// Number of sessions after which a task without an owner is taken, although the group has not assigned it (CL9).
 const ORPHAN_SESSIONS: u64 = 2;
+/// Further time after which any version tries such a task. A process that started late may not know its last owner, and would wait
+/// for the version of an earlier one, while all others wait for this process.
+const VERSION_WAIT_MS: u64 = 5_000;
 
 /// The settings that placement depends on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -256,14 +259,17 @@ impl Case<'_> {
         if willing().next().is_none() && unparked().any(|(id, _)| id == roster.me) {
             return Some(Goal::Own);
         }
+        let orphaned_for_ms = task.orphaned_ms.map_or(0, |since_ms| roster.now_ms.saturating_sub(since_ms));
+        let due_ms = policy.session_ms.map(|session_ms| session_ms.saturating_mul(ORPHAN_SESSIONS));
+        let is_overdue = due_ms.is_some_and(|due_ms| orphaned_for_ms >= due_ms);
+        let may_wait = orphaned_for_ms.saturating_sub(due_ms.unwrap_or(0)) < VERSION_WAIT_MS;
         // Only the version that has committed the batches after the checkpoint can compute them again (CL14).
-        let needed =
-            roster.interrupted_by(number).filter(|version| willing().any(|(_, member)| member.version == *version));
+        let needed = roster
+            .interrupted_by(number)
+            .filter(|version| may_wait && willing().any(|(_, member)| member.version == *version));
         let is_able = |member: &Heartbeat| {
             !member.obstacles.contains_key(&number) && needed.is_none_or(|version| member.version == version)
         };
-        let orphaned_for_ms = task.orphaned_ms.map_or(0, |since_ms| roster.now_ms.saturating_sub(since_ms));
-        let is_overdue = policy.session_ms.is_some_and(|session_ms| orphaned_for_ms / ORPHAN_SESSIONS >= session_ms);
         let needs_substitute =
             is_overdue || unparked().any(|(_, member)| member.assigned.contains(&number) && !is_able(member));
         let candidates = willing().filter(|(_, member)| is_able(member)).filter_map(|(id, member)| {

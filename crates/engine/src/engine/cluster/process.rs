@@ -275,6 +275,7 @@ impl Process {
                 (shown.progress.committed.as_ms(), shown.behind.iter().map(|behind| behind.records).sum())
             });
             slot.set_other_owner(state.roster.owner(*task).is_some());
+            slot.control.heard_attempt(state.roster.attempt(*task, &self.shared.links.version));
             let control = slot.control.lock();
             let progress =
                 TaskProgress { epoch: control.epoch, committed_ms, lag_records, lacks_offsets: !control.has_offsets };
@@ -322,16 +323,12 @@ impl Process {
     /// Gives a task a new goal, and starts its thread if it has none.
     fn direct(&self, state: &mut State, task: u32, goal: Goal, only_if_here: bool) -> Result<()> {
         tracing::info!(task, ?goal, "a task has a new goal");
-        let attempt = state.roster.attempt(task, &self.me.version).cloned();
         if let Some(slot) = state.slots.get(&task) {
-            if goal == Goal::Own {
-                slot.control.lock().attempt = attempt;
-            }
             slot.direct(goal);
             return Ok(());
         }
         let control = Arc::new(Control::new(goal, self.shared.links.clone()));
-        control.lock().attempt = attempt;
+        control.heard_attempt(state.roster.attempt(task, &self.me.version));
         let (tasks, shared, reports, own) = (self.tasks.clone(), self.shared(), self.reports.clone(), control.clone());
         // The process does not listen any more if it has given up waiting.
         let run = move || drop(reports.send((task, slot::run(&tasks, &shared, task, &own, only_if_here))));

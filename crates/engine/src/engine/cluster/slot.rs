@@ -71,9 +71,12 @@ pub(super) fn run(
     let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its thread panicked: {text}")));
     let Err(error) = outcome.unwrap_or_else(panicked) else { return Ok(End::Stopped) };
     let is_leaving = shared.lock().stop.is_some();
-    let (roster, version) = (shared.lock().roster.clone(), &shared.links.version);
-    let is_deployment = roster.has_met_other(version)
-        && (roster.has_seen_run(version) || joining.has_run_in_this_version(&tasks.directory(task)));
+    let is_deployment = &|| {
+        let (runs, version) = (joining.runs_in(&tasks.directory(task)), &shared.links.version);
+        let (is_other, roster) = (|run: &[u8; 16]| control.is_other_version(*run), &shared.lock().roster);
+        (roster.has_met_other(version) || runs.last().is_some_and(is_other))
+            && (roster.has_seen_run(version) || !runs.iter().all(is_other))
+    };
     let is_alone = tasks.storage.count == 1 && tasks.storage.only.is_some();
     verdict::of(error, joining, Circumstances { has_followed, is_leaving, is_deployment, is_alone })
 }

@@ -1,7 +1,7 @@
 //! What the error of a task means for its process.
 
 use super::placement::End;
-use crate::engine::stored::directory::{Directory, path_of};
+use crate::engine::stored::directory::path_of;
 use crate::engine::task::control::Goal;
 use crate::engine::task::join::{Joining, mark_as_copy};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -10,19 +10,19 @@ use millpond_connector::printable;
 /// Maximum length of the reason in a heartbeat. The log has all of it.
 const OBSTACLE_CHARS: usize = 600;
 
-pub(super) struct Circumstances {
+pub(super) struct Circumstances<'a> {
     /// The task began as a follower, and has not committed a batch since.
     pub(super) has_followed: bool,
     /// The process was asked to stop.
     pub(super) is_leaving: bool,
     /// Tasks have run in this version and in another one. Otherwise a refused program is refused for all tasks.
-    pub(super) is_deployment: bool,
+    pub(super) is_deployment: &'a dyn Fn() -> bool,
     /// The application has one task and no group, so the process has nothing else to live for.
     pub(super) is_alone: bool,
 }
 
 /// Returns how a task has ended, or the error that ends the process.
-pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstances) -> Result<End> {
+pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstances<'_>) -> Result<End> {
     let Circumstances { has_followed, is_leaving, is_deployment, is_alone } = circumstances;
     let (control, task) = (joining.control, joining.storage.task.number);
     // The process may have asked a follower to take over after that had failed.
@@ -35,7 +35,7 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
     let cannot_replay = control.lock().cannot_replay;
     let is_about_task = match error.kind() {
         ErrorKind::Restore => cannot_replay || !control.lock().has_continued,
-        ErrorKind::Configuration | ErrorKind::Program => cannot_replay || is_deployment && !was_live,
+        ErrorKind::Configuration | ErrorKind::Program => cannot_replay || !was_live && is_deployment(),
         _ => false,
     };
     match (error.kind(), goal) {
@@ -76,9 +76,6 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
 
 /// Returns whether the task has run before, and its directory has no other state. If not, this process is set up wrongly.
 fn is_known(joining: Joining<'_>) -> bool {
-    let checked = path_of(joining.settings).and_then(|path| {
-        let _lock = Directory::lock(&path)?;
-        joining.check_replaceable(&path)
-    });
+    let checked = path_of(joining.settings).and_then(|path| joining.check_replaceable(&path));
     checked.err().is_none_or(|error| error.kind() == ErrorKind::Retry)
 }

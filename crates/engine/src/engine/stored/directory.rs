@@ -350,7 +350,7 @@ pub(crate) fn publish(store: &StateStore, snapshots: &dyn SnapshotStore, manifes
 }
 
 /// Refuses a directory with foreign files before changing anything in it (case I1).
-pub(crate) fn look_for_strangers(path: &Path) -> Result<()> {
+fn look_for_strangers(path: &Path) -> Result<()> {
     let cannot = |error: std::io::Error| {
         Error::configuration(format!("cannot use {} as the directory of an application", path.display()))
             .with_source(error)

@@ -62,6 +62,8 @@ pub(crate) struct ControlState {
     pub(crate) has_other_owner: bool,
     /// What earlier owners have tried in vain.
     pub(crate) attempt: Option<Attempt>,
+    /// This run has announced a batch, so the member log no longer has the last word of the earlier owners.
+    pub(crate) has_announced: bool,
     /// The task runs, and a committed plan says where each source begins.
     pub(crate) has_offsets: bool,
     /// The newest failure was in batches that an earlier run has committed.
@@ -120,6 +122,19 @@ impl Control {
             run[12..].copy_from_slice(&crc32fast::hash(process.version.as_bytes()).to_le_bytes());
         }
         run
+    }
+
+    /// Returns whether a run had another version of the program.
+    pub(crate) fn is_other_version(&self, run: [u8; 16]) -> bool {
+        self.with_version(run) != run
+    }
+
+    /// Follows the member log until the first announcement of this run. A living owner withdraws its own during the takeover.
+    pub(crate) fn heard_attempt(&self, attempt: Option<&Attempt>) {
+        let mut state = self.lock();
+        if !state.has_announced {
+            state.attempt = attempt.cloned();
+        }
     }
 
     pub(crate) fn goal(&self) -> Goal {

@@ -11,7 +11,7 @@ use crate::engine::base::plans::LogState;
 use crate::engine::base::rules::check_plans;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::checkpoints::{Checkpoints, KEPT, Need, Stored, batch_of};
-use crate::engine::stored::directory::{CHANGED, Directory, RESTORING, TRANSFER, look_for_strangers, open_checkpoints};
+use crate::engine::stored::directory::{CHANGED, Directory, RESTORING, TRANSFER, open_checkpoints};
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -100,9 +100,7 @@ impl Joining<'_> {
     /// Fails if Kafka or the object store cannot be reached, if the state was never uploaded, or if the directory belongs to
     /// another deployment.
     pub(crate) fn bring_up_to_date(self, path: &Path) -> Result<TaskHistory> {
-        let Joining { storage, settings, .. } = self;
-        let application = &settings.application;
-        let log = self.log_in(path);
+        let (storage, log) = (self.storage, self.log_in(path));
         delete(&path.join(TRANSFER))?;
         let mut history = TaskHistory::read(&*storage.log)?;
         history.check_not_continued(&storage.task)?;
@@ -115,25 +113,34 @@ impl Joining<'_> {
             Ok(history)
         };
         let Some(newest) = &history.newest else { return is_current(history) };
-        if Local::read_own(path, &log, storage, newest)?.is_some_and(|local| local.has_all(&history)) {
+        let own = Local::read_own(path, &log, storage, newest)?.filter(|local| local.has_all(&history));
+        // After a fall-back, the directory has an older checkpoint than the store. Another version may need the newer one.
+        let uploaded = history.newest_checkpoint().and_then(|name| batch_of(&name));
+        if own.as_ref().is_some_and(|own| Some(own.manifest.batch) >= uploaded || !self.changes_version(&history)) {
             return is_current(history);
         }
-        let mut name = newest_checkpoint(&history, storage, application)?;
+        let newest_checkpoint =
+            |history: &TaskHistory| history.newest_checkpoint().ok_or_else(|| no_checkpoint(history, storage));
+        let need = || if self.control.goal() < Goal::Own { Need::Later } else { Need::Now };
+        let mut name = newest_checkpoint(&history)?;
+        let fetching = Fetching { path, joining: self, snapshots: open_checkpoints(path)? };
+        // The directory may be the only whole copy, so it stays until that checkpoint is here.
+        if let Some(Err(error)) = own.map(|_| fetching.fetch(&name, need())) {
+            return if error.kind() == ErrorKind::Restore { is_current(history) } else { Err(error) };
+        }
         tracing::debug!(directory = %path.display(), "fetching the state, which another process has continued");
         mark_as_copy(path)?;
         // A copy owes no upload, and its checkpoint may be older than the newest when it takes over.
         delete(&path.join(CHANGED))?;
-        let fetching = Fetching { path, storage, runtime: self.runtime, snapshots: open_checkpoints(path)? };
         let mut fetches = 0;
         // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
         let stored = loop {
-            let need = if self.control.goal() < Goal::Own { Need::Later } else { Need::Now };
-            let fetched = fetching.fetch(&name, need);
+            let fetched = fetching.fetch(&name, need());
             fetches += 1;
             history = TaskHistory::read(&*storage.log)?;
-            let newest = newest_checkpoint(&history, storage, application)?;
+            let newest = newest_checkpoint(&history)?;
             if newest == name {
-                break fetched.or_else(|error| fetching.fall_back(&history, need, error))?;
+                break fetched.or_else(|error| fetching.fall_back(&history, need(), error))?;
             }
             if fetches == FETCHES {
                 let is_kept = history.newest.iter().any(|record| record.checkpoints.contains(&name));
@@ -147,10 +154,15 @@ impl Joining<'_> {
         Ok(history)
     }
 
-    /// Refuses a directory that a start of the task would not replace.
+    /// Returns whether another version has committed the newest batch, so that this one may be unable to compute it again.
+    fn changes_version(self, history: &TaskHistory) -> bool {
+        history.planned_by.is_some_and(|run| self.control.is_other_version(run))
+    }
+
+    /// Refuses a directory that a start of the task would not replace, or that is in use.
     pub(crate) fn check_replaceable(self, path: &Path) -> Result<()> {
         let storage = self.storage;
-        look_for_strangers(path)?;
+        let _lock = Directory::lock(path)?;
         let newest = TaskHistory::read(&*storage.log)?.newest.ok_or_else(|| is_gone(storage))?;
         Local::read_own(path, &self.log_in(path), storage, &newest).map(drop)
     }
@@ -176,10 +188,10 @@ impl Joining<'_> {
         Ok(local.is_some_and(|local| !local.is_empty() && local.has_all(&history)))
     }
 
-    /// Returns whether the state in a directory has passed through a run of this version, on any machine.
-    pub(crate) fn has_run_in_this_version(self, path: &Path) -> bool {
+    /// Returns the runs that the checkpoint in a directory has passed through on any machine, oldest first.
+    pub(crate) fn runs_in(self, path: &Path) -> Vec<[u8; 16]> {
         let local = Directory::lock(path).and_then(|_lock| Local::read(path, &self.log_in(path))).unwrap_or_default();
-        local.iter().flat_map(|local| &local.manifest.runs).any(|run| self.control.with_version(*run) == *run)
+        local.map(|local| local.manifest.runs).unwrap_or_default()
     }
 
     fn log_in(self, path: &Path) -> LocalBatchLog {
@@ -204,18 +216,17 @@ pub(crate) fn mark(path: &Path, name: &str) -> Result<()> {
     sync_directory(path)
 }
 
-fn newest_checkpoint(history: &TaskHistory, storage: &TaskStorage, application: &str) -> Result<String> {
-    let newest = history.newest.as_ref().ok_or_else(|| is_gone(storage))?;
-    newest.checkpoints.last().cloned().ok_or_else(|| never_uploaded(application, &storage.log.describe()))
-}
-
 pub(crate) fn is_gone(storage: &TaskStorage) -> Error {
     let what = format!("{} is empty now, and was not before. Was it deleted?", storage.log.describe());
     Error::new(ErrorKind::Restore, what)
 }
 
 /// The error of a start that needs a checkpoint although none was uploaded.
-fn never_uploaded(application: &str, log: &str) -> Error {
+fn no_checkpoint(history: &TaskHistory, storage: &TaskStorage) -> Error {
+    if history.newest.is_none() {
+        return is_gone(storage);
+    }
+    let (application, log) = (storage.task.id(), storage.log.describe());
     Error::new(
         ErrorKind::Restore,
         format!(
@@ -227,8 +238,7 @@ fn never_uploaded(application: &str, log: &str) -> Error {
 
 struct Fetching<'a> {
     path: &'a Path,
-    storage: &'a TaskStorage,
-    runtime: &'a Runtime,
+    joining: Joining<'a>,
     /// Opened once, because opening deletes the files that no checkpoint of the directory contains.
     snapshots: LocalSnapshotStore,
 }
@@ -236,7 +246,7 @@ struct Fetching<'a> {
 impl Fetching<'_> {
     /// Fetches a checkpoint, without the files that the directory has.
     fn fetch(&self, name: &str, need: Need) -> Result<Stored> {
-        let checkpoints = Checkpoints::new(&self.storage.checkpoints).on(self.runtime);
+        let checkpoints = Checkpoints::new(&self.joining.storage.checkpoints).on(self.joining.runtime);
         let stored = self.described(name).map_or_else(|| checkpoints.find(name), Ok)?;
         checkpoints.fetch(&stored, &self.snapshots, &self.path.join(TRANSFER), need)?;
         let marker = self.path.join(RESTORING);
@@ -257,7 +267,8 @@ impl Fetching<'_> {
     /// Fetches the checkpoint before the newest one, which is damaged or out of reach. Its plans and shuffled records are kept too.
     fn fall_back(&self, history: &TaskHistory, need: Need, error: Error) -> Result<Stored> {
         let older = history.newest.as_ref().and_then(|newest| newest.checkpoints.iter().nth_back(KEPT - 1));
-        let older = older.filter(|older| error.kind() == ErrorKind::Restore || self.described(older).is_some());
+        let saves_wait = |older: &str| !self.joining.changes_version(history) && self.described(older).is_some();
+        let older = older.filter(|older| error.kind() == ErrorKind::Restore || saves_wait(older));
         let Some(Ok(stored)) = older.map(|older| self.fetch(older, need)) else { return Err(error) };
         tracing::error!(%error, older = stored.name, "the newest checkpoint cannot be fetched; falling back to an older one");
         Ok(stored)
@@ -269,7 +280,7 @@ impl Fetching<'_> {
         let snapshot = manifest.batch;
         let plans: Vec<&BatchPlan> =
             history.plans.iter().map(|(_, plan)| plan).filter(|plan| plan.last > snapshot).collect();
-        check_plans(&self.storage.log.describe(), &manifest, plans.iter().copied())?;
+        check_plans(&self.joining.storage.log.describe(), &manifest, plans.iter().copied())?;
         // The log begins anew, so the checkpoint needs nothing of the earlier one.
         let meta = Manifest { log: BlockId([0; 16]), ..manifest }.encode();
         let snapshots = &self.snapshots;

@@ -45,7 +45,7 @@ impl Member {
             true => self.complete_copy(&history, journal, settings)?,
             false => self.check_newest(&history).map(|()| self.role.checkpoints().to_vec())?,
         };
-        self.skips_other_version = history.planned_by.is_some_and(|run| self.control.with_version(run) != run)
+        self.skips_other_version = history.planned_by.is_some_and(|run| self.control.is_other_version(run))
             && checkpoints.last().and_then(|name| batch_of(name)).is_some_and(|batch| batch < journal.manifest.batch);
         self.runs.clone_from(&journal.runs);
         // The time keeps epochs rising even if the task log is lost.

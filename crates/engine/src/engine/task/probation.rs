@@ -54,6 +54,7 @@ impl Probation {
         if input.keys().all(|partition| self.passed.contains(partition)) {
             return;
         }
+        self.control.lock().has_announced = true;
         let earlier = self.control.lock().attempt.as_ref().map_or(0, |earlier| earlier.attempts);
         // Suspects take turns, so that the next death counts against only one of them.
         let limit = || process.runtime.before_wait(TURN_LIMIT, || process.turn.0.is_empty());

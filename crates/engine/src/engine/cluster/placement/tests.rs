@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::simulation::{SESSION_MS, World};
 use super::*;
-use crate::engine::task::heartbeat::Attempt;
+use crate::engine::task::heartbeat::{Attempt, TaskProgress};
 
 const TASKS: u32 = 6;
 
@@ -108,6 +108,23 @@ fn cl14_a_task_of_a_dead_process_goes_to_its_version_first() {
     assert_eq!(world.owner(1), Some(0));
     world.run(10_000);
     assert_eq!(world.owner(1), Some(2));
+}
+
+#[test]
+fn cl14_a_task_does_not_wait_long_for_a_version_that_does_not_take_it() {
+    let of =
+        |version: &str| Heartbeat { version: version.into(), timeout_ms: 3_000, task_count: 1, ..Heartbeat::default() };
+    let (mut placement, mut roster) = (Placement::new(policy(0, 0)), Roster::new("me"));
+    let me = Heartbeat { assigned: [0].into(), ..of("new") };
+    // Only the other process has seen a later owner stop gracefully.
+    let progress = [(0, TaskProgress { epoch: 1, ..TaskProgress::default() })].into();
+    roster.heard("dead", Some(Heartbeat { progress, ..of("old") }), 0);
+    let waited_ms = (0..50_000).step_by(100).find(|now_ms| {
+        roster.heard("other", Some(of("old")), 5_000 + now_ms);
+        roster.heard("me", Some(me.clone()), 5_000 + now_ms);
+        placement.next(&me, &roster, *now_ms) == [(0, Goal::Own)]
+    });
+    assert_eq!(waited_ms, Some(ORPHAN_SESSIONS * SESSION_MS + VERSION_WAIT_MS));
 }
 
 #[test]
