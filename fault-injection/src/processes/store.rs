@@ -31,7 +31,9 @@ impl Processes {
         }
         self.kill(at, true)?;
         if fault == StoreFault::CheckpointsCut {
-            for newest in BTreeMap::from_iter(self.checkpoints()?).values() {
+            for of_run in Vec::from_iter(self.checkpoints()?).chunk_by(|one, other| one.0 == other.0) {
+                // A task that has just moved has one checkpoint of each of two runs, and must not lose both.
+                let [.., _, (_, newest)] = of_run else { continue };
                 let file = std::fs::File::options().write(true).open(newest);
                 unless_gone(file.and_then(|file| file.set_len(file.metadata()?.len().saturating_sub(1))))?;
             }
