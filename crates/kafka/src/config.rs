@@ -70,3 +70,18 @@ fn trust_environment(config: &mut ClientConfig) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::settings::Settings;
+
+    #[test]
+    fn the_times_of_a_member_reach_its_client_and_those_of_the_program_do_not() {
+        for key in ["session.timeout.ms", "heartbeat.interval.ms", "max.poll.interval.ms"] {
+            let mut settings = Settings::default();
+            settings.set(key.into(), "45000".into());
+            let resolved = |must: &[(&str, &str)]| settings.client("kafka", &[], must).resolve().expect("valid").0;
+            assert_eq!((resolved(&[]).get(key), resolved(&[(key, "6000")]).get(key)), (None, Some("6000")));
+        }
+    }
+}

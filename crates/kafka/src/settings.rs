@@ -231,7 +231,7 @@ impl Settings {
         for (key, value) in ours {
             config.set(*key, *value);
         }
-        config.extend(self.properties.clone());
+        config.extend(self.properties.clone().into_iter().filter(|(key, _)| !java::is_for_members(key)));
         for (key, value) in must {
             config.set(*key, *value);
         }
@@ -283,7 +283,9 @@ fn obstacle(key: &str, value: &str) -> Option<String> {
         return Some(format!("Kerberos (GSSAPI) is not; {MECHANISMS}"));
     }
     java::untranslatable(key, value).or_else(|| match ClientConfig::new().set(key, value).create_native_config() {
-        Err(KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, ..)) if !java::is_unused(key) => {
+        Err(KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, ..))
+            if !java::is_unused(key) && !java::is_for_members(key) =>
+        {
             Some(format!("there is no setting `{key}`. Use the names of librdkafka, such as `sasl.password`"))
         }
         _ => None,

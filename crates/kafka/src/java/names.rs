@@ -29,15 +29,20 @@ const OPTIONS: &[(&str, &str)] = &[
     ("oauth.token.endpoint.uri", "sasl.oauthbearer.token.endpoint.url"),
 ];
 
-/// Beginnings of names that librdkafka does not get: they are for groups, for Java's own tuning or for a registry, or we read them.
-const UNUSED: &str = "auto.register.schemas aws_ basic.auth. bearer.auth. buffer.memory default.api.timeout.ms heartbeat.interval.ms \
-    key.deserializer key.serializer max.block.ms max.poll. metadata.max.idle.ms metric.reporters metrics. receive.buffer.bytes \
-    sasl.client.callback.handler.class sasl.login. sasl.oauthbearer. schema.registry. send.buffer.bytes session.timeout.ms https.ca. \
+/// Beginnings of names that librdkafka does not get: they are for Java's own tuning or for a registry, or we read them.
+const UNUSED: &str = "auto.register.schemas aws_ basic.auth. bearer.auth. buffer.memory default.api.timeout.ms \
+    key.deserializer key.serializer max.block.ms metadata.max.idle.ms metric.reporters metrics. receive.buffer.bytes \
+    sasl.client.callback.handler.class sasl.login. sasl.oauthbearer. schema.registry. send.buffer.bytes https.ca. \
     socket.connection.setup.timeout.max.ms specific.avro.reader ssl.enabled.protocols ssl.keystore.type ssl.protocol \
     ssl.truststore.location ssl.truststore.password ssl.truststore.type use.latest.version value.deserializer value.serializer";
 
 pub(crate) fn is_unused(key: &str) -> bool {
     UNUSED.split(' ').any(|start| key.starts_with(start))
+}
+
+/// Returns whether a property is about membership in a group. Only a cluster joins one, with values of its own.
+pub(crate) fn is_for_members(key: &str) -> bool {
+    ["heartbeat.interval.ms", "max.poll.", "session.timeout.ms"].iter().any(|start| key.starts_with(start))
 }
 
 /// Returns the properties that one stands for. What cannot be translated stays, and is refused at the start.
