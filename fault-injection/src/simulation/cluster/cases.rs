@@ -101,17 +101,17 @@ fn owner_and_standby(is_changed: bool) -> Result<World, String> {
     world.run(4_000).map(|()| world)
 }
 
-/// Kills the owner, and waits until the standby is at a point of its takeover.
-fn take_over_until(world: &mut World, point: &'static str) -> Result<(), String> {
+/// Kills the owner, and waits until the standby has fenced it.
+fn begin_takeover(world: &mut World) -> Result<(), String> {
     let processes = world.living.clone();
     world.kill(&processes[0]);
-    world.run_to(point, &processes[1..], &[])
+    world.run_to("broker: query an end", &processes[1..], &[])
 }
 
 /// A rival fences right after a new owner, and dies in its first transaction. The task must not wait for its timeout.
 pub fn rival_leaves_transaction_open() -> Result<(), String> {
     let mut world = owner_and_standby(false)?;
-    take_over_until(&mut world, "broker: query an end")?;
+    begin_takeover(&mut world)?;
     let claim = Transaction { records: [((TASK_LOG.into(), 0), Vec::new())].into(), ..Transaction::default() };
     world.broker().fence(0, 0);
     world.broker().produce(0, claim, world.time.ms());
@@ -125,7 +125,7 @@ pub fn batch_withdrawn_during_takeover() -> Result<(), String> {
     let (log, version) = (Client(world.living[1].link.clone()), world.program);
     let attempt = format!(r#"{{"attempts":1,"version":"{version:?}","batch_ms":0,"input":{{"`input`":""}}}}"#);
     log.append(KEY, Some(attempt.as_bytes()), Duration::ZERO);
-    take_over_until(&mut world, "task-claimed")?;
+    begin_takeover(&mut world)?;
     log.append(KEY, None, Duration::ZERO);
     let before = world.broker().heartbeats.len();
     world.settle()?;
