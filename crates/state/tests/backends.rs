@@ -113,14 +113,17 @@ fn without_rocksdb_its_backend_is_refused_with_the_feature_to_enable() {
 }
 
 #[test]
-fn a_store_that_is_dropped_after_the_globals_of_rocksdb_does_not_abort_the_exit() {
+fn a_store_that_is_dropped_or_opened_after_the_globals_of_rocksdb_does_not_abort_the_exit() {
     static OPEN: std::sync::Mutex<Option<(StateStore, Pond)>> = std::sync::Mutex::new(None);
     // SAFETY: the signature is that of glibc.
     unsafe extern "C" {
         safe fn on_exit(handler: extern "C" fn(i32, usize), argument: usize) -> i32;
     }
     extern "C" fn close(_: i32, _: usize) {
-        drop(OPEN.lock().unwrap().take());
+        let Some((store, pond)) = OPEN.lock().unwrap().take() else { return };
+        drop(store);
+        let refused = StateStore::open(&pond.live().with_file_name("late"), None, StoreOptions::default()).err();
+        assert_eq!(refused.is_some_and(|error| error.to_string().contains("exiting")), cfg!(feature = "rocksdb"));
     }
     extern "C" fn register() {
         on_exit(close, 0);

@@ -1,7 +1,7 @@
 //! The only module that uses RocksDB: opening, sorted reads, scans, table files, hard links. RocksDB's WAL is disabled,
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
 
-use super::exit::ClosedBeforeExit;
+use super::exit::{Busy, ClosedBeforeExit};
 use super::merges::{Merges, STALLING_RUNS, YOUTH};
 use super::readers::Readers;
 use super::{EachRow, Found, Layout};
@@ -55,6 +55,7 @@ pub(crate) struct RocksDatabase {
 impl RocksDatabase {
     /// Opens or creates the database in `path`. `operators` lists the existing column families.
     pub(crate) fn open(path: &Path, operators: &[String], options: &StoreOptions) -> Result<Self> {
+        let _busy = Busy::opening()?;
         write_current(path)?;
         let plain_options = family_options(options, Layout::Plain);
         let mut family_options = family_options(options, Layout::Packed);
