@@ -71,7 +71,7 @@ fn write(value: &Value<'_>, with_names: bool, to: &mut Writer) {
             None => of_class("int", &number.to_string()),
         },
         Value::Float(number) => to.token(Token::Float(*number)),
-        Value::Text(text) => to.token(Token::Text(text)),
+        Value::Text(text) | Value::Formatted(text) => to.token(Token::Text(text)),
         Value::Bytes(bytes) => to.token(Token::Bytes(bytes)),
         Value::Decimal(digits) => of_class("decimal", digits),
         Value::Uuid(id) => of_class("uuid", &id.to_string()),
@@ -137,6 +137,7 @@ pub(crate) fn value<'a>(from: &mut Reader<'a>, depth: usize) -> Outcome<Value<'a
             None => match (names, part()?) {
                 ("int", Value::Text(digits)) => digits.parse().map_or(Value::Text(digits), Value::Int),
                 ("decimal", Value::Text(digits)) => Value::Decimal(digits.into()),
+                ("datetime" | "date" | "time" | "uuid", Value::Text(text)) => Value::Formatted(text),
                 (_, plain) => plain,
             },
         },

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import millpond as mp
 import msgspec
@@ -203,6 +204,20 @@ def test_protobuf_and_json_schema_pass_and_a_record_without_a_known_id_is_malfor
     assert "as-json-Invoice" in client.get_subjects()
     assert "no id of a schema" in errors[0]
     assert "has no schemas/ids/65536 (topic mixed, partition 0, offset 1)" in errors[1]
+
+
+def test_a_value_takes_the_branch_of_its_own_type(brokers, url, tmp_path):
+    create(brokers, "branches", partitions=1)
+    union = ["string", "bytes", {"type": "int", "logicalType": "date"}, {"type": "long", "logicalType": "timestamp-millis"}]
+    values = ["2024-01-02", b"a", date(2024, 1, 2), datetime(2024, 1, 2, tzinfo=ZoneInfo("Europe/Berlin"))]
+    app, channel = mp.StreamingContext("branches", directory=tmp_path, batch_interval=0.05), mp.Channel()
+    as_avro = mp.SchemaRegistry(url).format(mp.Schema.avro(record("All", all={"type": "array", "items": union})))
+    app.source("in", channel).sink("out", mp.KafkaSink(brokers, "branches", value_format=as_avro))
+    with app.start():
+        channel.push_blocking({"all": values})
+    reader = Reader(brokers, "branches")
+    until("the record", reader.read)
+    assert of_avro(url, "branches", reader.read()[0][1]) == {"all": values}
 
 
 SUMS = """

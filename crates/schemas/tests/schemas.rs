@@ -303,3 +303,23 @@ fn debezium_keeps_the_order_of_a_key_and_completes_a_row() {
     assert!(Change::patch(None, &patch).is_err() && edit("t", 0, "").is_err());
     assert_eq!(edit("d", 0, "").unwrap().1, RowEdit::Remove);
 }
+
+#[test]
+fn a_reader_schema_keeps_the_branch_of_a_union() {
+    let schema = avro(json!(["string", "bytes", logical("long", "timestamp-millis")]));
+    let read = |body: &[u8]| {
+        let decoder = registry().decoder::<()>().reader_schema(schema.clone()).unwrap();
+        let answer = Answer::of(serde_json::to_vec(&schema).unwrap());
+        let (answers, bytes) =
+            ([Answered { is_for_key: false, question: vec![0; 4], answer }], [&[0; 5], body].concat());
+        let shown =
+            decoder.read(&RecordRef::new("t", 0, 0, Some(&bytes)).with_answers(&answers), |decoded| match decoded {
+                millpond_schemas::Decoded::Value(value) => Ok(format!("{value:?}")),
+                millpond_schemas::Decoded::Json(_) => Err("it is Avro".into()),
+            });
+        shown.unwrap()
+    };
+    for (body, branch) in [(&[0, 2, b'a'][..], "Text"), (&[2, 2, 0xff], "Bytes"), (&[4, 2], "Time")] {
+        assert!(read(body).starts_with(branch), "{}", read(body));
+    }
+}

@@ -179,8 +179,10 @@ impl Writer<'_> {
             | (Type::Double, Value::Float(_))
             | (Type::String, Value::Text(_))
             | (Type::Decimal(_), Value::Decimal(_))
+            | (Type::Bytes, Value::Bytes(_))
             | (Type::Array(_), Value::List(_)) => 1,
-            (Type::Null, _) => 3,
+            (_, Value::Time(time)) if time_of(branch).is_some_and(|(kind, _)| kind == time.kind) => 1,
+            (Type::Null, _) | (Type::String, Value::Uuid(_) | Value::Formatted(_)) => 3,
             _ => 2,
         };
         let mut order = Vec::from_iter(branches.iter().map(|branch| self.avro.resolved(branch)).enumerate());

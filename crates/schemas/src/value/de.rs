@@ -35,7 +35,7 @@ impl<'de> Deserializer<'de> for &Value<'_> {
             Value::Bool(value) => visitor.visit_bool(*value),
             Value::Int(number) => visit_int(*number, visitor),
             Value::Float(number) => visitor.visit_f64(*number),
-            Value::Text(text) => visitor.visit_str(text),
+            Value::Text(text) | Value::Formatted(text) => visitor.visit_str(text),
             // `Vec<u8>` and `serde_json::Value` take no bytes.
             Value::Bytes(bytes) => SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor),
             Value::Decimal(digits) if !decimal::fits_fixed_point(digits) && may_round(&visitor) => {

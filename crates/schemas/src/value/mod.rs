@@ -27,6 +27,8 @@ pub enum Value<'a> {
     Decimal(String),
     Uuid(uuid::Uuid),
     Time(Time),
+    /// The text of a date, a time or a UUID of Python. In a union, a string is its last choice.
+    Formatted(Cow<'a, str>),
     List(Vec<Value<'a>>),
     /// Numbers and booleans as keys are texts, as in JSON.
     Map(Fields<'a>),
@@ -40,7 +42,7 @@ impl<'a> Value<'a> {
     /// Returns the text of a value that JSON has as a string.
     pub fn text(&self) -> Option<Cow<'_, str>> {
         Some(match self {
-            Value::Text(text) => Cow::Borrowed(text),
+            Value::Text(text) | Value::Formatted(text) => Cow::Borrowed(text),
             Value::Decimal(digits) => digits.into(),
             Value::Uuid(id) => id.to_string().into(),
             Value::Time(time) => time.text()?.into(),
@@ -104,6 +106,7 @@ impl<'a> Value<'a> {
             Value::Text(_) => "this text",
             Value::Bytes(_) => "these bytes",
             Value::Decimal(_) => "this decimal",
+            Value::Formatted(_) => "this time or UUID",
             Value::Uuid(_) => "a UUID",
             Value::Time(_) => "this time",
             Value::List(_) => "this list",
