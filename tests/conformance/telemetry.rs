@@ -172,6 +172,8 @@ fn compare_with_the_manual() {
         .open(|graph| {
             graph.source("silent", ReceiverSource::new(Grumbles)).sink("nothing", collection.sink());
             graph.source("stuck", Stuck).sink("none", collection.sink());
+            let rows = graph.source("rows", source(&queue_of(vec![vec![(1_u8, None::<u8>)]])));
+            rows.clone().join_table(&rows.to_table("table")).sink("joined", collection.sink());
             let clicks = graph.source("clicks", source(&clicks));
             let clicks =
                 clicks.event_time("click-time", |at_ms| *at_ms, Watermarks::ascending()).map(|at_ms| ((), at_ms));

@@ -47,6 +47,11 @@ pub(crate) fn apply<'g, K: KeyType>(
         }
         "reduce_by_key_and_window" => reduce_window(pairs, node)?,
         "reduce_state" => reduce_state(pairs, node)?,
+        "update_active_by_key" if node.flag("with_removals")? => {
+            let function = node.function("function")?;
+            let updated = pairs.update_chunks_with_removals(&name()?, move |_, updates| update_all(&function, updates));
+            with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?.map_values(Option::unwrap_or_default)
+        }
         "update_active_by_key" => {
             let function = node.function("function")?;
             let updated =

@@ -31,8 +31,12 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
             let (Stream::Table(table), keeps_left) = (streams.take(node, "other")?, node.flag("keeps_left")?) else {
                 return Err(unknown(operator));
             };
-            let joined = pairs.left_join_table(&table).filter(move |(_, (_, row))| keeps_left || row.is_some());
-            joined.map_values(|(value, row)| Datum::pair(&value, &row.unwrap_or_default()))
+            match keeps_left {
+                true => pairs
+                    .left_join_table(&table)
+                    .map_values(|(value, row)| Datum::pair(&value, &row.unwrap_or_default())),
+                false => pairs.join_table(&table).map_values(|(value, row)| Datum::pair(&value, &row)),
+            }
         }
         _ => return Err(unknown(operator)),
     };

@@ -182,3 +182,24 @@ fn a_join_can_do_without_waiting() {
     });
     assert_eq!(first_output(&bench, &running), [(29, 0)]);
 }
+
+#[test]
+fn only_an_inner_join_counts_the_records_without_a_row() {
+    let bench = Bench::new();
+    let running = bench.start(|graph| {
+        let table = table(graph.source("rows", source(&queue_of(vec![found(0..2), found(2..4)]))));
+        let keys = |name| graph.source(name, source(&queue_of(vec![found(0..5), found(0..5)])));
+        keys("inner")
+            .join_table(&table)
+            .map_values(|_| 1)
+            .union(look_up(keys("left"), &table))
+            .sink("out", bench.collection.sink());
+        Ok(())
+    });
+    (0..2).for_each(|_| bench.tick(&running));
+    until("the count", || {
+        let page = running.prometheus();
+        let series = Vec::from_iter(page.lines().filter(|line| line.starts_with("millpond_unmatched_records_total")));
+        matches!(series[..], [only] if only.ends_with("operator=\"inner.join_table\"} 4"))
+    });
+}

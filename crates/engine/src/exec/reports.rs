@@ -14,6 +14,8 @@ pub(crate) struct Reported {
     pub(crate) times: Vec<(Arc<str>, Duration)>,
     /// Number of records that each operator received.
     pub(crate) records: Vec<(Arc<str>, u64)>,
+    /// Number of records that each inner join with a table has dropped.
+    pub(crate) unmatched: Vec<(Arc<str>, u64)>,
     /// The malformed records of each source that has any.
     pub(crate) malformed: Vec<Malformed>,
     /// How far event time is in each operator over event time.
@@ -105,6 +107,7 @@ pub(super) struct TaskReport {
     of_batch: Arc<TaskReports>,
     times: Vec<(Arc<str>, Duration)>,
     records: Vec<(Arc<str>, u64)>,
+    unmatched: Vec<(Arc<str>, u64)>,
     malformed: Vec<Malformed>,
     event_time: Option<EventTime>,
     since: Instant,
@@ -116,6 +119,7 @@ impl TaskReport {
             of_batch: of_batch.clone(),
             times: Vec::new(),
             records: Vec::new(),
+            unmatched: Vec::new(),
             malformed: Vec::new(),
             event_time: None,
             since: Instant::now(),
@@ -135,6 +139,10 @@ impl TaskReport {
         add(&mut self.records, operator, records);
     }
 
+    pub(super) fn unmatched(&mut self, operator: &Arc<str>, records: u64) {
+        add(&mut self.unmatched, operator, records);
+    }
+
     pub(super) fn malformed(&mut self, source: &Arc<str>, records: u64, example: &str) {
         self.malformed.push(Malformed { source: source.clone(), records, example: example.to_owned() });
     }
@@ -149,6 +157,7 @@ impl TaskReport {
         self.times.into_iter().for_each(|(operator, time)| add(&mut all.times, &operator, time));
         if counts {
             self.records.into_iter().for_each(|(operator, records)| add(&mut all.records, &operator, records));
+            self.unmatched.into_iter().for_each(|(operator, records)| add(&mut all.unmatched, &operator, records));
             all.malformed.extend(self.malformed);
             if let Some(event_time) = self.event_time {
                 // All tasks of an operator have the same watermark.

@@ -102,6 +102,13 @@ impl Task {
         }
     }
 
+    /// Reports the records that a join has dropped, because their keys have no row.
+    pub(crate) fn unmatched(&self, operator: &Arc<str>, records: u64) {
+        if let Some(report) = &mut *self.report.borrow_mut() {
+            report.unmatched(operator, records);
+        }
+    }
+
     pub(crate) fn stage(&self, effect: impl Effect + 'static) {
         self.effects.borrow_mut().push(Box::new(effect));
     }

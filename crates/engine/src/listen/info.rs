@@ -56,6 +56,8 @@ pub struct OperatorInfo {
     pub busy: Duration,
     /// Number of records that it received.
     pub records: u64,
+    /// For `join_table`, the number of records that it has dropped because their keys have no row.
+    pub unmatched_records: Option<u64>,
     /// For an operator over event time, the number of records that came too late.
     pub late_records: u64,
     /// How many of them are late only because the watermark kept pace with the batches while all input was silent.

@@ -130,6 +130,9 @@ impl Metrics {
                 if is_sink { (&SINK_DURATION, &SINK_RECORDS) } else { (&OPERATOR_DURATION, &OPERATOR_RECORDS) };
             self.observe(duration, &operator.name, operator.busy.as_secs_f64());
             self.add(records, &operator.name, operator.records);
+            if let Some(unmatched) = operator.unmatched_records {
+                self.add(&UNMATCHED_RECORDS, &operator.name, unmatched);
+            }
             if let Some(watermark_ms) = operator.watermark_ms {
                 self.add(&LATE_RECORDS, &operator.name, operator.late_records);
                 self.add(&LATE_BY_PACING, &operator.name, operator.late_by_pacing);

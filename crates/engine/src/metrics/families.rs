@@ -47,6 +47,8 @@ families! {
     SINK_DURATION: Summary "millpond_sink_duration_seconds" "sink",
         "Time that a sink took per batch to write and commit the output.";
     OPERATOR_RECORDS: Counter "millpond_operator_records_total" "operator", "Records that an operator received.";
+    UNMATCHED_RECORDS: Counter "millpond_unmatched_records_total" "operator",
+        "Records that join_table dropped, because their keys had no row.";
     LATE_RECORDS: Counter "millpond_late_records_total" "operator", "Records that came too late for their windows.";
     LATE_BY_PACING: Counter "millpond_late_by_pacing_records_total" "operator",
         "Late records that would have counted if silence had not advanced the watermark.";

@@ -15,6 +15,9 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
 use millpond_connector::time::BatchTime;
 
+/// Checkpoints contain this kind, so it keeps the name that `update_active_by_key` had in version 0.1.
+const ACTIVE: &str = "update_touched_by_key";
+
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Keeps a state per key. For each batch, including empty ones, it calls `f(new values, old state)` once for every
     /// key that has state or new values. Returning `None` removes the key. The output contains every key with its new
@@ -43,7 +46,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Like [`update_state_by_key`](Self::update_state_by_key), but visits and outputs only keys with new values in the
-    /// batch.
+    /// batch. A removed key has no output, so a compacted topic needs
+    /// [`update_active_by_key_with_removals`](Self::update_active_by_key_with_removals).
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -110,7 +114,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             active: Box::new(move |time, updates| updates.apply(|key, values, state| Ok(f(time, key, values, state)))),
             others: Some(Box::new(move |time, key, state| for_others(time, key, Values::none(), state))),
         };
-        self.update(name, "update_state_by_key", functions)
+        self.update(name, "update_state_by_key", functions, |updated| updated.kept)
     }
 
     /// Like [`update_active_by_key`](Self::update_active_by_key), with the batch time and the key:
@@ -156,15 +160,51 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
-        // Checkpoints contain this kind, so it keeps the name that the method had in version 0.1.
-        self.update(name, "update_touched_by_key", Functions { active: Box::new(f), others: None })
+        self.update(name, ACTIVE, Functions { active: Box::new(f), others: None }, |updated| updated.kept)
     }
 
-    fn update<S: Value>(self, name: &str, kind: &'static str, f: Functions<K, V, S>) -> DStream<'g, (K, S)> {
+    /// Like [`update_active_by_key`](Self::update_active_by_key), but also outputs each key whose state it removes, with `None`.
+    ///
+    /// A Kafka sink writes that as a tombstone. Both operators have the same state, so one can replace the other after a graceful stop.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(changes: DStream<'_, (String, i64)>) {
+    /// let stock = changes.update_active_by_key_with_removals("stock", |changes, count| {
+    ///     Some(count.unwrap_or(0) + changes.sum()).filter(|count| *count > 0)
+    /// });
+    /// stock.sink("out", KafkaSink::to("kafka:9092", "stock").keyed_json());
+    /// # }
+    /// ```
+    pub fn update_active_by_key_with_removals<S: Value>(
+        self,
+        name: &str,
+        f: impl Fn(Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
+    ) -> DStream<'g, (K, Option<S>)> {
+        self.update_chunks_with_removals(name, move |_, updates| updates.apply(|_, values, state| Ok(f(values, state))))
+    }
+
+    /// For the Python package.
+    #[doc(hidden)]
+    pub fn update_chunks_with_removals<S: Value>(
+        self,
+        name: &str,
+        f: impl Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync + 'static,
+    ) -> DStream<'g, (K, Option<S>)> {
+        self.update(name, ACTIVE, Functions { active: Box::new(f), others: None }, Updated::with_removals)
+    }
+
+    fn update<S: Value, O: Send + 'static>(
+        self,
+        name: &str,
+        kind: &'static str,
+        f: Functions<K, V, S>,
+        output: Output<K, S, O>,
+    ) -> DStream<'g, (K, O)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
         let (scope, repeats) = (self.scope.combined(), f.others.is_some());
         let mut updated = self.keyed_operator(name, kind, None, move |batch, _| {
-            Ok(UpdateRdd { batch, f: f.clone(), scratch: scratch.clone() })
+            Ok(UpdateRdd { batch, f: f.clone(), output, scratch: scratch.clone() })
         });
         if repeats {
             updated.lineage.begins_at(&updated.label);
@@ -175,6 +215,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 
 type UpdateActive<K, V, S> = dyn Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync;
 type UpdateOther<K, S> = dyn Fn(BatchTime, &K, Option<S>) -> Option<S> + Send + Sync;
+type Output<K, S, O> = fn(Updated<K, S>) -> Vec<(K, O)>;
 
 struct Functions<K, V, S: Value> {
     /// For the keys with new values.
@@ -184,9 +225,10 @@ struct Functions<K, V, S: Value> {
 }
 
 /// Computes the state after a batch from the state before it.
-struct UpdateRdd<K, V, S: Value> {
+struct UpdateRdd<K, V, S: Value, O> {
     batch: KeyedBatch<K, V, S>,
     f: Arc<Functions<K, V, S>>,
+    output: Output<K, S, O>,
     scratch: Arc<Scratch>,
 }
 
@@ -247,7 +289,7 @@ impl Groups {
     }
 }
 
-impl<K: Key, V: Send + 'static, S: Value> Compute<(K, S)> for UpdateRdd<K, V, S> {
+impl<K: Key, V: Send + 'static, S: Value, O: Send + 'static> Compute<(K, O)> for UpdateRdd<K, V, S, O> {
     fn partitions(&self) -> usize {
         self.batch.exchange.readers()
     }
@@ -256,7 +298,7 @@ impl<K: Key, V: Send + 'static, S: Value> Compute<(K, S)> for UpdateRdd<K, V, S>
         vec![self.batch.exchange.clone()]
     }
 
-    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, S)>) -> Result<()> {
+    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, O)>) -> Result<()> {
         let (once, buckets) = self.batch.begin(partition, task)?;
         let mut groups = self.scratch.take();
         let (state, times) = self.update(partition, task, buckets, &mut groups, out)?;
@@ -274,14 +316,14 @@ impl<K: Key, V: Send + 'static, S: Value> Compute<(K, S)> for UpdateRdd<K, V, S>
     }
 }
 
-impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
+impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
     fn update(
         &self,
         partition: usize,
         task: &Task,
         buckets: Vec<Bucket<Keyed<K, V>>>,
         groups: &mut Groups,
-        out: &mut Out<'_, (K, S)>,
+        out: &mut Out<'_, (K, O)>,
     ) -> Result<(PartitionGuard<S>, Option<Times>)> {
         let mut state = self.batch.opened.plain(&self.batch.label)?.partition(partition);
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
@@ -328,12 +370,13 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
                 state: &mut state,
                 label: &self.batch.label,
             };
-            let Updated(made) = (self.f.active)(task.batch, updates)?;
+            let updated = (self.f.active)(task.batch, updates)?;
             if let Some(gathered) = &mut gathered {
-                made.iter().try_for_each(|(key, updated)| {
+                updated.kept.iter().try_for_each(|(key, updated)| {
                     gathered.add(KeyBytes::encode_with(state.key_codec(), key)?.as_bytes(), updated.clone())
                 })?;
             }
+            let made = (self.output)(updated);
             if !made.is_empty() {
                 out(made)?;
                 task.enter(&self.batch.label);
@@ -354,7 +397,7 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
                     }
                     made.push((key, updated.clone()));
                     if made.len() == room {
-                        out(std::mem::replace(&mut made, chunk()))?;
+                        out((self.output)(Updated::of(std::mem::replace(&mut made, chunk()))))?;
                         task.enter(&self.batch.label);
                     }
                 }
@@ -363,7 +406,7 @@ impl<K: Key, V: Send + 'static, S: Value> UpdateRdd<K, V, S> {
             })?;
         }
         if !made.is_empty() {
-            out(made)?;
+            out((self.output)(Updated::of(made)))?;
         }
         if let Some(snapshots) = &self.batch.snapshots {
             let gathered = match gathered {

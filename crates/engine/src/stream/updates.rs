@@ -92,7 +92,22 @@ pub struct Updates<'a, K, V, S: Value> {
 }
 
 /// The result of [`Updates::apply`].
-pub struct Updated<K, S>(pub(super) Vec<(K, S)>);
+pub struct Updated<K, S> {
+    pub(super) kept: Vec<(K, S)>,
+    /// The keys that had a state, and have none now.
+    removed: Vec<K>,
+}
+
+impl<K, S> Updated<K, S> {
+    pub(super) fn with_removals(self) -> Vec<(K, Option<S>)> {
+        let kept = self.kept.into_iter().map(|(key, state)| (key, Some(state)));
+        kept.chain(self.removed.into_iter().map(|key| (key, None))).collect()
+    }
+
+    pub(super) fn of(kept: Vec<(K, S)>) -> Self {
+        Updated { kept, removed: Vec::new() }
+    }
+}
 
 impl<K, V, S: Value> Updates<'_, K, V, S> {
     /// Calls `f(key, new values, old state)` for each key, and stores the state that it returns. `None` removes the key.
@@ -108,18 +123,21 @@ impl<K, V, S: Value> Updates<'_, K, V, S> {
     /// The first error of `f`, or a state that cannot be encoded.
     #[inline]
     pub fn apply(self, mut f: impl FnMut(&K, Values<'_, V>, Option<S>) -> Result<Option<S>>) -> Result<Updated<K, S>> {
-        let mut made = Vec::with_capacity(self.groups.len());
+        let mut made = Updated::of(Vec::with_capacity(self.groups.len()));
         for (position, (group, key)) in self.groups.iter().zip(self.keys).enumerate() {
             self.state.prefetch_after(self.slots, position);
             let new = Values { all: self.values, next: self.next, at: group.first };
             let stored = self.state.get_mut(self.slots[position]);
+            let had_state = stored.is_some();
             let updated = f(&key, new, stored.take())?;
             if let Some(updated) = &updated {
-                made.push((key, updated.clone()));
+                made.kept.push((key, updated.clone()));
+            } else if had_state {
+                made.removed.push(key);
             }
             *stored = updated;
         }
-        Ok(Updated(made))
+        Ok(made)
     }
 }
 
@@ -131,6 +149,6 @@ impl<K, V, S: Value> std::fmt::Debug for Updates<'_, K, V, S> {
 
 impl<K, S> std::fmt::Debug for Updated<K, S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Updated({} keys)", self.0.len())
+        write!(f, "Updated({} keys)", self.kept.len())
     }
 }

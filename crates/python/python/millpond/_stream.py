@@ -1,11 +1,22 @@
 """What streams on batch time and on event time share: adding nodes, and sinks."""
 
+import re
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NoReturn
 
 from millpond import _functions
 from millpond._plan import Node, Plan
 from millpond.connectors import Sink
+
+_FROM_PYSPARK = {"foreach_r_d_d": "for_each_batch", "pprint": "print", "save_as_text_files": "sink"}
+
+
+def refuse_attribute(stream: object, name: str) -> NoReturn:
+    """The error has our name for a method of PySpark."""
+    ours = re.sub("[A-Z]", lambda letter: f"_{letter[0].lower()}", name)
+    ours = _FROM_PYSPARK.get(ours, ours)
+    hint = f". Its name is {ours!r}" if hasattr(type(stream), ours) else ""
+    raise AttributeError(f"{type(stream).__name__!r} object has no attribute {name!r}{hint}")
 
 
 class Stream:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
@@ -11,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 from millpond import _batches, _functions, _states, _types, tables
 from millpond._functions import State, checked
 from millpond._plan import Node, key_type_name, reducer
-from millpond._stream import Stream
+from millpond._stream import Stream, refuse_attribute
 from millpond._types import Duration, milliseconds
 from millpond.aggregations import Aggregation, Count, count
 from millpond.connectors import Sink
@@ -27,8 +26,7 @@ V = TypeVar("V")
 W = TypeVar("W")
 S = TypeVar("S")
 Reduce = Callable[[V, V], V] | Aggregation
-
-_FROM_PYSPARK = {"foreach_r_d_d": "for_each_batch", "pprint": "print", "save_as_text_files": "sink"}
+Update = Callable[[list[V], S | None], S | None]
 
 
 class DStream(Stream, Generic[T]):
@@ -42,12 +40,7 @@ class DStream(Stream, Generic[T]):
     """
 
     if not TYPE_CHECKING:
-
-        def __getattr__(self, name):
-            ours = re.sub("[A-Z]", lambda letter: f"_{letter[0].lower()}", name)
-            ours = _FROM_PYSPARK.get(ours, ours)
-            hint = f". Its name is {ours!r}" if hasattr(DStream, ours) else ""
-            raise AttributeError(f"'DStream' object has no attribute {name!r}{hint}")
+        __getattr__ = refuse_attribute
 
     def _of(self, node: Node) -> DStream[Any]:
         return DStream(self._plan, node)
@@ -369,29 +362,36 @@ class DStream(Stream, Generic[T]):
         update = _functions.fold(function, lambda value: function(fresh(), value))
         return self._update("update_active_by_key", name, update, function, key_type, type(initial))
 
+    @overload
     def update_active_by_key(
-        self: DStream[tuple[K, V]], name: str, function: Callable[[list[V], S | None], S | None], *, key_type: type | None = None
-    ) -> DStream[tuple[K, S]]:
+        self: DStream[tuple[K, V]], name: str, function: Update[V, S], *, key_type: type | None = None
+    ) -> DStream[tuple[K, S]]: ...
+    @overload
+    def update_active_by_key(
+        self: DStream[tuple[K, V]], name: str, function: Update[V, S], *, key_type: type | None = None, with_removals: bool
+    ) -> DStream[tuple[K, S | None]]: ...
+    def update_active_by_key(self, name: str, function: Any, *, key_type: type | None = None, with_removals: bool = False) -> Any:
         """Calls `function(new values, old state)` for each key of a batch, and returns these keys with their new states.
 
         A new key has the state None, and returning None removes a key. If the annotation of the result names a class, a start with
         other fields in that class is refused until `schema` migrates the states. A new field with a default needs no migration.
+        `with_removals` also returns each removed key, with None. A compacted topic needs these tombstones.
         """
-        return self._update("update_active_by_key", name, function, function, key_type)
+        return self._update("update_active_by_key", name, function, function, key_type, with_removals=with_removals)
 
     def update_state_by_key(
-        self: DStream[tuple[K, V]], name: str, function: Callable[[list[V], S | None], S | None], *, key_type: type | None = None
+        self: DStream[tuple[K, V]], name: str, function: Update[V, S], *, key_type: type | None = None
     ) -> DStream[tuple[K, S]]:
         """Like `update_active_by_key`, but calls the function for all keys in every batch, as Spark does, and returns them all."""
         return self._update("update_state_by_key", name, function, function, key_type)
 
     def _update(
-        self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None, initial: type | None = None
+        self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None, initial: Any = None, **more: bool
     ) -> DStream[Any]:
         result = _types.hints(annotated).get("return")
         old = _types.parameter(annotated, 1 if annotated is function else 0)
         update = _states.restoring(checked(function, operator), 1, result, old, initial)
-        return self._by_key(operator, key_type, name=name, function=update, state_type=_states.declared_type(result))
+        return self._by_key(operator, key_type, name=name, function=update, state_type=_states.declared_type(result), **more)
 
     def map_with_state(
         self: DStream[tuple[K, V]],

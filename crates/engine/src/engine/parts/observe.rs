@@ -120,6 +120,11 @@ impl Observer {
                 name: name.clone(),
                 busy: *busy,
                 records,
+                unmatched_records: reported
+                    .unmatched
+                    .iter()
+                    .find(|(join, _)| join == name)
+                    .map(|(_, records)| *records),
                 late_records: event_time.map_or(0, |event_time| event_time.late),
                 late_by_pacing: event_time.map_or(0, |event_time| event_time.late_by_pacing),
                 watermark_ms: event_time.and_then(|event_time| event_time.watermark_ms),
@@ -146,6 +151,7 @@ impl Observer {
                 name,
                 busy,
                 records: 0,
+                unmatched_records: None,
                 late_records: 0,
                 late_by_pacing: 0,
                 watermark_ms: None,
@@ -162,6 +168,7 @@ impl Observer {
                 Some(known) => {
                     known.busy += operator.busy;
                     known.records += operator.records;
+                    known.unmatched_records = operator.unmatched_records.or(known.unmatched_records);
                     known.late_records += operator.late_records;
                     known.late_by_pacing += operator.late_by_pacing;
                     known.watermark_ms = known.watermark_ms.max(operator.watermark_ms);

@@ -9,7 +9,7 @@ mod edits;
 mod keyed;
 mod readers;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use serde::{Deserialize, Serialize};
 
@@ -231,7 +231,8 @@ impl<K, R: Value> std::fmt::Debug for MaterializedTable<'_, K, R> {
 }
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
-    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row.
+    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row. It counts them in the
+    /// metric `millpond_unmatched_records_total`, and warns of the first one.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -240,7 +241,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, R))> {
-        let joined = self.left_join_table(table).flat_map(|(key, (value, row))| Some((key, (value, row?))));
+        let joined = self
+            .with_rows(table, Some(Arc::new(Once::new())))
+            .flat_map(|(key, (value, row))| Some((key, (value, row?))));
         joined.in_scope(Scope::WholeKeys)
     }
 
@@ -258,6 +261,14 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn left_join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, Option<R>))> {
+        self.with_rows(table, None)
+    }
+
+    fn with_rows<R: Value>(
+        self,
+        table: &MaterializedTable<'g, K, R>,
+        warning: Option<Arc<Once>>,
+    ) -> DStream<'g, (K, (V, Option<R>))> {
         let label: Arc<str> = format!("{}.join_table", self.label).into();
         self.needs_the_same_tasks(&table.place, &label);
         let mut upstream = self.as_upstream();
@@ -271,7 +282,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let (node, operator) = (self.node(), table.operator.clone());
         let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
             let records = shuffle(node.rdd(run)?, &label, Some(operator.state.key_codec()));
-            Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label: label.clone() }))
+            let (label, warning) = (label.clone(), warning.clone());
+            Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label, warning }))
         });
         stream.in_scope(Scope::WholeKeys)
     }

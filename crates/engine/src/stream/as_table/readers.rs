@@ -1,6 +1,6 @@
 //! What reads a table in a batch: its differences, and joins. Both see the state before the batch and the batch's edits.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use super::Difference;
 use super::batch::TableBatch;
@@ -70,6 +70,24 @@ pub(super) struct Joined<K, V, R> {
     pub(super) table: Arc<TableBatch<K, R>>,
     pub(super) records: Arc<KeyedExchange<K, V>>,
     pub(super) label: Arc<str>,
+    /// Set if the records without a row are dropped next.
+    pub(super) warning: Option<Arc<Once>>,
+}
+
+impl<K, V, R> Joined<K, V, R> {
+    fn report(&self, task: &Task, unmatched: u64) {
+        let Some(warning) = &self.warning else { return };
+        task.unmatched(&self.label, unmatched);
+        if unmatched > 0 {
+            warning.call_once(|| {
+                tracing::warn!(
+                    operator = %self.label, table = %self.table.name, batch = %task.batch,
+                    "join_table drops records whose keys have no row. A record may have overtaken its row, or the two sides may have \
+                     different keys. To keep such records, use left_join_table. millpond_unmatched_records_total counts them"
+                );
+            });
+        }
+    }
 }
 
 impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joined<K, V, R> {
@@ -86,11 +104,15 @@ impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joine
         task.enter(&self.label);
         let (edited, mut state) = self.table.lock(partition);
         let (slots, oldest) = (look_up(&mut state, &buckets)?, self.table.oldest());
+        let mut unmatched = 0;
         let joined = buckets.into_iter().flatten().zip(slots).map(|(record, slot)| {
             let stored = edited.newest(&state, slot).filter(|stored| stored.generation >= oldest);
+            unmatched += u64::from(stored.is_none());
             (record.key, (record.value, stored.map(|stored| stored.row.clone())))
         });
-        in_chunks(joined, &mut |chunk| out(chunk).map(|()| task.enter(&self.label)))
+        in_chunks(joined, &mut |chunk| out(chunk).map(|()| task.enter(&self.label)))?;
+        self.report(task, unmatched);
+        Ok(())
     }
 
     fn retryable(&self) -> bool {
