@@ -120,3 +120,42 @@ fn a_group_without_offsets_is_not_continued() {
         "{outcome:?}"
     );
 }
+
+#[test]
+fn both_kinds_of_sink_check_the_names_and_the_keys_of_all_their_topics() {
+    let (input, first, compacted) = (filled([Outgoing::value("a")]), topic(1), unique_name("compacted"));
+    KafkaBroker::shared().create_topic(&compacted, 1, &[("cleanup.policy", "compact")]).unwrap();
+    for kind in [std::convert::identity, KafkaSink::at_least_once] {
+        for (second, why) in [("a b".to_owned(), "not a valid name"), (compacted.clone(), "is compacted, so each")] {
+            let outcome = run(&first, 1, |graph| {
+                let sink = kind(KafkaSink::to_topics(brokers(), [&first, &second])).records(sink::Json, sink::Json);
+                let lines = graph.source("in", KafkaSource::subscribe(brokers(), [&input]).utf8());
+                lines.map(move |line| KafkaOutput::<u8, _>::without_key(line).topic(&second)).sink("out", sink);
+            });
+            assert!(outcome.as_ref().is_err_and(|error| error.to_string().contains(why)), "{outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn a_removed_key_becomes_a_tombstone() {
+    let (input, output) = (filled([Outgoing::tombstone("never"), Outgoing::tombstone("a")]), topic(1));
+    let written = run(&output, 1, |graph| {
+        let source = KafkaSource::subscribe(brokers(), [&input]).json::<Option<u64>>().co_partitioned();
+        let rows = graph.source("in", source).update_active_by_key_with_removals("rows", |new, _| new.last()?);
+        rows.initial_state([("a".to_owned(), 1_u64)]).sink("out", KafkaSink::to(brokers(), &output).keyed_json());
+    });
+    let [record] = &written.unwrap()[..] else { panic!("one record") };
+    assert_eq!((&*record.key_text(), &record.value), ("a", &None));
+}
+
+#[test]
+fn the_error_for_an_unexpected_tombstone_has_its_key_and_a_way_to_read_it() {
+    let (input, output) = (filled([Outgoing::tombstone("a")]), topic(1));
+    let outcome = run(&output, 1, |graph| {
+        let numbers = graph.source("in", KafkaSource::subscribe(brokers(), [&input]).json::<u64>());
+        numbers.sink("out", KafkaSink::to(brokers(), &output).at_least_once());
+    });
+    let advice = "tombstone of the key `a`, which needs an optional type";
+    assert!(outcome.as_ref().is_err_and(|error| error.to_string().contains(advice)), "{outcome:?}");
+}

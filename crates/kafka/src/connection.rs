@@ -163,6 +163,12 @@ impl KafkaConnection {
         topic
     }
 
+    /// For an exit handler: refuses new clients in this process, and returns the number of those that are open.
+    #[doc(hidden)]
+    pub fn begin_exit() -> usize {
+        crate::exit::begin()
+    }
+
     /// Like [`KafkaTasks::on`]. Applications call `millpond::Cluster::over` instead.
     pub fn tasks(&self) -> KafkaTasks {
         let mut tasks = KafkaTasks::on(&self.brokers);

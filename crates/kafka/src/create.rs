@@ -13,6 +13,7 @@ use rustix::process::{Resource, getrlimit};
 use crate::client::Reports;
 use crate::config::Config;
 use crate::error::refused_setting;
+use crate::exit::Counted;
 use crate::native::{HasHandle, knows_no_broker, tell_brokers};
 use crate::registry::Registry;
 use crate::tokens::Renewer;
@@ -35,6 +36,7 @@ pub(crate) struct Connected<T> {
     client: Arc<T>,
     keeper: Arc<Keeper>,
     renewer: Option<Arc<Renewer>>,
+    _counted: Counted,
 }
 
 impl<T> Deref for Connected<T> {
@@ -64,7 +66,7 @@ pub(crate) fn create<T>(config: &Config, reports: Reports) -> Result<Connected<T
 where
     T: FromClientConfigAndContext<Reports> + HasHandle + Send + Sync + 'static,
 {
-    let of = reports.of().to_owned();
+    let (of, counted) = (reports.of().to_owned(), Counted::new()?);
     let no_thread = |error| {
         let what = format!("{of}: cannot start {THREADS} threads for a Kafka client: out of memory, or a limit");
         Error::new(ErrorKind::Retry, what).with_source(error)
@@ -80,7 +82,7 @@ where
         Arc::new(config.create_with_context(reports.clone()).map_err(|error| refused_setting(&of, error))?);
     lock(&keeper.clients).push(Kept { client: client.clone(), brokers, pause: CHECK, waited: Duration::ZERO });
     renewer.iter().for_each(|renewer| renewer.add(client.clone(), reports.clone()));
-    Ok(Connected { client, keeper, renewer })
+    Ok(Connected { client, keeper, renewer, _counted: counted })
 }
 
 /// The thread that checks all clients of the process. It ends with the last one.

@@ -13,6 +13,7 @@ mod create;
 mod deprecated;
 mod describe;
 mod error;
+mod exit;
 mod failpoint;
 #[cfg(test)]
 mod formats_tests;
@@ -21,6 +22,7 @@ mod limits;
 mod messages;
 mod native;
 mod needs;
+mod offsets_group;
 mod position;
 mod probe;
 mod purpose;

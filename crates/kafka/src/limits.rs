@@ -1,8 +1,10 @@
 //! What topics accept, and the settings of a producer that follow from it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_connector::Result;
+use millpond_connector::sink::Records;
+use millpond_connector::{Error, Result};
 use rdkafka::client::Client;
 
 use crate::asker::Asker;
@@ -10,8 +12,8 @@ use crate::client::{REQUEST_LIMIT, Reports, retry};
 use crate::native::topic_settings;
 use crate::settings::Settings;
 
-/// librdkafka's default for a record, and for a batch of records.
-const DEFAULT_BYTES: u64 = 1_000_000;
+/// librdkafka's default for a batch of records, and Kafka's for a record. Topics with the defaults thus need no other producer.
+const DEFAULT_BYTES: (u64, u64) = (1_000_000, 1_048_588);
 /// Largest record without the setting `message.max.bytes`. Consumers take responses of 100 MB.
 const LARGEST_BYTES: u64 = 64 << 20;
 
@@ -34,9 +36,21 @@ impl Limits {
     }
 }
 
+/// Refuses records without a key for a compacted topic. The broker would refuse their neighbours too, and not say why.
+pub(crate) fn check_keys(limits: &BTreeMap<String, Limits>, topic: &str, records: &Records) -> Result<()> {
+    if limits.get(topic).is_some_and(|limits| limits.is_compacted)
+        && records.iter().any(|record| record.key().is_none())
+    {
+        return Err(Error::configuration(format!(
+            "topic {topic} is compacted, so each record needs a key: write pairs whose key is not None, or set cleanup.policy=delete"
+        )));
+    }
+    Ok(())
+}
+
 /// Returns the size of a batch that all these topics accept, and of the largest record that one of them may accept.
 pub(crate) fn sizes<'a>(topics: impl IntoIterator<Item = &'a Limits>) -> (u64, u64) {
-    topics.into_iter().filter_map(|topic| topic.bytes).fold((DEFAULT_BYTES, DEFAULT_BYTES), |(batch, record), bytes| {
+    topics.into_iter().filter_map(|topic| topic.bytes).fold(DEFAULT_BYTES, |(batch, record), bytes| {
         // Compression can enlarge a batch.
         (batch.min(bytes - bytes / 32).max(1), record.max(bytes).min(LARGEST_BYTES))
     })

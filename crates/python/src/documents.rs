@@ -38,13 +38,8 @@ pub(crate) fn read<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum,
 pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
     let value = parse::<AS_TEXT>(record).unwrap_or_else(|error| {
         let is_foreign = record.line().is_some() && record.text().is_err();
-        marked(
-            record,
-            &format!(
-                "{error}{}",
-                if is_foreign { ". If the file is not UTF-8, set `encoding`" } else { record.hint() }
-            ),
-        )
+        let advice = "If the file is not UTF-8, set `encoding`";
+        marked(record, &if is_foreign { format!("{error}. {advice}") } else { record.explain(error) })
     });
     Ok(with_origin(&value, record))
 }

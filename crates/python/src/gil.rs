@@ -8,6 +8,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
+use millpond::kafka::KafkaConnection;
 use millpond::{Error, ErrorKind, Result};
 use pyo3::ffi;
 use pyo3::prelude::*;
@@ -126,8 +127,16 @@ impl<T: Send> Drop for DroppedDetached<T> {
 }
 
 /// Keeps threads of the engine away from the interpreter from now on.
+///
+/// If one of them still has a Kafka client when Python has finished, the process ends before the exit handler of OpenSSL.
 #[pyfunction]
 pub(crate) fn close(py: Python<'_>) {
+    extern "C" fn end_if_connected(status: c_int, _: *mut c_void) {
+        if KafkaConnection::begin_exit() > 0 {
+            _exit(status)
+        }
+    }
+    on_exit(end_if_connected, std::ptr::null_mut());
     py.detach(|| {
         let _closing = CLOSING.write().unwrap_or_else(PoisonError::into_inner);
         IS_CLOSED.store(true, Ordering::Release);

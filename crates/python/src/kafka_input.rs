@@ -122,7 +122,7 @@ impl Decode for Decoder {
             return decode(record);
         }
         let mark = |error: BoxError| {
-            if self.skips { Err(error) } else { Ok(documents::marked(record, &format!("{error}{}", record.hint()))) }
+            if self.skips { Err(error) } else { Ok(documents::marked(record, &record.explain(error))) }
         };
         Ok(documents::with_origin(&self.read(record).or_else(mark)?, record))
     }
@@ -137,15 +137,14 @@ impl Decode for Decoder {
     }
 }
 
-/// Adds the key of a co-partitioned topic.
+/// Adds the key of a co-partitioned topic. With a `String`, as in Rust, a `map` would have to follow, which loses the partitioning.
 struct WithKey(Decoder);
 
 impl Decode for WithKey {
     type Item = (Text, Datum);
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError> {
-        let key = std::str::from_utf8(record.key().ok_or("it has no key")?);
-        Ok((Text::of(key.map_err(|error| format!("its key is not UTF-8: {error}"))?.into())?, self.0.decode(record)?))
+        Ok((Text::of(record.key_text()?.into())?, self.0.decode(record)?))
     }
 
     fn lookups(&self) -> Lookups {

@@ -4,7 +4,7 @@ use millpond::datum::Token;
 use millpond::kafka::{Formats, KafkaOutput, KafkaSink};
 use millpond::schemas::SchemaFormat;
 use millpond::schemas::value::Value;
-use millpond::sink::{Encode, Format, Records};
+use millpond::sink::{Encode, Encoded, Format, Records};
 use millpond::{Datum, Error, ErrorKind, Result};
 
 use crate::arguments::Arguments;
@@ -25,14 +25,13 @@ struct Part {
 }
 
 impl Whole {
-    pub(crate) fn of(sink: &Arguments<'_>, kafka: KafkaSink) -> Result<Whole> {
+    pub(crate) fn of(sink: &Arguments<'_>, kafka: KafkaSink) -> Result<(KafkaSink, Whole)> {
         let schema = |name| sink.part(name)?.map(|format| schemas::format(&format)).transpose();
         let keys = Part { schema: schema("key_format")?, is_json: false };
         let values = Part { schema: schema("value_format")?, is_json: sink.text("format")? == "json" };
-        Ok(Whole {
-            has_schema: keys.schema.is_some() || values.schema.is_some(),
-            formats: kafka.records(keys, values).1,
-        })
+        let has_schema = keys.schema.is_some() || values.schema.is_some();
+        let Encoded(kafka, formats) = kafka.records(keys, values);
+        Ok((kafka, Whole { formats, has_schema }))
     }
 
     #[inline]

@@ -31,9 +31,12 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         _ if sink.part("value_format")?.is_some() => "ROWS",
         _ => "FIELDS",
     });
-    let whole = (sink.text("kind")? == "kafka").then(|| Whole::of(&sink, kafka(&sink)?)).transpose()?;
-    let encoder = Encoder { format, whole, publisher, batch_header: sink.optional("batch_header")?, is_test };
-    let sink = connect(&sink, format)?;
+    let batch_header = sink.optional("batch_header")?;
+    let (sink, whole) = match &*sink.text("kind")? {
+        "kafka" => Whole::of(&sink, kafka(&sink)?).map(|(kafka, whole)| (AnySink(kafka.into_sink()), Some(whole)))?,
+        _ => (connect(&sink, format)?, None),
+    };
+    let encoder = Encoder { format, whole, publisher, batch_header, is_test };
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
     let stream = match stream {
@@ -88,7 +91,6 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             }
             (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
         },
-        "kafka" => kafka(sink)?.into_sink(),
         "postgres" => {
             let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
             let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;

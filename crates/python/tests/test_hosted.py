@@ -3,6 +3,8 @@
 import base64
 import json
 import signal
+import socketserver
+import threading
 import time
 from datetime import datetime, timedelta
 
@@ -89,3 +91,34 @@ def test_a_token_has_a_lifetime_or_an_end():
     hour, end = timedelta(hours=1), time.time() + 3600
     for given in 3600, hour, datetime.now().astimezone() + hour, end, int(end * 1000):
         assert 3_000_000 < _with_lifetime_ms(("token", given))[1] <= 3_600_000
+
+
+LEAVES_A_CLIENT = """
+import ctypes, logging, sys
+
+# Runs after the exit handlers of all libraries, and stands for a busy machine.
+libc = ctypes.CDLL(None)
+libc.__cxa_atexit(libc.sleep, 3, None)
+import millpond as mp
+
+logging.basicConfig()
+kafka = mp.KafkaConnection(sys.argv[1], settings={"security.protocol": "SSL"})
+app = mp.StreamingContext("left", directory="pond", cluster=mp.Cluster(kafka, checkpoints="store"))
+app.source("in", mp.KafkaSource(kafka, "in")).sink("out", mp.KafkaSink(kafka, "out"))
+try:
+    app.run()
+except KeyboardInterrupt:
+    sys.exit(7)
+"""
+
+
+def test_a_client_that_still_connects_does_not_crash_the_exit(start):
+    # Like a load balancer without a broker, it closes each connection.
+    with socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            program = start(LEAVES_A_CLIENT, f"127.0.0.1:{server.server_address[1]}")
+            program.says("waiting for a Kafka broker")
+            assert program.end(signal.SIGINT) == 7, program.said()
+        finally:
+            server.shutdown()

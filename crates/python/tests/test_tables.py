@@ -138,3 +138,56 @@ def test_a_function_that_says_later_is_called_again_and_makes_no_dead_letter(tmp
         asyncio.run(channel.push(5))
         until("the sum", lambda: lines_in(tmp_path / "out"))
     assert lines_in(tmp_path / "out") == ["sum\t5"]
+
+
+def test_a_join_warns_once_of_records_without_a_row(caplog):
+    def pipeline(app):
+        table = app.table("rows", mp.KafkaSource("kafka:9092", "rows"), int)
+        for name in "first", "last":
+            app.source(name, mp.Channel()).join_table(table).sink(f"{name}-out", mp.KafkaSink("kafka:9092", "out"))
+
+    with Pond(pipeline) as pond:
+        pond.feed("rows", [mp.KafkaRecord(b"1", b"5")])
+        for name in "first", "first", "last":
+            pond.feed(name, [(1, "a number is no text"), ("1", "found")]).tick()
+        assert pond.output("last-out") == [("1", ("found", 5))]
+        until("the last warning", lambda: "operator=last" in caplog.text)
+    assert caplog.text.count("use left_join_table") == 2
+
+
+def test_a_removed_key_is_returned_on_request_and_the_state_stays_the_same():
+    def pipeline(app):
+        rows = app.source("in", mp.Channel()).update_active_by_key("rows", lambda new, _: new[-1], with_removals=is_asked)
+        rows.served().sink("out", mp.KafkaSink("kafka:9092", "out"))
+
+    is_asked = False
+    with Pond(pipeline) as pond:
+        pond.feed("in", [("a", 1)]).tick().stop_gracefully()
+        is_asked = True
+        pond.feed("in", [("a", None), ("never", None)]).tick().crash().feed("in", [("a", 0)]).tick()
+        assert pond.output("out") == [("a", 1), ("a", None), ("a", 0)]
+
+
+@pytest.mark.parametrize(
+    ("source", "advice"),
+    [
+        (mp.KafkaSource("kafka:9092", "in"), "tombstone of the key `[7]`, which needs an optional type"),
+        (mp.KafkaSource("kafka:9092", "in", registry=mp.SchemaRegistry("http://registry")), "needs an optional type"),
+        (mp.KafkaSource("kafka:9092", "in").records(int), "its key, whose type you pass to records()"),
+    ],
+)
+def test_a_tombstone_or_a_key_that_does_not_fit_gets_advice(source, advice):
+    with Pond(lambda app: app.source("in", source, Item).split_errors()[1].sink("out", mp.FileSink("out"))) as pond:
+        [failed] = pond.feed("in", [mp.KafkaRecord(b"[7]", None)]).tick().output("out")
+    assert advice in failed.error
+
+
+def test_the_lag_is_still_shown_after_the_same_process_has_run_with_a_kafka_sink(brokers, tmp_path):
+    create(brokers, "lagging", "lagging-out", partitions=1)
+    group = Consumer({"bootstrap.servers": brokers, "group.id": "lagging.millpond"})
+    for count, sink in enumerate([mp.KafkaSink(brokers, "lagging-out"), mp.FileSink(tmp_path / "out")], 1):
+        produce(brokers, "lagging", ["a"])
+        app = mp.StreamingContext("lagging", directory=tmp_path / str(count), batch_interval=0.05)
+        app.source("in", mp.KafkaSource(brokers, "lagging")).sink("out", sink)
+        with app.start():
+            until("the offset", lambda count=count: group.committed([TopicPartition("lagging", 0)], 30)[0].offset == count)

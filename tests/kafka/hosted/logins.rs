@@ -106,11 +106,12 @@ fn all_clients_share_one_token_of_a_provider_that_was_away() {
 }
 
 #[test]
-fn a_source_outlives_its_token_and_a_failure_of_the_function() {
+fn a_source_outlives_its_token_and_an_error_and_a_panic_of_the_function() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let (name, mut producer) = (allowed("renewed"), Producer::new(admin()).unwrap());
     let kafka = tls(SECURE.sasl_servers()).tokens(|| match CALLS.fetch_add(1, Ordering::Relaxed) {
         1 => Err("the provider is away"),
+        3 => panic!("a bug in the provider"),
         _ => Ok(Token::new(SecureKafka::token(seconds(10)), seconds(2))),
     });
     let mut input = Input::start(kafka.subscribe([&name]).utf8()).unwrap();
@@ -136,6 +137,7 @@ fn a_wrong_login_is_refused_with_its_remedy_instead_of_a_wait() {
         (scram().setting("sasl.mechanism", "OAUTHBEARER"), "OAUTHBEARER needs tokens"),
         (tls(sasl).oidc(url, "id", "sesame").setting("sasl.oauthbearer.scope", "a b"), "401 (invalid_client)"),
         (tls(sasl).tokens(|| Err("no such vault")), "no such vault"),
+        (tls(sasl).tokens(|| -> Result<Token, String> { panic!("a bug in the vault") }), "a bug in the vault"),
         (tls(sasl).tokens(|| Ok::<_, String>(Token::new("sesame\u{1}", minutes(1)))), "printable ASCII"),
         // The broker gets the token, but is not MSK.
         (aws.setting("aws_region", "eu-west-1").msk_iam(), "invalid_token"),

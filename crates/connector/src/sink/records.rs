@@ -157,22 +157,19 @@ impl Records {
         parts.try_for_each(|(is_key, span)| complete(is_key, &mut self.arena[span.start..][..span.len as usize]))
     }
 
-    /// Divides the records by their topics, for a sink. Those of a topic keep their order.
+    /// Passes the records of each topic to a sink, in their order. `bytes` and `digest` stay those of all records.
     #[doc(hidden)]
-    pub fn by_topic(self, default: &str) -> Vec<(String, Records)> {
+    pub fn for_each_topic(mut self, default: &str, mut write: impl FnMut(&str, &Records) -> Result<()>) -> Result<()> {
         if self.routes.is_empty() {
-            return vec![(default.to_owned(), self)];
+            return write(default, &self);
         }
-        let mut parts = BTreeMap::<&str, Records>::new();
-        for record in self.iter() {
-            let copy = parts.entry(record.topic().unwrap_or(default)).or_default().record();
-            let copy = record.key().into_iter().fold(copy, RecordWriter::key);
-            let copy = record.value().into_iter().fold(copy, RecordWriter::value);
-            let copy = record.partition().into_iter().fold(copy, RecordWriter::partition);
-            let copy = record.timestamp_ms().into_iter().fold(copy, RecordWriter::timestamp_ms);
-            copy.headers(record.headers()).end();
+        let mut parts = BTreeMap::<&str, Vec<Entry>>::new();
+        self.iter().for_each(|record| parts.entry(record.topic().unwrap_or(default)).or_default().push(*record.entry));
+        for (topic, entries) in Vec::from_iter(parts.into_iter().map(|(topic, entries)| (topic.to_owned(), entries))) {
+            self.entries = entries;
+            write(&topic, &self)?;
         }
-        parts.into_iter().map(|(topic, records)| (topic.to_owned(), records)).collect()
+        Ok(())
     }
 
     /// Returns the number of records.

@@ -102,9 +102,7 @@ impl<'a, T> Chunks<'a, T> {
         }
         match decoder.decode(record) {
             Ok(item) => self.push(item),
-            Err(reason) => {
-                self.failed(reason, |reason| record.malformed(origin(), format!("{reason}{}", record.hint())))
-            }
+            Err(reason) => self.failed(reason, |reason| record.malformed(origin(), record.explain(reason))),
         }
     }
 

@@ -134,9 +134,28 @@ impl<'a> RecordRef<'a> {
         self.topic == FED
     }
 
-    /// Returns what to add to the reason why the record is malformed.
+    /// Returns the reason why the record is malformed, with advice for a tombstone or the id of a schema.
     #[doc(hidden)]
-    pub fn hint(&self) -> &'static str {
+    pub fn explain(&self, reason: impl std::fmt::Display) -> String {
+        let reason = reason.to_string();
+        match self.key.filter(|_| self.value.is_none() && reason.ends_with("has no value")).map(String::from_utf8_lossy)
+        {
+            Some(key) if Rules::of_batch() > Rules::First => format!(
+                "{reason}. It is a tombstone of the key `{:.100}`, which needs an optional type, or records() on the source",
+                key.escape_debug().to_string()
+            ),
+            _ => reason + self.hint(),
+        }
+    }
+
+    /// Returns the key of a co-partitioned topic.
+    #[doc(hidden)]
+    pub fn key_text(&self) -> Result<&'a str, BoxError> {
+        Ok(std::str::from_utf8(self.key.ok_or("it has no key")?)
+            .map_err(|error| format!("its key is not UTF-8: {error}"))?)
+    }
+
+    fn hint(&self) -> &'static str {
         let has_id = matches!(self.value, Some([0, 0, _, _, _, _, ..])) && self.timestamp_ms().is_some();
         if has_id && self.answers.is_empty() && Rules::of_batch() > Rules::First { REGISTRY_HINT } else { "" }
     }

@@ -55,7 +55,8 @@ impl Group {
             && matches!(state.transaction, Transaction::None | Transaction::Committed(..));
         if !is_new {
             if state.generation == 0 {
-                self.add_spares(&mut state, SPARE_PRODUCERS);
+                let count = if state.is_first_start { 1 } else { SPARE_PRODUCERS };
+                self.add_spares(&mut state, count);
                 self.cursors.check_group(&self.offsets_group)?;
             }
             self.replace_producer(&mut state)?;

@@ -17,7 +17,8 @@ use super::offsets::{Offsets, SentOffsets};
 use super::own_topic::OwnTopic;
 use super::partitioner::Placement;
 use super::producer::{Failure, Outcome, TransactionalProducer};
-use crate::limits::Limits;
+use crate::limits::{Limits, check_keys};
+use crate::offsets_group::Claim;
 use crate::settings::Settings;
 use millpond_connector::controls;
 use millpond_connector::sink::{Cursor, Records, SourcePositions};
@@ -65,8 +66,11 @@ pub(super) struct State {
     pub(super) searched: BTreeSet<String>,
     /// Cursors read without fencing, for sinks that have not asked for theirs yet.
     pub(super) peeked: HashMap<String, Option<Cursor>>,
+    /// No cursor was found, so there is hardly an open transaction to end.
+    pub(super) is_first_start: bool,
     fenced_in_a_row: u32,
     pub(super) offsets: SentOffsets,
+    pub(super) offsets_claim: Option<Arc<Claim>>,
 }
 
 #[derive(Default)]
@@ -113,6 +117,7 @@ impl Group {
         let names = self.state().names.clone();
         let mut cursors = self.cursors.peek_cursors(&names)?;
         let mut state = self.state();
+        state.is_first_start = cursors.is_empty();
         let cursor = cursors.remove(sink);
         state.peeked = names.iter().map(|name| (name.clone(), cursors.remove(name))).collect();
         state.peeked.remove(sink);
@@ -173,13 +178,8 @@ impl Group {
                 _ => Error::new(ErrorKind::Program, "output was written before its batch began"),
             });
         }
-        if state.limits.get(topic).is_some_and(|limits| limits.is_compacted)
-            && records.iter().any(|record| record.key().is_none())
-        {
-            let what = format!(
-                "topic {topic} is compacted, so each record needs a key: write pairs, or set cleanup.policy=delete"
-            );
-            return self.decide(&mut state, Err(Failure::Abort(Error::configuration(what))));
+        if let Err(error) = check_keys(&state.limits, topic, records) {
+            return self.decide(&mut state, Err(Failure::Abort(error)));
         }
         let Some(producer) = &mut state.producer else { return Err(undecided()) };
         let produced = producer.produce(topic, records);
@@ -314,6 +314,7 @@ impl Group {
         let mut state = self.state();
         state.producer = None;
         state.spare.clear();
+        state.offsets_claim = None;
         state.transaction = Transaction::Unknown;
     }
 

@@ -11,6 +11,7 @@ use super::client::{Cluster, deadline};
 use super::group::Group;
 use super::own_topic::OwnTopic;
 use crate::limits::sizes;
+use crate::offsets_group;
 use crate::position::cluster_hash;
 use crate::purpose::CURSOR_TOPIC;
 
@@ -55,7 +56,6 @@ impl Groups {
             }
         };
         group.add(options, start)?;
-        crate::source::groups::leave_offsets_to_sink(&start.application, group.cluster);
         Ok(group)
     }
 }
@@ -121,20 +121,23 @@ impl Group {
         if group != self.offsets_group {
             return differs("the offsets group", &self.offsets_group, &group);
         }
-        let replicas = self.output_replicas(&options.topic)?;
-        let limits = self.cursors.limits(&options.topic);
+        let describe = |topic: &String| Ok((topic.clone(), self.output_replicas(topic)?, self.cursors.limits(topic)));
+        let topics = options.topics().map(describe).collect::<Result<Vec<_>>>()?;
         let mut state = self.state();
         let sizes_before = sizes(state.limits.values());
-        state.limits.extend(limits.map(|limits| (options.topic.clone(), limits)));
-        state.replicas = state.replicas.max(replicas);
         let before = state.settings.clone();
         state.settings.merge(&options.settings)?;
-        if let Some(placement) = state.topics.insert(options.topic.clone(), options.placement)
-            && placement != options.placement
-        {
-            let (ours, other) = (format!("{placement:?}"), format!("{:?}", options.placement));
-            return differs(&format!("the partitioner of topic {}", options.topic), &ours, &other);
+        for (topic, replicas, limits) in topics {
+            state.limits.extend(limits.map(|limits| (topic.clone(), limits)));
+            state.replicas = state.replicas.max(replicas);
+            if let Some(placement) = state.topics.insert(topic.clone(), options.placement)
+                && placement != options.placement
+            {
+                let (ours, other) = (format!("{placement:?}"), format!("{:?}", options.placement));
+                return differs(&format!("the partitioner of topic {topic}"), &ours, &other);
+            }
         }
+        state.offsets_claim = Some(offsets_group::claim(&start.application, self.cluster));
         state.names.insert(start.name.clone());
         // A producer's settings are fixed, so the next fence creates a new one.
         if state.settings != before || sizes(state.limits.values()) != sizes_before {

@@ -11,16 +11,17 @@ use millpond_connector::Result;
 use millpond_connector::sink::Records;
 use rdkafka::Message as _;
 use rdkafka::admin::AdminClient;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, Producer, TopicReader};
-use super::on_demand::OnDemand;
+use super::lingering::Lingering;
 use super::partitioner::Placement;
 use crate::client::{Consumer, REQUEST_LIMIT, Reports, Time, client_of, serve, wait_for_cluster};
-use crate::create::create;
+use crate::config::Config;
+use crate::create::{Connected, create};
 use crate::limits::Limits;
 use crate::native::{
     NewTopic, Outputs, Rights, TopicInfo, TopicSettings, create_topic, delete_records, describe_topics, has_members,
@@ -33,6 +34,8 @@ use crate::settings::Settings;
 const DELIVERY: Duration = Duration::from_secs(1);
 /// Maximum pause while serving delivery reports.
 const REST: Duration = Duration::from_millis(1);
+/// Time that an idle consumer waits for the next read. It has four threads that wake up several times per second.
+const LINGER: Duration = Duration::from_secs(3);
 
 /// Creates librdkafka clients for real clusters.
 #[derive(Debug)]
@@ -98,12 +101,18 @@ impl Cluster for Librdkafka {
         let shared =
             CLIENTS.get((brokers.to_owned(), group.to_owned(), settings.without_client_id()), || -> Result<_> {
                 let (uncommitted, committed) = (consumer("read_uncommitted")?, Arc::new(consumer("read_committed")?));
-                Ok(Clients { uncommitted, committed, is_reading: AtomicBool::new(false), metadata: OnceLock::new() })
+                Ok(Clients {
+                    uncommitted,
+                    committed,
+                    is_reading: AtomicBool::new(false),
+                    others: Lingering::new(LINGER),
+                    creators: Mutex::new(Lingering::new(Duration::ZERO)),
+                    metadata: OnceLock::new(),
+                })
             })?;
-        let own = OnDemand::new(config("read_committed"), Reports::new(of.clone()));
-        let admin = OnDemand::new(settings.client(brokers, &[], &[]), Reports::new(of));
+        let (own, admin) = (config("read_committed"), settings.client(brokers, &[], &[]));
         let (place, brokers, group) = (place.clone(), brokers.to_owned(), group.to_owned());
-        Ok(Box::new(Reader { shared, own, reading: Mutex::default(), admin, place, brokers, group }))
+        Ok(Box::new(Reader { shared, own, reading: Mutex::default(), admin, of, place, brokers, group }))
     }
 
     fn write_outside(&self, brokers: &str, topic: &str, records: &Records) -> Result<(), CallError> {
@@ -224,18 +233,24 @@ struct Clients {
     committed: Arc<Consumer>,
     /// A reader has assigned its partition to `committed`.
     is_reading: AtomicBool,
+    /// Those that have read while `committed` was in use.
+    others: Lingering<Consumer>,
+    /// Locked while a topic is created. None is used twice: librdkafka (2.12) keeps asking the first controller that it knew, even if
+    /// that one has died.
+    creators: Mutex<Lingering<Connected<AdminClient<Reports>>>>,
     metadata: OnceLock<Option<GroupMetadata>>,
 }
 
 /// Reads a partition and queries the cluster.
 struct Reader {
     shared: Arc<Clients>,
-    /// Reads while another reader uses the shared consumer.
-    own: OnDemand<BaseConsumer<Reports>>,
+    /// For a consumer that reads while another reader uses the shared one.
+    own: Config,
     /// The consumer that has the partition.
     reading: Mutex<Option<Arc<Consumer>>>,
-    /// Created for each request. librdkafka (2.12) keeps asking the first controller that it knew, even if that one has died.
-    admin: OnDemand<AdminClient<Reports>>,
+    admin: Config,
+    /// Names its clients in messages.
+    of: String,
     place: Place,
     brokers: String,
     group: String,
@@ -251,7 +266,8 @@ impl Reader {
         if !self.shared.is_reading.swap(true, Ordering::Acquire) {
             return Ok(Arc::clone(&self.shared.committed));
         }
-        let own = self.own.get()?;
+        let new = || create(&self.own, Reports::new(&self.of)).map(Arc::new);
+        let own = self.shared.others.take().map_or_else(new, Ok)?;
         // Finds the leader, which a fetch would do only after a pause. The fetch reports what fails here.
         let _ = own.fetch_watermarks(&self.place.topic, self.place.partition, REQUEST_LIMIT);
         Ok(own)
@@ -284,8 +300,14 @@ impl TopicReader for Reader {
     }
 
     fn create_topic(&self, topic: &NewTopic<'_>, limit: Duration) -> Result<(), CallError> {
-        let refusal = create_topic(self.admin.get()?.inner(), topic, false, limit);
-        self.admin.close();
+        // All tasks of a first start miss the same topics.
+        let creators = self.shared.creators.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.describe(topic.name, limit)?.iter().any(|found| found.error.is_none()) {
+            return Err(Code::TopicAlreadyExists.into());
+        }
+        let admin = create::<AdminClient<Reports>>(&self.admin, Reports::new(&self.of))?;
+        let refusal = create_topic(admin.inner(), topic, false, limit);
+        creators.put(Arc::new(admin));
         refusal?.map_or(Ok(()), |(code, why)| Err(CallError { text: format!("{code:?}: {why}"), ..code.into() }))
     }
 
@@ -311,12 +333,12 @@ impl TopicReader for Reader {
     }
 
     fn unassign(&self) -> Result<(), CallError> {
-        let shared = self.reading().take().filter(|consumer| Arc::ptr_eq(consumer, &self.shared.committed));
-        if let Some(consumer) = shared {
-            consumer.unassign()?;
-            self.shared.is_reading.store(false, Ordering::Release);
+        let Some(consumer) = self.reading().take() else { return Ok(()) };
+        consumer.unassign()?;
+        match Arc::ptr_eq(&consumer, &self.shared.committed) {
+            true => self.shared.is_reading.store(false, Ordering::Release),
+            false => self.shared.others.put(consumer),
         }
-        self.own.close();
         Ok(())
     }
 

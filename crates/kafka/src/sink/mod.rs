@@ -6,9 +6,9 @@ pub(crate) mod fence;
 mod group;
 mod join;
 mod librdkafka;
+mod lingering;
 mod needs;
 mod offsets;
-mod on_demand;
 pub(crate) mod own_topic;
 mod partitioner;
 mod plain;
@@ -37,11 +37,9 @@ pub(crate) use self::partitioner::Placement;
 pub(crate) use self::producer::{Failure, Outcome, TransactionalProducer};
 pub(crate) use self::remembered::Remembered;
 pub use self::whole::{Formats, KafkaOutput, ValueFormat};
+use crate::offsets_group;
 use crate::settings::Settings;
 use crate::source::{CURSOR_TOPIC_SUFFIX, is_topic_name};
-
-/// Keeps the default group apart from the consumer group of a service that the application replaces.
-pub(crate) const OFFSETS_GROUP_SUFFIX: &str = ".millpond";
 
 /// Writes a stream to a Kafka topic, exactly once.
 ///
@@ -229,28 +227,6 @@ impl KafkaSink {
         self
     }
 
-    fn check(&self, start: &SinkStart) -> Result<()> {
-        let wrong = |why: String| Err(Error::new(ErrorKind::Configuration, why));
-        self.options.settings.check_sink()?;
-        let Options { brokers, topic, .. } = &self.options;
-        if brokers.trim().is_empty() {
-            return wrong("a Kafka sink needs the address of a broker: `host:port`".into());
-        }
-        if !is_topic_name(topic) {
-            return wrong(format!("`{topic}` is not a valid name of a Kafka topic"));
-        }
-        let cursor_topic = self.options.cursor_topic(&start.application);
-        if !is_topic_name(&cursor_topic) {
-            return wrong(format!(
-                "`{cursor_topic}` is not a valid name for the cursor topic: set one with cursor_topic() on the sink"
-            ));
-        }
-        if *topic == cursor_topic {
-            return wrong(format!("topic {topic} is the cursor topic, which cannot be used for output"));
-        }
-        Ok(())
-    }
-
     /// Returns `None` for a sink without transactions.
     fn joined(&mut self) -> Result<Option<&mut Joined>> {
         self.plain.is_none().then(|| self.joined.as_mut().ok_or_else(not_started)).transpose()
@@ -262,6 +238,28 @@ fn not_started() -> Error {
 }
 
 impl Options {
+    /// Refuses what is wrong whatever the brokers say. A sink without transactions has no cursor topic of its own.
+    fn check(&self, application: &str, has_transactions: bool) -> Result<()> {
+        let wrong = |why: String| Err(Error::configuration(why));
+        self.settings.check_sink()?;
+        if self.brokers.trim().is_empty() {
+            return wrong("a Kafka sink needs the address of a broker: `host:port`".into());
+        }
+        if let Some(topic) = self.topics().find(|topic| !is_topic_name(topic)) {
+            return wrong(format!("`{topic}` is not a valid name of a Kafka topic"));
+        }
+        let cursor_topic = self.cursor_topic(application);
+        if has_transactions && !is_topic_name(&cursor_topic) {
+            return wrong(format!(
+                "`{cursor_topic}` is not a valid name for the cursor topic: set one with cursor_topic() on the sink"
+            ));
+        }
+        if self.topics().any(|topic| *topic == cursor_topic) {
+            return wrong(format!("topic {cursor_topic} is the cursor topic, which cannot be used for output"));
+        }
+        Ok(())
+    }
+
     /// Each task has an id of its own.
     pub(crate) fn transactional_id(&self, application: &str) -> String {
         match (&self.transactional_id, &self.task) {
@@ -284,8 +282,7 @@ impl Options {
     }
 
     pub(crate) fn offsets_group(&self, application: &str) -> String {
-        let application = self.whole(application);
-        self.offsets_group.clone().unwrap_or_else(|| format!("{application}{OFFSETS_GROUP_SUFFIX}"))
+        self.offsets_group.clone().unwrap_or_else(|| offsets_group::name(self.task.as_ref(), application))
     }
 
     /// Returns the id of the whole application, if `application` is the id of a task.
@@ -344,16 +341,11 @@ impl Sink for KafkaSink {
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        self.check(start)?;
+        self.options.check(&start.application, self.plain.is_none())?;
         if let Some(plain) = &mut self.plain {
             return plain.connect(&self.options, start).map(|()| None);
         }
-        let groups = start.shared.get::<Groups>();
-        let group = groups.join(&self.clients, &self.options, start)?;
-        for options in self.options.for_each_topic().skip(1) {
-            KafkaSink::of(options.clone(), self.clients.clone()).check(start)?;
-            groups.join(&self.clients, &options, start)?;
-        }
+        let group = start.shared.get::<Groups>().join(&self.clients, &self.options, start)?;
         let mut remembered = Remembered::decode(&start.remembered)?;
         remembered.check(group.cluster_id(), &self.options.brokers)?;
         remembered.add(group.cluster_id(), group.transactional_id());
@@ -425,6 +417,7 @@ impl Sink for KafkaSink {
     }
 
     fn close(&mut self) {
+        self.plain.iter_mut().for_each(plain::Plain::close);
         if let Some(joined) = self.joined.take() {
             joined.group.close();
         }

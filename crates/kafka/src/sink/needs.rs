@@ -10,13 +10,11 @@ use crate::source::MEMBERS_SUFFIX;
 
 impl Options {
     pub(super) fn needs(&self, application: &str, has_transactions: bool) -> Result<Vec<Need>> {
-        self.settings.check_sink()?;
+        self.check(application, has_transactions)?;
         let mut list = Checklist::connect(&self.brokers, &self.settings, self.broker_timeout)?;
         let (cursors, id) = (self.cursors(application), self.transactional_id(application));
         match self.placement {
-            Placement::By(_) => {
-                self.topics().iter().try_for_each(|topic| list.topic(topic, &[Write, DescribeConfigs]))?
-            }
+            Placement::By(_) => self.topics().try_for_each(|topic| list.topic(topic, &[Write, DescribeConfigs]))?,
             Placement::ByShard { .. } => list.own_topic(&SHUFFLE_TOPIC, &self.topic, cursors.partitions)?,
             Placement::To(_) => {
                 let members = format!("{}{MEMBERS_SUFFIX}", self.whole(application));

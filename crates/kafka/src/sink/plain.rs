@@ -1,5 +1,6 @@
 //! A sink without transactions, for brokers that have none.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use millpond_connector::sink::{Records, SinkStart};
@@ -13,7 +14,7 @@ use crate::asker::Asker;
 use crate::client::{Reports, after};
 use crate::create::create;
 use crate::error::failed;
-use crate::limits::{Limits, fit, sizes};
+use crate::limits::{Limits, check_keys, fit, sizes};
 use crate::native::Outputs;
 
 /// Interval at which a wait looks for failed records.
@@ -33,7 +34,11 @@ impl KafkaSink {
 }
 
 #[derive(Default)]
-pub(super) struct Plain(Option<Outputs>);
+pub(super) struct Plain {
+    outputs: Option<Outputs>,
+    /// Those of the topics that could be read.
+    limits: BTreeMap<String, Limits>,
+}
 
 impl Plain {
     /// Replaces the producer, and with it the records that wait in it.
@@ -41,10 +46,10 @@ impl Plain {
         let Options { brokers, broker_timeout, .. } = options;
         let mut settings = options.settings.for_application(&start.application);
         settings.limit_queue(start.buffer_bytes);
-        let (topics, of) = (options.topics(), format!("sink `{}`", start.name));
-        let (asker, mut limits) = (Asker::connect(of.clone(), brokers, &settings, *broker_timeout)?, Vec::new());
+        let of = format!("sink `{}`", start.name);
+        let asker = Asker::connect(of.clone(), brokers, &settings, *broker_timeout)?;
         let deadline = after(super::join::UNKNOWN_TOPIC_LIMIT.min(*broker_timeout));
-        for topic in &topics {
+        for topic in options.topics() {
             while let Some(code) = asker.describe(topic)?.error {
                 if code == Code::TopicAuthorizationFailed || Instant::now() >= deadline {
                     return Err(Error::configuration(format!(
@@ -53,9 +58,9 @@ impl Plain {
                 }
                 std::thread::sleep(STEP);
             }
-            limits.extend(Limits::read(asker.client(), topic));
+            self.limits.extend(Limits::read(asker.client(), topic).map(|limits| (topic.clone(), limits)));
         }
-        fit(&mut settings, sizes(&limits));
+        fit(&mut settings, sizes(self.limits.values()));
         // Without idempotence, which some brokers lack too, a second request could overtake one that is repeated.
         let must = [
             ("acks", "all"),
@@ -63,19 +68,25 @@ impl Plain {
             ("delivery.report.only.error", "true"),
             ("allow.auto.create.topics", "false"),
         ];
-        let outputs = self.0.insert(Outputs::new(create(&settings.client(brokers, &[], &must), Reports::new(of))?));
-        topics.iter().try_for_each(|topic| {
+        let outputs =
+            self.outputs.insert(Outputs::new(create(&settings.client(brokers, &[], &must), Reports::new(of))?));
+        options.topics().try_for_each(|topic| {
             outputs
                 .add_topic(topic, options.placement)
                 .map_err(|error| failed(format!("cannot write to topic {topic}"), error))
         })
     }
 
+    pub(super) fn close(&mut self) {
+        self.outputs = None;
+    }
+
     fn outputs(&self) -> Result<&Outputs> {
-        self.0.as_ref().ok_or_else(super::not_started)
+        self.outputs.as_ref().ok_or_else(super::not_started)
     }
 
     pub(super) fn write(&self, topic: &str, records: &Records, limit: Duration) -> Result<()> {
+        check_keys(&self.limits, topic, records)?;
         let mut done = 0;
         loop {
             let (taken, error) = self.outputs()?.produce(topic, records, done);

@@ -24,28 +24,21 @@ impl KafkaSink {
 }
 
 impl Options {
-    pub(crate) fn topics(&self) -> Vec<String> {
-        [&self.topic].into_iter().chain(&self.more_topics).cloned().collect()
-    }
-
-    /// Returns the options of a sink for each of the topics.
-    pub(crate) fn for_each_topic(&self) -> impl Iterator<Item = Options> {
-        self.topics().into_iter().map(|topic| Options { topic, more_topics: Vec::new(), ..self.clone() })
+    pub(super) fn topics(&self) -> impl Iterator<Item = &String> + Clone {
+        std::iter::once(&self.topic).chain(&self.more_topics)
     }
 
     /// Passes the records of each topic to `write`.
     pub(super) fn route(&self, records: Records, mut write: impl FnMut(&str, &Records) -> Result<()>) -> Result<()> {
-        let topics = self.topics();
-        let parts = records.by_topic(&self.topic);
-        parts.iter().try_for_each(|(topic, records)| write(topic_of(&topics, Some(topic))?, records))
+        records.for_each_topic(&self.topic, |topic, records| write(topic_of(self.topics(), Some(topic))?, records))
     }
 }
 
 /// Returns the topic of a record that may name one.
-pub(super) fn topic_of<'a>(topics: &'a [String], named: Option<&str>) -> Result<&'a str> {
-    let found = topics.iter().find(|topic| named.is_none_or(|named| named == *topic));
+pub(super) fn topic_of<'a>(topics: impl Iterator<Item = &'a String> + Clone, named: Option<&str>) -> Result<&'a str> {
+    let found = topics.clone().find(|topic| named.is_none_or(|named| named == *topic));
     found.map(String::as_str).ok_or_else(|| {
-        let (named, topics) = (named.unwrap_or_default(), topics.join(", "));
+        let (named, topics) = (named.unwrap_or_default(), Vec::from_iter(topics.cloned()).join(", "));
         let what = format!(
             "a record names the topic `{named:.249}`, and the sink has only {topics}. Add it to the topics of the sink"
         );

@@ -108,7 +108,7 @@ impl<KF, VF> Formats<KF, VF> {
         KF: Format<K>,
         VF: Format<V>,
     {
-        let topic = super::routes::topic_of(&self.topics, rest.topic.as_deref())?;
+        let topic = super::routes::topic_of(self.topics.iter(), rest.topic.as_deref())?;
         let key = key.map_or(Ok(None), |key| self.keys.write(key)).map_err(|error| error.context("a key"))?;
         let value = value.map_or(Ok(None), |value| self.values.write(value))?;
         let record = value.iter().fold(key.iter().fold(out.record(), RecordWriter::key), RecordWriter::value);
@@ -160,7 +160,7 @@ impl super::KafkaSink {
     /// # }
     /// ```
     pub fn records<K, V>(self, keys: K, values: V) -> Encoded<Self, Formats<K, V>> {
-        let topics = self.options.topics();
+        let topics = self.options.topics().cloned().collect();
         Encoded(self, Formats { topics, keys, values })
     }
 

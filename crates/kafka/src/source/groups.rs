@@ -1,8 +1,8 @@
 //! The two uses of consumer groups: a first start at the offsets of another program, and offsets that show the lag.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millpond_connector::source::Plan;
@@ -17,31 +17,24 @@ use crate::client::{Consumer, Reports, client_of, retry, serve};
 use crate::create::create;
 use crate::error::failed;
 use crate::native::{describe_topics, has_members};
+use crate::offsets_group;
 use crate::position::{Next, decode_all};
-use crate::sink::OFFSETS_GROUP_SUFFIX;
+use crate::registry::Registry;
+use crate::settings::Settings;
 
 /// Pause after offsets could not be committed, and interval for repeating unchanged ones, which brokers forget.
 const REST: Duration = Duration::from_secs(600);
 /// Maximum time that a stop waits for the last offsets.
 const STOP_LIMIT: Duration = Duration::from_secs(1);
 
-/// The applications of this process, each with the hash of a cluster to which its transactions commit the offsets.
-static IN_TRANSACTIONS: Mutex<BTreeSet<(String, u64)>> = Mutex::new(BTreeSet::new());
-
-pub(crate) fn leave_offsets_to_sink(application: &str, cluster: u64) {
-    IN_TRANSACTIONS.lock().unwrap_or_else(PoisonError::into_inner).insert((application.to_owned(), cluster));
-}
-
-impl Options {
-    /// `application` may be the id of a task.
-    pub(super) fn offsets_group(&self, application: &str) -> String {
-        format!("{}{OFFSETS_GROUP_SUFFIX}", self.task.as_ref().map_or(application, |task| &task.application))
-    }
-}
-
-fn consumer_in(group: &str, options: &Options) -> Result<Consumer> {
-    let must = [("group.id", group), ("enable.auto.commit", "false")];
-    create(&options.settings.common().client(&options.brokers, &[], &must), Reports::new(format!("group `{group}`")))
+/// The sources of a process share it. One that fetches would start no partition, and not close, while a commit waits for a broker.
+fn consumer_in(group: &str, options: &Options) -> Result<Arc<Consumer>> {
+    static CLIENTS: Registry<(String, String, Settings), Consumer> = Registry::new();
+    let (settings, must) = (options.settings.common(), [("group.id", group), ("enable.auto.commit", "false")]);
+    let config = settings.client(&options.brokers, &[], &must);
+    CLIENTS.get((options.brokers.clone(), group.to_owned(), settings), || {
+        create(&config, Reports::new(format!("group `{group}`")))
+    })
 }
 
 impl Fetcher {
@@ -101,11 +94,7 @@ impl Lag {
     pub(super) fn planned(&mut self, application: &str, batch: BatchTime, plan: &Plan) {
         let first = plan.positions.get(..1).and_then(|first| decode_all(first).ok()?.pop());
         let Some((.., first)) = first else { return };
-        if !IN_TRANSACTIONS
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(&(application.to_owned(), first.cluster))
-        {
+        if !offsets_group::is_claimed(application, first.cluster) {
             let known = decode_all(&plan.positions).into_iter().flatten().filter(|(.., at)| at.kind != Next::Time);
             self.planned.push_back((batch, known.map(|(topic, partition, at)| (topic, partition, at.next)).collect()));
         }
@@ -115,7 +104,7 @@ impl Lag {
         let count = self.planned.partition_point(|(planned, _)| *planned <= batch);
         let Some((_, offsets)) = self.planned.drain(..count).next_back() else { return };
         let (to_thread, _) = self.thread.get_or_insert_with(|| {
-            let group = options.offsets_group(application);
+            let group = offsets_group::name(options.task.as_ref(), application);
             let (options, (to_thread, offsets), (is_alive, ended)) =
                 (options.clone(), mpsc::channel(), mpsc::channel());
             let run = move || publish(&group, &options, &offsets, is_alive);
@@ -136,14 +125,14 @@ impl Drop for Lag {
 }
 
 fn publish(group: &str, options: &Options, committed: &Receiver<Offsets>, _is_alive: Sender<()>) {
-    let (mut client, mut sent, mut due) = (None, Vec::new(), Instant::now());
+    let (mut client, mut sent, mut due) = (None::<Arc<Consumer>>, Vec::new(), Instant::now());
     while let Ok(offsets) = committed.recv() {
         let offsets = committed.try_iter().last().unwrap_or(offsets);
-        client.iter().for_each(serve);
+        client.iter().for_each(|client| serve(client));
         if (offsets == sent || client.is_none()) && Instant::now() < due {
             continue;
         }
-        let commit = |consumer: Consumer| {
+        let commit = |consumer: Arc<Consumer>| {
             let mut list = TopicPartitionList::new();
             let listed = offsets.iter().try_for_each(|(topic, partition, next)| {
                 list.add_partition_offset(topic, *partition, Offset::Offset(*next))

@@ -22,8 +22,7 @@ impl<D: Decode> Decode for WithKey<D> {
     type Item = (String, D::Item);
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError> {
-        let key = std::str::from_utf8(record.key().ok_or("it has no key")?);
-        Ok((key.map_err(|error| format!("its key is not UTF-8: {error}"))?.to_owned(), self.0.decode(record)?))
+        Ok((record.key_text()?.to_owned(), self.0.decode(record)?))
     }
 
     fn lookups(&self) -> Lookups {

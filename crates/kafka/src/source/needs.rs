@@ -27,7 +27,7 @@ impl Options {
         if let super::StartingOffsets::OfGroup(group) = &self.starting {
             list.group_of_others(group);
         }
-        list.group(&self.offsets_group(application));
+        list.group(&crate::offsets_group::name(self.task.as_ref(), application));
         Ok(list.needs)
     }
 }

@@ -162,7 +162,7 @@ impl Options {
         let isolation = if self.read_uncommitted { "read_uncommitted" } else { "read_committed" };
         // librdkafka looks for the coordinator of some group. Brokers log each refusal, so it is one that the application may use.
         let must = [
-            ("group.id", &*self.offsets_group(group)),
+            ("group.id", &*crate::offsets_group::name(self.task.as_ref(), group)),
             ("enable.auto.commit", "false"),
             ("enable.auto.offset.store", "false"),
             ("auto.offset.reset", "error"),

@@ -2,11 +2,13 @@
 //!
 //! - `oidc` and `msk` get tokens
 //! - `renewer` is the thread that passes them to all clients
+//! - `pace` keeps new clients below the limit of MSK
 
 #[cfg(feature = "msk")]
 mod msk;
 #[cfg(feature = "oidc")]
 mod oidc;
+mod pace;
 mod renewer;
 
 use std::collections::BTreeMap;

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::{Error, ErrorKind, Result};
 
-use super::{Login, Token};
+use super::pace::Pace;
+use super::{Issuer, Login, Token};
 use crate::client::Reports;
 use crate::native::{HasHandle, set_token};
 use crate::registry::Registry;
@@ -35,6 +36,7 @@ struct State {
     obstacle: Option<(ErrorKind, String)>,
     /// Time until the next attempt after an error.
     pause: Duration,
+    pace: Option<Pace>,
 }
 
 impl Renewer {
@@ -44,7 +46,8 @@ impl Renewer {
         let (start, started) = channel();
         let renewer = ALL.get(login.clone(), || {
             let obstacle = Some((ErrorKind::Retry, "the first request has not returned".to_owned()));
-            let state = State { login, clients: Vec::new(), token: None, obstacle, pause: PAUSE.0 };
+            let pace = (login.issuer == Issuer::Msk).then(Pace::default);
+            let state = State { login, pace, clients: Vec::new(), token: None, obstacle, pause: PAUSE.0 };
             let thread = std::thread::Builder::new().name("kafka tokens".into());
             thread.spawn(move || started.recv().map(Renewer::run)).map(|_| Renewer { state: Mutex::new(state) })
         })?;
@@ -72,8 +75,10 @@ impl Renewer {
         }
     }
 
-    /// Adds a client, which connects as soon as there is a token.
+    /// Adds a client, which connects as soon as there is a token. Blocks until the brokers allow new connections.
     pub(crate) fn add(&self, client: Client, reports: Reports) {
+        let wait = lock(&self.state).pace.as_mut().map(|pace| pace.admit(Instant::now()));
+        wait.into_iter().for_each(std::thread::sleep);
         let mut state = lock(&self.state);
         state.tell(&client, &reports);
         state.clients.push((client, reports));

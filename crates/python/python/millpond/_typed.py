@@ -19,6 +19,8 @@ from millpond.records import KafkaInput
 
 # The key under which the native module adds the name of a record.
 _NAME = "\0"
+_FOR_TOMBSTONES = "It is a tombstone, which needs an optional type, or records() on the source"
+_FOR_KEYS = "This is its key, whose type you pass to records() or debezium() on the source"
 # By an annotation and the type of a value.
 _CONVERSIONS: dict[Any, dict[type, Parse]] = {
     str: {Decimal: str, UUID: str, datetime: datetime.isoformat, date: date.isoformat, time: time.isoformat, bytes: bytes.decode},
@@ -95,6 +97,13 @@ class _Values(_parse.Parser):
         return parse
 
 
+def _advised(parser: _Values, value: Any, advice: str) -> Any:
+    try:
+        return parser.parse(value)
+    except TypeError as error:
+        raise TypeError(f"{error}. {advice}") from None
+
+
 class Parser:
     """The function that makes the records of such a source."""
 
@@ -114,7 +123,8 @@ class Parser:
         if type(record) is _Malformed:
             raise ValueError(f"the record is malformed: {record.reason}")
         if self._keys is None:
-            return self._values.parse(record)
+            return self._values.parse(record) if record is not None else _advised(self._values, None, _FOR_TOMBSTONES)
         key, value, *details = record
-        key, value = None if key is None else self._keys.parse(key), None if value is None else self._values.parse(value)
+        key = None if key is None else _advised(self._keys, key, _FOR_KEYS)
+        value = None if value is None else self._values.parse(value)
         return KafkaInput(key, value, *details) if details else (tuple(key) if type(key) is list else key, value)
