@@ -4,6 +4,7 @@
 //! - `state`: their fixtures, by backend and kind of checkpoint
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `rescued`: windows that have dropped unreadable values
+//! - `tables`, `removals`: rows and states with their deletions
 //! - `rules`: replays of batches that were computed by older rules
 //! - `values`: the second codec, and blocks with shapes
 //! - `pushes`: ids, and gaps in sequence numbers
@@ -18,6 +19,7 @@ mod coverage;
 mod newer;
 mod operators;
 mod pushes;
+mod removals;
 mod rescued;
 mod rules;
 mod state;

@@ -5,25 +5,32 @@ use std::path::Path;
 use std::sync::Arc;
 
 use millpond::sink::FileSink;
-use millpond::source::channel;
-use millpond::{BatchTime, StateBackend, StreamingContext, seconds};
+use millpond::source::{ChannelSource, channel};
+use millpond::{BatchTime, DStream, Graph, StateBackend, StreamingContext, seconds};
 use millpond_testkit::ManualClock;
 use millpond_upgrade::{Ending, LIMIT, Scenario, kill_self};
 
 use crate::stored::committed;
 
-/// Writes what each change has replaced, in a table and in a copy of it. The batches follow the second `first`.
-fn run(directory: &Path, first: u64, changes: [(u8, Option<u64>); 3], ending: Ending) {
+pub(crate) type Change = (u8, Option<u64>);
+type Pipeline = for<'g> fn(&Graph<'g>, ChannelSource<Change>) -> DStream<'g, String>;
+
+/// Returns what each change has replaced, in a table and in a copy of it.
+fn replaced<'g>(graph: &Graph<'g>, source: ChannelSource<Change>) -> DStream<'g, String> {
+    let table = graph.table("in", source);
+    let both = table.differences().join(table.updates().to_table("copy").differences());
+    both.map(|(_, (row, copy))| format!("{:?} {:?}", row.before, copy.before))
+}
+
+/// The batches follow the second `first`.
+fn run(pipeline: Pipeline, directory: &Path, first: u64, changes: [Change; 3], ending: Ending) {
     let time = |batch: u64| BatchTime::from_ms((1000 + first + batch) * 1000);
-    let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<(u8, Option<u64>)>());
+    let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel());
     let builder = StreamingContext::builder("tables").directory(directory.join("pond")).clock(clock.clone());
     let builder =
         builder.state_backend(StateBackend::Memory).log_segment_bytes(1 << 20).checkpoint_interval(seconds(2));
     let context = builder.graceful_stop_timeout(LIMIT).open(|graph| {
-        let table = graph.table("in", source);
-        let both = table.differences().join(table.updates().to_table("copy").differences());
-        let replaced = both.map(|(_, (row, copy))| format!("{:?} {:?}", row.before, copy.before));
-        replaced.sink("out", FileSink::text(directory.join("out")));
+        pipeline(graph, source).sink("out", FileSink::text(directory.join("out")));
         Ok(())
     });
     let running = context.expect("it opens").start().expect("it starts");
@@ -39,22 +46,28 @@ fn run(directory: &Path, first: u64, changes: [(u8, Option<u64>); 3], ending: En
     running.stop_gracefully().expect("it stops");
 }
 
-fn test(ending: Ending) {
+/// Three changes are in the fixture, and three follow it.
+pub(crate) fn continue_changes(name: &str, covers: &[&str], pipeline: Pipeline, output: [&str; 5], ending: Ending) {
     let scenario = Scenario {
-        name: "keyed-tables",
-        covers: &["table", "to_table"],
-        program: &|child| run(Path::new("."), 0, [(1, Some(10)), (2, Some(20)), (2, None)], child.ending),
+        name,
+        covers,
+        program: &|child| run(pipeline, Path::new("."), 0, [(1, Some(10)), (2, Some(20)), (2, None)], child.ending),
         write: &|fixture| {
             fixture.run(fixture.ending, &[]);
             fs::remove_dir_all(fixture.path("pond/live")).expect("every start deletes it");
         },
         resume: &|fixture| {
-            run(fixture.directory(), 5, [(1, None), (2, Some(21)), (3, None)], Ending::Stopped);
+            run(pipeline, fixture.directory(), 5, [(1, None), (2, Some(21)), (3, None)], Ending::Stopped);
             let lines: Vec<String> = committed(&fixture.path("out")).into_iter().map(|(_, line)| line).collect();
-            assert_eq!(lines, ["None None", "None None", "Some(20) Some(20)", "Some(10) Some(10)", "None None"]);
+            assert_eq!(lines, output);
         },
     };
     scenario.test(ending);
+}
+
+fn test(ending: Ending) {
+    let output = ["None None", "None None", "Some(20) Some(20)", "Some(10) Some(10)", "None None"];
+    continue_changes("keyed-tables", &["table", "to_table"], replaced, output, ending);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! - `program`: what the child processes have in common
 //! - `pipeline`: their input, the expected output, and the steps that write and continue a fixture
 //! - `bucket`, `database`: what S3 and Postgres held, on a new server
-//! - `kafka` with `cluster`, `postgres`, `objects`, `receivers`: the scenarios
+//! - `kafka` with `cluster`, `postgres`, `objects`, `receivers`, `schemas`: the scenarios
 //! - `newer`: tests of today's build that `scripts/fixtures` leaves out
 
 mod bucket;
@@ -18,6 +18,7 @@ mod pipeline;
 mod postgres;
 mod program;
 mod receivers;
+mod schemas;
 
 /// Runs a command that must succeed, and returns what it has printed.
 fn output_of(command: &mut std::process::Command) -> String {
