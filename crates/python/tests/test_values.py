@@ -207,3 +207,32 @@ def test_the_zone_of_a_time_and_a_zone_without_a_name_come_back():
     with importlib.resources.files("tzdata").joinpath("zoneinfo/Europe/Berlin").open("rb") as file:
         moment = datetime(2026, 1, 1, tzinfo=ZoneInfo.from_file(file))
     assert decode(encode(moment)).isoformat() == moment.isoformat()
+
+
+@pytest.mark.parametrize(
+    "value", [numpy.datetime64("2026-01-02T03:04:05.000000006"), numpy.timedelta64(90, "ns"), numpy.timedelta64(3, "M")]
+)
+def test_a_time_of_numpy_without_a_plain_type_comes_back_as_itself(value):
+    assert repr(decode(encode([value]))) == repr([value])
+    assert json(value) == json(value.item())
+
+
+class Overdrawn(Exception):
+    def __init__(self, account, cents):
+        super().__init__(f"{account} lacks {cents}")
+
+
+def test_an_object_that_its_registered_function_cannot_decode_is_refused():
+    class Wallet:
+        def __init__(self, content):
+            self.content = content
+
+    made = []
+    mp.register(Wallet, encode=vars, decode=lambda fields: made.append(len(fields["content"])) or Wallet(fields.pop("content")))
+    wallet = Wallet([Wallet([Wallet([])])])
+    assert decode(encode(wallet)).content[0].content[0].content == []
+    assert len(wallet.content) == 1
+    assert len(made) <= 9, "the trials of nested objects do not multiply"
+    for unreadable in (Wallet(7), Wallet([Wallet(7)]), mp.pickled(Overdrawn)("ada", 5)):
+        with pytest.raises(TypeError, match=r"(Wallet|Overdrawn) could not be read again.*millpond.register"):
+            encode(unreadable)

@@ -5,6 +5,7 @@ calls only classes that are made for data or were registered.
 """
 
 import contextlib
+import contextvars
 import copy
 import dataclasses
 import enum
@@ -188,7 +189,8 @@ class _Encoders(dict[type, Encoder]):
             parts = operator.attrgetter(*fields) if fields else lambda _: None
             return names_of(cls), parts if len(fields) > 1 else _alone(parts), _details.of_records(cls, fields)
         if cls.__module__ == "numpy":
-            return (_ARRAY, _array_parts, None) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"), None)
+            unit = _details.of_numpy_time if cls.__name__ in ("datetime64", "timedelta64") else None
+            return (_ARRAY, _array_parts, None) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"), unit)
         for known, name, part, _ in _VALUES:
             if issubclass(cls, known) and (known is not int or cls is int):
                 own = _details.of_time if cls is time else None
@@ -398,11 +400,37 @@ DECODERS = _Decoders(accepts_changed=False)
 OLD_DECODERS = _Decoders(accepts_changed=True)
 
 
+_is_trying = contextvars.ContextVar("is_trying", default=False)
+
+
+def _tried(encode: Callable[[Any], Any], decode: Decoder, value: object) -> Any:
+    """Encodes an object, and makes sure that it can be read again."""
+    plain = encode(value)
+    if _is_trying.get() or _millpond.has_first_rules():
+        return plain
+    outermost = _is_trying.set(True)
+    try:
+        # `decode` gets a copy, as after a restart.
+        stored = _millpond.encode(plain)
+        try:
+            decode(_millpond.decode(stored))
+        except Exception as error:
+            raise TypeError(
+                f"an object of type {type(value).__qualname__} could not be read again: decoding it raises {error!r:.200}. "
+                "Give millpond.register a `decode` that takes what `encode` returns"
+            ) from error
+    finally:
+        _is_trying.reset(outermost)
+    return plain
+
+
 def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: Callable[[Any], T] | None = None) -> type[T]:
     """Lets objects of a class be records, keys and states. Returns the class.
 
-    `encode` returns a value that Millpond can encode, the same one for equal objects. `decode` makes the object from it. A dataclass
-    needs neither, and needs this call only if it has moved to another module and no annotation of the pipeline names it.
+    `encode` returns a value that Millpond can encode, the same one for equal objects. `decode` makes the object from it, and
+    is tried whenever an object is encoded.
+
+    A dataclass needs neither, and needs this call only if it has moved to another module and no annotation of the pipeline names it.
 
     >>> from fractions import Fraction
     >>> register(Fraction, encode=Fraction.as_integer_ratio, decode=lambda ratio: Fraction(*ratio))
@@ -414,7 +442,7 @@ def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: 
         ENCODERS[cls]
         return cls
     name = name_of(cls)
-    ENCODERS[cls], _registered[name] = (name, _alone(encode), None), decode
+    ENCODERS[cls], _registered[name] = (name, _alone(functools.partial(_tried, encode, decode)), None), decode
     _forget_decoders()
     return cls
 

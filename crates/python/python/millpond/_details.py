@@ -147,6 +147,14 @@ def of_time(value: time) -> Details | None:
     return {"zone": zone} if zone and not _millpond.has_first_rules() else None
 
 
+def of_numpy_time(value: Any) -> Details | None:
+    """Python has no type for nanoseconds or months, so the plain value is only a number."""
+    if not isinstance(value.item(), int) or _millpond.has_first_rules():
+        return None
+    warn_once(f"a {value.dtype} is a number in keys and sinks. To get a time there, call astype('{type(value).__name__}[us]')")
+    return {"dtype": value.dtype.name}
+
+
 class Unlisted(str):
     """The name of a member that the `_missing_` of its enum has made."""
 
@@ -261,6 +269,10 @@ def restore(find_class: Callable[[str], type | None], is_old: bool, details: Det
         return value
     if "flags" in details and isinstance(value, enum.Flag):
         return functools.reduce(operator.or_, (member(type(value), name) for name in details["flags"]))
+    if "dtype" in details:
+        import numpy
+
+        return numpy.int64(value).astype(details["dtype"])
     if "zone" in details:
         return value.replace(tzinfo=ZoneInfo(details["zone"]))
     if "content" in details and not isinstance(value, Stored):
