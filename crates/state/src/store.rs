@@ -467,11 +467,11 @@ impl StateStore {
     /// ```
     pub fn start_compaction(&self) -> Result<()> {
         let operators = lock(&self.inner.operators);
-        self.inner.shared.database.steer_compaction()?;
-        operators.stored.keys().try_for_each(|name| {
+        for name in operators.stored.keys() {
             let open = operators.open.iter().map(|open| open.operator()).find(|open| open.name == *name);
-            self.inner.shared.database.start_compaction(name, open.map_or(Layout::Packed, |open| open.layout()))
-        })
+            self.inner.shared.database.allow_compaction(name, open.map_or(Layout::Packed, |open| open.layout()));
+        }
+        self.inner.shared.database.steer_compaction()
     }
 
     /// Waits until the database has no pending compaction, for benchmarks and tests.

@@ -205,17 +205,17 @@ impl Database {
         }
     }
 
-    /// Starts the compactions of an operator that was opened without them, and sets what they write.
+    /// Allows the compactions of an operator that was opened without them, and sets what they write.
     #[cfg_attr(not(feature = "rocksdb"), expect(unused_variables))]
-    pub(crate) fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
+    pub(crate) fn allow_compaction(&self, operator: &str, layout: Layout) {
         match self {
             #[cfg(feature = "rocksdb")]
-            Database::Rocks(rocks) => rocks.start_compaction(operator, layout),
-            Database::Memory(_) => Ok(()),
+            Database::Rocks(rocks) => rocks.allow_compaction(operator, layout),
+            Database::Memory(_) => {}
         }
     }
 
-    /// Adapts compactions to the age of the database and to its runs. Call it before they start, and after each write.
+    /// Adapts compactions to the age of the database and to its runs. Call it when they are allowed, and after each write.
     pub(crate) fn steer_compaction(&self) -> Result<()> {
         match self {
             #[cfg(feature = "rocksdb")]

@@ -50,6 +50,8 @@ pub(crate) struct RocksDatabase {
     opened: Instant,
     /// While the database is young: the settings of its operators.
     merges: Mutex<BTreeMap<String, Merges>>,
+    /// The operators whose compactions are allowed, but not needed yet.
+    allowed: Mutex<BTreeMap<String, Layout>>,
 }
 
 impl RocksDatabase {
@@ -93,6 +95,7 @@ impl RocksDatabase {
             operators,
             opened,
             merges,
+            allowed: Mutex::default(),
         })
     }
 
@@ -119,6 +122,7 @@ impl RocksDatabase {
 
     pub(crate) fn drop_operator(&self, operator: &str) -> Result<()> {
         lock(&self.merges).remove(operator);
+        lock(&self.allowed).remove(operator);
         self.db
             .drop_cf(&family_name(operator))
             .map_err(|error| self.error(&format!("drop the column family of `{operator}`"), error))?;
@@ -248,8 +252,12 @@ impl RocksDatabase {
         operators.iter().filter_map(of).sum()
     }
 
-    /// Starts the compactions of an operator that was opened without them, and sets what they write.
-    pub(crate) fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
+    /// Lets [`steer_compaction`](Self::steer_compaction) start the compactions of an operator that was opened without them.
+    pub(crate) fn allow_compaction(&self, operator: &str, layout: Layout) {
+        lock(&self.allowed).insert(operator.to_owned(), layout);
+    }
+
+    fn start_compaction(&self, operator: &str, layout: Layout) -> Result<()> {
         let blocks = format!("{{block_size={PLAIN_BLOCK_BYTES}}}");
         let mut settings = vec![("disable_auto_compactions", "false")];
         if layout == Layout::Plain {
@@ -262,8 +270,8 @@ impl RocksDatabase {
 
     /// Adapts compactions to the age of the database and to its runs.
     pub(crate) fn steer_compaction(&self) -> Result<()> {
-        let mut merges = lock(&self.merges);
-        if merges.is_empty() {
+        let (mut merges, mut allowed) = (lock(&self.merges), lock(&self.allowed));
+        if merges.is_empty() && allowed.is_empty() {
             return Ok(());
         }
         let (tables, is_young) = (self.tables()?, self.opened.elapsed() < YOUTH);
@@ -288,6 +296,13 @@ impl RocksDatabase {
         }
         if !is_young {
             merges.clear();
+        }
+        // For each change, RocksDB writes, syncs and parses the settings of all operators. That would delay the first batches.
+        for (operator, layout) in allowed.clone() {
+            if !is_young || runs(&tables, &operator).len() >= Merges::USUAL.runs / 2 {
+                self.start_compaction(&operator, layout)?;
+                allowed.remove(&operator);
+            }
         }
         Ok(())
     }
