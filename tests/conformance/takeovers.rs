@@ -207,7 +207,7 @@ fn an_owner_continues_after_the_late_fence_of_a_process_that_has_lost_the_task()
 fn cl14_another_program_gets_a_last_checkpoint_even_if_it_claims_the_same_version() {
     for (program_version, follows) in [(Some("new".to_owned()), false), (None, true)] {
         let (mut words, out) = (WordCount::new(), Collection::new());
-        let (one, _) = copying(&words, &out, member("one"), "");
+        let (one, _) = copying(&words, &out, member("one"), RELEASED);
         words.write(100);
         await_copied(&out, 100);
         let (two, calls) =
