@@ -87,6 +87,20 @@ fn saved_text_is_escaped_or_warned_of() {
 }
 
 #[test]
+fn an_object_file_whose_fields_cannot_all_be_tried_is_warned_of() {
+    let (batch, place, warnings) = (millpond::BatchContext::new(), tempfile::tempdir().unwrap(), Warnings::listen());
+    for (name, fields, count) in [("few-fields", 2, 0), ("many-fields", 100, 1)] {
+        let value = serde_json::Value::from_iter((0..fields).map(|field| (field.to_string(), "x".repeat(1000))));
+        batch.parallelize([value.clone()], 1).save_as_object_file(place.path().join(name)).unwrap();
+        assert_eq!(
+            batch.object_file::<serde_json::Value>(place.path().join(name)).unwrap().collect().unwrap(),
+            [value]
+        );
+        assert_eq!(warnings.of(&format!(": {}", place.path().join(name).display())).len(), count);
+    }
+}
+
+#[test]
 fn csv_guards_formulas_but_not_numbers() {
     let texts = ["=1+1", "+49", "-2+3", "@a", " =a", "\ta", "a=b", "", "=\""];
     assert_eq!(csv(&["=x"], &texts).unwrap(), ["'=x\n'=1+1\n'+49\n'-2+3\n'@a\n' =a\n'\ta\na=b\n\"\"\n\"'=\"\"\"\n"]);

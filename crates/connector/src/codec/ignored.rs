@@ -41,12 +41,19 @@ pub struct IgnoredFields {
     tried: HashMap<u64, bool>,
     value_bytes: usize,
     probed_bytes: usize,
+    has_skipped: bool,
 }
 
 impl IgnoredFields {
     /// Returns the paths of the fields with content that `T` ignores. Those of earlier values may be left out.
     pub fn find<T: DeserializeOwned>(&mut self, bytes: &[u8]) -> Vec<String> {
         self.search(bytes, |cbor| drop(super::read::read::<T>(cbor)))
+    }
+
+    /// Returns whether a field was not tried, because the trials had reached their limit.
+    #[doc(hidden)]
+    pub fn has_skipped(&self) -> bool {
+        self.has_skipped
     }
 
     fn search(&mut self, bytes: &[u8], decode: fn(&[u8])) -> Vec<String> {
@@ -110,6 +117,7 @@ impl<'a> Search<'a> {
         let (known, cbor, decode, field) = (&mut *self.known, self.cbor, self.decode, within(place, name));
         let tried = known.tried.get(&field);
         if tried.is_some() || name.is_empty() || known.probed_bytes > PROBE_LIMIT_BYTES + 2 * known.value_bytes {
+            known.has_skipped |= tried.is_none() && !name.is_empty();
             return tried == Some(&true);
         }
         known.probed_bytes += cbor.len();

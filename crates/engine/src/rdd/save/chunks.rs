@@ -162,6 +162,14 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             continue;
         }
         if count == 0 {
+            if saved.ignored.is_some_and(|ignored| ignored.has_skipped()) {
+                tracing::warn!(
+                    "{} has too many different fields to check that {} reads each. If a field was removed or renamed \
+                     since, the values lack it. {WAY_OUT}",
+                    path.display(),
+                    std::any::type_name::<T>()
+                );
+            }
             let mut more = Vec::new();
             file.by_ref().take(1).read_to_end(&mut more).map_err(|error| failed("read", path, error))?;
             let whole = more.is_empty() && payload == records.to_le_bytes();
