@@ -1,4 +1,4 @@
-//! Divides a row into cells. The parser of the `csv` crate reads the quoted ones.
+//! Divides a row into cells. The parser of the `csv` crate reads those that contain quotes.
 
 use std::ops::Range;
 
@@ -25,17 +25,30 @@ impl Splitter {
     /// Returns a text, and where the cells are in it.
     pub(super) fn split<'a>(&'a mut self, row: &'a str) -> Result<(&'a str, &'a [Range<usize>]), &'static str> {
         self.cells.clear();
-        if self.dialect.is_spaced || memchr(b'"', row.as_bytes()).is_some() {
-            let length = self.unquote(row.as_bytes()).ok_or(BAD_QUOTES)?;
-            return Ok((str::from_utf8(&self.unquoted[..length]).map_err(|_| BAD_QUOTES)?, &self.cells));
+        if !self.dialect.is_spaced && self.split_in_place(row.as_bytes()).is_some() {
+            return Ok((row, &self.cells));
         }
-        let mut from = 0;
-        for (at, _) in row.bytes().enumerate().filter(|(_, byte)| *byte == self.dialect.separator) {
-            self.cells.push(from..at);
-            from = at + 1;
+        self.cells.clear();
+        let length = self.unquote(row.as_bytes()).ok_or(BAD_QUOTES)?;
+        Ok((str::from_utf8(&self.unquoted[..length]).map_err(|_| BAD_QUOTES)?, &self.cells))
+    }
+
+    /// Finds the cells without a copy. Returns `None` if a quoted cell does not end at its second quote.
+    fn split_in_place(&mut self, row: &[u8]) -> Option<()> {
+        let (separator, mut from) = (self.dialect.separator, 0);
+        while let Some(rest) = row.get(from..) {
+            if let [b'"', inside @ ..] = rest {
+                let length =
+                    memchr(b'"', inside).filter(|end| inside.get(end + 1).is_none_or(|next| *next == separator))?;
+                self.cells.push(from + 1..from + 1 + length);
+                from += length + 3;
+            } else {
+                let length = rest.iter().position(|byte| *byte == separator).unwrap_or(rest.len());
+                self.cells.push(from..from + length);
+                from += length + 1;
+            }
         }
-        self.cells.push(from..row.len());
-        Ok((row, &self.cells))
+        Some(())
     }
 
     /// Returns the cells of a header.
