@@ -67,7 +67,7 @@ impl Format {
     #[inline]
     fn walk<R>(&self, cursor: &mut Cursor, bytes: &[u8], is_complete: bool, run: impl FnOnce(&mut Walk<'_>) -> R) -> R {
         // The file may have grown after it had ended with half a unit.
-        let (mut skipped, mut refusal) = ((cursor.offset as usize % cursor.units.width()).min(bytes.len()), None);
+        let (mut skipped, mut fault) = ((cursor.offset as usize % cursor.units.width()).min(bytes.len()), None);
         if cursor.stage == Stage::Start && !bytes.is_empty() && !matches!(self.framing, Framing::FixedLength(_)) {
             // A writer that does not append leaves a hole of zeros when its log is truncated.
             if matches!(self.encoding.recognize(&[]), Ok((Units::Bytes | Units::Utf8, _)))
@@ -76,11 +76,15 @@ impl Format {
                 skipped = bytes.iter().take_while(|byte| **byte == 0).count();
             }
             let is_after_hole = cursor.offset > 0 || skipped > 0;
+            let is_long = cursor.offset + skipped as u64 > self.limit_bytes() as u64;
             let head = &bytes[skipped..bytes.len().min(skipped + HEAD_BYTES)];
             let end = Search::Line.end(head, None).or((is_complete || head.len() == HEAD_BYTES).then_some(head.len()));
             match end.map(|end| self.encoding.recognize(if is_after_hole { &[] } else { &head[..end] })) {
+                Some(Ok((units, _))) if is_long && line_end_length(head) > 0 => {
+                    (cursor.units, fault) = (units, Some(FaultAtStart::LongLine));
+                }
                 Some(Ok((units, mark))) => (cursor.units, cursor.stage, skipped) = (units, Stage::Top, skipped + mark),
-                Some(Err(reason)) => refusal = Some(reason),
+                Some(Err(reason)) => fault = Some(FaultAtStart::NoText(reason)),
                 None => {}
             }
         }
@@ -88,7 +92,7 @@ impl Format {
         let (bytes, width) = (&bytes[skipped..], cursor.units.width());
         let text = &cursor.units.narrowed(bytes, is_complete);
         let limit = self.limit_bytes() / width;
-        run(&mut Walk { format: self, cursor, bytes, text, width, limit, is_complete, refusal })
+        run(&mut Walk { format: self, cursor, bytes, text, width, limit, is_complete, fault })
     }
 }
 
@@ -102,8 +106,14 @@ struct Walk<'a> {
     width: usize,
     limit: usize,
     is_complete: bool,
-    /// Why the file is no text.
-    refusal: Option<&'static str>,
+    fault: Option<FaultAtStart>,
+}
+
+#[derive(Clone, Copy)]
+enum FaultAtStart {
+    NoText(&'static str),
+    /// The zeros that were passed are a line of their own.
+    LongLine,
 }
 
 impl<'a> Walk<'a> {
@@ -111,7 +121,7 @@ impl<'a> Walk<'a> {
     fn next(&mut self) -> Option<Record<'a>> {
         match (&self.format.framing, self.cursor.stage) {
             (Framing::FixedLength(length), _) => self.fixed(*length),
-            (_, Stage::Start) => self.refusal.map(|reason| self.refuse(reason)),
+            (_, Stage::Start) => self.fault.map(|fault| self.report(fault)),
             (_, Stage::Refused) => {
                 self.advance(self.text.len());
                 None
@@ -253,6 +263,17 @@ impl<'a> Walk<'a> {
     fn record(&self, length: usize) -> Record<'a> {
         let bytes = &self.bytes[..self.bytes.len().min(length * self.width)];
         Record { offset: self.cursor.offset, line: Some(self.cursor.lines + 1), bytes, fault: None }
+    }
+
+    #[cold]
+    fn report(&mut self, fault: FaultAtStart) -> Record<'a> {
+        if let FaultAtStart::NoText(reason) = fault {
+            return self.refuse(reason);
+        }
+        let record = Record { fault: Some(too_long(Search::Line, self.format.limit_bytes())), ..self.record(0) };
+        self.pass_record(Some(0), 0, Search::Line);
+        self.cursor.stage = Stage::Top;
+        record
     }
 
     fn refuse(&mut self, reason: &str) -> Record<'a> {

@@ -86,6 +86,13 @@ fn text_has_the_same_lines_in_every_encoding_and_with_every_line_end() {
 }
 
 #[test]
+fn a_long_line_of_zeros_is_malformed_and_a_hole_before_a_line_is_not() {
+    let zeros = vec![0; Format::lines().limit_bytes() + 1];
+    assert_eq!(but_one(lines("utf-8", &[&zeros[..], b"\ntea\n"].concat()), "longer than the limit"), ["tea"]);
+    assert_eq!(good(lines("utf-8", &[&zeros[..], b"tea\n"].concat())), ["tea"]);
+}
+
+#[test]
 fn another_encoding_is_named_and_its_setting_reads_it() {
     let file = b"th\xc3\xa9\ncaf\xe9 \x80\x9f\n";
     but_one(lines("utf-8", file), "a, line 2, byte 5: not UTF-8");
