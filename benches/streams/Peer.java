@@ -1,12 +1,21 @@
-// The pipelines of `kafka-moves` and `kafka-tasks` in Kafka Streams, exactly once and with one standby.
+// The pipelines of `kafka-moves`, `kafka-tasks` and `kafka-avro` in Kafka Streams, exactly once and with one standby.
 
+import com.fasterxml.jackson.databind.ObjectMapper;
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.lang.management.ManagementFactory;
+import java.net.URI;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
+import java.util.concurrent.ConcurrentHashMap;
+import org.apache.avro.Schema;
+import org.apache.avro.generic.GenericDatumReader;
+import org.apache.avro.generic.GenericRecord;
+import org.apache.avro.io.DecoderFactory;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.CloseOptions;
@@ -15,13 +24,41 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
+import org.apache.kafka.streams.kstream.ValueMapper;
 
 public class Peer {
   public static void main(String[] arguments) throws Exception {
-    if (arguments[0].equals("member")) {
-      member(arguments);
-    } else {
-      share(arguments);
+    switch (arguments[0]) {
+      case "member" -> member(arguments);
+      case "pipeline" -> avro(arguments);
+      default -> share(arguments);
+    }
+  }
+
+  /** pipeline avro --brokers B --directory D --batch-ms N ... --records N. Counts by Kafka's key, which saves a repartition topic. */
+  static void avro(String[] arguments) throws Exception {
+    if (!arguments[1].equals("avro")) {
+      throw new IllegalArgumentException("there is no pipeline " + arguments[1] + " for Kafka Streams: run kafka-avro");
+    }
+    String registry = Files.readString(Path.of(arguments[5] + ".registry"));
+    Map<Integer, GenericDatumReader<GenericRecord>> readers = new ConcurrentHashMap<>();
+    ValueMapper<byte[], Object> card = bytes -> {
+      var reader = readers.computeIfAbsent(ByteBuffer.wrap(bytes).getInt(1), id -> reader(registry, id));
+      try {
+        return reader.read(null, DecoderFactory.get().binaryDecoder(bytes, 5, bytes.length - 5, null)).get("card");
+      } catch (IOException error) {
+        throw new UncheckedIOException(error);
+      }
+    };
+    KafkaStreams streams = start(arguments[3], "bench", Path.of(arguments[5]), arguments[7], 0, Runtime.getRuntime().availableProcessors(), card);
+    finish(streams, arguments[3], "bench", Long.parseLong(arguments[arguments.length - 1]));
+  }
+
+  static GenericDatumReader<GenericRecord> reader(String registry, int id) {
+    try (var answer = URI.create(registry + "/schemas/ids/" + id).toURL().openStream()) {
+      return new GenericDatumReader<>(new Schema.Parser().parse(new ObjectMapper().readTree(answer).get("schema").asText()));
+    } catch (IOException error) {
+      throw new UncheckedIOException(error);
     }
   }
 
@@ -29,7 +66,7 @@ public class Peer {
   static void member(String[] arguments) throws Exception {
     int valueBytes = Integer.parseInt(arguments[6].split("=")[1]);
     String commitMs = arguments[7].split("=")[1];
-    KafkaStreams streams = start(arguments[1], "bench", Path.of(arguments[2], arguments[3]), commitMs, valueBytes);
+    KafkaStreams streams = start(arguments[1], "bench", Path.of(arguments[2], arguments[3]), commitMs, valueBytes, 1, value -> value);
     System.in.readAllBytes();
     // By default, the others would wait for the end of its session.
     streams.close(CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
@@ -37,12 +74,17 @@ public class Peer {
 
   /** share BROKERS APPLICATION PLACE TASKS FROM TO RECORDS BATCH_MS, where RECORDS are those of all processes. */
   static void share(String[] arguments) throws Exception {
-    KafkaStreams streams = start(arguments[1], arguments[2], Path.of(arguments[3], arguments[5]), arguments[8], 0);
-    try (Admin admin = Admin.create(Map.of("bootstrap.servers", arguments[1]))) {
+    KafkaStreams streams = start(arguments[1], arguments[2], Path.of(arguments[3], arguments[5]), arguments[8], 0, 1, value -> value);
+    finish(streams, arguments[1], arguments[2], Long.parseLong(arguments[7]));
+  }
+
+  /** Stops when the records are committed, and prints what the process has used. */
+  static void finish(KafkaStreams streams, String brokers, String application, long records) throws Exception {
+    try (Admin admin = Admin.create(Map.of("bootstrap.servers", brokers))) {
       long committed = 0;
-      while (committed < Long.parseLong(arguments[7])) {
+      while (committed < records) {
         Thread.sleep(1000);
-        var offsets = admin.listConsumerGroupOffsets(arguments[2]).partitionsToOffsetAndMetadata().get();
+        var offsets = admin.listConsumerGroupOffsets(application).partitionsToOffsetAndMetadata().get();
         committed = offsets.values().stream().mapToLong(offset -> offset.offset()).sum();
       }
     }
@@ -56,13 +98,15 @@ public class Peer {
   }
 
   /** Counts the records of each key. A count is stored with `valueBytes` that cannot be compressed. */
-  static KafkaStreams start(String brokers, String application, Path directory, String commitMs, int valueBytes) {
+  static KafkaStreams start(
+      String brokers, String application, Path directory, String commitMs, int valueBytes, int threads, ValueMapper<byte[], Object> decode) {
     Properties settings = new Properties();
     settings.put("bootstrap.servers", brokers);
     settings.put("application.id", application);
     settings.put("state.dir", directory.toString());
     settings.put("processing.guarantee", "exactly_once_v2");
     settings.put("num.standby.replicas", "1");
+    settings.put("num.stream.threads", threads);
     settings.put("commit.interval.ms", commitMs);
     settings.put("statestore.cache.max.bytes", 256 << 20);
     // The shortest session that brokers allow, as Millpond has it. The default is 45 s.
@@ -71,6 +115,7 @@ public class Peer {
     StreamsBuilder builder = new StreamsBuilder();
     builder
         .stream("input", Consumed.with(Serdes.String(), Serdes.ByteArray()))
+        .mapValues(decode)
         .groupByKey()
         .aggregate(() -> new byte[0], (key, value, state) -> count(key, state, valueBytes), Materialized.with(Serdes.String(), Serdes.ByteArray()))
         .toStream()
