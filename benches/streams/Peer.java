@@ -108,6 +108,8 @@ public class Peer {
     settings.put("num.standby.replicas", "1");
     settings.put("num.stream.threads", threads);
     settings.put("commit.interval.ms", commitMs);
+    // As Millpond has it. The default is 10 s.
+    settings.put("transaction.timeout.ms", "60000");
     settings.put("statestore.cache.max.bytes", 256 << 20);
     // The shortest session that brokers allow, as Millpond has it. The default is 45 s.
     settings.put("session.timeout.ms", "6000");
