@@ -386,7 +386,7 @@ class DStream(Stream, Generic[T]):
         return self._update("update_state_by_key", name, function, function, key_type)
 
     def _update(
-        self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None, initial: Any = None, **more: bool
+        self, operator: str, name: str, function: Any, annotated: Any, key_type: type | None, initial: Any = None, **more: Any
     ) -> DStream[Any]:
         result = _types.hints(annotated).get("return")
         old = _types.parameter(annotated, 1 if annotated is function else 0)
