@@ -145,7 +145,15 @@ impl Routes {
             let was_shuffled = was.values().flatten().any(Option::is_some);
             let was_by_key = by_key.as_ref().map_or(is_by_key && was_shuffled, |by_key| by_key.contains(*name));
             match (was_by_key, is_by_key, now.kind_of(name)) {
-                (true, true, _) => false,
+                (true, true, _) => {
+                    if by_key.is_none() && was != is {
+                        tracing::warn!(
+                            "the shuffles before `{name}` have changed. If it had per_task() before it, its keys now reach other tasks \
+                             than those with their state: go back to that program. The older release has not recorded this"
+                        );
+                    }
+                    false
+                }
                 (true, false, _) | (false, true, _) => was != is,
                 // It has no keys itself, but after a shuffle the next operator can take its records for all those of a key.
                 (_, _, Some("window")) => !was_shuffled && is.values().flatten().all(Option::is_some),
@@ -160,5 +168,22 @@ impl Routes {
         };
         let operators = parts.operators.iter().filter_map(|operator| operator.name().split('/').next());
         operators.filter(is_kept).find(has_moved).map_or(Ok(()), |name| Err(keys_have_moved(name)))
+    }
+}
+
+/// Warns of state whose task follows from a function of the program, which another version may have changed unseen.
+pub(crate) fn warn_of_key_functions(parts: &GraphParts) {
+    let shuffles = Routes::of(parts).shuffles;
+    let operators = parts.operators.iter().filter_map(|operator| operator.name().split('/').next());
+    let is_per_task =
+        |name: &&str| parts.key_shape(name).is_some() && !parts.homes.contains_key(*name) && !shuffles.contains(*name);
+    for name in BTreeSet::from_iter(operators.filter(is_per_task)) {
+        if let Some(shuffle) = parts.fingerprint.ways_to(name, &shuffles).into_values().flatten().flatten().next() {
+            tracing::warn!(
+                "another version of the program continues `{name}`, whose state stays in each task because of per_task(). If it \
+                 computes the keys of shuffle `{shuffle}` in another way, records now reach other tasks than those with their state: \
+                 go back to the former keys"
+            );
+        }
     }
 }

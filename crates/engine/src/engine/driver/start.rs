@@ -11,6 +11,7 @@ use crate::engine::base::batch_clock::BatchClock;
 use crate::engine::base::machine::{Machine, Schedule};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::memory::Memory;
+use crate::engine::base::routes;
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::inputs::Inputs;
 use crate::engine::parts::mailbox::Mailbox;
@@ -70,6 +71,9 @@ impl Opened {
         fail::fail_point!("recovery-checkpoint-found");
         let (mut journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
         journal.run = resources.control.with_version(journal.run);
+        if journal.runs.last().is_some_and(|run| resources.control.is_other_version(*run)) {
+            routes::warn_of_key_functions(&parts);
+        }
         let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;
         if settings.max_missed_batches.is_some() && parts.needs_every_batch {
