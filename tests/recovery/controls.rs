@@ -52,6 +52,10 @@ fn every_negative_control_is_caught_by_some_scenario() {
         "break-idle-by-clock",
         "break-own-transaction-awaited",
         "break-old-copy-taken",
+        "break-shuffle-left-behind",
+        "break-objects-trusted",
+        "break-last-upload-ignored",
+        "break-task-ends-process",
     ];
     let broken: BTreeSet<&str> = RULES.iter().map(|rule| rule.name).chain(of_simulation).collect();
     let names = millpond::failpoints::NAMES.iter().map(|(name, _)| *name);

@@ -95,7 +95,14 @@ fn another_version_continues_as_soon_as_it_can_fetch_the_last_checkpoint() {
 fn control_simulated_clusters_find_what_is_broken_on_purpose() {
     in_own_process(|| {
         // The last digit of a seed chooses the episode.
-        for (control, first_seed) in [("break-own-transaction-awaited", 0), ("break-old-copy-taken", 1)] {
+        for (control, first_seed) in [
+            ("break-own-transaction-awaited", 0),
+            ("break-old-copy-taken", 1),
+            ("break-shuffle-left-behind", 4),
+            ("break-objects-trusted", 2),
+            ("break-last-upload-ignored", 6),
+            ("break-task-ends-process", 3),
+        ] {
             fail::cfg(control, "return").unwrap();
             let found = (first_seed..).step_by(10).take(100).find_map(|seed| Subject::Cluster.run(seed).err());
             let found = found.unwrap_or_else(|| panic!("{control} was not found"));

@@ -82,6 +82,10 @@ pub const NAMES: &[(&str, &str)] = &[
     ),
     ("break-own-transaction-awaited", "an owner whose producer has failed waits for its transaction before it fences"),
     ("break-old-copy-taken", "a copy takes its task over although its shuffled records may be deleted"),
+    ("break-shuffle-left-behind", "a renamed shuffle gets a new topic, although records wait in the old one"),
+    ("break-objects-trusted", "objects that the store has lost are not uploaded again"),
+    ("break-last-upload-ignored", "a graceful stop succeeds although its checkpoint is not uploaded"),
+    ("break-task-ends-process", "a task that cannot be restored ends its process"),
     ("break-cursor-outside-transaction", "the Kafka cursor is committed outside the transaction with the output"),
     ("break-fence-skipped", "each start uses a new transactional id, which fences no earlier process"),
     (

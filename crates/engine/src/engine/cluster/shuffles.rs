@@ -12,6 +12,7 @@ use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::stream::{Route, route_of_event, unlabelled};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::PartitionPosition;
 
@@ -25,7 +26,7 @@ pub(super) fn open_task(
     open: impl Fn(&BTreeMap<String, String>) -> Result<StreamingContext>,
 ) -> Result<StreamingContext> {
     let mut context = open(&BTreeMap::new())?;
-    if cluster.count == 1 {
+    if cluster.count == 1 || controls::broken("break-shuffle-left-behind") {
         return Ok(context);
     }
     let Opened { parts, manifest, settings, .. } = &context.opened;

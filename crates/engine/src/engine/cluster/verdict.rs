@@ -4,6 +4,7 @@ use super::placement::End;
 use crate::engine::stored::directory::path_of;
 use crate::engine::task::control::Goal;
 use crate::engine::task::join::{Joining, mark_as_copy};
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
 
@@ -34,6 +35,7 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
     let was_live = control.lock().reached == Some(Goal::Own);
     let cannot_replay = control.lock().cannot_replay;
     let is_about_task = match error.kind() {
+        _ if controls::broken("break-task-ends-process") => false,
         ErrorKind::Restore => cannot_replay || !control.lock().has_continued,
         ErrorKind::Configuration | ErrorKind::Program => cannot_replay || !was_live && is_deployment(),
         _ => false,

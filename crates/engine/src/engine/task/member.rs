@@ -20,6 +20,7 @@ use crate::engine::stored::journal::Journal;
 use crate::engine::stored::record::TaskRecord;
 use crate::stream::{Epoch, GraphParts};
 use millpond_connector::cluster::TaskStorage;
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Records};
@@ -158,7 +159,9 @@ impl Member {
     pub(crate) fn leave(&mut self, outputs: &Outputs, batch: BatchTime, limit: Duration) -> Result<()> {
         let Some(cursor) = self.role.leave(batch) else { return Ok(()) };
         let Err(error) = self.name_last_checkpoint(outputs, cursor, limit) else { return Ok(()) };
-        if self.await_successor(CLAIM_LIMIT).is_err_and(|found| found.kind() == ErrorKind::TakenOver) {
+        if self.await_successor(CLAIM_LIMIT).is_err_and(|found| found.kind() == ErrorKind::TakenOver)
+            || controls::broken("break-last-upload-ignored")
+        {
             return Ok(());
         }
         Err(no_last_checkpoint().with_source(error))

@@ -19,6 +19,7 @@ use crate::engine::stored::directory::{Directory, TRANSFER};
 use crate::engine::stored::record::TaskHistory;
 use crate::stream::GraphParts;
 use millpond_connector::cluster::TaskStorage;
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::FileVersion;
 use millpond_connector::source::PartitionPosition;
@@ -172,7 +173,9 @@ impl Uploader {
             let new: Vec<_> = stored.files().filter(|(_, file)| !known.contains_key(&file.name)).collect();
             checkpoints.put(&new, &self.scratch, &|bytes| self.pace(bytes))?;
             let lost = self.find_lost(&stored)?;
-            let Some(first) = lost.first() else { return Ok(stored) };
+            let Some(first) = lost.first().filter(|_| !controls::broken("break-objects-trusted")) else {
+                return Ok(stored);
+            };
             tracing::warn!(
                 objects = lost.len(),
                 first = %self.storage.checkpoints.root().join(first).display(),
