@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand};
 use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
-    Failure, batchwise, checkpoint, csv_rows, event_close, event_count, files, kafka_latency, kafka_throughput,
+    Failure, batchwise, calls, checkpoint, csv_rows, event_close, event_count, files, kafka_latency, kafka_throughput,
     keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
 };
 
@@ -50,6 +50,8 @@ enum Workload {
     WordCount(batchwise::Options),
     /// Read a CSV file into structs, and compare with a plain loop over the `csv` crate.
     Csv(csv_rows::Options),
+    /// Look-ups with `map_async` and `map_recorded`.
+    Calls(calls::Options),
     /// Join two streams batch by batch.
     Join(batchwise::Options),
     /// Count the words of many small files, or of a few large ones.
@@ -112,6 +114,7 @@ impl Arguments {
                 Workload::Stateless(options) => batchwise::stateless(options, directory.path())?,
                 Workload::WordCount(options) => batchwise::word_count(options, directory.path())?,
                 Workload::Csv(options) => csv_rows::run(options, directory.path())?,
+                Workload::Calls(options) => calls::run(options, directory.path())?,
                 Workload::Join(options) => batchwise::join(options, directory.path())?,
                 Workload::Wal(options) => wal::run(options, directory.path())?,
                 Workload::Files(options) => files::run(options, directory.path())?,

@@ -5,6 +5,7 @@
 
 mod bare;
 mod batchwise;
+mod calls;
 mod checkpoint;
 mod cli;
 mod cluster;

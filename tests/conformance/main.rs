@@ -47,6 +47,7 @@ mod renamed_back;
 mod rescale;
 mod same_results;
 mod savepoints;
+mod service;
 mod signals;
 mod sink_directories;
 mod slices;

@@ -52,6 +52,7 @@ fn every_negative_control_is_caught_by_some_scenario() {
         "break-idle-by-clock",
         "break-own-transaction-awaited",
         "break-old-copy-taken",
+        "break-answers-not-logged",
         "break-shuffle-left-behind",
         "break-objects-trusted",
         "break-last-upload-ignored",

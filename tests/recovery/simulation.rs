@@ -98,6 +98,7 @@ fn control_simulated_clusters_find_what_is_broken_on_purpose() {
         for (control, first_seed) in [
             ("break-own-transaction-awaited", 0),
             ("break-old-copy-taken", 1),
+            ("break-answers-not-logged", 2),
             ("break-shuffle-left-behind", 4),
             ("break-objects-trusted", 2),
             ("break-last-upload-ignored", 6),

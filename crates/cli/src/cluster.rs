@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use millpond::{Error, Result};
 
-pub(crate) use self::kafka::status;
+pub(crate) use self::kafka::{give, orders, status};
 use crate::output::print;
 
 /// Returns the brokers and the application.
@@ -26,6 +26,7 @@ pub(crate) fn unpark(place: &str, task: u32, settings: &[String]) -> Result<Exit
 
 #[cfg(feature = "kafka")]
 mod kafka {
+    use millpond::orders::{GivenOrder, Order};
     use millpond::{Cluster, ClusterStatus, Error, Result};
 
     pub(crate) fn status(brokers: &str, application: &str, settings: &[String]) -> Result<ClusterStatus> {
@@ -34,6 +35,20 @@ mod kafka {
 
     pub(super) fn unpark(brokers: &str, application: &str, task: u32, settings: &[String]) -> Result<bool> {
         cluster(brokers, settings)?.unpark(application, task)
+    }
+
+    pub(crate) fn give(
+        brokers: &str,
+        application: &str,
+        task: u32,
+        order: Order,
+        settings: &[String],
+    ) -> Result<GivenOrder> {
+        cluster(brokers, settings)?.give(application, task, order)
+    }
+
+    pub(crate) fn orders(brokers: &str, application: &str, settings: &[String]) -> Result<Vec<GivenOrder>> {
+        cluster(brokers, settings)?.orders(application)
     }
 
     fn cluster(brokers: &str, settings: &[String]) -> Result<Cluster> {
@@ -47,6 +62,7 @@ mod kafka {
 
 #[cfg(not(feature = "kafka"))]
 mod kafka {
+    use millpond::orders::{GivenOrder, Order};
     use millpond::{ClusterStatus, Error, Result};
 
     pub(crate) fn status(brokers: &str, _: &str, _: &[String]) -> Result<ClusterStatus> {
@@ -54,6 +70,14 @@ mod kafka {
     }
 
     pub(super) fn unpark(brokers: &str, _: &str, _: u32, _: &[String]) -> Result<bool> {
+        Err(missing(brokers))
+    }
+
+    pub(crate) fn give(brokers: &str, _: &str, _: u32, _: Order, _: &[String]) -> Result<GivenOrder> {
+        Err(missing(brokers))
+    }
+
+    pub(crate) fn orders(brokers: &str, _: &str, _: &[String]) -> Result<Vec<GivenOrder>> {
         Err(missing(brokers))
     }
 

@@ -1,11 +1,12 @@
 //! The `millpond` command. `demo` demonstrates exactly-once processing; `top` shows what a
 //! running application does; `inspect`, `verify`, `savepoint` and `state` work on the
-//! directory of an application that is running or has stopped; `unpark` works on a cluster.
+//! directory of an application that is running or has stopped; `unpark` works on a cluster; `skip`, `seek` and `accept` leave orders for either.
 
 mod cluster;
 mod demo;
 mod human;
 mod inspect;
+mod orders;
 mod output;
 mod savepoint;
 mod state;
@@ -94,6 +95,8 @@ enum Command {
         #[arg(long, value_name = "KEY=VALUE")]
         setting: Vec<String>,
     },
+    #[command(flatten)]
+    Order(orders::Command),
     /// The process that the demo kills
     #[command(hide = true)]
     DemoWorker(demo::WorkerOptions),
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
         Command::State(options) => state::run(&options),
         Command::Top(options) => top::run(options),
         Command::Unpark { cluster, task, setting } => cluster::unpark(&cluster, task, &setting),
+        Command::Order(command) => orders::run(command),
         Command::DemoWorker(options) => demo::work(options),
     };
     done.unwrap_or_else(|error| {

@@ -3,15 +3,20 @@
 //!
 //! Programs depend on the `millpond` crate, which re-exports the public items.
 
+mod answers;
 pub mod batch;
+pub mod calls;
 pub mod engine;
 mod exec;
 mod fork;
 pub mod inspect;
 pub mod listen;
 mod metrics;
+pub mod orders;
+mod pending;
 pub mod rate;
 pub mod rdd;
+mod reply;
 #[doc(hidden)]
 pub mod simulation;
 pub mod stream;
@@ -35,5 +40,8 @@ pub use engine::{
 };
 pub use exec::{Accumulator, Speculation};
 pub use millpond_state::StateBackend;
+pub use pending::Pending;
 pub use rdd::Rdd;
-pub use stream::{DStream, Difference, Epoch, Graph, MaterializedTable, PartInfo, State, Values};
+pub use stream::{
+    DStream, Difference, Epoch, Feed, Graph, Lagged, MaterializedTable, PartInfo, State, Subscription, Values,
+};

@@ -5,6 +5,7 @@
 
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::source::PartitionPosition;
+use millpond_connector::source::SeekTo;
 use millpond_connector::{Error, ErrorKind, Result};
 
 const VERSION: u8 = 2;
@@ -71,6 +72,15 @@ impl Position {
     /// Whether there was nothing for the program to read when the batch was planned.
     pub(crate) fn is_caught_up(&self) -> bool {
         matches!(self.kind, Next::End | Next::Ahead | Next::Parked)
+    }
+
+    pub(crate) fn moved(self, to: SeekTo) -> Result<Position> {
+        let kind = match (self.kind, to) {
+            (Next::Absent | Next::Parked, _) => return Ok(self),
+            (_, SeekTo::Offset(_)) => Next::Ahead,
+            (_, SeekTo::TimeMs(_)) => Next::Time,
+        };
+        Ok(Position { next: to.number()?, kind, ..self })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -9,6 +9,7 @@ use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSett
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, Result};
 use millpond_engine::ClusterStatus;
+use millpond_engine::orders::{GivenOrder, Order};
 use millpond_kafka::{KafkaConnection, KafkaTasks};
 use millpond_local::LocalFiles;
 
@@ -222,6 +223,30 @@ impl Cluster {
     /// parked because it cannot be restored. The processes try such a task again by themselves.
     pub fn unpark(&self, application: &str, task: u32) -> Result<bool> {
         ClusterStatus::unpark(&self.kafka, application, task)
+    }
+
+    /// Leaves an [order](crate::orders) for the next start of a task, and lets a parked task start. No process has to run.
+    ///
+    /// ```no_run
+    /// # use millpond::{Cluster, orders::Order};
+    /// let cluster = Cluster::on("kafka:9092");
+    /// cluster.give("payments", 7, Order::SkipFailing { at_most: 1 })?;
+    /// println!("{:?}", cluster.orders("payments")?);
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if Kafka cannot be reached or does not store the order, or if the application has no such task.
+    pub fn give(&self, application: &str, task: u32, order: Order) -> Result<GivenOrder> {
+        ClusterStatus::give(&self.kafka, application, task, order)
+    }
+
+    /// Returns the orders for all tasks of an application, oldest first.
+    ///
+    /// # Errors
+    /// Fails if Kafka cannot be reached, or if the application has never run there.
+    pub fn orders(&self, application: &str) -> Result<Vec<GivenOrder>> {
+        ClusterStatus::orders(&self.kafka, application)
     }
 
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.

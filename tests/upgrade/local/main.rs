@@ -7,12 +7,14 @@
 //! - `tables`, `removals`: rows and states with their deletions
 //! - `rules`: replays of batches that were computed by older rules
 //! - `values`: the second codec, and blocks with shapes
+//! - `answers`: recorded answers, open calls and skipped records
 //! - `pushes`: ids, and gaps in sequence numbers
 //! - `calendar`: windows of the calendar, and the safeguards of watermarks
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
 //! - `newer`: the other direction, in which this build meets data of a later one
 
+mod answers;
 mod calendar;
 mod connectors;
 mod coverage;

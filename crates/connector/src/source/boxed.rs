@@ -35,6 +35,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn reads(&self, partition: &str) -> Result<bool> {
         (**self).reads(partition)
     }
+    fn seek(&self, position: &[u8], to: super::SeekTo) -> Result<Vec<u8>> {
+        (**self).seek(position, to)
+    }
     fn needs(&self, application: &str) -> Result<Vec<crate::Need>> {
         (**self).needs(application)
     }

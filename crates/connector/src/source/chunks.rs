@@ -52,6 +52,9 @@ pub struct Chunks<'a, T> {
     first_skipped: String,
     total: u64,
     rules: Rules,
+    is_screened: bool,
+    /// The output has been asked about the record that comes next.
+    is_admitted: bool,
 }
 
 impl<'a, T> Chunks<'a, T> {
@@ -59,6 +62,8 @@ impl<'a, T> Chunks<'a, T> {
     pub fn new(out: &'a mut dyn SourceOutput<T>, on_malformed: OnMalformed) -> Self {
         let wants_malformed = out.wants_malformed();
         Chunks {
+            is_screened: out.screens(),
+            is_admitted: false,
             out,
             chunk: Vec::new(),
             on_malformed,
@@ -100,10 +105,43 @@ impl<'a, T> Chunks<'a, T> {
         if self.rules < Rules::Second {
             report_doubles(record);
         }
+        if self.is_screened {
+            return self.decode_screened(decoder, record, origin());
+        }
         match decoder.decode(record) {
             Ok(item) => self.push(item),
             Err(reason) => self.failed(reason, |reason| record.malformed(origin(), record.explain(reason))),
         }
+    }
+
+    #[cold]
+    fn decode_screened<D: Decode<Item = T>>(
+        &mut self,
+        decoder: &D,
+        record: &RecordRef<'_>,
+        origin: String,
+    ) -> Result<()> {
+        let describe = || {
+            let raw = record.malformed(origin.clone(), String::new());
+            MalformedRecord { value: decoder.readable(record).or(raw.value), ..raw }
+        };
+        match self.admits(describe).then(|| decoder.decode(record)) {
+            None => Ok(()),
+            Some(Ok(item)) => self.push(item),
+            Some(Err(reason)) => self.failed(reason, |reason| record.malformed(origin, record.explain(reason))),
+        }
+    }
+
+    /// Returns whether the next record belongs to the batch. Call it before you decode a record yourself, so that it can be skipped.
+    #[doc(hidden)]
+    #[inline]
+    pub fn admits(&mut self, record: impl Fn() -> MalformedRecord) -> bool {
+        if !self.is_screened {
+            return true;
+        }
+        self.is_admitted = self.out.admits(&record);
+        self.total += u64::from(!self.is_admitted);
+        self.is_admitted
     }
 
     /// Handles the error of a decoder.
@@ -122,6 +160,10 @@ impl<'a, T> Chunks<'a, T> {
     /// If `out` returns an error.
     #[inline]
     pub fn push(&mut self, record: T) -> Result<()> {
+        if self.is_screened {
+            (self.is_admitted, self.total) = (false, self.total + 1);
+            return self.out.records(vec![record]);
+        }
         if self.chunk.len() == chunk_len::<T>() {
             self.flush()?;
         }
@@ -149,6 +191,15 @@ impl<'a, T> Chunks<'a, T> {
     /// If the policy is [`OnMalformed::Stop`], or if `out` returns an error.
     #[cold]
     pub fn reject(&mut self, record: impl FnOnce() -> MalformedRecord) -> Result<()> {
+        if !self.is_screened || self.is_admitted {
+            return self.apply_policy(record);
+        }
+        let record = record();
+        if self.admits(|| record.clone()) { self.apply_policy(|| record) } else { Ok(()) }
+    }
+
+    fn apply_policy(&mut self, record: impl FnOnce() -> MalformedRecord) -> Result<()> {
+        self.is_admitted = false;
         self.total += 1;
         if self.wants_malformed {
             return self.out.malformed(record());

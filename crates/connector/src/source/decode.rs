@@ -46,6 +46,12 @@ pub trait Decode: Send + Sync + 'static {
     /// kind [`Retry`](crate::ErrorKind::Retry) says nothing about the record: its batch is computed again after a pause.
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError>;
 
+    /// Returns the value for a dead letter, if the stored bytes would mean nothing to its reader.
+    #[doc(hidden)]
+    fn readable(&self, _record: &RecordRef<'_>) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Returns the servers that the decoder needs answers from.
     #[doc(hidden)]
     fn lookups(&self) -> Lookups {

@@ -76,6 +76,33 @@ pub enum DataLoss {
     Skip,
 }
 
+/// Where a partition continues after `millpond seek`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SeekTo {
+    /// The offset of the next record.
+    Offset(u64),
+    /// The first record that is not older than this, in ms since the Unix epoch.
+    TimeMs(u64),
+}
+
+impl SeekTo {
+    #[doc(hidden)]
+    pub fn number(self) -> Result<i64> {
+        let (SeekTo::Offset(number) | SeekTo::TimeMs(number)) = self;
+        number.try_into().map_err(|_| Error::configuration(format!("{self} is beyond 2^63")))
+    }
+}
+
+impl std::fmt::Display for SeekTo {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            SeekTo::Offset(offset) => write!(f, "offset {offset}"),
+            SeekTo::TimeMs(ms) => write!(f, "time {}", BatchTime::from_ms(*ms)),
+        }
+    }
+}
+
 /// Reads a stream of records from an external system.
 ///
 /// Check settings and connect in [`start`](Source::start), not in the constructor, because tests replace sources by
@@ -134,6 +161,15 @@ pub trait Source: Send + 'static {
     fn reads(&self, partition: &str) -> Result<bool> {
         let what = format!("a `{}` source cannot continue with another number of tasks", self.kind());
         Err(Error::configuration(format!("{what}: no task can take over its position `{partition}`")))
+    }
+
+    /// Returns the position with which a partition continues elsewhere. [`start`](Source::start) then gets it in place of `position`.
+    ///
+    /// # Errors
+    /// The source cannot seek, which is the default.
+    fn seek(&self, position: &[u8], to: SeekTo) -> Result<Vec<u8>> {
+        let _ = (position, to);
+        Err(Error::configuration(format!("a `{}` source of this kind cannot seek", self.kind())))
     }
 
     /// Returns how [`divide`](Source::divide) divides the input. Default: [`Division::Records`].

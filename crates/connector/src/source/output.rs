@@ -23,6 +23,18 @@ pub trait SourceOutput<T> {
     /// Reports the number of malformed records that the source skipped, and where the first of them was read.
     fn skipped(&mut self, count: u64, first: &str);
 
+    /// Whether [`admits`](Self::admits) should be asked about each record, and records should come one at a time.
+    #[doc(hidden)]
+    fn screens(&self) -> bool {
+        false
+    }
+
+    /// Returns whether to decode the next record. The function describes it, without a reason.
+    #[doc(hidden)]
+    fn admits(&mut self, _record: &dyn Fn() -> MalformedRecord) -> bool {
+        true
+    }
+
     #[deprecated(note = "use `wants_malformed`")]
     #[doc(hidden)]
     fn wants_refused(&self) -> bool {

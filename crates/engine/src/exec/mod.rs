@@ -5,6 +5,7 @@
 //! failed task leaves no effects and is recomputed from its lineage.
 
 pub(crate) mod accumulator;
+pub(crate) mod blame;
 mod executor;
 mod pool;
 mod reports;

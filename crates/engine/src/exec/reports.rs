@@ -28,6 +28,10 @@ pub(crate) struct Reported {
     pub(crate) waits: Waits,
     /// The rules of the batch. `None` for data sets, which have no plan.
     rules: Option<Rules>,
+    /// A search computes the batch, and expects it to fail.
+    is_trial: bool,
+    /// The operators whose keys no error shows.
+    hidden: Arc<[Arc<str>]>,
     /// The first change that was passed to [`Rules::cannot_keep`].
     pub(crate) not_kept: Option<&'static str>,
 }
@@ -59,6 +63,20 @@ pub(crate) struct Malformed {
 pub(crate) struct TaskReports(Mutex<Reported>);
 
 impl TaskReports {
+    /// Says how the failures of this batch are treated.
+    pub(crate) fn on_failure(&self, is_trial: bool, hidden: &Arc<[Arc<str>]>) {
+        let mut reported = self.lock();
+        (reported.is_trial, reported.hidden) = (is_trial, hidden.clone());
+    }
+
+    pub(super) fn is_trial(&self) -> bool {
+        self.lock().is_trial
+    }
+
+    pub(super) fn hides(&self, operator: &Arc<str>) -> bool {
+        self.lock().hidden.contains(operator)
+    }
+
     /// Sets the rules of all tasks until the next call of [`take`](Self::take).
     pub(crate) fn begin(&self, rules: Rules) {
         self.lock().rules = Some(rules);

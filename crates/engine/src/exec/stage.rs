@@ -63,11 +63,13 @@ pub(super) fn try_task(
     claim: Option<&Arc<AtomicBool>>,
     reports: &Arc<TaskReports>,
 ) -> Outcome {
+    let mut is_at_fault = false;
     for attempt in 1..=max_attempts {
         if failed.load(Ordering::Relaxed) {
             return Outcome::Lost;
         }
-        let task = Task::new(batch, partition).with_claim(claim.cloned()).with_reports(reports);
+        let mut task = Task::new(batch, partition).with_claim(claim.cloned()).with_reports(reports);
+        task.is_traced = is_at_fault && attempt == max_attempts;
         let (outcome, not_kept) = reports.rules().apply(|| task.attempt(|task| stage.run(task)));
         let Failed { error, has_left_half } = match outcome {
             Ok(true) => {
@@ -83,7 +85,8 @@ pub(super) fn try_task(
                 error.kind(),
                 ErrorKind::Stopped | ErrorKind::Configuration | ErrorKind::Restore | ErrorKind::Restart
             );
-        if attempt < max_attempts && !hopeless && stage.can_retry() {
+        if attempt < max_attempts && !hopeless && stage.can_retry() && !reports.is_trial() {
+            is_at_fault = error.kind() == ErrorKind::Program;
             tracing::warn!(error = %printable::lines(&error), attempt, "a task failed and is tried again");
             reports.retried();
             if error.is_later() {

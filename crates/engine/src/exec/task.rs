@@ -30,6 +30,11 @@ pub(crate) struct Task {
     /// Set by the first attempt to finish, if several can run at the same time.
     claim: Option<Arc<AtomicBool>>,
     claimed: Cell<bool>,
+    reports: Option<Arc<TaskReports>>,
+    /// Sources pass on one record at a time, so that an error can name it.
+    pub(crate) is_traced: bool,
+    /// Where that record was read.
+    pub(crate) origin: Cell<Option<String>>,
 }
 
 impl Task {
@@ -42,6 +47,9 @@ impl Task {
             effects: RefCell::new(Vec::new()),
             claim: None,
             claimed: Cell::new(false),
+            reports: None,
+            is_traced: false,
+            origin: Cell::new(None),
         }
     }
 
@@ -53,7 +61,7 @@ impl Task {
 
     /// Measures how long each operator runs.
     pub(crate) fn with_reports(self, reports: &Arc<TaskReports>) -> Self {
-        Task { report: RefCell::new(Some(TaskReport::start(reports))), ..self }
+        Task { report: RefCell::new(Some(TaskReport::start(reports))), reports: Some(reports.clone()), ..self }
     }
 
     /// Returns whether this attempt counts. Call this before any external effect that is not staged. After it has
@@ -117,7 +125,7 @@ impl Task {
     pub(crate) fn attempt(self, work: impl FnOnce(&Task) -> Result<()>) -> Result<bool, Failed> {
         let (outcome, added) = accumulator::stage(|| guard::call(Place::Task, || work(&self)));
         let outcome = outcome.and_then(|outcome| outcome);
-        let effects = self.effects.take();
+        let (effects, key) = (self.effects.take(), super::blame::take_key());
         let lost = match outcome {
             Ok(()) => !self.claims(),
             Err(_) => !self.claimed.get() && self.claim.as_ref().is_some_and(|claim| claim.load(Ordering::Acquire)),
@@ -145,7 +153,13 @@ impl Task {
             Ok(()) => Ok(counts),
             Err(_) if lost && !has_left_half => Ok(false),
             Err(error) => {
-                let error = error.context(place(&self.operator.take(), self.batch, self.partition));
+                let operator = self.operator.take();
+                let is_hidden =
+                    self.reports.zip(operator.as_ref()).is_some_and(|(reports, operator)| reports.hides(operator));
+                let key = key.filter(|_| !is_hidden).map(|key| format!("key {key}"));
+                let origin = self.origin.take().filter(|origin| !error.to_string().contains(origin));
+                let error = error.context(place(&operator, self.batch, self.partition));
+                let error = key.into_iter().chain(origin).fold(error, Error::context);
                 Err(Failed { error, has_left_half })
             }
         }

@@ -156,6 +156,14 @@ impl Metrics {
         self.add(&SPECULATIVE_TASKS, "", second_attempts);
     }
 
+    pub(crate) fn skipped(&self, source: &str) {
+        self.add(&SKIPPED_RECORDS, source, 1);
+    }
+
+    pub(crate) fn accepted_mismatch(&self, part: &str) {
+        self.add(&ACCEPTED_MISMATCHES, part, 1);
+    }
+
     pub(crate) fn checkpointed(&self, took: Duration, bytes: u64) {
         self.observe(&CHECKPOINT_DURATION, "", took.as_secs_f64());
         self.set(&CHECKPOINT_BYTES, "", bytes as f64);

@@ -18,6 +18,7 @@ mod pairs;
 mod partitioning;
 mod persist;
 mod save;
+mod screen;
 mod shared;
 mod sort;
 mod sources;
@@ -41,6 +42,7 @@ pub(crate) use exchange::Exchange;
 pub(crate) use keyed::{Keyed, KeyedExchange, shuffle};
 pub(crate) use persist::Persisted;
 pub(crate) use save::{PartWriter, read as read_saved};
+pub(crate) use screen::{Probe, Screen, Skipped, Strand};
 pub(crate) use sources::{Refused, SourceRdd};
 pub(crate) use storage::{PERSIST_MEMORY_BYTES, Storage};
 

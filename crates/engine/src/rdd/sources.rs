@@ -2,9 +2,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::screen::{Screen, Screening};
 use super::{Compute, Out, Rdd, RddEnv};
 use crate::exec::{Stage, Task};
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::chunk_len;
 use millpond_connector::source::{MalformedRecord, SourceOutput, SourcePartition, parsed_later};
 
@@ -14,6 +15,7 @@ pub(crate) struct SourceRdd<T> {
     pub(crate) partitions: Vec<Arc<dyn SourcePartition<T>>>,
     /// Receives the malformed records, if the program reads them.
     pub(crate) refused: Option<Arc<Refused>>,
+    pub(crate) screen: Option<Screen>,
 }
 
 /// The malformed records of a batch, by source partition.
@@ -28,13 +30,34 @@ struct Output<'a, 'b, T> {
     label: &'a Arc<str>,
     refused: Option<Vec<MalformedRecord>>,
     skipped: u64,
+    screening: Option<Screening<'a>>,
+    /// Screened records come one by one, and are collected here.
+    chunk: Vec<T>,
 }
 
 impl<T> SourceOutput<T> for Output<'_, '_, T> {
-    fn records(&mut self, chunk: Vec<T>) -> Result<()> {
+    fn records(&mut self, mut chunk: Vec<T>) -> Result<()> {
+        if self.screening.is_some() && !self.task.is_traced {
+            self.chunk.append(&mut chunk);
+            if self.chunk.len() < chunk_len::<T>() {
+                return Ok(());
+            }
+            chunk = std::mem::take(&mut self.chunk);
+        }
         (self.out)(chunk)?;
+        self.task.origin.set(None);
         self.task.enter(self.label);
         Ok(())
+    }
+
+    fn screens(&self) -> bool {
+        self.screening.is_some() || self.task.is_traced
+    }
+
+    fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
+        let is_admitted = self.screening.as_mut().is_none_or(|screening| screening.admits(record));
+        self.task.origin.set((is_admitted && self.task.is_traced).then(|| record().origin));
+        is_admitted
     }
 
     fn wants_malformed(&self) -> bool {
@@ -66,9 +89,20 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
         task.enter(&self.label);
         let refused = self.refused.as_ref().map(|_| Vec::new());
-        let mut output = Output { out, task, label: &self.label, refused, skipped: 0 };
-        let (outcome, noted) = parsed_later::counting(|| self.partitions[partition].compute(&mut output));
+        let screening = self.screen.as_ref().map(|screen| screen.begin(partition));
+        let mut output = Output { out, task, label: &self.label, refused, skipped: 0, screening, chunk: Vec::new() };
+        let (outcome, noted) = parsed_later::counting(|| {
+            self.partitions[partition].compute(&mut output)?;
+            if output.chunk.is_empty() { Ok(()) } else { (output.out)(std::mem::take(&mut output.chunk)) }
+        });
         outcome?;
+        task.origin.set(None);
+        output
+            .screening
+            .take()
+            .into_iter()
+            .flat_map(Screening::finish)
+            .try_for_each(|record| output.malformed(record))?;
         if let Some((count, first)) = noted {
             task.malformed(&self.label, count, &first);
         }
@@ -127,5 +161,54 @@ impl<'b, T: Clone + Send + Sync + 'static> Rdd<'b, T> {
     /// Creates an `Rdd` from the given partitions.
     pub(crate) fn of_partitions(env: Arc<RddEnv>, partitions: Vec<Vec<T>>) -> Self {
         Rdd::new(env, Collection { partitions })
+    }
+}
+
+/// Partitions that an operator has computed ahead, for a single reader. Like state, they cannot be computed twice.
+struct Once<P, F> {
+    partitions: Vec<Mutex<Option<Vec<P>>>>,
+    label: Arc<str>,
+    to_chunk: F,
+}
+
+impl<P: Send, T, F: Fn(P) -> Result<Vec<T>> + Send + Sync> Compute<T> for Once<P, F> {
+    fn partitions(&self) -> usize {
+        self.partitions.len()
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        Vec::new()
+    }
+
+    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
+        let pieces = self.partitions[partition].lock().unwrap_or_else(PoisonError::into_inner).take();
+        let twice =
+            || Error::new(ErrorKind::Restart, format!("`{}` was to be computed twice in one batch", self.label));
+        pieces.ok_or_else(twice)?.into_iter().try_for_each(|piece| {
+            task.enter(&self.label);
+            let chunk = (self.to_chunk)(piece)?;
+            if chunk.is_empty() { Ok(()) } else { out(chunk) }
+        })
+    }
+
+    fn retryable(&self) -> bool {
+        false
+    }
+
+    fn repeatable(&self) -> bool {
+        false
+    }
+}
+
+impl<T: Send + 'static> Rdd<'_, T> {
+    /// Creates an `Rdd` from the pieces of its partitions, each of which becomes a chunk when it is read.
+    pub(crate) fn once<P: Send + 'static>(
+        env: Arc<RddEnv>,
+        partitions: Vec<Vec<P>>,
+        label: &Arc<str>,
+        to_chunk: impl Fn(P) -> Result<Vec<T>> + Send + Sync + 'static,
+    ) -> Self {
+        let partitions = partitions.into_iter().map(Some).map(Mutex::new).collect();
+        Rdd::new(env, Once { partitions, label: label.clone(), to_chunk })
     }
 }

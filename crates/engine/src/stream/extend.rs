@@ -102,7 +102,7 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source_for_every_task<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
-        let mut stream = self.add_stream(name, source, Scope::Own).in_scope(Scope::Own);
+        let mut stream = self.add_stream(name, source, Scope::Own, true).in_scope(Scope::Own);
         stream.lineage.repeats = Some(name.into());
         stream
     }

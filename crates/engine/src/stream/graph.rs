@@ -104,6 +104,12 @@ pub(crate) struct GraphParts {
     /// An output that has effects outside of sinks, which a follower would repeat.
     pub(crate) with_effects: Option<Arc<str>>,
     pub(crate) epoch: super::Epoch,
+    pub(crate) outside: Arc<super::Outside>,
+    pub(crate) after_commit: Vec<Arc<dyn super::AfterCommit>>,
+    /// The limit of each operator that makes its batch wait for calls.
+    pub(crate) in_flight: Vec<u64>,
+    /// Work that must be done before a sink gets output of the batch.
+    pub(crate) before_outputs: Vec<Box<dyn Output>>,
     /// In registration order.
     pub(crate) outputs: Vec<Box<dyn Output>>,
     /// Per-batch maintenance of windows and tables. It runs after the outputs, whether or not an output read them,

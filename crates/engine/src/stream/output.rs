@@ -368,8 +368,14 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
             return;
         }
         self.graph.needs_every_batch();
-        let f =
-            move |rdd: Rdd<'_, T>, time| f(rdd, time).map_err(|error| Error::of_function("for_each_rdd failed", error));
+        let outside = self.graph.outside();
+        let f = move |rdd: Rdd<'_, T>, time| {
+            // The trials of a search have no effects.
+            if outside.occasion().is_trial {
+                return rdd.count().map(drop);
+            }
+            f(rdd, time).map_err(|error| Error::of_function("for_each_rdd failed", error))
+        };
         self.graph.with_parts(|parts| parts.with_effects = Some(self.label.clone()));
         self.graph.add_output(Box::new(ForEachRdd {
             label: format!("{}.for_each_rdd", self.label).into(),

@@ -77,7 +77,10 @@ impl Repeated {
     /// Returns for each id of each partition whether it is a repetition.
     fn find(&self, run: &Arc<BatchRun>, partitions: Partitions<(String, Arrival)>) -> Result<Vec<Vec<bool>>> {
         let mut repeated = vec![Vec::new(); partitions.len()];
-        let ids = Rdd::new(run.env.clone(), SourceRdd { label: self.source.clone(), partitions, refused: None });
+        let ids = Rdd::new(
+            run.env.clone(),
+            SourceRdd { label: self.source.clone(), partitions, refused: None, screen: None },
+        );
         let arrivals: Arrivals = run.once(self.arrivals_memo, || ids.collect().map(Arc::new))?;
         if arrivals.is_empty() {
             return Ok(repeated);

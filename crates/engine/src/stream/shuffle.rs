@@ -69,7 +69,7 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
             move |(key, value), _, out| wire.by_key(&keys.codec(), key, &(), value, out),
         );
         let received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
-        let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value));
+        let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value)).screened(name);
         let Some(merge) = merge.filter(|_| scope != Scope::WholeKeys) else { return pairs.in_scope(scope) };
         graph.needs_batches(&pairs.lineage);
         let merged =
@@ -112,6 +112,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
             .add_shuffle(name, source, |_| Route::ByShard, outgoing)
             .divisible(true)
             .try_map(move |record| wire.value(&record.value))
+            .screened(name)
             .in_scope(Scope::Gathered)
     }
 

@@ -13,7 +13,7 @@ use millpond_connector::Need;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
-    Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, Source,
+    Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, SeekTo, Source,
     SourceEvents, SourcePartition, SourceStart, SourceStatus,
 };
 use millpond_connector::time::BatchTime;
@@ -50,6 +50,9 @@ pub(crate) trait AnySource: Send {
     }
     fn needs(&self, _application: &str) -> Result<Vec<Need>> {
         Ok(Vec::new())
+    }
+    fn seek(&self, _position: &[u8], _: SeekTo) -> Result<Vec<u8>> {
+        Err(Error::configuration("it cannot seek"))
     }
     fn survey_partitions(&mut self) {}
     fn is_loaded(&mut self) -> bool {
@@ -147,6 +150,10 @@ impl<S: Source> AnySource for Typed<S> {
     fn reads(&self, partition: &str) -> Result<bool> {
         self.source.ask(Place::SourceStart, |source| source.reads(partition)).map_err(broken)?
     }
+    fn seek(&self, position: &[u8], to: SeekTo) -> Result<Vec<u8>> {
+        self.source.ask(Place::SourceStart, |source| source.seek(position, to))?
+    }
+
     fn needs(&self, application: &str) -> Result<Vec<Need>> {
         self.source.ask(Place::SourceStart, |source| source.needs(application))?
     }
@@ -283,25 +290,35 @@ impl<'g> Graph<'g> {
         if self.storage().is_some() {
             source.join_cluster();
         }
-        self.add_stream(name, source, Scope::Gathered)
+        self.add_stream(name, source, Scope::Gathered, true)
     }
 
     /// Like [`source`](Self::source), for one that has the share of this task already. `ids` says which tasks get its
-    /// records with ids.
-    pub(super) fn add_stream<S: Source>(&self, name: &str, source: S, ids: Scope) -> DStream<'g, S::Item> {
+    /// records with ids. `can_skip` says whether single records may be left out.
+    pub(super) fn add_stream<S: Source>(
+        &self,
+        name: &str,
+        source: S,
+        ids: Scope,
+        can_skip: bool,
+    ) -> DStream<'g, S::Item> {
         let name = self.name_source(name, source.kind(), &source.identity());
         let division = source.division();
         let repeated = source.deduplicates_for().map(|retention| Repeated::new(self, &name, retention, ids));
         let (number, refused) = self.add_source(Box::new(Typed::new(name.clone(), source)));
-        let label = name.clone();
+        let (label, outside) = (name.clone(), self.outside());
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
             let (input, _) = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {
                 Error::new(ErrorKind::Restart, format!("source `{label}` was given input of another type"))
             })?;
             let partitions = repeated.as_ref().map_or_else(|| Ok(input.to_vec()), |ids| ids.remove(run, input))?;
             let refused = refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
-            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions, refused }))
+            let screen = outside.screen(&label, run.env.batch)?.filter(|_| can_skip);
+            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions, refused, screen }))
         });
+        if can_skip {
+            stream.obey_orders();
+        }
         stream.lineage.sources.insert(number);
         stream.source = Some(FromSource { number, division, parts: input_parts::<S::Item> });
         if division == Division::Keys {

@@ -1,5 +1,6 @@
 //! `update_state_by_key`: one call per key and batch, with the key's state and all its new values.
 
+use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -111,7 +112,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let f = Arc::new(f);
         let for_others = f.clone();
         let functions = Functions {
-            active: Box::new(move |time, updates| updates.apply(|key, values, state| Ok(f(time, key, values, state)))),
+            active: Box::new(move |time, updates| {
+                updates.apply(|key, values, state| Ok(for_key(key, || f(time, key, values, state))))
+            }),
             others: Some(Box::new(move |time, key, state| for_others(time, key, Values::none(), state))),
         };
         self.update(name, "update_state_by_key", functions, |updated| updated.kept)
@@ -133,7 +136,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         f: impl Fn(BatchTime, &K, Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
         self.update_active_by_key_in_chunks(name, move |time, updates| {
-            updates.apply(|key, values, state| Ok(f(time, key, values, state)))
+            updates.apply(|key, values, state| Ok(for_key(key, || f(time, key, values, state))))
         })
     }
 
@@ -181,7 +184,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(Values<'_, V>, Option<S>) -> Option<S> + Send + Sync + 'static,
     ) -> DStream<'g, (K, Option<S>)> {
-        self.update_chunks_with_removals(name, move |_, updates| updates.apply(|_, values, state| Ok(f(values, state))))
+        self.update_chunks_with_removals(name, move |_, updates| {
+            updates.apply(|key, values, state| Ok(for_key(key, || f(values, state))))
+        })
     }
 
     /// For the Python package.
@@ -390,7 +395,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                     return Ok(());
                 }
                 let key: K = codec::decode(visited.key())?;
-                let updated = update(task.batch, &key, visited.take());
+                let updated = for_key(&key, || update(task.batch, &key, visited.take()));
                 if let Some(updated) = &updated {
                     if let Some(gathered) = &mut gathered {
                         gathered.add(visited.key(), updated.clone())?;

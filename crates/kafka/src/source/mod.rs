@@ -340,6 +340,10 @@ impl<D: Decode> Source for KafkaSource<D> {
         Ok(self.options.task.as_ref().is_none_or(|task| task.has_partition(number.unsigned_abs())))
     }
 
+    fn seek(&self, position: &[u8], to: millpond_connector::source::SeekTo) -> Result<Vec<u8>> {
+        Ok(crate::position::Position::decode(position)?.moved(to)?.encode())
+    }
+
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         // `start` reports wrong settings.
         if self.options.check().is_ok() {

@@ -44,6 +44,14 @@ impl<T> SourceOutput<T> for Marked<&mut dyn SourceOutput<T>, T> {
         self.0.records(chunk)
     }
 
+    fn screens(&self) -> bool {
+        self.0.screens()
+    }
+
+    fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
+        self.0.admits(record)
+    }
+
     fn wants_malformed(&self) -> bool {
         true
     }

@@ -36,6 +36,9 @@ impl<D: Decode> DecodePiece<D::Item> for D {
                 Ok(text) => text,
                 Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
             };
+            if !out.admits(|| piece.malformed(&record, &text, String::new())) {
+                return Ok(());
+            }
             match self.decode(&record.for_decoder(&path, &text)) {
                 Ok(item) => out.push(item),
                 Err(reason) => out.failed(reason, |reason| {
@@ -62,6 +65,9 @@ impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
                 Ok(text) => text,
                 Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
             };
+            if !out.admits(|| piece.malformed(&record, &text, String::new())) {
+                return Ok(());
+            }
             let new = || Table::new(&self.layout, cursor.header.as_deref(), piece.format.encoding, cursor.units);
             let row = table.get_or_insert_with(new).as_mut().map_err(|why| why.clone()).and_then(|it| it.row(&text));
             match self.decoder.decode_row(row, &record.for_decoder(&path, &text)) {

@@ -124,6 +124,10 @@ fn with_way_out(error: Error, shape: &str) -> Error {
 impl<T: Serialize + DeserializeOwned + Send + 'static> Decode for OfBlock<T> {
     type Item = T;
 
+    fn readable(&self, record: &RecordRef<'_>) -> Option<Vec<u8>> {
+        serde_json::to_vec(&self.read(record.value()?).ok()?).ok()
+    }
+
     fn decode(&self, record: &RecordRef<'_>) -> Result<T, BoxError> {
         let read = self.read(record.value().unwrap_or_default());
         Ok(read.inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))?)

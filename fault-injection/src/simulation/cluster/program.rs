@@ -1,6 +1,7 @@
 //! The versions of the simulated program, and what readers of its output must see.
 //!
-//! The input consists of the numbers from 0. The program shuffles them by a key, and writes each with the count of its key.
+//! The input consists of the numbers from 0. The program shuffles them by a key, and writes each with the count of its key, and
+//! with a recorded time that no replay could compute again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -64,10 +65,13 @@ impl Program {
         if shape.shuffles_results {
             results = results.map(|(key, result)| (key + 1, result)).shuffle("results");
         }
-        let encode = move |(_, (number, count)): &(u64, (u64, u64)), _: BatchTime, out: &mut Records| {
-            out.push(None, Some([*number, *count, self.label].map(u64::to_le_bytes).as_flattened()));
-            Ok::<(), Infallible>(())
-        };
+        let clock = link.clone();
+        let results = results.map_recorded("times", |(_, (number, _))| *number, move |_| clock.now_ms());
+        let encode =
+            move |((_, (number, count)), time_ms): &((u64, (u64, u64)), u64), _: BatchTime, out: &mut Records| {
+                out.push(None, Some([*number, *count, self.label, *time_ms].map(u64::to_le_bytes).as_flattened()));
+                Ok::<(), Infallible>(())
+            };
         results.sink_records(OUTPUT, TopicSink::new(link, OUTPUT), encode);
     }
 }

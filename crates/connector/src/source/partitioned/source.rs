@@ -16,6 +16,7 @@ use super::ranges::{decode_ranges, with_ranges};
 use super::replayed::Replayed;
 use super::running::Running;
 use crate::error::{BoxError, Error, ErrorKind, Result};
+use crate::source::SeekTo;
 use crate::source::{
     DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, PartitionPosition, Plan,
     PlanRequest, Raw, RecordRef, Replay, Source, SourcePartition, SourceStart, SourceStatus, Utf8,
@@ -255,6 +256,15 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
 
     fn reads(&self, partition: &str) -> Result<bool> {
         Ok(self.options.share.as_ref().is_none_or(|task| task.has_name(partition)))
+    }
+
+    fn seek(&self, _: &[u8], to: SeekTo) -> Result<Vec<u8>> {
+        match to {
+            SeekTo::Offset(_) => Ok(super::position::encode(to.number()?, super::position::End::NotReached)),
+            SeekTo::TimeMs(_) => {
+                Err(crate::Error::configuration("this source finds no record by its time, so name an offset"))
+            }
+        }
     }
 
     fn can_follow(&self) -> bool {

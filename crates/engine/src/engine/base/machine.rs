@@ -18,12 +18,15 @@
 //! - State is frozen between two batches and written only after its batch has committed. It is not frozen again before
 //!   it has been written (H8). Each write is a checkpoint: of everything once per checkpoint interval, of the changes
 //!   whenever a restart would have much to compute again.
+//! - A batch commits only after its answers are durable.
 //! - Any failure that is not retried in place recovers from the newest checkpoint (H10).
 //! - A follower plans and commits nothing. It learns P and C from the owner of its task.
 //! - S <= C <= P holds after every event.
 
 mod later;
 mod messages;
+mod outside;
+mod recovery;
 
 use std::collections::VecDeque;
 
@@ -110,6 +113,10 @@ pub(crate) struct Machine {
     attempts: u32,
     recoveries: u32,
     postponed: later::Postponed,
+    /// The answers of the batch that was computed last are not durable yet.
+    logs_answers: bool,
+    /// A graceful stop does not end before [`Event::CallsEnded`].
+    pub(crate) awaits_calls: bool,
 }
 
 impl Machine {
@@ -146,6 +153,8 @@ impl Machine {
             attempts: 0,
             recoveries: 0,
             postponed: later::Postponed::default(),
+            logs_answers: false,
+            awaits_calls: false,
         }
     }
 
@@ -222,20 +231,19 @@ impl Machine {
                     _ => self.plan_what_is_due(&mut commands),
                 }
             }
-            Event::Computed { batch, took_ms, over_limit } => {
+            Event::Computed { batch, took_ms, over_limit, has_answers } => {
                 self.computing = None;
                 self.unsaved_ms += took_ms;
                 let Schedule { interval_ms, unsaved_limit_ms, .. } = self.schedule;
                 self.was_long = took_ms >= LONG_BATCH_MS.max(interval_ms / 2).max(unsaved_limit_ms);
                 self.computed = batch;
                 self.over_limit = over_limit;
-                if batch > self.committed && self.phase != Phase::Following {
-                    self.uncommitted.push_back(batch);
-                    self.commit_what_waits(&mut commands);
-                }
+                self.commit_computed(has_answers, &mut commands);
                 // Planning may have been waiting for this batch.
                 self.plan_what_is_due(&mut commands);
             }
+            Event::Answered => self.commit_computed(false, &mut commands),
+            Event::CallsEnded => self.awaits_calls = false,
             Event::Frozen { batch } => {
                 self.freezing = false;
                 debug_assert_eq!(self.frozen.map(|frozen| frozen.batch), Some(batch));
@@ -311,7 +319,8 @@ impl Machine {
     fn commit_what_waits(&mut self, commands: &mut Vec<Command>) {
         let Some(&newest) = self.uncommitted.back() else { return };
         if self.committing == Some(newest)
-            || self.schedule.shares_commits && (self.committing.is_some() || self.computing.is_some())
+            || self.schedule.shares_commits
+                && (self.committing.is_some() || self.computing.is_some() || self.logs_answers)
         {
             return;
         }
@@ -343,7 +352,9 @@ impl Machine {
 
     /// Issues all commands that are possible in the current state.
     fn advance(&mut self, commands: &mut Vec<Command>) {
-        if matches!(self.phase, Phase::Recovering { .. } | Phase::RecoveringToClose | Phase::Finished) {
+        if matches!(self.phase, Phase::Recovering { .. } | Phase::RecoveringToClose | Phase::Finished)
+            || self.logs_answers
+        {
             return;
         }
         if self.computing.is_none()
@@ -418,7 +429,7 @@ impl Machine {
     /// Returns whether a stop has computed and committed all remaining batches.
     fn nothing_left(&self) -> bool {
         let computed_all = match self.phase {
-            Phase::Draining { drained: true } => self.computed == self.planned,
+            Phase::Draining { drained: true } => self.computed == self.planned && !self.awaits_calls,
             Phase::Closing => self.computed == self.committed,
             _ => false,
         };
@@ -427,69 +438,6 @@ impl Machine {
 
     fn is_at_its_end(&self) -> bool {
         self.nothing_left() && self.frozen.is_none() && self.snapshot == self.computed
-    }
-
-    fn failed(&mut self, failure: Failure, commands: &mut Vec<Command>) {
-        match self.phase {
-            Phase::Finished => return,
-            // The recovery or the final checkpoint has failed too. A follower cannot recover, because that fences.
-            Phase::Closing | Phase::RecoveringToClose | Phase::Following => {
-                self.phase = Phase::Finished;
-                return commands.push(Command::Finish { failed: true });
-            }
-            _ => {}
-        }
-        self.attempts += failure.attempts;
-        self.recoveries += 1;
-        let for_good = failure.hopeless
-            || failure.batch.is_some() && self.attempts >= self.schedule.max_attempts
-            || self.recoveries > self.schedule.max_recoveries;
-        let draining = matches!(self.phase, Phase::Draining { .. } | Phase::Recovering { draining: true });
-        let to_blame = failure.batch.is_some();
-        self.phase = match (for_good, to_blame) {
-            (false, _) => Phase::Recovering { draining },
-            // The program is at fault, not the disk or the broker. Write a checkpoint at C, so that the corrected
-            // program has nothing to replay.
-            (true, true) => Phase::RecoveringToClose,
-            (true, false) => {
-                self.phase = Phase::Finished;
-                return commands.push(Command::Finish { failed: true });
-            }
-        };
-        commands.push(Command::Recover);
-    }
-
-    fn took_over(&mut self, committed: BatchTime, commands: &mut Vec<Command>) {
-        if committed < self.computing.unwrap_or(self.computed).max(self.committed) {
-            // A sink lacks a batch whose output the follower has dropped.
-            self.phase = Phase::Recovering { draining: false };
-            return commands.push(Command::Recover);
-        }
-        (self.phase, self.committed, self.reached) = (Phase::Live, committed, committed);
-    }
-
-    fn recovered(&mut self, snapshot: BatchTime, committed: BatchTime) {
-        self.phase = match self.phase {
-            Phase::RecoveringToClose => Phase::Closing,
-            Phase::Recovering { draining: true } => Phase::Draining { drained: false },
-            _ => Phase::Live,
-        };
-        if committed > self.committed {
-            // Only the answer to a commit was lost.
-            (self.attempts, self.recoveries) = (0, 0);
-        }
-        self.snapshot = snapshot;
-        self.committed = committed;
-        self.reached = self.reached.max(committed);
-        self.computed = snapshot;
-        self.computing = None;
-        self.uncommitted.clear();
-        self.committing = None;
-        self.freezing = false;
-        self.frozen = None;
-        self.full = snapshot;
-        (self.unsaved_ms, self.was_long) = (0, false);
-        self.over_limit = false;
     }
 }
 

@@ -47,6 +47,9 @@ const RESTART_EXTRA: Duration = Duration::from_millis(100);
 pub(crate) struct Pace {
     missed_batches: u64,
     records: u64,
+    /// The bounds of `records`.
+    least: u64,
+    most: u64,
     /// How long a restart takes to compute a record.
     per_record: Duration,
     /// Mean number of records in the last batches.
@@ -78,11 +81,24 @@ impl Pace {
         Pace {
             missed_batches: FIRST_MISSED_BATCHES,
             records: planned.unwrap_or_default().max(saved.clamp(FIRST_RECORDS, PROVEN_RECORDS)),
+            least: LEAST_RECORDS,
+            most: u64::MAX,
             per_record: Duration::ZERO,
             usual_records: 0,
             commit_limit: (4 * batch_interval).clamp(LEAST_COMMIT_LIMIT, COMMIT_LIMIT.max(2 * batch_interval)),
             began: BTreeMap::new(),
             takes_turns: false,
+        }
+    }
+
+    /// Begins with one round of calls if batches wait for them, because a service can be very slow. A plan has at most `most` records.
+    pub(crate) fn with_calls(self, in_flight: Option<u64>, most: Option<u64>) -> Self {
+        let least = in_flight.map(|in_flight| in_flight.min(LEAST_RECORDS));
+        Pace {
+            least: least.unwrap_or(self.least),
+            records: least.unwrap_or(self.records),
+            most: most.unwrap_or(self.most),
+            ..self
         }
     }
 
@@ -97,7 +113,7 @@ impl Pace {
     /// A restart computes a batch of a backlog within about one interval, so that a crash costs little more than that. What waits in
     /// addition would only be more to compute again.
     pub(crate) fn records(&self, waiting: u64) -> u64 {
-        (self.records / 100 * PLANNED_PERCENT).saturating_sub(waiting).max(LEAST_RECORDS)
+        (self.records / 100 * PLANNED_PERCENT).max(self.records).saturating_sub(waiting).max(self.least).min(self.most)
     }
 
     /// Records how long a batch would take to compute after a restart, and how long it may take.
@@ -134,7 +150,7 @@ impl Pace {
 
     /// Changes the number of records in a batch, down to an eighth at most.
     fn limit(&mut self, records: u64) {
-        self.records = records.max(self.records / 8).max(LEAST_RECORDS);
+        self.records = records.max(self.records / 8).max(self.least);
     }
 
     /// Records that a batch starts computing, to be committed later.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::machine::Planned;
+use crate::answers::{self, Answers, Pieces};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchPlan, LogEntry, ShortPlan, WholePlan};
 use millpond_connector::source::BlockId;
@@ -20,6 +21,7 @@ pub(crate) struct Logged {
 struct StoredPlan {
     plan: BatchPlan,
     logged: Logged,
+    answers: Answers,
 }
 
 impl StoredPlan {
@@ -34,15 +36,39 @@ impl StoredPlan {
 #[derive(Default)]
 pub(crate) struct Plans {
     after_snapshot: VecDeque<StoredPlan>,
+    answered: BatchTime,
 }
 
 impl Plans {
     pub(crate) fn push(&mut self, plan: BatchPlan, logged: Logged) {
-        self.after_snapshot.push_back(StoredPlan { plan, logged });
+        self.after_snapshot.push_back(StoredPlan { plan, logged, answers: Answers::default() });
     }
 
     pub(crate) fn get(&self, batch: BatchTime) -> Option<&BatchPlan> {
         self.after_snapshot.iter().map(|stored| &stored.plan).find(|plan| plan.last == batch)
+    }
+
+    /// Returns the logged answers of a plan.
+    pub(crate) fn answers(&self, batch: BatchTime) -> Answers {
+        let stored = self.after_snapshot.iter().rfind(|stored| stored.plan.last == batch);
+        stored.map(|stored| stored.answers.clone()).unwrap_or_default()
+    }
+
+    /// Replaces them, unless the plan is before S.
+    pub(crate) fn set_answers(&mut self, batch: BatchTime, answers: Answers) {
+        if let Some(stored) = self.after_snapshot.iter_mut().rfind(|stored| stored.plan.last == batch) {
+            stored.answers = answers;
+            self.answered = self.answered.max(batch);
+        }
+    }
+
+    /// Returns the newest batch with logged answers.
+    pub(crate) fn answered(&self) -> BatchTime {
+        self.answered
+    }
+
+    pub(crate) fn answer_bytes(&self) -> u64 {
+        self.after_snapshot.iter().map(|stored| stored.answers.bytes()).sum()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &BatchPlan> {
@@ -84,6 +110,7 @@ pub(crate) struct LogState {
     pub(crate) saved_records: u64,
     /// The last complete plan, which short plans refer to.
     whole: Option<WholePlan>,
+    pieces: Pieces,
 }
 
 impl LogState {
@@ -95,6 +122,11 @@ impl LogState {
     pub(crate) fn read(&mut self, at: BlockId, entry: LogEntry, snapshot: BatchTime, needed: BlockId) -> Result<()> {
         self.entries += 1;
         match entry {
+            LogEntry::Block(block) if block.source == answers::SOURCE => {
+                if let Some((batch, answers)) = self.pieces.add(&block.payload)? {
+                    self.plans.set_answers(batch, answers);
+                }
+            }
             LogEntry::Block(_) if at < needed => {}
             LogEntry::Block(block) => self.unplanned.push((at, block.source)),
             LogEntry::Plan(plan) => {

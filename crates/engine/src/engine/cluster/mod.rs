@@ -14,6 +14,7 @@
 mod check;
 #[cfg(feature = "console")]
 mod console;
+mod futures;
 mod open;
 mod placement;
 mod process;

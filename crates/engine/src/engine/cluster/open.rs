@@ -201,6 +201,7 @@ impl Builder<InCluster> {
             runtime,
             policy: Policy::default(),
             readable: Vec::new(),
+            after_commit: Vec::new(),
             homes: BTreeMap::new(),
             resources,
             clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
@@ -232,7 +233,7 @@ impl Builder<InCluster> {
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
         let session_ms = tasks.storage.only.is_none().then(|| tasks.storage.tasks.session_timeout().as_millis() as u64);
         tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), session_ms, retention_ms };
-        (tasks.readable, tasks.homes) = (parts.readable, parts.homes);
+        (tasks.readable, tasks.homes, tasks.after_commit) = (parts.readable, parts.homes, parts.after_commit);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
 }
@@ -332,6 +333,8 @@ pub(super) struct Tasks {
     pub(super) policy: Policy,
     /// The operators whose state can be read, for their names and types.
     pub(super) readable: Vec<Readable>,
+    /// Feeds end with the process, not with one of its tasks.
+    pub(super) after_commit: Vec<Arc<dyn crate::stream::AfterCommit>>,
     /// Which task has a key, by operator.
     pub(super) homes: BTreeMap<String, Home>,
     resources: Resources,

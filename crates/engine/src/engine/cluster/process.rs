@@ -276,7 +276,8 @@ impl Process {
             });
             slot.set_other_owner(state.roster.owner(*task).is_some());
             slot.control.heard_attempt(state.roster.attempt(*task, &self.shared.links.version));
-            let control = slot.control.lock();
+            let mut control = slot.control.lock();
+            control.orders = state.roster.orders_for(*task);
             let progress =
                 TaskProgress { epoch: control.epoch, committed_ms, lag_records, lacks_offsets: !control.has_offsets };
             (*task, ThreadState { goal: control.goal, reached: control.reached, progress })
@@ -329,6 +330,7 @@ impl Process {
         }
         let control = Arc::new(Control::new(goal, self.shared.links.clone()));
         control.heard_attempt(state.roster.attempt(task, &self.me.version));
+        control.lock().orders = state.roster.orders_for(task);
         let (tasks, shared, reports, own) = (self.tasks.clone(), self.shared(), self.reports.clone(), control.clone());
         // The process does not listen any more if it has given up waiting.
         let run = move || drop(reports.send((task, slot::run(&tasks, &shared, task, &own, only_if_here))));

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::engine::task::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER, Role};
+use crate::orders::{self, GivenOrder};
 use millpond_connector::cluster::TailRecord;
 
 /// Time that other processes have to reconnect after this one was not heard either.
@@ -22,6 +23,8 @@ pub(super) struct Roster {
     pub(super) now_ms: u64,
     members: BTreeMap<String, Seen>,
     pub(super) attempts: BTreeMap<u32, Attempt>,
+    /// By id.
+    pub(super) orders: BTreeMap<String, GivenOrder>,
     /// The newest owner of each task.
     owners: BTreeMap<u32, Owner>,
     /// Task, old owner and new owner; the newest first.
@@ -55,6 +58,11 @@ impl Roster {
         let key = String::from_utf8_lossy(&record.key);
         if let Some(id) = key.strip_prefix(MEMBER) {
             self.heard(id, serde_json::from_slice(&record.value).ok(), record.time_ms);
+        } else if let Some(id) = key.strip_prefix(orders::KEY) {
+            match GivenOrder::decode(&record.value) {
+                Ok(order) => self.orders.insert(id.into(), order),
+                Err(_) => self.orders.remove(id),
+            };
         } else if let Some(task) = key.strip_prefix(ATTEMPT).and_then(|task| task.parse().ok()) {
             match serde_json::from_slice(&record.value) {
                 Ok(attempt) => self.attempts.insert(task, attempt),
@@ -132,6 +140,10 @@ impl Roster {
     /// Returns what earlier owners of this version have tried in vain.
     pub(super) fn attempt(&self, task: u32, version: &str) -> Option<&Attempt> {
         self.attempts.get(&task).filter(|attempt| attempt.version == version)
+    }
+
+    pub(super) fn orders_for(&self, task: u32) -> Vec<GivenOrder> {
+        self.orders.values().filter(|order| order.task == Some(task)).cloned().collect()
     }
 
     pub(super) fn is_parked(&self, task: u32, version: &str) -> bool {

@@ -13,6 +13,7 @@ use crate::engine::parts::mailbox::Message;
 use crate::engine::task::control::{Control, Goal, ProcessLinks};
 use crate::engine::task::heartbeat::ATTEMPT;
 use crate::fork::ForkMutex;
+use crate::pending::EndWaiters;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// A handle to the share that this process has of an application in a cluster. Clones refer to the same process.
@@ -76,6 +77,7 @@ pub(super) struct State {
     pub(super) stop: Option<Stop>,
     /// Set when all tasks have ended. Of an error, every caller gets a copy.
     outcome: Option<Option<(ErrorKind, String)>>,
+    pub(super) end_waiters: EndWaiters,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +103,13 @@ impl Shared {
     }
 
     pub(super) fn ended(&self, outcome: Result<()>) {
-        self.update(|state| state.outcome = Some(outcome.err().map(|error| (error.kind(), error.to_string()))));
+        self.tasks.after_commit.iter().for_each(|part| part.end());
+        let failure = outcome.as_ref().err();
+        let waiters = self.update(|state| {
+            state.outcome = Some(failure.map(|error| (error.kind(), error.to_string())));
+            std::mem::take(&mut state.end_waiters)
+        });
+        waiters.complete(failure);
     }
 }
 

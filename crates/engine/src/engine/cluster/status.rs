@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::roster::Roster;
 use crate::engine::task::heartbeat::{ATTEMPT, Heartbeat, Role};
+use crate::orders::{self, GivenOrder, Order};
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{MemberLog, Tasks};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -114,6 +115,31 @@ impl ClusterStatus {
     }
 
     /// Reads the member log to its end.
+    /// Leaves an order for a task, and unparks it.
+    #[doc(hidden)]
+    pub fn give(tasks: &dyn Tasks, application: &str, task: u32, order: Order) -> Result<GivenOrder> {
+        let log = tasks.members(application)?;
+        let roster = ClusterStatus::roster(&*log, application)?;
+        if let Some(count) = roster.all().map(|(_, member, _)| member.task_count).max().filter(|count| task >= *count) {
+            return Err(Error::configuration(format!("there is no task {task}: `{application}` has {count}, from 0")));
+        }
+        let given = order.given(Some(task), roster.orders_for(task))?;
+        log.append(&format!("{}{}", orders::KEY, given.id), Some(&given.encode()), READ_LIMIT);
+        log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
+        let refused = || {
+            Error::new(
+                ErrorKind::Retry,
+                "the order was not stored. This client must be allowed to write to the member topic",
+            )
+        };
+        ClusterStatus::roster(&*log, application)?.orders.remove(&given.id).ok_or_else(refused)
+    }
+
+    #[doc(hidden)]
+    pub fn orders(tasks: &dyn Tasks, application: &str) -> Result<Vec<GivenOrder>> {
+        Ok(ClusterStatus::roster(&*tasks.members(application)?, application)?.orders.into_values().collect())
+    }
+
     fn roster(log: &dyn MemberLog, application: &str) -> Result<Roster> {
         let (mut tail, mut roster, since) = (log.tail()?, Roster::default(), Instant::now());
         // If all processes are dead, the log does not show that time has passed.

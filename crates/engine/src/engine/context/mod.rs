@@ -5,6 +5,7 @@ pub(crate) mod check;
 #[cfg(feature = "console")]
 pub(crate) mod console;
 pub(crate) mod exit;
+mod futures;
 pub(crate) mod live_state;
 pub(crate) mod running;
 pub(crate) mod signals;

@@ -74,6 +74,7 @@ impl Driver {
                     // The checkpoint is valid; only disk space was not freed.
                     tracing::warn!(%error, "the log could not be cleaned after a checkpoint");
                 }
+                self.settle_orders(self.machine.committed);
                 Event::Written { batch }
             }
         }

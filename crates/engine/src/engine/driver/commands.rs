@@ -1,14 +1,17 @@
 //! Executes the machine's commands for a batch: plan, compute, commit. Those for checkpoints are in
 //! [`super::checkpoints`].
 
+use std::sync::Arc;
+
 use super::Driver;
 use crate::engine::base::BatchTimes;
 use crate::engine::base::machine::{Command, Event, Planned};
 use crate::engine::base::pace::Done;
 use crate::engine::base::plan_rules;
 use crate::engine::parts::inputs::PlanLimits;
-use crate::engine::parts::workers::{Compute, Computed, ListenerClock};
+use crate::engine::parts::workers::{Compute, Computed, Job, ListenerClock};
 use crate::engine::task::role;
+use crate::stream::OutputTarget;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::rules::Rules;
@@ -25,6 +28,7 @@ impl Driver {
         let outcome = match command {
             Command::Plan { time, until } => self.plan(time, until).map(|event| vec![event]),
             Command::Compute { batch } => self.compute(batch).map(|()| Vec::new()),
+            Command::LogAnswers { batch } => self.log_answers(batch).map(|event| vec![event]),
             Command::Commit { batch } => Ok(self.commit(batch).into_iter().collect()),
             Command::Freeze { batch } => self.freeze(batch).map(|()| Vec::new()),
             Command::Write { batch, full } => {
@@ -52,6 +56,7 @@ impl Driver {
     }
 
     fn plan(&mut self, time: BatchTime, until: BatchTime) -> Result<Event> {
+        self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.open - calls.answered >= calls.limit);
         let limits = PlanLimits {
             observer: &self.reporting.observer,
             state_fits: self.state.fits_into(self.settings.limits.state),
@@ -81,17 +86,23 @@ impl Driver {
         Ok(Event::Planned { plan: planned, waiting: self.clock.is_stopping() && self.inputs.have_pending() })
     }
 
-    fn compute(&mut self, batch: BatchTime) -> Result<()> {
+    pub(super) fn job(&mut self, batch: BatchTime, targets: Vec<Arc<OutputTarget>>) -> Result<Job> {
         let no_plan = || Error::new(ErrorKind::Restart, format!("batch {batch} has no plan"));
         let plan = self.journal.plans.get(batch).ok_or_else(no_plan)?;
         let times = BatchTimes { first: plan.first, last: plan.last, interval_ms: self.settings.interval_ms() };
         let rules = plan_rules::of(plan)?;
         let (read, not_kept) = rules.apply(|| self.inputs.read(plan));
         let (inputs, empty) = read?;
-        let incarnation = self.mailbox.incarnation;
-        let targets = self.outputs.targets(incarnation, batch, self.positions_after(batch));
+        let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
+        Ok(Job { incarnation, store, times, rules, not_kept, inputs, empty, targets })
+    }
+
+    fn compute(&mut self, batch: BatchTime) -> Result<()> {
+        let job =
+            self.job(batch, self.outputs.targets(self.mailbox.incarnation, batch, self.positions_after(batch)))?;
+        *self.contacts.outside.occasion() = self.occasion(batch);
         let is_new = batch > self.machine.committed && !self.is_following();
-        if is_new {
+        if let Some(plan) = self.journal.plans.get(batch).filter(|_| is_new) {
             self.member.iter_mut().for_each(|member| member.probation.begin(plan));
         }
         // Probation may have waited for Kafka, which is not the time of the batch.
@@ -99,19 +110,15 @@ impl Driver {
         if is_new {
             self.inputs.pace.started(batch, now, self.turn.is_current());
         }
-        let store = self.state.store()?;
         self.read_state();
         let is_told = self.reporting.observer.started(batch, now_ms);
         let listener_clock = is_told.then_some(ListenerClock { clock_offset_ms: self.clock.offset_ms });
-        self.state.compute(
-            Compute::Batch { incarnation, store, times, rules, not_kept, inputs, empty, targets, listener_clock },
-            now,
-            now_ms,
-        );
+        self.state.compute(Compute::Batch(job, listener_clock), now, now_ms);
         Ok(())
     }
 
     pub(super) fn computed(&mut self, report: Computed) -> Event {
+        let (has_answers, mut differing) = self.take_answers();
         match report {
             Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
                 let took = self.state.computing_for(self.clock.now());
@@ -127,43 +134,72 @@ impl Driver {
                 if self.ends_replay(batch) {
                     self.replayed();
                 }
-                if let Err(error) = self.check_output(batch, &digests, reported.not_kept) {
-                    return self.failed(None, 0, error);
+                match self.check_output(batch, &digests, reported.not_kept) {
+                    Ok(sinks) => differing.extend(sinks),
+                    Err(error) => return self.failed(None, 0, error),
                 }
+                for part in &differing {
+                    tracing::warn!(%part, %batch, "a replay differs from what was committed, and that is accepted: the output stays, and state continues from the replay");
+                    self.reporting.observer.metrics().accepted_mismatch(part);
+                }
+                // A checkpoint frees the answers, and spares the next start an accepted mismatch.
+                let over_limit = over_limit
+                    || !differing.is_empty()
+                    || has_answers && self.journal.plans.answer_bytes() > self.settings.limits.output;
                 let added = self.state.totals.computed(batch, &added, self.machine.committed);
-                self.reporting.observer.computed(batch, added, reported, self.clock.now_ms());
+                self.reporting.observer.computed(batch, added, *reported, self.clock.now_ms());
                 if let Some(state) = state {
                     self.reporting.state(state);
                 }
                 let took_ms = self.state.computing_ms(self.clock.now_ms()) + unread.as_millis() as u64;
-                Event::Computed { batch, took_ms: took_ms.saturating_sub(queued.as_millis() as u64), over_limit }
+                Event::Computed {
+                    batch,
+                    took_ms: took_ms.saturating_sub(queued.as_millis() as u64),
+                    over_limit,
+                    has_answers,
+                }
             }
             Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),
-            Computed::Failed { batch, error, .. } if error.is_later() => {
-                self.member.iter_mut().for_each(|member| member.probation.end(None));
-                self.reporting.postponed(batch, error, self.clock.now_ms());
-                Event::Postponed { batch }
-            }
+            Computed::Failed { batch, error, .. } if error.is_later() => self.postpone(batch, error),
             Computed::Failed { batch, attempts, error } => {
+                if !differing.is_empty() && error.kind() == ErrorKind::Restore {
+                    self.advise_to_accept();
+                }
+                if error.kind() == ErrorKind::Program
+                    && self.machine.computing == Some(batch)
+                    && batch > self.fixed_until()
+                {
+                    if self.suspects(batch) {
+                        return self.postpone(batch, error);
+                    }
+                    self.advise_to_skip(batch);
+                }
                 let to_blame = matches!(error.kind(), ErrorKind::Program | ErrorKind::Configuration);
                 self.failed(to_blame.then_some(batch), attempts, error)
             }
         }
     }
 
-    /// Compares replayed output with what the sinks have committed.
-    fn check_output(&mut self, batch: BatchTime, digests: &[Digest], not_kept: Option<&'static str>) -> Result<()> {
+    fn postpone(&mut self, batch: BatchTime, error: Error) -> Event {
+        self.member.iter_mut().for_each(|member| member.probation.end(None));
+        self.reporting.postponed(batch, error, self.clock.now_ms());
+        Event::Postponed { batch }
+    }
+
+    /// Compares replayed output with what the sinks have committed. Returns the sinks whose mismatch is accepted.
+    fn check_output(
+        &mut self,
+        batch: BatchTime,
+        digests: &[Digest],
+        not_kept: Option<&'static str>,
+    ) -> Result<Vec<Arc<str>>> {
         self.outputs.computed(batch, digests, not_kept);
         self.check_followed(batch)?;
         let rules = self.journal.plans.get(batch).map_or(Ok(Rules::NEWEST), plan_rules::of)?;
         // In a cluster, the last owner may have continued a later checkpoint of the older release than this process has.
         let may_be_older = rules < Rules::NEWEST || self.member.is_some();
-        self.outputs.check_digests(
-            batch,
-            &self.journal.checkpoint(),
-            self.settings.accept_changed_program,
-            may_be_older,
-        )
+        let checked = self.outputs.check_digests(batch, &self.journal.checkpoint(), self.accepts(batch), may_be_older);
+        checked.inspect_err(|_| self.advise_to_accept())
     }
 
     fn commit(&mut self, batch: BatchTime) -> Option<Event> {
@@ -182,8 +218,7 @@ impl Driver {
         let positions = self.positions_after(batch);
         let own = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
         if let Some((member, (_, cursor))) = self.member.as_ref().zip(own) {
-            let records =
-                member.records(batch, self.journal.plans.iter(), self.machine.committed, self.outputs.digest());
+            let records = member.records(batch, &self.journal.plans, self.machine.committed, self.outputs.digest());
             self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
             self.tell_role(role::Event::Recorded(cursor.clone()));
         }
@@ -223,6 +258,7 @@ impl Driver {
         let is_news = |plan: &BatchPlan| plan.last > self.machine.committed && plan.last <= batch && plan.records() > 0;
         self.resources.control.lock().has_continued |= self.journal.plans.iter().any(is_news);
         self.inputs.release(batch);
+        self.release(batch);
         self.end_quiet();
         fail::fail_point!("state-applied");
         Event::Committed { batch }

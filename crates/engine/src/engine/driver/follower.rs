@@ -45,8 +45,9 @@ impl Driver {
             return Ok(());
         }
         self.journal.add_run(record.run)?;
-        let TaskRecord { plan: Some(plan), digest, committed, .. } = record else { return Ok(()) };
+        let TaskRecord { plan: Some(plan), digest, committed, answers, .. } = record else { return Ok(()) };
         self.journal.adopt(&plan)?;
+        self.journal.adopt_answers(&plan, &answers)?;
         let (batch, now) = (plan.last, self.clock.now());
         let left_ms = (batch.as_ms() + self.settings.interval_ms()).saturating_sub(self.clock.now_ms());
         let digest = (digest != 0 && batch > self.machine.computed).then_some(digest);

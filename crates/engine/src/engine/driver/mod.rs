@@ -9,9 +9,12 @@ mod checkpoints;
 mod commands;
 mod follower;
 pub(crate) mod lifecycle;
+mod on_call;
+mod outside;
 mod recover;
 mod replay;
 pub(crate) mod resources;
+mod search;
 pub(crate) mod start;
 mod verify;
 mod watch;
@@ -24,6 +27,7 @@ use crate::engine::base::batch_clock::BatchClock;
 use crate::engine::base::machine::{Command, Event, Failure, Machine};
 use crate::engine::base::memory::Memory;
 use crate::engine::base::settings::Settings;
+use crate::engine::parts::barriers::Barriers;
 use crate::engine::parts::inputs::Inputs;
 use crate::engine::parts::mailbox::{Mailbox, Message, died};
 use crate::engine::parts::outputs::Outputs;
@@ -40,6 +44,8 @@ use crate::engine::task::role;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
 use millpond_connector::time::BatchTime;
+use on_call::OnCall;
+use outside::Contacts;
 use replay::Replay;
 use resources::Resources;
 
@@ -63,6 +69,9 @@ pub(crate) struct Driver {
     samples: Samples,
     memory: Memory,
     questions: Questions,
+    barriers: Barriers,
+    contacts: Contacts,
+    on_call: OnCall,
     turn: Turn,
     /// How long the start of this process took.
     start_took: Duration,
@@ -117,6 +126,8 @@ impl Driver {
             }
         }
         self.serve_questions();
+        self.pass_barriers();
+        self.finish_calls()?;
         self.follow()
     }
 
@@ -153,10 +164,19 @@ impl Driver {
     pub(crate) fn due(&self) -> Option<Instant> {
         let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.plan_waits()));
         let (now, handover) = (self.clock.now(), self.member.as_ref().and_then(|member| member.role.due()));
-        [next, self.turn.due(now), self.replay.due(now), self.questions.due(), handover, self.rest_ends]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            next,
+            self.turn.due(now),
+            self.replay.due(now),
+            self.questions.due(),
+            handover,
+            self.rest_ends,
+            self.barriers.due,
+            self.calls_due(now),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Passes an event to the machine and executes the commands, including those that result from them.
@@ -170,6 +190,7 @@ impl Driver {
             self.is_freezing_next = self.clock.runtime.has_threads() && commands.iter().any(freezes);
             if has_recovered && self.machine.is_live() {
                 self.reporting.forget_failure();
+                self.on_call.advice = None;
             }
             for command in commands {
                 if let Command::Finish { failed } = command {
@@ -211,12 +232,17 @@ impl Driver {
     /// Returns the error to report when the machine has finished; `None` after a stop without problems.
     fn reason_to_stop(&mut self, failed: bool) -> Option<Error> {
         let failure = self.reporting.take_failure().filter(|_| failed);
+        let failure = failure.map(|error| match self.on_call.advice.take() {
+            Some(advice) => Error::new(error.kind(), format!("{error}.\n{advice}")),
+            None => error,
+        });
         let failure = failure.or_else(|| self.reporting.take_stop_failure());
         failure.or_else(|| self.mailbox.source_failure())
     }
 
     fn go_live(&mut self) {
         self.clock.continue_from(self.machine.planned);
+        self.begin_contacts();
         self.show();
         let now_ms = self.clock.now_ms();
         self.reporting.observer.live(now_ms);
@@ -286,6 +312,14 @@ impl Driver {
                 self.questions.add(question);
                 None
             }
+            Message::Await(barrier) => {
+                self.add_barrier(barrier);
+                None
+            }
+            Message::Outage(operator, has_begun) => {
+                self.outage(operator, has_begun);
+                None
+            }
             Message::Read(reading) => {
                 self.questions.take_back(reading, self.mailbox.incarnation);
                 None
@@ -334,6 +368,10 @@ impl Driver {
         Event::Failed(Failure { batch, attempts, hopeless })
     }
 
+    fn pass_barriers(&mut self) {
+        self.barriers.pass(&self.machine, || self.inputs.oldest_unplanned(), self.clock.now());
+    }
+
     fn show(&mut self) {
         let missed = self.missed_batches(self.machine.committed);
         self.reporting.show(&self.machine, self.state.memory_bytes(), missed, self.crash_cost(), self.clock.now_ms());
@@ -353,7 +391,10 @@ impl Driver {
     }
 
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
-    pub(crate) fn finish(self, mut failure: Option<Error>) {
+    pub(crate) fn finish(mut self, mut failure: Option<Error>) {
+        self.contacts.interrupt();
+        self.pass_barriers();
+        failure.iter().for_each(|error| self.barriers.fail(error));
         let now_ms = self.clock.now_ms();
         let last_upload = self.prepare_last_upload(failure.as_ref());
         let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, turn, .. } = self;
@@ -361,6 +402,10 @@ impl Driver {
         reporting.observer.stopped(failure.as_ref(), now_ms);
         inputs.refuse();
         let directory = state.close(mailbox);
+        self.contacts.reset();
+        if self.resources.control.process.is_none() {
+            self.contacts.each(|part| part.end());
+        }
         if let Some(mut member) = member {
             let leave = |limit: Result<Duration>| member.leave(&outputs, self.machine.snapshot, limit?);
             if let Some(Err(error)) = last_upload.map(leave) {

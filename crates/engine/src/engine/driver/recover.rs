@@ -84,6 +84,9 @@ impl Driver {
     /// Starts the sources after the newest plan.
     pub(super) fn start_sources(&mut self, unplanned: Vec<(BlockId, String)>) -> Result<()> {
         self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
+        if !self.is_following() {
+            self.take_orders()?;
+        }
         let context = SourceContext {
             settings: &self.settings,
             log: &self.journal.log,
@@ -106,6 +109,7 @@ impl Driver {
         self.mailbox.incarnation += 1;
         self.inputs.pace.interrupted();
         self.state.saving = None;
+        self.contacts.interrupt();
         self.outputs.abort()?;
         self.state.await_threads(&self.clock.runtime)?;
         self.mailbox.drop_reports();
@@ -123,16 +127,29 @@ impl Driver {
         self.check_owner()?;
         self.outputs.check_cursors(&fenced, &self.journal)?;
         let manifest = &self.journal.manifest;
-        self.resources.control.rules().apply(|| self.state.open(manifest.batch, &self.settings.renamed)).0?;
-        self.state.set_limit(self.settings.limits.state);
         self.state.totals.recover(&manifest.accumulators);
         self.outputs.recover(manifest);
         let committed = self.outputs.take_cursors(fenced, manifest.batch);
         let (snapshot, replayed) = (manifest.batch, self.batches_after(manifest.batch));
+        self.release(committed);
+        self.contacts.reset();
+        self.search()?;
+        self.open_state()?;
         self.continue_records(snapshot);
         self.begin_replay();
         self.reporting.recovered(committed, began_ms, replayed, self.clock.now_ms());
         Ok(Event::Recovered { snapshot, committed })
+    }
+
+    /// Opens the state of S again.
+    pub(super) fn open_state(&mut self) -> Result<()> {
+        self.resources
+            .control
+            .rules()
+            .apply(|| self.state.open(self.journal.manifest.batch, &self.settings.renamed))
+            .0?;
+        self.state.set_limit(self.settings.limits.state);
+        Ok(())
     }
 
     /// Returns the error of a start. If another process has taken over meanwhile, its commits do not match this directory, and any

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
+use super::outside::Contacts;
 use super::replay::Replay;
 use super::resources::Resources;
 use crate::engine::base::actor::Runtime;
@@ -113,6 +114,9 @@ impl Opened {
             shares_commits: outputs.shares_commits,
         };
         let mut driver = Driver {
+            contacts: Contacts::new(&mut parts, &mailbox),
+            on_call: Default::default(),
+            barriers: Default::default(),
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
             turn: Turn::new(resources.turns.clone(), mailbox.sender()),
             settings,

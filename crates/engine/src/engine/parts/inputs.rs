@@ -1,5 +1,7 @@
 //! The inputs of a context: its sources with their positions, and the part of planning that concerns them.
 
+mod seek;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use super::mailbox::{Mailbox, Message};
 use super::observe::Observer;
 use crate::engine::base::manifest::{Manifest, SourceState};
 use crate::engine::base::missed::{Extent, Missed};
-use crate::engine::base::pace::Pace;
+use crate::engine::base::pace::{LEAST_RECORDS, Pace};
 use crate::engine::base::plan_rules;
 use crate::engine::base::plans::Plans;
 use crate::engine::base::settings::Settings;
@@ -45,6 +47,10 @@ pub(crate) struct Inputs {
     align_ms: Option<u64>,
     /// The newest plan has no records, so no batch will make room for others.
     is_idle: bool,
+    /// Too many calls have no outcome, so all sources wait.
+    pub(crate) is_full: bool,
+    /// The program calls a service, which may be too slow for all that a source has fetched at a stop.
+    has_calls: bool,
 }
 
 /// A plan that is not in the log yet. After a failure it is completed later with the same batches, because a source
@@ -96,6 +102,8 @@ impl Inputs {
     ) -> Self {
         let sources = std::mem::take(&mut parts.sources);
         let holds = Holds::new(std::mem::take(&mut parts.tables), settings);
+        let in_flight = parts.in_flight.iter().copied().min();
+        let max_open = parts.after_commit.iter().filter_map(|part| Some(part.open_calls()?.limit as u64)).min();
         Inputs {
             positions: newest_positions(&sources, plans, manifest),
             budgets: holds.budgets(sources.len(), settings.limits.input),
@@ -110,9 +118,12 @@ impl Inputs {
                 needs_every_batch: parts.needs_every_batch,
                 longest_slide_ms: parts.longest_slide_ms,
             },
-            pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max()),
+            pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max())
+                .with_calls(in_flight, max_open),
             align_ms: settings.align_ms,
             is_idle: false,
+            is_full: false,
+            has_calls: in_flight.or(max_open).is_some(),
         }
     }
 
@@ -210,7 +221,7 @@ impl Inputs {
         }
         let mut due = Vec::with_capacity(self.sources.len());
         for (number, source) in self.sources.iter_mut().enumerate() {
-            if self.holds.is_held(number) {
+            if self.holds.is_held(number) || self.is_full {
                 due.push(until);
                 continue;
             }
@@ -262,9 +273,11 @@ impl Inputs {
         Ok(())
     }
 
-    /// Returns whether a source waits for a table. At a stop, its records wait for the next start if it can keep them.
+    /// Returns whether a source waits for a table or for calls. At a stop, its records wait for the next start if it can keep them.
     fn is_held(&self, source: usize, is_stopping: bool) -> bool {
-        self.holds.is_held(source) && !(is_stopping && self.sources[source].replay() == Replay::None)
+        let has_backlog = || backlog_of(&*self.sources[source]) > self.pace.records(0).max(LEAST_RECORDS);
+        let waits = self.holds.is_held(source) || self.is_full || is_stopping && self.has_calls && has_backlog();
+        waits && !(is_stopping && self.sources[source].replay() == Replay::None)
     }
 
     /// Returns the sources that the next plan can take records from, with their numbers.
@@ -365,8 +378,7 @@ impl Inputs {
 
     /// Returns about how many records of the sources' partitions are in no plan.
     pub(crate) fn backlog_records(&self) -> u64 {
-        let partitions = self.active(false).flat_map(|(_, source)| source.status().partitions);
-        partitions.map(|partition| partition.end.saturating_sub(partition.next)).sum()
+        self.active(false).map(|(_, source)| backlog_of(source)).sum()
     }
 
     /// Returns whether all sources poll partitions with offsets, so that none gets records while polling is paused.
@@ -422,6 +434,10 @@ impl Inputs {
             observer.source(number).stopped();
         }
     }
+}
+
+fn backlog_of(source: &dyn AnySource) -> u64 {
+    source.status().partitions.iter().map(|partition| partition.end.saturating_sub(partition.next)).sum()
 }
 
 /// Returns the positions of each source after the newest plan, or after the checkpoint.

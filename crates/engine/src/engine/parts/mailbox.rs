@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use super::barriers::Barrier;
 use super::checkpoint_writer::Written;
 use super::committer::Outcome;
 use super::questions::{Question, Reading};
@@ -22,6 +23,9 @@ pub(crate) enum Message {
     Ask(Box<dyn Question>),
     /// The compute thread has read the state for some questions.
     Read(Reading),
+    Await(Barrier),
+    /// The calls of an operator have begun or ceased to fail.
+    Outage(Arc<str>, bool),
     StopGracefully,
     /// Stop immediately. The next start recovers what is not committed.
     StopNow,

@@ -123,7 +123,8 @@ impl Outputs {
             sinks.push(info);
             named.push(sink);
         }
-        let shares_commits = named.iter().all(|sink| sink.shares);
+        // A shared commit waits for the running batch, which may wait for a service.
+        let shares_commits = parts.in_flight.is_empty() && named.iter().all(|sink| sink.shares);
         let report = move |outcome| reporter.send(Message::Outcome(outcome));
         let committer = Committer::start(runtime, named, settings, report)?;
         Ok(Outputs {
@@ -167,17 +168,19 @@ impl Outputs {
 
     /// Compares the replayed output with the committed output of each sink whose cursor is at this batch. If the user
     /// has `accepted` a changed program, the committed digest is continued instead. `may_be_older` says that the
-    /// committed digest can include output that an older release has computed.
+    /// committed digest can include output that an older release has computed. Returns the sinks whose mismatch was accepted.
     pub(crate) fn check_digests(
         &mut self,
         batch: BatchTime,
         stored: &Stored<'_>,
         accepted: bool,
         may_be_older: bool,
-    ) -> Result<()> {
+    ) -> Result<Vec<Arc<str>>> {
+        let mut differing = Vec::new();
         for sink in &mut self.sinks {
             let Some(cursor) = sink.cursor.as_ref().filter(|cursor| cursor.batch == batch) else { continue };
             if accepted {
+                differing.extend((sink.chain != cursor.digest).then(|| sink.name.clone()));
                 sink.chain = cursor.digest;
             } else if sink.is_machine_dependent && sink.chain != cursor.digest {
                 tracing::warn!(sink = %sink.name, %batch, "replayed output differs from committed output, which stays as it is: the sink follows a model whose results depend on the CPU");
@@ -189,7 +192,7 @@ impl Outputs {
                 stored.check_digest(&sink.name, cursor, sink.chain)?;
             }
         }
-        Ok(())
+        Ok(differing)
     }
 
     /// Returns the sink for the records that other machines read, with its number.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::Sender;
+use crossbeam_channel::{Receiver, Sender};
 use millpond_state::{Frozen, SnapshotStore, StateStore};
 
 use super::accumulator_totals::Totals;
@@ -12,7 +12,7 @@ use super::checkpoint_writer::{CheckpointWriter, Write, WriteJob};
 use super::mailbox::{Mailbox, Message};
 use super::orders::Saving;
 use super::questions::Reading;
-use super::workers::{BatchRunner, Compute};
+use super::workers::{BatchRunner, Compute, Computed, Job};
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::stored::directory::Directory;
@@ -158,6 +158,13 @@ impl ProgramState {
         self.computing_since = now;
         self.computing_since_ms = now_ms;
         self.computer.send(batch);
+    }
+
+    /// Sends it a trial, whose report does not go to the mailbox.
+    pub(crate) fn try_batch(&self, job: Job) -> Receiver<Computed> {
+        let (done, report) = crossbeam_channel::bounded(1);
+        self.computer.send(Compute::Trial(job, done));
+        report
     }
 
     /// Returns how long the last batch has been computing.

@@ -1,6 +1,6 @@
 //! The status of a running context, shared between the driver and the [`Running`](crate::engine::Running) handles.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 #[cfg(feature = "console")]
 use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -12,6 +12,7 @@ use crate::engine::stored::history::Entry;
 use crate::fork::ForkMutex;
 use crate::listen::CheckpointInfo;
 use crate::metrics::OperatorState;
+use crate::pending::EndWaiters;
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::source::PassedOver;
 use millpond_connector::time::BatchTime;
@@ -75,6 +76,9 @@ pub(crate) struct StatusSnapshot {
     pub(crate) stuck: Option<(String, u64)>,
     /// The batch that has to be computed later, what has said so, and since when.
     pub(crate) postponed: Option<(BatchTime, (String, u64))>,
+    /// The operators whose calls fail, and since when.
+    pub(crate) outages: BTreeMap<Arc<str>, u64>,
+    pub(crate) end_waiters: EndWaiters,
     /// Address of the console's server.
     #[cfg(feature = "console")]
     pub(crate) console_address: Option<SocketAddr>,
@@ -130,6 +134,8 @@ impl Default for StatusSnapshot {
             waits_for: "recovery".into(),
             stuck: None,
             postponed: None,
+            outages: BTreeMap::new(),
+            end_waiters: EndWaiters::default(),
             #[cfg(feature = "console")]
             console_address: None,
             active_ms: 0,
@@ -171,8 +177,10 @@ impl Status {
         drop(self.companion.lock().unwrap_or_else(PoisonError::into_inner).take());
         self.update(|shown| {
             shown.state = ContextState::Stopped;
-            shown.failure = failure.map(|error| (error.kind(), error.to_string()));
+            shown.failure = failure.as_ref().map(|error| (error.kind(), error.to_string()));
         });
+        let waiters = std::mem::take(&mut self.read().end_waiters);
+        waiters.complete(failure.as_ref());
     }
 
     /// Blocks until `done` returns a value; returns `None` after `timeout`. A timeout that overflows the clock means no
@@ -213,7 +221,11 @@ impl StatusSnapshot {
     /// Returns whether the driver has done nothing for a long time, and nothing is known that it waits for.
     pub(crate) fn is_hung(&self, now_ms: u64, limit_ms: u64) -> bool {
         let is_silent = now_ms.saturating_sub(self.active_ms) > limit_ms;
-        is_silent && self.state == ContextState::Active && self.stuck.is_none() && self.sink_at_work.now().is_none()
+        is_silent
+            && self.state == ContextState::Active
+            && self.stuck.is_none()
+            && self.outages.is_empty()
+            && self.sink_at_work.now().is_none()
     }
 
     /// Returns the error that stopped the context.

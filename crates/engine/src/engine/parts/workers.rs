@@ -31,21 +31,10 @@ const STATE_INTERVAL_MS: u64 = 1000;
 
 /// Messages to the compute thread.
 pub(crate) enum Compute {
-    Batch {
-        /// Recovery epoch; reports from earlier epochs are ignored.
-        incarnation: u64,
-        store: StateStore,
-        times: BatchTimes,
-        rules: Rules,
-        /// The rule that a source could not keep when it read the plan.
-        not_kept: Option<&'static str>,
-        inputs: Vec<Input>,
-        /// Inputs for a batch without records.
-        empty: Vec<Input>,
-        targets: Vec<Arc<OutputTarget>>,
-        /// How to report output operations to listeners; `None` if they are not reported.
-        listener_clock: Option<ListenerClock>,
-    },
+    /// A batch, and how to report its output operations to listeners, if at all.
+    Batch(Job, Option<ListenerClock>),
+    /// A batch of a search, and where its report goes.
+    Trial(Job, Sender<Computed>),
     Freeze {
         incarnation: u64,
         store: StateStore,
@@ -54,6 +43,21 @@ pub(crate) enum Compute {
     Read(Reading),
     /// Answered once all earlier jobs are done and their state is released.
     Barrier(Sender<()>),
+}
+
+/// A batch to compute.
+pub(crate) struct Job {
+    /// Recovery epoch; reports from earlier epochs are ignored.
+    pub(crate) incarnation: u64,
+    pub(crate) store: StateStore,
+    pub(crate) times: BatchTimes,
+    pub(crate) rules: Rules,
+    /// The rule that a source could not keep when it read the plan.
+    pub(crate) not_kept: Option<&'static str>,
+    pub(crate) inputs: Vec<Input>,
+    /// Inputs for a batch without records.
+    pub(crate) empty: Vec<Input>,
+    pub(crate) targets: Vec<Arc<OutputTarget>>,
 }
 
 /// Settings for reporting output operations to listeners.
@@ -74,7 +78,7 @@ pub(crate) enum Computed {
         /// How long a thread would take to read the changed keys that were in memory.
         unread: Duration,
         /// What the tasks have reported.
-        reported: Reported,
+        reported: Box<Reported>,
         /// Sizes of the operators' state, about once per second.
         state: Option<Vec<OperatorState>>,
     },
@@ -91,7 +95,10 @@ pub(crate) enum Computed {
 
 /// The parts of the graph and the settings that the compute thread needs.
 pub(crate) struct BatchRunner {
+    before_outputs: Vec<Box<dyn Output>>,
     outputs: Vec<Box<dyn Output>>,
+    /// The operators whose keys no error shows.
+    hidden: Arc<[Arc<str>]>,
     /// Maintenance of windows and tables, run after the outputs.
     upkeep: Vec<Box<dyn Output>>,
     executor: Arc<Executor>,
@@ -129,7 +136,9 @@ impl BatchRunner {
         executor.has_accumulators = !parts.accumulators.is_empty();
         executor.speculation = settings.speculation;
         Ok(BatchRunner {
+            before_outputs: std::mem::take(&mut parts.before_outputs),
             outputs: std::mem::take(&mut parts.outputs),
+            hidden: parts.readable.iter().filter(|state| state.is_hidden()).map(|state| state.name.clone()).collect(),
             upkeep: std::mem::take(&mut parts.upkeep),
             executor: Arc::new(executor),
             zero,
@@ -155,39 +164,10 @@ impl BatchRunner {
                 return None;
             }
             Compute::Read(reading) => return Some(Message::Read(reading.run(runtime))),
-            Compute::Batch { incarnation, store, times, rules, not_kept, inputs, empty, targets, listener_clock } => {
-                let span = tracing::info_span!("batch", time = %times.last);
-                let _entered = span.enter();
-                let outputs = BatchOutputs { targets };
-                self.accumulators.iter().for_each(Accumulator::begin_batch);
-                // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
-                // planned because they fitted, but the memory limit may have been lowered since.
-                store.hold_changes(self.is_several(times));
-                self.executor.reports.begin(rules);
-                // Dropping the batch's data can run user code too, so it happens inside.
-                let (outcome, outside_tasks) =
-                    rules.apply(|| caught(|| self.compute(times, inputs, empty, &outputs, listener_clock)));
-                self.executor.reports.not_kept(not_kept.or(outside_tasks));
-                store.computed(times.last.as_ms());
-                let reported = self.executor.reports.take();
-                self.metrics.tasks(reported.retries, reported.second_attempts);
-                let report = match outcome {
-                    Ok(()) => Computed::Batch {
-                        batch: times.last,
-                        digests: outputs.targets.iter().map(|target| target.digest()).collect(),
-                        added: self.accumulators.iter().map(Accumulator::added).collect(),
-                        over_limit: store.over_limit(),
-                        unread: store.take_unread_time(),
-                        reported,
-                        state: self.state(&store),
-                    },
-                    Err(error) => {
-                        // A function that failed outside a task, in for_each_rdd, was tried once.
-                        let attempts = self.executor.failed_attempts.swap(0, Ordering::Relaxed).max(1);
-                        Computed::Failed { batch: times.last, attempts, error }
-                    }
-                };
-                (incarnation, report)
+            Compute::Batch(job, listener_clock) => (job.incarnation, self.batch(job, listener_clock, false)),
+            Compute::Trial(job, done) => {
+                let _ = done.send(self.batch(job, None, true));
+                return None;
             }
             Compute::Freeze { incarnation, store, batch } => {
                 let report = match self.freeze(&store, batch) {
@@ -198,6 +178,42 @@ impl BatchRunner {
             }
         };
         Some(Message::Computed(incarnation, computed))
+    }
+
+    fn batch(&self, job: Job, listener_clock: Option<ListenerClock>, is_trial: bool) -> Computed {
+        let Job { store, times, rules, not_kept, inputs, empty, targets, .. } = job;
+        let span = tracing::info_span!("batch", time = %times.last);
+        let _entered = span.enter();
+        let outputs = BatchOutputs { targets };
+        self.accumulators.iter().for_each(Accumulator::begin_batch);
+        // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
+        // planned because they fitted, but the memory limit may have been lowered since.
+        store.hold_changes(self.is_several(times));
+        self.executor.reports.begin(rules);
+        self.executor.reports.on_failure(is_trial, &self.hidden);
+        // Dropping the batch's data can run user code too, so it happens inside.
+        let (outcome, outside_tasks) =
+            rules.apply(|| caught(|| self.compute(times, inputs, empty, &outputs, listener_clock)));
+        self.executor.reports.not_kept(not_kept.or(outside_tasks));
+        store.computed(times.last.as_ms());
+        let reported = self.executor.reports.take();
+        self.metrics.tasks(reported.retries, reported.second_attempts);
+        match outcome {
+            Ok(()) => Computed::Batch {
+                batch: times.last,
+                digests: outputs.targets.iter().map(|target| target.digest()).collect(),
+                added: self.accumulators.iter().map(Accumulator::added).collect(),
+                over_limit: store.over_limit(),
+                unread: store.take_unread_time(),
+                reported: Box::new(reported),
+                state: self.state(&store),
+            },
+            Err(error) => {
+                // A function that failed outside a task, in for_each_rdd, was tried once.
+                let attempts = self.executor.failed_attempts.swap(0, Ordering::Relaxed).max(1);
+                Computed::Failed { batch: times.last, attempts, error }
+            }
+        }
     }
 
     /// Returns the sizes of the operators' state if the last ones are a second old. No task is running.
@@ -273,6 +289,12 @@ impl BatchRunner {
             storage: self.storage.clone(),
         };
         let run = BatchRun::new(Arc::new(env), inputs, is_missed);
+        let run_all = |parts: &[Box<dyn Output>]| {
+            parts.iter().try_for_each(|part| {
+                caught(|| part.run(&run, outputs)).map_err(|error| error.context(format!("operator `{}`", part.name())))
+            })
+        };
+        run_all(&self.before_outputs)?;
         self.outputs.iter().enumerate().try_for_each(|(number, output)| {
             let span = tracing::info_span!("output", name = output.name());
             let _entered = span.enter();
@@ -292,9 +314,7 @@ impl BatchRunner {
             }
             outcome
         })?;
-        self.upkeep.iter().try_for_each(|part| {
-            caught(|| part.run(&run, outputs)).map_err(|error| error.context(format!("operator `{}`", part.name())))
-        })
+        run_all(&self.upkeep)
     }
 
     fn now_ms(&self, listener_clock: ListenerClock) -> u64 {

@@ -38,7 +38,7 @@ use millpond_wal::durable::{PRIVATE, create_private, delete, failed, sync_above}
 const PARTITIONS: usize = 16;
 
 const CHECKPOINTS: &str = "checkpoints";
-const PARTS: [&str; 7] = ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING, CHANGED];
+const PARTS: [&str; 8] = ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING, CHANGED, crate::orders::FOLDER];
 /// Files on their way to or from an object store.
 pub(crate) const TRANSFER: &str = "transfer";
 /// Exists while the directory is a copy of a task that this process does not own. A start uses only its files then.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::answers::Answers;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
@@ -13,6 +14,7 @@ use crate::engine::base::routes::{self, Routes};
 use crate::engine::base::rules::{self, Stored};
 use crate::engine::base::settings::Settings;
 use crate::stream::{Fingerprint, GraphParts};
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, LogEntry, WholePlan};
 use millpond_connector::source::BlockId;
@@ -234,6 +236,27 @@ impl Journal {
         Ok(true)
     }
 
+    /// Logs the answers of a plan, in place of earlier ones.
+    pub(crate) fn log_answers(&mut self, batch: BatchTime, answers: &Answers) -> Result<()> {
+        let entries = if controls::broken("break-answers-not-logged") { Vec::new() } else { answers.entries(batch) };
+        match self.awaits_syncs() {
+            true => append_all(&*self.log, entries)?,
+            false => entries.into_iter().try_for_each(|entry| self.write(entry).map(drop))?,
+        }
+        self.plans.set_answers(batch, answers.clone());
+        Ok(())
+    }
+
+    /// Takes the answers that were committed with a plan. This log may have lost them, or have those of an earlier attempt.
+    pub(crate) fn adopt_answers(&mut self, plan: &BatchPlan, answers: &Answers) -> Result<()> {
+        let is_needed = self.plans.get(plan.last).is_some_and(|own| own.chain == plan.chain);
+        if is_needed && self.plans.answers(plan.last) != *answers {
+            self.log_answers(plan.last, answers)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns whether the program differs from that of the checkpoint.
     pub(crate) fn is_changed(&self, settings: &Settings) -> bool {
         let is_same = self.fingerprint.difference(&self.manifest.fingerprint).is_empty();
@@ -275,4 +298,17 @@ impl Journal {
             tracing::warn!(%error, "the log could not be closed");
         }
     }
+}
+
+/// Appends entries, and waits until all are durable. They share a few syncs.
+pub(crate) fn append_all(log: &dyn BatchLog, mut entries: Vec<LogEntry>) -> Result<()> {
+    let Some(last) = entries.pop() else { return Ok(()) };
+    let (written, outcomes) = std::sync::mpsc::channel();
+    for entry in entries {
+        let written = written.clone();
+        log.submit(entry, Box::new(move |outcome| drop(written.send(outcome))));
+    }
+    drop(written);
+    log.append(&last)?;
+    outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
 }

@@ -1,6 +1,9 @@
 //! The records of the task log (docs/formats.md, "In a cluster").
 
+use std::collections::BTreeMap;
+
 use super::checkpoints::batch_of;
+use crate::answers::{Answers, Pieces};
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::cluster::{Task, TaskLog};
 use millpond_connector::error::{Error, Result};
@@ -10,7 +13,9 @@ use millpond_connector::time::BatchTime;
 
 /// Version 1 had no epoch, committed batch or digest. Only a record with a successor has version 3, so that older programs can run
 /// beside this one.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
+/// The version of a record that is only a piece of the answers for the next plan.
+const PIECE_VERSION: u32 = 4;
 /// The version of a record with a successor. It stays when [`VERSION`] rises.
 const SEAL_VERSION: u32 = 3;
 
@@ -33,11 +38,18 @@ pub(crate) struct TaskRecord {
     pub(crate) successor: Option<String>,
     /// The plan of the batch that the record was committed with. A process that takes over writes a record without one.
     pub(crate) plan: Option<BatchPlan>,
+    /// Of that plan.
+    pub(crate) answers: Answers,
 }
 
 impl TaskRecord {
     /// Appends the record to the output for the task log. Its key is the id of the task.
     pub(crate) fn push_to(&self, records: &mut Records, task_id: &str) {
+        for piece in
+            self.plan.iter().filter(|_| !self.answers.0.is_empty()).flat_map(|plan| self.answers.pieces(plan.last))
+        {
+            records.push(Some(task_id.as_bytes()), Some(&[&PIECE_VERSION.to_le_bytes(), &piece[..]].concat()));
+        }
         records.push(Some(task_id.as_bytes()), Some(&self.encode()));
     }
 
@@ -91,7 +103,26 @@ impl TaskRecord {
             checkpoints,
             successor,
             plan,
+            answers: Answers::default(),
         })
+    }
+}
+
+/// Reads a task log, and gives each record the answers that precede it.
+#[derive(Debug, Default)]
+pub(crate) struct RecordReader {
+    pieces: Pieces,
+    answers: Answers,
+}
+
+impl RecordReader {
+    /// Returns `None` for a piece.
+    pub(crate) fn read(&mut self, bytes: &[u8]) -> Result<Option<TaskRecord>> {
+        let Some(piece) = bytes.strip_prefix(&PIECE_VERSION.to_le_bytes()) else {
+            return Ok(Some(TaskRecord { answers: std::mem::take(&mut self.answers), ..TaskRecord::decode(bytes)? }));
+        };
+        self.answers = self.pieces.add(piece)?.unwrap_or_default().1;
+        Ok(None)
     }
 }
 
@@ -109,6 +140,11 @@ pub(crate) struct TaskHistory {
     pub(crate) plans: Vec<(u64, BatchPlan)>,
     /// The run that has recorded the newest plan.
     pub(crate) planned_by: Option<[u8; 16]>,
+    /// Of the plans that have any.
+    pub(crate) answers: BTreeMap<BatchTime, Answers>,
+    reader: RecordReader,
+    /// The position at which the next record has begun, if answers precede it.
+    begun: Option<u64>,
 }
 
 impl TaskHistory {
@@ -127,7 +163,9 @@ impl TaskHistory {
 
     /// Adds the next record.
     pub(crate) fn add(&mut self, position: u64, record: &[u8]) -> Result<()> {
-        let mut record = TaskRecord::decode(record)?;
+        let position = *self.begun.get_or_insert(position);
+        let Some(mut record) = self.reader.read(record)? else { return Ok(()) };
+        self.begun = None;
         if self.newest.as_ref().is_some_and(|newest| newest.deployment != record.deployment) {
             // Another deployment has begun anew: nothing of the earlier one counts.
             *self = TaskHistory::default();
@@ -136,6 +174,9 @@ impl TaskHistory {
             self.runs.push(record.run);
         }
         if let Some(plan) = record.plan.take() {
+            if !record.answers.0.is_empty() {
+                self.answers.insert(plan.last, std::mem::take(&mut record.answers));
+            }
             self.plans.push((position, plan));
             self.planned_by = Some(record.run);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::heartbeat::{Attempt, Role};
 use crate::engine::base::actor::Runtime;
 use crate::fork::ForkMutex;
+use crate::orders::GivenOrder;
 use millpond_connector::cluster::MemberLog;
 use millpond_connector::rules::Rules;
 
@@ -72,6 +73,8 @@ pub(crate) struct ControlState {
     pub(crate) has_continued: bool,
     /// Why this process cannot continue the task.
     pub(crate) obstacle: Option<String>,
+    /// Those for this task, as the member log has them.
+    pub(crate) orders: Vec<GivenOrder>,
 }
 
 /// What all tasks of a process need for their probation.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use super::control::{Control, Goal};
 use crate::engine::base::actor::Runtime;
@@ -12,6 +12,7 @@ use crate::engine::base::rules::check_plans;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::checkpoints::{Checkpoints, KEPT, Need, Stored, batch_of};
 use crate::engine::stored::directory::{CHANGED, Directory, RESTORING, TRANSFER, open_checkpoints};
+use crate::engine::stored::journal::append_all;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -290,21 +291,12 @@ impl Fetching<'_> {
         others.into_iter().try_for_each(|batch| snapshots.withdraw(batch))?;
         delete(&self.path.join("log"))?;
         let runs = history.runs.iter().copied().map(LogEntry::Run);
-        write_log(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)))?;
+        let answers =
+            history.answers.iter().filter(|(batch, _)| **batch > snapshot).flat_map(|(batch, all)| all.entries(*batch));
+        log.recover(&mut |_, _| Ok(()))?;
+        append_all(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)).chain(answers).collect())?;
+        log.close()?;
         tracing::debug!(%snapshot, planned = ?history.end().map(|(batch, _)| batch), "state fetched");
         Ok(())
     }
-}
-
-/// Writes a new log. All entries share a few syncs.
-fn write_log(log: &LocalBatchLog, entries: impl Iterator<Item = LogEntry>) -> Result<()> {
-    log.recover(&mut |_, _| Ok(()))?;
-    let (written, outcomes) = mpsc::channel();
-    for entry in entries {
-        let written = written.clone();
-        log.submit(entry, Box::new(move |outcome| drop(written.send(outcome))));
-    }
-    drop(written);
-    outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))?;
-    log.close()
 }

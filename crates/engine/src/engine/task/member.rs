@@ -13,6 +13,7 @@ use super::tail;
 use super::throttle::Throttle;
 use super::uploader::{Job, Speed, Uploader};
 use crate::engine::base::actor::{Runtime, Worker};
+use crate::engine::base::plans::Plans;
 use crate::engine::parts::mailbox::Reporter;
 use crate::engine::parts::outputs::Outputs;
 use crate::engine::stored::directory::Directory;
@@ -22,7 +23,6 @@ use crate::stream::{Epoch, GraphParts};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Records};
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::delete;
@@ -127,17 +127,16 @@ impl Member {
 
     /// Returns the records to commit with a batch: one for each plan up to it that has none yet. `committed` is C, and
     /// `output` the digest of all output up to the batch.
-    pub(crate) fn records<'p>(
-        &self,
-        batch: BatchTime,
-        plans: impl Iterator<Item = &'p BatchPlan>,
-        committed: BatchTime,
-        output: u64,
-    ) -> Records {
+    pub(crate) fn records(&self, batch: BatchTime, plans: &Plans, committed: BatchTime, output: u64) -> Records {
         let mut records = Records::new();
-        for plan in plans.filter(|plan| self.role.lacks_record(plan.last) && plan.last <= batch) {
+        for plan in plans.iter().filter(|plan| self.role.lacks_record(plan.last) && plan.last <= batch) {
             let digest = if plan.last == batch { self.program ^ output } else { 0 };
-            let record = TaskRecord { committed, digest, plan: Some(plan.clone()), ..self.record() };
+            let answers = if controls::broken("break-answers-not-logged") {
+                Default::default()
+            } else {
+                plans.answers(plan.last)
+            };
+            let record = TaskRecord { committed, digest, answers, plan: Some(plan.clone()), ..self.record() };
             record.push_to(&mut records, &self.storage.task.id());
         }
         records

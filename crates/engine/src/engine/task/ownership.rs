@@ -45,6 +45,9 @@ impl Member {
             true => self.complete_copy(&history, journal, settings)?,
             false => self.check_newest(&history).map(|()| self.role.checkpoints().to_vec())?,
         };
+        for (_, plan) in &history.plans {
+            journal.adopt_answers(plan, &history.answers.get(&plan.last).cloned().unwrap_or_default())?;
+        }
         self.skips_other_version = history.planned_by.is_some_and(|run| self.control.is_other_version(run))
             && checkpoints.last().and_then(|name| batch_of(name)).is_some_and(|batch| batch < journal.manifest.batch);
         self.runs.clone_from(&journal.runs);

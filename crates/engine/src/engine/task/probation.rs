@@ -124,7 +124,7 @@ impl Drop for Probation {
 }
 
 /// Describes what a batch has of each partition of a source. A source without offsets counts as one partition.
-fn partitions(SourcePlan { source, plan }: &SourcePlan) -> Vec<(String, String)> {
+pub(crate) fn partitions(SourcePlan { source, plan }: &SourcePlan) -> Vec<(String, String)> {
     if plan.records == 0 {
         return Vec::new();
     }

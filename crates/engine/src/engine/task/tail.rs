@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::engine::base::actor::Runtime;
 use crate::engine::parts::mailbox::{Message, Reporter};
-use crate::engine::stored::record::TaskRecord;
+use crate::engine::stored::record::RecordReader;
 use millpond_connector::cluster::Tail;
 use millpond_connector::error::Result;
 
@@ -17,10 +17,15 @@ pub(super) fn read(mut tail: Box<dyn Tail>, name: String, runtime: &Runtime, rep
     let reading = Arc::new(());
     let wanted = Arc::downgrade(&reading);
     let run = move || {
+        let mut reader = RecordReader::default();
         while wanted.strong_count() > 0 {
             let had_reached_end = tail.has_reached_end();
             match tail.next(STEP) {
-                Ok(Some(record)) => reporter.send(Message::Followed(TaskRecord::decode(&record.value).map(Some))),
+                Ok(Some(record)) => {
+                    if let Some(record) = reader.read(&record.value).transpose() {
+                        reporter.send(Message::Followed(record.map(Some)));
+                    }
+                }
                 Ok(None) => {}
                 Err(error) => return reporter.send(Message::Followed(Err(error))),
             }

@@ -42,7 +42,7 @@ impl<'g> Graph<'g> {
     ) -> DStream<'g, Shuffled> {
         let (inbox, shuffles) = (Arc::new(Inbox::new(name, route)), self.shuffles());
         self.add_operator(inbox.clone());
-        let received = self.add_stream(name, source, Scope::Gathered);
+        let received = self.add_stream(name, source, Scope::Gathered, false);
         let shuffle = shuffles.rewire().links.add(lineage.clone(), readers);
         self.with_parts(|parts| {
             let (id, sink) = (hash::key_hash(name.as_bytes()), parts.sinks.len() - 1);

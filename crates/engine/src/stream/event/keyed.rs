@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -261,7 +262,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 return Ok(());
             }
             let of_key = state.get_mut(slot).get_or_insert_with(OfKey::default);
-            self.rules.add(&mut of_key.state, time_ms, value, watermark_ms, &mut made);
+            for_key(&key, || self.rules.add(&mut of_key.state, time_ms, value, watermark_ms, &mut made));
             if let Some(due_ms) = self.rules.due_ms(&of_key.state).filter(|due_ms| of_key.entered.add(*due_ms)) {
                 agenda.enter(due_ms, slot, state.key(slot));
             }

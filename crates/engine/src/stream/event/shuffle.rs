@@ -143,7 +143,12 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
                 Ok(Rdd::new(run.env.clone(), ReceivedRdd { parent, decode, reading: (of_reports.reading)(run)? }))
             });
         let origins = if graph.is_elsewhere(&scope) { Vec::new() } else { vec![origin] };
-        EventStream { records: received.in_scope(scope), origins, in_silence: self.in_silence, lates: None }
+        EventStream {
+            records: received.screened(name).in_scope(scope),
+            origins,
+            in_silence: self.in_silence,
+            lates: None,
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
@@ -160,7 +161,7 @@ where
         while let Some((at_ms, record)) = of_key.next(watermark_ms) {
             let (is_record, mut state) = (record.is_some(), State::of(of_key.state.as_ref()));
             state.timer_ms = (!is_record).then_some(at_ms);
-            let made = (self.f)(at_ms, &key, record, &mut state);
+            let made = for_key(&key, || (self.f)(at_ms, &key, record, &mut state));
             let State { change, timer_changes, .. } = state;
             match change {
                 Change::None | Change::Refused(_) => {}

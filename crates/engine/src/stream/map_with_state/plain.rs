@@ -1,5 +1,6 @@
 //! State without a timeout, stored as is.
 
+use crate::exec::blame::for_key;
 use millpond_state::PartitionGuard;
 
 use super::{MapWithStateRdd, Output, State, store, without_timers};
@@ -27,7 +28,7 @@ where
         let slots = look_up(&mut state, &buckets)?;
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
             let mut of_key = State::of(state.get(slot));
-            let made = (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key);
+            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             if !timer_changes.is_empty() {
                 return Err(without_timers(&self.batch.label));

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_state::{PartitionGuard, Slot};
 
@@ -116,7 +117,7 @@ where
             let stored = state.get(slot);
             let entered = stored.map(|timed| (timed.updated_ms, timed.bucket));
             let mut of_key = State::of(stored.map(|timed| &timed.state));
-            let made = (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key);
+            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             if !of_key.timer_changes.is_empty() {
                 return Err(without_timers(&self.batch.label));
             }
@@ -211,7 +212,7 @@ where
     fn time_out(&self, key: &[u8], state: &S, output: &mut Output<'_, '_, U>) -> Result<()> {
         let key: K = codec::decode(key)?;
         let mut of_key = State::timing_out(state);
-        let made = (self.f)(self.batch.env.batch, &key, None, &mut of_key);
+        let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key));
         if !of_key.timer_changes.is_empty() {
             return Err(without_timers(&self.batch.label));
         }

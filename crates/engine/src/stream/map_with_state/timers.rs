@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot, hash};
@@ -211,7 +212,7 @@ where
             state.load_misses()?;
             let key: K = codec::decode(&encoded)?;
             let mut of_key = State { timer_ms: Some(at_ms), ..State::of(state.get(slot)) };
-            let made = (self.f)(self.batch.env.batch, &key, None, &mut of_key);
+            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;
             timers.apply(row, &timer_changes, Some(at_ms), is_removed);
@@ -234,7 +235,7 @@ where
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
             let had_state = state.get(slot).is_some();
             let mut of_key = State::of(state.get(slot));
-            let made = (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key);
+            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;
             if !timer_changes.is_empty() || (is_removed && had_state) {

@@ -138,7 +138,7 @@ pub(crate) struct KeyedState<K, S> {
     timers: Arc<Stateful<TimerRow>>,
     has_timers: OnceLock<()>,
     salts: Arc<Salts>,
-    pub(super) types: Types,
+    pub(crate) types: Types,
     pub(super) timeout_ms: OnceLock<u64>,
     pub(crate) initial: Initial<K, S>,
     /// Memos of the batch's output and of its snapshots, if snapshots are used.

@@ -52,6 +52,10 @@ pub(crate) struct Readable {
 }
 
 impl Readable {
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.access.is_hidden.load(Ordering::Relaxed)
+    }
+
     /// Keeps tools from showing keys and values.
     pub(crate) fn hide(&self) {
         self.access.is_hidden.store(true, Ordering::Relaxed);

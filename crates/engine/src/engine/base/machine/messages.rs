@@ -36,7 +36,11 @@ pub(crate) enum Event {
     /// A plan is durable. `waiting`: a source still has records that are in no plan.
     Planned { plan: Planned, waiting: bool },
     /// A batch has been computed and its output has been sent to the committer.
-    Computed { batch: BatchTime, took_ms: u64, over_limit: bool },
+    Computed { batch: BatchTime, took_ms: u64, over_limit: bool, has_answers: bool },
+    /// The answers of that batch are durable.
+    Answered,
+    /// A graceful stop has planned the outcomes of all open calls, or waits no longer for them.
+    CallsEnded,
     /// The changed state after `batch` has been frozen.
     Frozen { batch: BatchTime },
     /// Every sink has committed the batch.
@@ -78,6 +82,10 @@ pub(crate) enum Command {
         until: BatchTime,
     },
     Compute {
+        batch: BatchTime,
+    },
+    /// Make the answers of a computed batch durable.
+    LogAnswers {
         batch: BatchTime,
     },
     Commit {

@@ -226,7 +226,12 @@ fn waits(shown: &StatusSnapshot, slow_ms: u64, now_ms: u64) -> Vec<Wait> {
         what: format!("sink `{sink}`"),
         since_ms: now_ms.saturating_sub(since_ms),
     });
-    stuck.into_iter().chain(sink).collect()
+    let outages = shown.outages.iter().map(|(operator, since_ms)| Wait {
+        stage: String::new(),
+        what: format!("the service that `{operator}` calls"),
+        since_ms: *since_ms,
+    });
+    stuck.into_iter().chain(sink).chain(outages).collect()
 }
 
 /// Returns the newest starts and recoveries, those of earlier processes included.

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use millpond_state::KeyBytes;
 
 use super::AsOf;
-use super::reply::Reply;
 use crate::engine::parts::questions::Question;
+use crate::reply::Reply;
 use crate::stream::ReadState;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;

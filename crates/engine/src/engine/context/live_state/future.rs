@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use super::asked::Answer;
-use super::reply::Reply;
 use super::{AsOf, Seen};
+use crate::reply::Reply;
 use millpond_connector::error::Result;
 
 /// A future of the values of several keys, from [`LiveState::get_many_async`](super::LiveState::get_many_async).

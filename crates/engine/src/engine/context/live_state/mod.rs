@@ -2,7 +2,6 @@
 
 mod asked;
 mod future;
-mod reply;
 mod scan;
 
 use std::borrow::Borrow;
@@ -18,11 +17,11 @@ use crossbeam_channel::Sender;
 use millpond_state::KeyBytes;
 use serde::Serialize;
 
+use crate::reply::Reply;
 pub(crate) use asked::Queue;
 use asked::{Answer, Asked, too_late};
 use future::Step;
 pub use future::{Get, GetMany};
-use reply::Reply;
 pub use scan::Scan;
 
 use crate::engine::parts::mailbox::Message;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use millpond_connector::guard::{self, Place};
 
-pub(super) struct Reply<T> {
+pub(crate) struct Reply<T> {
     state: Mutex<State<T>>,
     arrived: Condvar,
 }
@@ -18,7 +18,7 @@ enum State<T> {
 }
 
 impl<T> Reply<T> {
-    pub(super) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Reply { state: Mutex::new(State::Waiting(None)), arrived: Condvar::new() })
     }
 
@@ -27,7 +27,7 @@ impl<T> Reply<T> {
     }
 
     /// Sets the answer, unless there is one.
-    pub(super) fn set(&self, answer: T) {
+    pub(crate) fn set(&self, answer: T) {
         let mut state = self.lock();
         let State::Waiting(waker) = &mut *state else { return };
         let waker = waker.take();
@@ -35,12 +35,12 @@ impl<T> Reply<T> {
         drop(state);
         self.arrived.notify_one();
         if let Some(waker) = waker {
-            guard::call_or_log(Place::Waker, "a reader of state", || waker.wake());
+            guard::call_or_log(Place::Waker, "a future", || waker.wake());
         }
     }
 
     /// Blocks until the answer arrives. Returns `None` if `until` passes first.
-    pub(super) fn wait(&self, until: Instant) -> Option<T> {
+    pub(crate) fn wait(&self, until: Instant) -> Option<T> {
         let mut state = self.lock();
         while matches!(*state, State::Waiting(_)) {
             let left = until.saturating_duration_since(Instant::now());
@@ -53,7 +53,7 @@ impl<T> Reply<T> {
     }
 
     /// Returns the answer, or asks for a call of the task's waker. Returns `None` after the answer was taken.
-    pub(super) fn poll(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
+    pub(crate) fn poll(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut state = self.lock();
         if let State::Waiting(waker) = &mut *state {
             *waker = Some(context.waker().clone());

@@ -1,0 +1,100 @@
+//! `millpond skip`, `seek`, `accept` and `orders`.
+
+use std::process::ExitCode;
+use std::time::UNIX_EPOCH;
+
+use clap::{Args, Subcommand};
+use millpond::orders::{self, Order, SeekTo};
+use millpond::{BatchTime, Error, Result};
+use millpond_connector::printable;
+
+use crate::cluster;
+use crate::output::print;
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Let the next start leave out the records that make a batch fail, or one record that you name
+    Skip {
+        #[command(flatten)]
+        place: Place,
+        /// The name of the record's source
+        #[arg(requires = "record")]
+        source: Option<String>,
+        /// TOPIC/PARTITION@OFFSET, or the record's origin as an error shows it
+        record: Option<String>,
+        /// Skip nothing if more records than this fail
+        #[arg(long, default_value_t = 10, conflicts_with = "source", value_parser = clap::value_parser!(u32).range(1..))]
+        at_most: u32,
+    },
+    /// Let the next start continue a source elsewhere. State stays, so records that are read again count again
+    Seek {
+        #[command(flatten)]
+        place: Place,
+        /// The name of the source
+        source: String,
+        /// TOPIC/PARTITION@OFFSET for one partition, or a time in UTC such as 2026-03-01T12:00:00Z for all
+        #[arg(long)]
+        to: String,
+    },
+    /// Let the next start go on although its replay differs from what was committed
+    Accept {
+        #[command(flatten)]
+        place: Place,
+        /// The batch that the error names, in milliseconds since the epoch
+        #[arg(long)]
+        batch: u64,
+    },
+    /// List what skip, seek and accept have ordered, with the outcomes
+    Orders(Place),
+}
+
+#[derive(Args)]
+pub(crate) struct Place {
+    /// The directory that the program passes to .directory(path); or HOST:PORT/APPLICATION for a cluster
+    directory: String,
+    /// The task of the cluster
+    #[arg(long)]
+    task: Option<u32>,
+    /// A property of the Kafka client, for example for TLS
+    #[arg(long, value_name = "KEY=VALUE")]
+    setting: Vec<String>,
+}
+
+pub(crate) fn run(command: Command) -> Result<ExitCode> {
+    let (Place { directory, task, setting }, order) = match command {
+        Command::Skip { place, source: Some(source), record: Some(record), .. } => {
+            (place, Some(Order::Skip { source, record }))
+        }
+        Command::Skip { place, at_most, .. } => (place, Some(Order::SkipFailing { at_most })),
+        Command::Seek { place, source, to } => (place, Some(seek(source, &to)?)),
+        Command::Accept { place, batch } => (place, Some(Order::Accept { batch: BatchTime::from_ms(batch) })),
+        Command::Orders(place) => (place, None),
+    };
+    let orders = match (cluster::split(&directory), task, order) {
+        (None, None, Some(order)) => vec![order.give(&directory)?],
+        (None, None, None) => orders::list(&directory)?,
+        (Some((brokers, application)), Some(task), Some(order)) => {
+            vec![cluster::give(brokers, application, task, order, &setting)?]
+        }
+        (Some((brokers, application)), _, None) => cluster::orders(brokers, application, &setting)?,
+        _ => return Err(Error::configuration("an order for a cluster needs both HOST:PORT/APPLICATION and --task")),
+    };
+    for order in orders.iter().filter(|order| task.is_none() || order.task == task) {
+        print(&format!("{}\n", printable::lines(order)))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn seek(source: String, to: &str) -> Result<Order> {
+    let time_ms = || humantime::parse_rfc3339(to).ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok();
+    let target = match to.rsplit_once('@') {
+        Some((partition, offset)) => offset.parse().ok().map(|offset| (Some(partition.into()), SeekTo::Offset(offset))),
+        None => time_ms().map(|ms| (None, SeekTo::TimeMs(ms))),
+    };
+    let wrong = || {
+        format!(
+            "--to needs an offset such as orders/3@1500, or a time in UTC such as 2026-03-01T12:00:00Z, but it is `{to}`"
+        )
+    };
+    target.map(|(partition, to)| Order::Seek { source, partition, to }).ok_or_else(|| Error::configuration(wrong()))
+}

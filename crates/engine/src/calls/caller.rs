@@ -1,0 +1,242 @@
+//! Runs calls within their limits. The thread that waits for them keeps the time, so the runtime needs no timers.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender};
+use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
+use millpond_connector::{codec, guard, printable};
+
+use super::{CallFailed, Calls, FAILED};
+use crate::reply::Reply;
+
+/// Maximum time for which [`Caller::step`] blocks.
+const STEP: Duration = Duration::from_millis(10);
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Minimum time between two warnings.
+const WARN_EVERY: Duration = Duration::from_secs(10);
+const ERROR_CHARS: usize = 1000;
+
+/// The outer error fails the attempt, and the inner one the batch.
+type Attempted = Result<Result<Vec<u8>>, BoxError>;
+
+/// Makes an attempt of a call, whose output is the encoded answer.
+pub(crate) type Job = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Attempted> + Send>> + Send>;
+
+type OnOutage = Box<dyn Fn(&Arc<str>, bool) + Send + Sync>;
+
+/// What the driver and the callers of a context tell each other.
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// The context stops or recovers, so no answer is needed any more.
+    pub(crate) is_interrupted: AtomicBool,
+    /// Gets the name of an operator when its calls begin and cease to fail.
+    pub(crate) on_outage: OnceLock<OnOutage>,
+}
+
+/// Runs the calls of one operator. `I` identifies a call. Dropping it cancels them all.
+pub(crate) struct Caller<I> {
+    name: Arc<str>,
+    calls: Calls,
+    signals: Arc<Signals>,
+    waiting: VecDeque<(I, Job)>,
+    /// By a number that changes with each attempt and pause, so that a late answer finds nothing.
+    active: HashMap<u64, Active<I>>,
+    deadlines: BTreeSet<(Instant, u64)>,
+    numbers: u64,
+    reports: (Sender<Report>, Receiver<Report>),
+    /// Number of active calls that are in trouble.
+    failing: usize,
+    warned: Option<Instant>,
+}
+
+struct Active<I> {
+    id: I,
+    job: Job,
+    began: Instant,
+    deadline: Instant,
+    attempts: u32,
+    is_failing: bool,
+    /// `None` during a pause.
+    running: Option<Running>,
+}
+
+/// An attempt on the runtime. Dropping this cancels it.
+struct Running {
+    cancel: Arc<Reply<()>>,
+    first_polled: Arc<OnceLock<Instant>>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.cancel.set(());
+    }
+}
+
+/// The number of an attempt, and its result unless its future was dropped.
+type Report = (u64, Option<Attempted>);
+
+struct Reporter(Sender<Report>, Report);
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        let _ = self.0.send(std::mem::take(&mut self.1));
+    }
+}
+
+impl<I> Caller<I> {
+    pub(crate) fn new(name: &Arc<str>, calls: &Calls, signals: &Arc<Signals>) -> Self {
+        Caller {
+            name: name.clone(),
+            calls: calls.clone(),
+            signals: signals.clone(),
+            waiting: VecDeque::new(),
+            active: HashMap::new(),
+            deadlines: BTreeSet::new(),
+            numbers: 0,
+            reports: crossbeam_channel::unbounded(),
+            failing: 0,
+            warned: None,
+        }
+    }
+
+    pub(crate) fn add(&mut self, id: I, job: Job) {
+        self.waiting.push_back((id, job));
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.active.is_empty()
+    }
+
+    /// Starts the calls that there is room for, and waits a moment. Returns a call that has ended, with its encoded result.
+    pub(crate) fn step(&mut self) -> Result<Option<(I, Vec<u8>)>> {
+        if self.signals.is_interrupted.load(Ordering::Relaxed) {
+            return Err(Error::new(ErrorKind::Stopped, "its calls are cancelled"));
+        }
+        let now = Instant::now();
+        while self.active.len() < self.calls.in_flight
+            && let Some((id, job)) = self.waiting.pop_front()
+        {
+            self.attempt(
+                Active { id, job, began: now, deadline: now, attempts: 0, is_failing: false, running: None },
+                now,
+            );
+        }
+        let next = self.deadlines.first().copied().filter(|(deadline, _)| *deadline <= now + STEP);
+        let Ok((number, result)) = self.reports.1.recv_deadline(next.map_or(now + STEP, |(deadline, _)| deadline))
+        else {
+            return next.map_or(Ok(None), |(_, number)| self.overdue(number, Instant::now()));
+        };
+        let Some(call) = self.take(number) else { return Ok(None) };
+        match result {
+            Some(Ok(answer)) => Ok(Some((self.end(call), answer?))),
+            Some(Err(error)) => {
+                let error = Error::new(ErrorKind::Retry, error.to_string()).with_source(error);
+                self.failed(call, &error.to_string(), Instant::now())
+            }
+            None => Err(Error::new(
+                ErrorKind::Stopped,
+                "the runtime of its calls has shut down. Nothing is lost. Stop the context before the runtime",
+            )),
+        }
+    }
+
+    fn attempt(&mut self, mut call: Active<I>, now: Instant) {
+        self.numbers += 1;
+        let (cancel, first_polled) = (Reply::new(), Arc::new(OnceLock::new()));
+        call.running = Some(Running { cancel: cancel.clone(), first_polled: first_polled.clone() });
+        call.attempts = call.attempts.saturating_add(1);
+        let (mut future, reporter) = ((call.job)(), Reporter(self.reports.0.clone(), (self.numbers, None)));
+        let attempt = poll_fn(move |context| {
+            first_polled.get_or_init(Instant::now);
+            if cancel.poll(context).is_ready() {
+                return Poll::Ready(None);
+            }
+            let polled = guard::caught(|| future.as_mut().poll(context));
+            polled.unwrap_or_else(|panic| Poll::Ready(Err(format!("panicked: {panic}").into()))).map(Some)
+        });
+        (self.calls.spawn)(Box::pin(async move {
+            let mut reporter = reporter;
+            reporter.1.1 = attempt.await;
+            drop(reporter);
+        }));
+        self.keep(self.numbers, call, now + self.calls.timeout);
+    }
+
+    /// Ends a pause, or an attempt that has had its time. One that the runtime has not begun says nothing about the service.
+    fn overdue(&mut self, number: u64, now: Instant) -> Result<Option<(I, Vec<u8>)>> {
+        let (Some(mut call), timeout) = (self.take(number), self.calls.timeout) else { return Ok(None) };
+        match call.running.as_ref().map(|running| running.first_polled.get().copied()) {
+            None => self.attempt(call, now),
+            Some(Some(began)) if began + timeout > now => self.keep(number, call, began + timeout),
+            Some(Some(_)) => return self.failed(call, &format!("no answer within {timeout:?}"), now),
+            Some(None) => {
+                self.warn(
+                    &mut call,
+                    "its runtime is blocked. In async code, use start_async and stop_gracefully_async",
+                    now,
+                );
+                self.keep(number, call, now + timeout);
+            }
+        }
+        Ok(None)
+    }
+
+    fn failed(&mut self, mut call: Active<I>, error: &str, now: Instant) -> Result<Option<(I, Vec<u8>)>> {
+        let error: String = error.chars().take(ERROR_CHARS).collect();
+        self.warn(&mut call, &error, now);
+        let left = self.calls.retry_for.saturating_sub(now - call.began);
+        if left.is_zero() {
+            let mut result = vec![FAILED];
+            codec::encode(&CallFailed { attempts: call.attempts, error }, &mut result)?;
+            return Ok(Some((self.end(call), result)));
+        }
+        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(call.attempts - 1)).min(LONGEST_PAUSE).min(left);
+        (call.running, self.numbers) = (None, self.numbers + 1);
+        self.keep(self.numbers, call, now + pause);
+        Ok(None)
+    }
+
+    fn warn(&mut self, call: &mut Active<I>, error: &str, now: Instant) {
+        if self.warned.is_none_or(|warned| now >= warned + WARN_EVERY) {
+            self.warned = Some(now);
+            tracing::warn!(operator = %self.name, error = %printable::lines(error), attempt = call.attempts, "a call has failed");
+        }
+        if !std::mem::replace(&mut call.is_failing, true) {
+            self.set_failing(self.failing + 1);
+        }
+    }
+
+    fn end(&mut self, call: Active<I>) -> I {
+        self.set_failing(self.failing - usize::from(call.is_failing));
+        call.id
+    }
+
+    fn set_failing(&mut self, failing: usize) {
+        let has_changed = (std::mem::replace(&mut self.failing, failing) > 0) != (failing > 0);
+        if let Some(report) = self.signals.on_outage.get().filter(|_| has_changed) {
+            report(&self.name, failing > 0);
+        }
+    }
+
+    fn keep(&mut self, number: u64, call: Active<I>, deadline: Instant) {
+        self.deadlines.insert((deadline, number));
+        self.active.insert(number, Active { deadline, ..call });
+    }
+
+    fn take(&mut self, number: u64) -> Option<Active<I>> {
+        self.active.remove(&number).inspect(|call| _ = self.deadlines.remove(&(call.deadline, number)))
+    }
+}
+
+impl<I> Drop for Caller<I> {
+    fn drop(&mut self) {
+        self.set_failing(0);
+    }
+}

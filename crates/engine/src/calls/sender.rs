@@ -1,0 +1,85 @@
+//! The thread that sends committed requests, one for each key at a time.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use crossbeam_channel::{Receiver, TryRecvError};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard::{self, Place};
+
+use super::{Caller, Calls, Job, Signals};
+
+/// Names a call by its encoded key and its id.
+type Address = (Vec<u8>, String);
+pub(crate) type Request = (Address, Job);
+type Outcome = Result<(Address, Vec<u8>)>;
+
+/// Dropping it cancels its calls, and waits for the thread.
+pub(crate) struct Sender {
+    running: Option<(crossbeam_channel::Sender<Request>, JoinHandle<()>)>,
+    /// The encoded results. An error is the last one.
+    pub(crate) outcomes: Receiver<Outcome>,
+}
+
+impl Sender {
+    pub(crate) fn start(name: &Arc<str>, calls: &Calls, signals: &Arc<Signals>) -> Result<Sender> {
+        let ((requests, inbox), (outbox, outcomes)) = (crossbeam_channel::unbounded(), crossbeam_channel::unbounded());
+        let caller = Caller::new(name, calls, signals);
+        let thread = std::thread::Builder::new().name(format!("{name}-calls")).spawn(move || {
+            let sent = guard::call(Place::Output, || send(caller, &inbox, &outbox));
+            if let Ok(Err(error)) | Err(error) = sent.map_err(|panic| Error::configuration(panic.message())) {
+                let _ = outbox.send(Err(error));
+            }
+        });
+        let thread =
+            thread.map_err(|error| Error::new(ErrorKind::Restart, "cannot start a thread").with_source(error))?;
+        Ok(Sender { running: Some((requests, thread)), outcomes })
+    }
+
+    pub(crate) fn send(&self, request: Request) {
+        if let Some((requests, _)) = &self.running {
+            // If the thread has ended, the next batch finds its error.
+            let _ = requests.send(request);
+        }
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        if let Some((requests, thread)) = self.running.take() {
+            drop(requests);
+            let _ = thread.join();
+        }
+    }
+}
+
+fn send(
+    mut caller: Caller<Address>,
+    inbox: &Receiver<Request>,
+    outbox: &crossbeam_channel::Sender<Outcome>,
+) -> Result<()> {
+    // For each key that has a call, the requests after it.
+    let mut later = HashMap::<Vec<u8>, VecDeque<Request>>::new();
+    loop {
+        match if caller.is_idle() { inbox.recv().map_err(Into::into) } else { inbox.try_recv() } {
+            Ok((address, job)) => match later.entry(address.0.clone()) {
+                Entry::Occupied(queue) => queue.into_mut().push_back((address, job)),
+                Entry::Vacant(free) => {
+                    free.insert(VecDeque::new());
+                    caller.add(address, job);
+                }
+            },
+            Err(TryRecvError::Disconnected) => return Ok(()),
+            Err(TryRecvError::Empty) => {
+                let Some((address, result)) = caller.step()? else { continue };
+                match later.get_mut(&address.0).and_then(VecDeque::pop_front) {
+                    Some((next, job)) => caller.add(next, job),
+                    None => drop(later.remove(&address.0)),
+                }
+                let _ = outbox.send(Ok((address, result)));
+            }
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! The rules for a pipeline that deals with the outside.
+//!
+//! A batch is neither committed nor frozen before its answers are durable. The next one waits too, because the committer needs the order
+//! to commit a batch before it gets output of a later one.
+
+use super::{Command, Machine, Phase};
+
+impl Machine {
+    /// Requests the commit of the batch that was computed last, unless its answers have to be logged first.
+    pub(super) fn commit_computed(&mut self, has_answers: bool, commands: &mut Vec<Command>) {
+        let batch = self.computed;
+        self.logs_answers = has_answers;
+        if has_answers {
+            commands.push(Command::LogAnswers { batch });
+        } else if batch > self.committed && self.phase != Phase::Following {
+            self.uncommitted.push_back(batch);
+            self.commit_what_waits(commands);
+        }
+    }
+
+    /// Returns whether a graceful stop has committed all input, and waits for [`Event::CallsEnded`](super::Event::CallsEnded).
+    pub(crate) fn only_awaits_calls(&self) -> bool {
+        self.awaits_calls && self.phase == (Phase::Draining { drained: true }) && self.committed == self.planned
+    }
+}

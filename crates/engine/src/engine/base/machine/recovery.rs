@@ -1,0 +1,69 @@
+//! What follows a failure, a recovery and a takeover.
+
+use super::{Command, Failure, Machine, Phase};
+use millpond_connector::time::BatchTime;
+
+impl Machine {
+    pub(super) fn failed(&mut self, failure: Failure, commands: &mut Vec<Command>) {
+        match self.phase {
+            Phase::Finished => return,
+            // The recovery or the final checkpoint has failed too. A follower cannot recover, because that fences.
+            Phase::Closing | Phase::RecoveringToClose | Phase::Following => {
+                self.phase = Phase::Finished;
+                return commands.push(Command::Finish { failed: true });
+            }
+            _ => {}
+        }
+        self.attempts += failure.attempts;
+        self.recoveries += 1;
+        let for_good = failure.hopeless
+            || failure.batch.is_some() && self.attempts >= self.schedule.max_attempts
+            || self.recoveries > self.schedule.max_recoveries;
+        let draining = matches!(self.phase, Phase::Draining { .. } | Phase::Recovering { draining: true });
+        let to_blame = failure.batch.is_some();
+        self.phase = match (for_good, to_blame) {
+            (false, _) => Phase::Recovering { draining },
+            // The program is at fault, not the disk or the broker. Write a checkpoint at C, so that the corrected
+            // program has nothing to replay.
+            (true, true) => Phase::RecoveringToClose,
+            (true, false) => {
+                self.phase = Phase::Finished;
+                return commands.push(Command::Finish { failed: true });
+            }
+        };
+        commands.push(Command::Recover);
+    }
+
+    pub(super) fn took_over(&mut self, committed: BatchTime, commands: &mut Vec<Command>) {
+        if committed < self.computing.unwrap_or(self.computed).max(self.committed) {
+            // A sink lacks a batch whose output the follower has dropped.
+            self.phase = Phase::Recovering { draining: false };
+            return commands.push(Command::Recover);
+        }
+        (self.phase, self.committed, self.reached) = (Phase::Live, committed, committed);
+    }
+
+    pub(super) fn recovered(&mut self, snapshot: BatchTime, committed: BatchTime) {
+        self.phase = match self.phase {
+            Phase::RecoveringToClose => Phase::Closing,
+            Phase::Recovering { draining: true } => Phase::Draining { drained: false },
+            _ => Phase::Live,
+        };
+        if committed > self.committed {
+            // Only the answer to a commit was lost.
+            (self.attempts, self.recoveries) = (0, 0);
+        }
+        self.snapshot = snapshot;
+        self.committed = committed;
+        self.reached = self.reached.max(committed);
+        self.computed = snapshot;
+        (self.computing, self.logs_answers) = (None, false);
+        self.uncommitted.clear();
+        self.committing = None;
+        self.freezing = false;
+        self.frozen = None;
+        self.full = snapshot;
+        (self.unsaved_ms, self.was_long) = (0, false);
+        self.over_limit = false;
+    }
+}

@@ -1,0 +1,200 @@
+//! Carries out the [orders](crate::orders) of the person on call, and names them in errors.
+
+use std::time::Duration;
+
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::time::BatchTime;
+
+use super::Driver;
+use crate::engine::task::probation::partitions;
+use crate::orders::{self, GivenOrder, Order};
+use crate::rdd::Skipped;
+use crate::stream::ToSkip;
+
+/// Maximum wait for the member log to store an order.
+const STORE_LIMIT: Duration = Duration::from_secs(10);
+/// Maximum number of partitions or records that a message lists.
+const LISTED: usize = 20;
+
+#[derive(Default)]
+pub(super) struct OnCall {
+    /// The orders without an outcome.
+    open: Vec<GivenOrder>,
+    /// The way out of the newest failure.
+    pub(super) advice: Option<String>,
+    /// The batch whose failing records the next recovery looks for.
+    pub(super) suspect: Option<BatchTime>,
+    /// The newest batch that was searched, and why that has not helped.
+    pub(super) searched: Option<(BatchTime, Option<String>)>,
+}
+
+impl OnCall {
+    pub(super) fn to_skip(&self) -> Vec<ToSkip> {
+        let wanted = |given: &GivenOrder| {
+            let Order::Skip { source, record } = &given.order else { return None };
+            let mut origins = vec![record.clone()];
+            if let Some((partition, offset)) = record.rsplit_once('@') {
+                origins.push(format!("partition {partition}, offset {offset}"));
+                let of_topic = |(topic, number)| format!("topic {topic}, partition {number}, offset {offset}");
+                origins.extend(partition.rsplit_once('/').map(of_topic));
+            }
+            Some(ToSkip { order: given.id.clone(), source: source.clone(), origins })
+        };
+        self.open.iter().filter_map(wanted).collect()
+    }
+}
+
+impl Driver {
+    /// Reads the orders before the sources start, and moves those that should seek.
+    ///
+    /// # Errors
+    /// An order does not fit the program. It is closed, so that the next start runs without it.
+    pub(super) fn take_orders(&mut self) -> Result<()> {
+        let mut all = orders::read(self.state.directory.path())?;
+        all.extend(self.resources.control.lock().orders.iter().cloned());
+        let planned = self.journal.plans.iter().last().map_or(self.journal.manifest.batch, |plan| plan.last);
+        for mut given in all.into_iter().filter(|given| given.outcome.is_none()) {
+            let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
+            let outcome = match &given.order {
+                Order::Seek { source, partition, to } if is_due => self.inputs.seek(source, partition.as_deref(), *to),
+                Order::Skip { source, .. } if is_due => self.inputs.find(source).map(drop),
+                _ => Ok(()),
+            };
+            if let Err(error) = outcome {
+                given.outcome = Some(format!("Refused: {error}"));
+                self.store_order(&given)?;
+                return Err(Error::configuration(format!("{given} Give another order, or start again without it")));
+            }
+            if is_due && matches!(given.order, Order::Seek { .. }) {
+                given.sought_after = Some(planned);
+                self.store_order(&given)?;
+            }
+            self.on_call.open.push(given);
+        }
+        Ok(())
+    }
+
+    fn has_expired(&self, given: &GivenOrder) -> bool {
+        given.sought_after.is_none() && self.clock.clock.wall_ms() > given.given_ms.saturating_add(orders::VALID_MS)
+    }
+
+    fn store_order(&self, given: &GivenOrder) -> Result<()> {
+        let (control, runtime) = (&self.resources.control, &self.clock.runtime);
+        let Some(process) = control.process.as_ref().filter(|_| given.task.is_some()) else {
+            return given.write(self.state.directory.path());
+        };
+        let deadline = runtime.now() + STORE_LIMIT;
+        process.log.append(&format!("{}{}", orders::KEY, given.id), Some(&given.encode()), STORE_LIMIT);
+        while !control.lock().orders.contains(given) {
+            if runtime.now() > deadline {
+                let what = format!("the member topic has not stored order {} within {STORE_LIMIT:?}", given.id);
+                return Err(Error::new(ErrorKind::Retry, what));
+            }
+            runtime.sleep(STORE_LIMIT / 500);
+        }
+        Ok(())
+    }
+
+    /// Records the outcome of each order that the batches up to a committed one have carried out.
+    pub(super) fn settle_orders(&mut self, committed: BatchTime) {
+        for mut given in std::mem::take(&mut self.on_call.open) {
+            given.outcome = given.outcome.take().or_else(|| self.outcome_of(&given, committed));
+            match given.outcome.is_some().then(|| self.store_order(&given)) {
+                Some(Ok(())) => {
+                    tracing::warn!("{}", millpond_connector::printable::lines(&given));
+                    continue;
+                }
+                Some(Err(error)) => tracing::warn!(%error, "the outcome of an order is not recorded yet"),
+                None => {}
+            }
+            self.on_call.open.push(given);
+        }
+    }
+
+    fn outcome_of(&self, given: &GivenOrder, committed: BatchTime) -> Option<String> {
+        let skipped = self.skipped_for(given, committed);
+        match given.order {
+            _ if !skipped.is_empty() => Some(format!("Skipped {}: {}", skipped.len(), listed(skipped))),
+            Order::Seek { .. } if given.sought_after.is_some_and(|after| after < committed) => {
+                given.sought_after.map(|after| format!("Done after batch {after}"))
+            }
+            // Until then, a crash replays the batch again.
+            Order::Accept { batch } if self.journal.manifest.batch >= batch => Some("Done".into()),
+            _ => self.has_expired(given).then(|| "Expired without effect".into()),
+        }
+    }
+
+    /// Returns the origins of the records that the batches after the checkpoint skip for an order.
+    fn skipped_for(&self, given: &GivenOrder, until: BatchTime) -> Vec<String> {
+        let plans = self.journal.plans.iter().filter(|plan| plan.last <= until);
+        // A batch whose answers are damaged has failed.
+        let skipped =
+            plans.flat_map(|plan| Skipped::all_in(&self.journal.plans.answers(plan.last)).unwrap_or_default());
+        skipped
+            .filter(|skipped| skipped.order.as_ref() == Some(&given.id))
+            .map(|skipped| skipped.record.origin)
+            .collect()
+    }
+
+    /// Returns whether the replay of a batch may differ from what was committed.
+    pub(super) fn accepts(&self, replayed: BatchTime) -> bool {
+        let covers = |given: &GivenOrder| matches!(given.order, Order::Accept { batch } if batch >= replayed);
+        self.settings.accept_changed_program || self.on_call.open.iter().any(covers)
+    }
+
+    /// Returns how many failing records a batch may leave out, and the order that allows it.
+    pub(super) fn allowance(&self) -> Option<(u32, Option<String>)> {
+        let ordered = self.on_call.open.iter().filter_map(|given| {
+            let Order::SkipFailing { at_most } = given.order else { return None };
+            let left = at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32);
+            given.outcome.is_none().then(|| (left, Some(given.id.clone())))
+        });
+        let standing = self.contacts.outside.dead_letters.get().map(|at_most| (*at_most, None));
+        ordered.chain(standing).max().filter(|(at_most, _)| *at_most > 0)
+    }
+
+    /// Closes an order whose search has not helped, so that it does not apply to another failure.
+    pub(super) fn close_order(&mut self, id: &str, why: &str) {
+        let given = self.on_call.open.iter_mut().filter(|given| given.id == id);
+        given.for_each(|given| given.outcome = Some(format!("Nothing was skipped, because {why}")));
+        self.settle_orders(self.machine.committed);
+    }
+
+    /// Returns what the `millpond` command needs to find this context.
+    fn place(&self) -> String {
+        let (directory, is_plain) = (self.state.directory.name(), |c: char| c.is_alphanumeric() || "/._-".contains(c));
+        match &self.resources.storage {
+            Some(storage) => format!("HOST:PORT/{} --task {}", storage.task.application, storage.task.number),
+            None if directory.chars().all(is_plain) => directory,
+            None => format!("'{}'", directory.replace('\'', r"'\''")),
+        }
+    }
+
+    pub(super) fn advise_to_accept(&mut self) {
+        self.on_call.advice = Some(format!(
+            "To go on with the state of the replay, run `millpond accept {} --batch {}`, and start again",
+            self.place(),
+            self.fixed_until().as_ms()
+        ));
+    }
+
+    pub(super) fn advise_to_skip(&mut self, batch: BatchTime) {
+        let Some(plan) = self.journal.plans.get(batch).filter(|plan| plan.records() > 0) else { return };
+        let input = plan.sources.iter().flat_map(partitions).map(|(partition, range)| format!("{partition} {range}"));
+        let way_out = match &self.on_call.searched {
+            Some((searched, Some(why))) if *searched == batch => format!("No record was skipped, because {why}"),
+            _ => {
+                format!("To go on without the records that fail, run `millpond skip {}`, and start again", self.place())
+            }
+        };
+        self.on_call.advice = Some(format!("The batch has {}. {way_out}", listed(input.collect())));
+    }
+}
+
+fn listed(mut items: Vec<String>) -> String {
+    if items.len() > LISTED {
+        let more = items.split_off(LISTED).len();
+        items.push(format!("{more} more"));
+    }
+    items.join("; ")
+}

@@ -1,0 +1,184 @@
+//! The driver's side of the operators that deal with the outside: it logs their answers, and tells them of commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use millpond_connector::error::{Error, Result};
+use millpond_connector::guard::{self, Place};
+use millpond_connector::source::Replay;
+use millpond_connector::time::BatchTime;
+
+use super::{Driver, Flow};
+use crate::answers::Answers;
+use crate::engine::base::machine::Event;
+use crate::engine::parts::barriers::Barrier;
+use crate::engine::parts::mailbox::{Mailbox, Message};
+use crate::rdd::Skipped;
+use crate::stream::{AfterCommit, GraphParts, Occasion, OpenCalls, Outside};
+
+/// Interval at which a graceful stop looks at the open calls.
+const STOP_STEP: Duration = Duration::from_millis(10);
+
+pub(super) struct Contacts {
+    pub(super) outside: Arc<Outside>,
+    after_commit: Vec<Arc<dyn AfterCommit>>,
+    /// The answers of a batch that are not logged. If the batch fails, its next attempt gets them.
+    pub(super) unlogged: BTreeMap<BatchTime, Answers>,
+    /// The newest batch that a subscriber may have seen.
+    published: BatchTime,
+}
+
+impl Contacts {
+    pub(super) fn new(parts: &mut GraphParts, mailbox: &Mailbox) -> Self {
+        let (outside, driver) = (parts.outside.clone(), mailbox.sender());
+        let report = move |name: &Arc<str>, has_begun| drop(driver.send(Message::Outage(name.clone(), has_begun)));
+        outside.signals.on_outage.get_or_init(|| Box::new(report));
+        let after_commit = std::mem::take(&mut parts.after_commit);
+        Contacts { outside, after_commit, unlogged: BTreeMap::new(), published: BatchTime::default() }
+    }
+
+    /// Cancels all calls, so that the compute thread does not wait for them.
+    pub(super) fn interrupt(&self) {
+        self.outside.signals.is_interrupted.store(true, Ordering::Relaxed);
+    }
+
+    /// Drops what is not committed. The compute thread must be idle.
+    pub(super) fn reset(&self) {
+        self.each(|part| part.reset());
+        self.outside.signals.is_interrupted.store(false, Ordering::Relaxed);
+    }
+
+    /// What the operators drop has types of the user.
+    pub(super) fn each(&self, work: impl Fn(&dyn AfterCommit)) {
+        self.after_commit.iter().for_each(|part| guard::call_or_log(Place::Drop, "a record", || work(&**part)));
+    }
+
+    pub(super) fn open_calls(&self) -> impl Iterator<Item = OpenCalls> {
+        self.after_commit.iter().filter_map(|part| part.open_calls())
+    }
+}
+
+impl Driver {
+    /// Returns the newest batch that a sink may have. Without cursors, that is each batch with logged answers.
+    pub(super) fn fixed_until(&self) -> BatchTime {
+        let known = self.outputs.replayed(self.machine.committed);
+        if self.has_cursors() { known } else { known.max(self.journal.plans.answered()) }
+    }
+
+    fn has_cursors(&self) -> bool {
+        !self.outputs.sinks.is_empty() && self.outputs.sinks.iter().all(|sink| sink.keeps_cursors())
+    }
+
+    /// Returns what the operators need to know about a batch.
+    pub(super) fn occasion(&self, batch: BatchTime) -> Occasion {
+        let is_fixed = self.is_following() || batch <= self.fixed_until();
+        let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !is_fixed).cloned();
+        let mut answers = unlogged.unwrap_or_else(|| self.journal.plans.answers(batch));
+        for section in &mut answers.0 {
+            let renamed = self.settings.renamed.iter().find(|(old, _)| *old == section.part);
+            renamed.into_iter().for_each(|(_, new)| section.part.clone_from(new));
+        }
+        let forgets_input = self.inputs.sources.iter().any(|source| source.replay() == Replay::None);
+        Occasion {
+            batch,
+            answers,
+            is_fixed,
+            may_differ: !self.is_following() && (self.accepts(batch) || forgets_input),
+            is_live: !is_fixed && batch >= self.journal.plans.answered(),
+            is_news: !self.is_following() && batch > self.contacts.published,
+            to_skip: if is_fixed { Vec::new() } else { self.on_call.to_skip() },
+            run: self.journal.run,
+            ..Occasion::default()
+        }
+    }
+
+    /// Keeps what an attempt of a batch has added to its answers. Returns whether there is any, and the operators whose requests differ.
+    pub(super) fn take_answers(&mut self) -> (bool, Vec<Arc<str>>) {
+        let Occasion { batch, answers, differing, .. } = std::mem::take(&mut *self.contacts.outside.occasion());
+        let has_new = answers.0.len() > self.journal.plans.answers(batch).0.len();
+        if has_new {
+            self.contacts.unlogged.insert(batch, answers);
+        }
+        (has_new, differing)
+    }
+
+    pub(super) fn log_answers(&mut self, batch: BatchTime) -> Result<Event> {
+        fail::fail_point!("answers-received");
+        if let Some(answers) = self.contacts.unlogged.get(&batch) {
+            let new = Answers(answers.0[self.journal.plans.answers(batch).0.len()..].to_vec());
+            self.journal.log_answers(batch, answers)?;
+            for Skipped { strand: (source, ..), record, order, .. } in Skipped::all_in(&new)? {
+                tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
+                self.reporting.observer.metrics().skipped(&source);
+            }
+        }
+        self.contacts.unlogged.retain(|of, _| *of > batch);
+        fail::fail_point!("answers-logged");
+        Ok(Event::Answered)
+    }
+
+    /// Called when this process begins to commit.
+    pub(super) fn begin_contacts(&mut self) {
+        self.machine.awaits_calls = self.contacts.open_calls().next().is_some();
+        // Without cursors, an earlier process may have published all that it has planned.
+        self.contacts.published = if self.has_cursors() { self.machine.committed } else { self.machine.planned };
+        self.settle_orders(self.machine.committed);
+    }
+
+    /// Sends the calls and publishes the records of the batches up to a committed one.
+    pub(super) fn release(&mut self, committed: BatchTime) {
+        self.contacts.published = self.contacts.published.max(committed);
+        self.contacts.each(|part| part.committed(committed));
+        self.settle_orders(committed);
+    }
+
+    pub(super) fn outage(&mut self, operator: Arc<str>, has_begun: bool) {
+        if let Some(member) = self.member.as_mut().filter(|_| has_begun) {
+            // A process that dies while it waits says nothing against the batch.
+            member.probation.end(None);
+            member.probation.interrupted();
+        }
+        let now_ms = self.clock.now_ms();
+        self.reporting.status.update(|shown| {
+            _ = if has_begun { shown.outages.insert(operator, now_ms) } else { shown.outages.remove(&operator) };
+            shown.active_ms = now_ms;
+        });
+    }
+
+    pub(super) fn add_barrier(&mut self, barrier: Barrier) {
+        if barrier.batch.is_none() && self.inputs.sources.iter().all(|source| source.replay() != Replay::FromLog) {
+            return barrier.promise.set(Err(Error::configuration(
+                "processed() follows pushes into the log of this process, and this program has none. For records that go through \
+                 a topic, subscribe to a feed before the push, and wait for the result there",
+            )));
+        }
+        self.barriers.add(barrier, self.journal.log.end(), self.clock.now());
+    }
+
+    /// Returns when [`finish_calls`](Self::finish_calls) has something to do.
+    pub(super) fn calls_due(&self, now: Instant) -> Option<Instant> {
+        self.machine.only_awaits_calls().then_some(now + STOP_STEP)
+    }
+
+    /// Gives the open calls half of a graceful stop, and commits their outcomes. The next start sends the others again.
+    pub(super) fn finish_calls(&mut self) -> Flow {
+        if !self.machine.only_awaits_calls() {
+            return Flow::Continue(());
+        }
+        let (open, answered) =
+            self.contacts.open_calls().fold((0, 0), |sum, of| (sum.0 + of.open, sum.1 + of.answered));
+        let is_late = self.clock.stop_time_left().is_some_and(|left| left <= self.settings.graceful_stop_timeout() / 2);
+        if answered > 0 && (answered >= open || is_late) {
+            self.handle(Event::Waiting(true))?;
+        }
+        if is_late && answered < open {
+            tracing::warn!(
+                calls = open - answered,
+                "calls have no outcome yet, and are sent again after the next start"
+            );
+        }
+        if open == 0 || is_late { self.handle(Event::CallsEnded) } else { Flow::Continue(()) }
+    }
+}

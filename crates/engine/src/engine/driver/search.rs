@@ -1,0 +1,165 @@
+//! Finds the records that make a batch fail, by bisection. Each trial starts from the checkpoint, and writes to no sink.
+//!
+//! The finding is logged with the answers of the batch, so a replay leaves out the same records without a search.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::time::BatchTime;
+
+use super::Driver;
+use crate::answers::Answers;
+use crate::engine::parts::workers::Computed;
+use crate::rdd::{Probe, Skipped, Strand};
+use crate::stream::{Occasion, OutputTarget};
+
+/// Maximum duration of the search in one batch.
+const LIMIT: Duration = Duration::from_secs(300);
+/// Maximum length of the error in a dead letter.
+const REASON_CHARS: usize = 4000;
+
+struct Search<'d> {
+    driver: &'d mut Driver,
+    batch: BatchTime,
+    /// All trials share them, so that a service is asked only once.
+    answers: Answers,
+    found: Vec<Skipped>,
+    deadline: Instant,
+}
+
+impl Driver {
+    /// Returns whether the next recovery searches a batch that has failed.
+    pub(super) fn suspects(&mut self, batch: BatchTime) -> bool {
+        let is_new = self.on_call.searched.as_ref().is_none_or(|(searched, _)| *searched != batch);
+        self.on_call.suspect = Some(batch).filter(|_| is_new && self.machine.is_live() && self.allowance().is_some());
+        self.on_call.suspect.is_some()
+    }
+
+    /// Called in a recovery, while the state is closed.
+    pub(super) fn search(&mut self) -> Result<()> {
+        let suspect = self.on_call.suspect.take().filter(|batch| *batch > self.fixed_until());
+        let Some((batch, (at_most, order))) = suspect.zip(self.allowance()) else { return Ok(()) };
+        let waits = (format!("the search for the records that make batch {batch} fail"), self.clock.now_ms());
+        self.reporting.status.update(|shown| shown.stuck = Some(waits));
+        let deadline = self.clock.now() + self.clock.stop_time_left().unwrap_or(LIMIT).min(LIMIT);
+        let mut search =
+            Search { answers: self.occasion(batch).answers, driver: self, batch, found: Vec::new(), deadline };
+        let outcome = search.run(at_most as usize);
+        let Search { mut answers, found, .. } = search;
+        self.reporting.status.update(|shown| shown.stuck = None);
+        match outcome {
+            Ok(()) => {
+                for skipped in found {
+                    answers.0.push(Skipped { order: order.clone(), ..skipped }.section()?);
+                }
+                self.on_call.searched = Some((batch, None));
+            }
+            Err(error) if error.is_later() => {}
+            Err(why) => {
+                order.iter().for_each(|order| self.close_order(order, &why.to_string()));
+                self.on_call.searched = Some((batch, Some(why.to_string())));
+            }
+        }
+        self.contacts.unlogged.insert(batch, answers);
+        Ok(())
+    }
+}
+
+impl Search<'_> {
+    fn run(&mut self, at_most: usize) -> Result<()> {
+        let no_help = |why: &str| Error::new(ErrorKind::Program, why);
+        let mut passed = Arc::new(Probe::default());
+        if self.trial(Some(&passed))?.is_some() {
+            return Err(no_help("the batch also fails without the records that can be left out"));
+        }
+        let lengths: BTreeMap<Strand, u64> =
+            passed.seen().iter().map(|(strand, seen)| (strand.clone(), seen.0)).collect();
+        let mut good = 0;
+        while let Some(mut error) = self.trial(None)? {
+            if self.found.len() == at_most {
+                return Err(no_help(&format!(
+                    "more than {at_most} fail. Correct the program, or allow more with `millpond skip --at-most`"
+                )));
+            }
+            // The first `good` records pass, and the first `bad` ones fail.
+            let mut bad: u64 = lengths.values().sum();
+            while bad > good + 1 {
+                let (middle, probe) = (good.midpoint(bad), first_records(&lengths, good.midpoint(bad)));
+                match self.trial(Some(&probe))? {
+                    Some(earlier) => (bad, error) = (middle, earlier),
+                    None => good = middle,
+                }
+            }
+            passed = first_records(&lengths, good);
+            let is_confirmed =
+                self.trial(Some(&passed))?.is_none() && self.trial(Some(&first_records(&lengths, bad)))?.is_some();
+            let next = passed.seen().values_mut().find_map(|(_, next)| next.take()).filter(|_| is_confirmed);
+            let mut next = next.ok_or_else(|| no_help("the batch does not always fail at the same record"))?;
+            next.record.reason = error.to_string().chars().take(REASON_CHARS).collect();
+            self.found.push(next);
+            good = bad;
+        }
+        // A record may have failed only because a later one was withheld, such as its row of a table.
+        for number in (0..self.found.len()).rev() {
+            let doubtful = self.found.remove(number);
+            if self.trial(None)?.is_some() {
+                self.found.insert(number, doubtful);
+            }
+        }
+        Ok(())
+    }
+
+    /// Computes the batch without the records found so far. Returns the error of the program, if any.
+    fn trial(&mut self, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
+        self.driver.open_state()?;
+        let outcome = self.compute(probe);
+        self.driver.contacts.interrupt();
+        self.driver.state.await_threads(&self.driver.clock.runtime)?;
+        self.driver.state.close_store();
+        self.driver.contacts.reset();
+        outcome
+    }
+
+    fn compute(&mut self, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
+        let earlier =
+            Vec::from_iter(self.driver.journal.plans.iter().map(|plan| plan.last).filter(|last| *last < self.batch));
+        for batch in earlier {
+            self.compute_one(self.driver.occasion(batch))?.map_or(Ok(()), Err)?;
+        }
+        let mut answers = Answers(self.found.iter().map(Skipped::section).collect::<Result<_>>()?);
+        answers.0.extend_from_slice(&self.answers.0);
+        let failure =
+            self.compute_one(Occasion { answers, probe: probe.cloned(), ..self.driver.occasion(self.batch) })?;
+        self.answers.0 = self.driver.contacts.outside.occasion().answers.0.split_off(self.found.len());
+        Ok(failure)
+    }
+
+    fn compute_one(&mut self, occasion: Occasion) -> Result<Option<Error>> {
+        let driver = &mut *self.driver;
+        let targets = driver.outputs.sinks.iter().map(|_| OutputTarget::new(None)).collect();
+        let job = driver.job(occasion.batch, targets)?;
+        *driver.contacts.outside.occasion() =
+            Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
+        let left = self.deadline.saturating_duration_since(driver.clock.now());
+        match driver.clock.runtime.receive_within(&driver.state.try_batch(job), left) {
+            Some(Computed::Failed { error, .. }) if error.kind() == ErrorKind::Program => Ok(Some(error)),
+            Some(Computed::Failed { error, .. }) => Err(error),
+            Some(_) => Ok(None),
+            None => {
+                Err(Error::new(ErrorKind::Program, format!("the search has outlasted {LIMIT:?} or a graceful stop")))
+            }
+        }
+    }
+}
+
+/// Returns a probe that lets this many records pass.
+fn first_records(lengths: &BTreeMap<Strand, u64>, mut count: u64) -> Arc<Probe> {
+    let limits = lengths.iter().map(|(strand, length)| {
+        let taken = count.min(*length);
+        count -= taken;
+        (strand.clone(), taken)
+    });
+    Arc::new(Probe { limits: limits.collect(), ..Probe::default() })
+}

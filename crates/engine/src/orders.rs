@@ -1,0 +1,184 @@
+//! Orders of the person on call: skip a record, move a source, accept a replay that differs. They need no new build.
+//!
+//! An order waits for the next start, and applies once. It stays on record with its outcome.
+
+use std::fmt;
+use std::io::Write;
+use std::path::Path;
+
+use millpond_connector::clock::{Clock, SystemClock};
+use millpond_connector::error::{Error, ErrorKind, Result};
+pub use millpond_connector::source::SeekTo;
+use millpond_connector::time::BatchTime;
+use millpond_wal::durable::{failed, rename, sync_directory, sync_file};
+use serde::{Deserialize, Serialize};
+
+/// The folder of orders in a directory.
+pub(crate) const FOLDER: &str = "orders";
+/// Begins the key of an order in the member log. Its id follows.
+pub(crate) const KEY: &str = "order/";
+/// An order expires after this time, so that it cannot apply to a later incident.
+pub(crate) const VALID_MS: u64 = 3_600_000;
+const VERSION: u32 = 1;
+
+/// What the next start should do. An order expires if it is not used within an hour.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Order {
+    /// Finds the records that make the next failing batch fail, and leaves them out.
+    SkipFailing {
+        /// If more records fail, none is skipped.
+        at_most: u32,
+    },
+    /// Leaves out one record that no sink has committed.
+    Skip {
+        /// The name of its source.
+        source: String,
+        /// `TOPIC/PARTITION@OFFSET`, or the record's origin as an error shows it.
+        record: String,
+    },
+    /// Moves a source after the batches that are planned already. State stays, so records that are read again count again.
+    Seek {
+        /// The name of the source.
+        source: String,
+        /// Such as `orders/3`, or `None` for all.
+        partition: Option<String>,
+        /// Where to continue.
+        to: SeekTo,
+    },
+    /// Accepts that a replay differs from what was committed. The output stays, and the state is that of the replay.
+    Accept {
+        /// The newest batch that may differ.
+        batch: BatchTime,
+    },
+}
+
+/// An order on record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GivenOrder {
+    version: u32,
+    /// Names it in the log of the process.
+    pub id: String,
+    /// When it was given, in ms since the Unix epoch.
+    pub given_ms: u64,
+    /// The task of a cluster that it is for.
+    pub task: Option<u32>,
+    /// What it asks for.
+    pub order: Order,
+    /// What has become of it. `None` while it waits.
+    pub outcome: Option<String>,
+    /// P when a start last began to seek. Each later plan has the new positions.
+    pub(crate) sought_after: Option<BatchTime>,
+}
+
+impl Order {
+    /// Leaves the order in the directory of an application.
+    ///
+    /// ```no_run
+    /// millpond::orders::Order::SkipFailing { at_most: 1 }.give("payments.pond")?;
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if no application has run there, or if the directory cannot be written.
+    pub fn give(self, directory: impl AsRef<Path>) -> Result<GivenOrder> {
+        let order = self.given(None, list(&directory)?)?;
+        order.write(directory.as_ref()).map(|()| order)
+    }
+
+    /// Returns the record of a new order. One that waits already is renewed, so a repeated command does not apply twice.
+    pub(crate) fn given(self, task: Option<u32>, earlier: Vec<GivenOrder>) -> Result<GivenOrder> {
+        let given_ms = SystemClock::new().wall_ms();
+        let is_same = |given: &GivenOrder| given.outcome.is_none() && (&given.order, given.task) == (&self, task);
+        if let Some(same) = earlier.into_iter().find(is_same) {
+            return Ok(GivenOrder { given_ms, ..same });
+        }
+        let random =
+            getrandom::u32().map_err(|error| Error::new(ErrorKind::Retry, format!("no random number: {error}")))?;
+        let id = format!("{given_ms}-{random:08x}");
+        Ok(GivenOrder { version: VERSION, id, given_ms, task, order: self, outcome: None, sought_after: None })
+    }
+}
+
+/// Returns the orders in the directory of an application, oldest first.
+///
+/// ```no_run
+/// millpond::orders::list("payments.pond")?.iter().for_each(|order| println!("{order}"));
+/// # Ok::<(), millpond::Error>(())
+/// ```
+///
+/// # Errors
+/// Fails if no application has run there, or if an order cannot be read.
+pub fn list(directory: impl AsRef<Path>) -> Result<Vec<GivenOrder>> {
+    let directory = directory.as_ref();
+    if !directory.join("checkpoints").is_dir() {
+        return Err(Error::configuration(format!(
+            "{} is not the directory of an application. For a cluster, name HOST:PORT/APPLICATION and the task",
+            directory.display()
+        )));
+    }
+    read(directory)
+}
+
+pub(crate) fn read(directory: &Path) -> Result<Vec<GivenOrder>> {
+    let (folder, mut orders) = (directory.join(FOLDER), Vec::new());
+    let cannot = |error| failed("read", &folder, error);
+    for entry in folder.exists().then(|| folder.read_dir()).transpose().map_err(cannot)?.into_iter().flatten() {
+        let path = entry.map_err(cannot)?.path();
+        if path.extension().is_some_and(|ending| ending == "json") {
+            let order = GivenOrder::decode(&std::fs::read(&path).map_err(cannot)?);
+            orders.push(order.map_err(|error| error.context(path.display()))?);
+        }
+    }
+    orders.sort_by(|one, other| one.id.cmp(&other.id));
+    Ok(orders)
+}
+
+impl GivenOrder {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all keys are texts")
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<GivenOrder> {
+        let damaged = |error| Error::new(ErrorKind::Restore, format!("the order is damaged: {error}. Delete it"));
+        let value: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
+        match value["version"].as_u64().filter(|version| *version > VERSION.into()) {
+            Some(newer) => Err(Error::newer_format("an order", format_args!("version {newer}"))),
+            None => serde_json::from_value(value).map_err(damaged),
+        }
+    }
+
+    pub(crate) fn write(&self, directory: &Path) -> Result<()> {
+        use std::os::unix::fs::{MetadataExt, chown};
+        let folder = directory.join(FOLDER);
+        let new = folder.join(format!("{}.new", self.id));
+        let write = || {
+            std::fs::create_dir_all(&folder)?;
+            let (mut file, owner) = (std::fs::File::create(&new)?, directory.metadata()?.uid());
+            // The application must be able to add the outcome to an order of root.
+            if file.metadata()?.uid() == 0 && owner != 0 {
+                [&folder, &new].iter().try_for_each(|path| chown(path, Some(owner), None))?;
+            }
+            file.write_all(&self.encode()).map(|()| file)
+        };
+        sync_file(&write().map_err(|error| failed("write", &new, error))?, &new)?;
+        rename(&new, &new.with_extension("json"))?;
+        sync_directory(&folder).and_then(|()| sync_directory(directory))
+    }
+}
+
+impl fmt::Display for GivenOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Order {}{}: ", self.id, self.task.map(|task| format!(" for task {task}")).unwrap_or_default())?;
+        match &self.order {
+            Order::SkipFailing { at_most } => write!(f, "skip the records that fail, up to {at_most}"),
+            Order::Skip { source, record } => write!(f, "skip {record} of `{source}`"),
+            Order::Seek { source, partition, to } => {
+                write!(f, "move {} of `{source}` to {to}", partition.as_deref().unwrap_or("all partitions"))
+            }
+            Order::Accept { batch } => write!(f, "accept a replay that differs, up to batch {batch}"),
+        }?;
+        write!(f, ". {}.", self.outcome.as_deref().unwrap_or("It waits for a start, and expires after an hour"))
+    }
+}

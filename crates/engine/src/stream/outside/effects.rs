@@ -1,0 +1,272 @@
+//! `call_after_commit`: a request is keyed state until a later batch records its outcome.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use millpond_connector::bytes::{Reader, Writer};
+use millpond_connector::codec::{self, Codec};
+use millpond_connector::error::{BoxError, Error, Result};
+use millpond_connector::time::BatchTime;
+use millpond_state::{KeyBytes, PartitionGuard, hash};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+use super::{AfterCommit, Outside, each_batch};
+use crate::answers::Kind;
+use crate::calls::{Call, CallFailed, Calls, Job, Request, Sender, decode_result, jobs};
+use crate::rdd::{Key, Rdd, RddEnv, Value};
+use crate::stream::graph::ANY_SLIDE;
+use crate::stream::state::KeyedState;
+use crate::stream::{DStream, Readable};
+
+const KIND: &str = "call_after_commit";
+
+/// The requests of a key that have no outcome yet, with their ids, oldest first.
+type Open<R> = VecDeque<(String, R)>;
+type Outcome<K, R, A> = (Call<K, R>, Result<A, CallFailed>);
+
+impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
+    /// Makes a call with an effect, such as a charge, for each record once its batch has committed. Returns each call with its result,
+    /// exactly once, in a later batch.
+    ///
+    /// A call is repeated after a failed attempt, a crash or a takeover, always with the same [`Call::id`]. **The effect happens once only if
+    /// the other side honours that id**, for longer than your longest downtime.
+    ///
+    /// The calls of a key are made one at a time, in order. Batches do not wait for them. Open requests are state under `name`, so in a
+    /// cluster a `shuffle` comes first.
+    ///
+    /// ```
+    /// # use millpond::{calls::Calls, prelude::*};
+    /// # async fn charge(idempotency_key: String, card: String, cents: u64) -> std::io::Result<bool> { Ok(true) }
+    /// # fn f(cents_by_card: DStream<'_, (String, u64)>, calls: Calls) {
+    /// let outcomes = cents_by_card.call_after_commit("charge", calls, |call| charge(call.id, call.key, call.request));
+    /// outcomes.sink("charges", FileSink::json("charges"));
+    /// # }
+    /// ```
+    pub fn call_after_commit<A, E, F>(
+        self,
+        name: &str,
+        calls: Calls,
+        call: impl Fn(Call<K, R>) -> F + Send + Sync + 'static,
+    ) -> DStream<'g, Outcome<K, R, A>>
+    where
+        A: Serialize + DeserializeOwned + Send + 'static,
+        E: Into<BoxError> + 'static,
+        F: Future<Output = Result<A, E>> + Send + 'static,
+    {
+        let graph = self.graph.clone();
+        calls.problem(name).into_iter().for_each(|problem| graph.fail(problem));
+        self.needs_whole_keys(name);
+        let name = graph.name(name, KIND, "", &self.upstream);
+        graph.set_slide_ms(&name, ANY_SLIDE);
+        let keyed = KeyedState::<K, Open<R>>::new(name.clone(), KIND, graph.key_type::<K>(&name), None);
+        graph.add_operator(keyed.clone());
+        graph.add_readable(Readable::new::<K, Open<R>>(&name, keyed.clone(), &keyed.access));
+        let outbox = Arc::new(Outbox { calls, state: Mutex::default() });
+        graph.with_parts(|parts| parts.after_commit.push(outbox.clone()));
+        let (job, outside) = (Box::new(jobs(call)), graph.outside());
+        let effects = Effects { name: name.clone(), keyed: keyed.clone(), outbox, outside, job };
+        let (node, memo, upstream) = (self.node(), graph.next_memo(), self.as_upstream().operator(name.clone()));
+        let mut stream = DStream::new(graph.clone(), name.clone(), upstream, move |run| {
+            run.once(memo, || {
+                let outcomes = effects.advance(&run.env, node.rdd(run)?.collect()?)?;
+                Ok(Rdd::once(run.env.clone(), vec![vec![outcomes]], &effects.name, Ok))
+            })
+        });
+        graph.set_slide_ms(&name, stream.slide_ms);
+        let node = stream.node();
+        graph.add_output(each_batch(&name, move |run| node.rdd(run).map(drop)));
+        stream.operator = Some(keyed);
+        stream
+    }
+}
+
+struct Effects<K, R: Value> {
+    name: Arc<str>,
+    keyed: Arc<KeyedState<K, Open<R>>>,
+    outbox: Arc<Outbox>,
+    outside: Arc<Outside>,
+    job: Box<dyn Fn(Call<K, R>) -> Job + Send + Sync>,
+}
+
+impl<K: Key + Clone, R: Value> Effects<K, R> {
+    /// Computes a batch. This is no task, so nothing undoes it: a batch that fails later recovers from the checkpoint.
+    fn advance<A: Serialize + DeserializeOwned>(
+        &self,
+        env: &RddEnv,
+        records: Vec<(K, R)>,
+    ) -> Result<Vec<Outcome<K, R, A>>> {
+        let (opened, codec) = (self.keyed.opened()?, Codec::<A>::new());
+        let operator = opened.plain(&self.name)?;
+        let mut state = Vec::from_iter((0..env.partitions).map(|partition| operator.partition(partition)));
+        let (batch, is_live) = {
+            let occasion = self.outside.occasion();
+            (occasion.batch, occasion.is_live)
+        };
+        if is_live {
+            self.record_outcomes(env.batch, codec.shape().text())?;
+        }
+        let mut outcomes = Vec::new();
+        for section in self.outside.recorded(Kind::Outcomes, &self.name, env.batch) {
+            let mut reader = Reader::new("recorded outcomes", &section);
+            let shape = reader.str()?;
+            for (key, id, result) in reader.list(|reader| Ok((reader.bytes()?, reader.str()?, reader.bytes()?)))? {
+                let open = open_of(&mut state, env, key)?;
+                // Of two outcomes, the first counts.
+                let found = open.as_mut().and_then(|open| open.remove(open.iter().position(|(open, _)| open == id)?));
+                open.take_if(|open| open.is_empty());
+                if let Some((id, request)) = found {
+                    outcomes
+                        .push((Call { id, key: codec::decode(key)?, request }, decode_result(&codec, shape, result)?));
+                }
+            }
+        }
+        let mut requests = Vec::new();
+        let resumes = is_live && self.outbox.lock().sender.is_none();
+        for partition in state.iter_mut().filter(|_| resumes) {
+            partition.visit_all(|row| {
+                for (id, request) in row.get().into_iter().flatten().cloned() {
+                    requests.push(self.request(row.key(), Call { id, key: codec::decode(row.key())?, request }));
+                }
+                Ok::<_, Error>(())
+            })?;
+        }
+        for (key, call) in self.with_ids(env.batch, records)? {
+            let open = open_of(&mut state, env, key.as_bytes())?;
+            open.get_or_insert_default().push_back((call.id.clone(), call.request.clone()));
+            requests.extend(is_live.then(|| self.request(key.as_bytes(), call)));
+        }
+        state.iter_mut().try_for_each(|partition| partition.commit_task())?;
+        let mut outbox = self.outbox.lock();
+        if resumes {
+            (outbox.sender, outbox.open) =
+                (Some(Sender::start(&self.name, &self.outbox.calls, &self.outside.signals)?), 0);
+        }
+        outbox.open += requests.len();
+        outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
+        Ok(outcomes)
+    }
+
+    fn request(&self, key: &[u8], call: Call<K, R>) -> Request {
+        ((key.to_vec(), call.id.clone()), (self.job)(call))
+    }
+
+    /// Gives the batch the results that have arrived.
+    fn record_outcomes(&self, time: BatchTime, shape: &str) -> Result<()> {
+        let mut outbox = self.outbox.lock();
+        let arrived = outbox.sender.iter().flat_map(|sender| sender.outcomes.try_iter()).collect::<Result<Vec<_>>>()?;
+        if arrived.is_empty() {
+            return Ok(());
+        }
+        outbox.open -= arrived.len();
+        let mut out = Writer::new();
+        out.text(shape);
+        out.list(&arrived, |out, ((key, id), result)| {
+            out.bytes(key);
+            out.text(id);
+            out.bytes(result);
+        });
+        self.outside.record(Kind::Outcomes, &self.name, time, out.into_bytes()).map(drop)
+    }
+
+    /// An id follows from a recorded random seed, the key, and the place among the requests of that key. A digest of the requests is
+    /// recorded too, because no sink would notice that a replay has put another request under an id that was sent.
+    fn with_ids(&self, time: BatchTime, records: Vec<(K, R)>) -> Result<Vec<(KeyBytes, Call<K, R>)>> {
+        let (seed, recorded_digest) = match self.outside.recorded(Kind::Ids, &self.name, time).last() {
+            Some(section) => {
+                let mut reader = Reader::new("recorded ids", section);
+                (reader.fixed()?, reader.u64()?)
+            }
+            None => {
+                let unique =
+                    [&self.outside.occasion().run[..], &time.as_ms().to_le_bytes(), self.name.as_bytes()].concat();
+                (xxh3_128(&unique).to_le_bytes(), 0)
+            }
+        };
+        let (keys, requests) = (self.keyed.types.keys.codec(), Codec::<R>::new());
+        let (mut counts, mut digest, mut calls) = (HashMap::<Vec<u8>, u64>::new(), 0_u64, Vec::new());
+        for (key, request) in records {
+            keys.check(&key)?;
+            let encoded = KeyBytes::encode_with(&keys, &key)?;
+            let count = counts.entry(encoded.as_bytes().into()).and_modify(|count| *count += 1).or_default();
+            let mut bytes = [&seed[..], &count.to_le_bytes(), encoded.as_bytes()].concat();
+            let id = uuid_of(xxh3_128(&bytes));
+            requests.encode_stable(&request, &mut bytes)?;
+            digest = digest.wrapping_add(xxh3_64(&bytes));
+            calls.push((encoded, Call { id, key, request }));
+        }
+        if digest != recorded_digest {
+            self.outside.check_new_requests(&self.name)?;
+            self.outside.record(Kind::Ids, &self.name, time, [&seed[..], &digest.to_le_bytes()].concat())?;
+        }
+        Ok(calls)
+    }
+}
+
+fn open_of<'s, R: Value>(
+    state: &'s mut [PartitionGuard<Open<R>>],
+    env: &RddEnv,
+    key: &[u8],
+) -> Result<&'s mut Option<Open<R>>> {
+    let hash = hash::key_hash(key);
+    let partition = &mut state[hash::partition_of(hash, env.shards, env.partitions)];
+    let slot = partition.slot(hash, key);
+    partition.load_misses()?;
+    Ok(partition.get_mut(slot))
+}
+
+/// Writes random bits as a UUID of version 4, which some services demand of an idempotency key.
+fn uuid_of(bits: u128) -> String {
+    let hex = format!("{:032x}", bits & !(0xF << 76 | 0b11 << 62) | 4 << 76 | 0b10 << 62);
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|digits| &hex[digits]).join("-")
+}
+
+/// How far the calls of an operator are.
+#[derive(Clone, Copy)]
+pub(crate) struct OpenCalls {
+    /// Those whose outcome is in no batch.
+    pub(crate) open: usize,
+    /// How many of them have a result.
+    pub(crate) answered: usize,
+    pub(crate) limit: usize,
+}
+
+/// The open requests in memory.
+struct Outbox {
+    calls: Calls,
+    state: Mutex<OutboxState>,
+}
+
+#[derive(Default)]
+struct OutboxState {
+    /// `None` until a replay has ended. The first batch after it sends all that is open.
+    sender: Option<Sender>,
+    uncommitted: Vec<(BatchTime, Request)>,
+    open: usize,
+}
+
+impl Outbox {
+    fn lock(&self) -> MutexGuard<'_, OutboxState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AfterCommit for Outbox {
+    fn committed(&self, batch: BatchTime) {
+        if let OutboxState { sender: Some(sender), uncommitted, .. } = &mut *self.lock() {
+            uncommitted.extract_if(.., |(of, _)| *of <= batch).for_each(|(_, request)| sender.send(request));
+        }
+    }
+
+    fn reset(&self) {
+        let mut state = self.lock();
+        *state = OutboxState { open: state.open, ..OutboxState::default() };
+    }
+
+    fn open_calls(&self) -> Option<OpenCalls> {
+        let state = self.lock();
+        let answered = state.sender.as_ref().map_or(0, |sender| sender.outcomes.len());
+        Some(OpenCalls { open: state.open, answered, limit: self.calls.max_open })
+    }
+}

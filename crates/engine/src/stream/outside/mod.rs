@@ -1,0 +1,150 @@
+//! Operators that deal with the world outside the pipeline, and what they share with the driver.
+//!
+//! - `look_up`: `map_async` and `map_recorded`
+//! - `effects`: `call_after_commit`
+//! - `feed`: committed results for the service
+//! - `failures`: functions that can fail, and the records that are skipped
+
+mod effects;
+mod failures;
+mod feed;
+mod look_up;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::time::BatchTime;
+
+use super::{BatchOutputs, BatchRun, Graph, Output};
+use crate::answers::{Answers, Kind, Section};
+use crate::calls::Signals;
+use crate::rdd::Probe;
+
+pub(crate) use effects::OpenCalls;
+pub use feed::{Feed, Lagged, Subscription};
+
+/// What the driver knows about the batch that is being computed.
+#[derive(Default)]
+pub(crate) struct Occasion {
+    /// The last batch time of its plan.
+    pub(crate) batch: BatchTime,
+    /// Those of earlier attempts. Operators add new ones.
+    pub(crate) answers: Answers,
+    /// A sink may have the batch, so it must come out as before.
+    pub(crate) is_fixed: bool,
+    /// The user has accepted that it may not.
+    pub(crate) may_differ: bool,
+    /// The operators that have found that it does not.
+    pub(crate) differing: Vec<Arc<str>>,
+    /// This process will commit it, and no later batch has answers.
+    pub(crate) is_live: bool,
+    /// No subscriber can have seen it.
+    pub(crate) is_news: bool,
+    /// Its results are dropped, because a search computes it.
+    pub(crate) is_trial: bool,
+    pub(crate) probe: Option<Arc<Probe>>,
+    pub(crate) to_skip: Vec<ToSkip>,
+    /// The random id of this start.
+    pub(crate) run: [u8; 16],
+}
+
+/// A record that an order names.
+pub(crate) struct ToSkip {
+    pub(crate) order: String,
+    pub(crate) source: String,
+    /// The ways in which the source may write its origin.
+    pub(crate) origins: Vec<String>,
+}
+
+/// Shared by the driver and the operators of one context.
+#[derive(Default)]
+pub(crate) struct Outside {
+    occasion: Mutex<Occasion>,
+    pub(crate) signals: Arc<Signals>,
+    /// How many failing records of a batch the program takes as dead letters.
+    pub(crate) dead_letters: std::sync::OnceLock<u32>,
+}
+
+impl Outside {
+    pub(crate) fn occasion(&self) -> MutexGuard<'_, Occasion> {
+        self.occasion.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what earlier attempts have recorded for a part, oldest first.
+    fn recorded(&self, kind: Kind, part: &str, time: BatchTime) -> Vec<Bytes> {
+        let is_wanted = |section: &&Section| (section.kind, &*section.part, section.time) == (kind, part, time);
+        self.occasion().answers.0.iter().filter(is_wanted).map(|section| section.bytes.clone()).collect()
+    }
+
+    fn record(&self, kind: Kind, part: &str, time: BatchTime, bytes: Vec<u8>) -> Result<Bytes> {
+        if bytes.len() > SECTION_LIMIT_BYTES {
+            return Err(Error::configuration(
+                "the requests and answers of one batch take more than 1 GiB. Make them smaller",
+            ));
+        }
+        let bytes = Bytes::from(bytes);
+        self.occasion().answers.0.push(Section { kind, part: part.into(), time, bytes: bytes.clone() });
+        Ok(bytes)
+    }
+
+    /// Refuses requests that are not recorded, if the batch must come out as before.
+    fn check_new_requests(&self, operator: &Arc<str>) -> Result<()> {
+        let mut occasion = self.occasion();
+        if occasion.is_fixed {
+            occasion.differing.push(operator.clone());
+        }
+        if !occasion.is_fixed || occasion.may_differ {
+            return Ok(());
+        }
+        let what = format!(
+            "batch {} has other requests for `{operator}` than when it was committed. Either they are not deterministic (take ids \
+             and times from map_recorded), or the program was changed. Go back to the program that ran before, stop it gracefully \
+             and change it then",
+            occasion.batch
+        );
+        Err(Error::new(ErrorKind::Restore, what))
+    }
+}
+
+const SECTION_LIMIT_BYTES: usize = 1 << 30;
+
+/// An operator that holds something back until its batch has committed.
+pub(crate) trait AfterCommit: Send + Sync {
+    /// Releases what belongs to the batches up to this one.
+    fn committed(&self, batch: BatchTime);
+
+    /// Drops the rest, because the context recovers or stops.
+    fn reset(&self);
+
+    /// Notes that this process commits nothing more.
+    fn end(&self) {}
+
+    /// Returns how far its calls are, if it sends any.
+    fn open_calls(&self) -> Option<OpenCalls> {
+        None
+    }
+}
+
+/// Work for each batch that writes to no sink.
+struct EachBatch<F>(Arc<str>, F);
+
+impl<F: Fn(&Arc<BatchRun>) -> Result<()> + Send> Output for EachBatch<F> {
+    fn name(&self) -> &str {
+        &self.0
+    }
+
+    fn run(&self, run: &Arc<BatchRun>, _: &BatchOutputs) -> Result<()> {
+        self.1(run)
+    }
+}
+
+fn each_batch(name: &Arc<str>, work: impl Fn(&Arc<BatchRun>) -> Result<()> + Send + 'static) -> Box<dyn Output> {
+    Box::new(EachBatch(name.clone(), work))
+}
+
+impl Graph<'_> {
+    pub(super) fn outside(&self) -> Arc<Outside> {
+        self.with_parts(|parts| parts.outside.clone())
+    }
+}

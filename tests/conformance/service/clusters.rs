@@ -1,0 +1,120 @@
+//! Answers, effects and orders while the tasks of a cluster move between machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millpond::orders::Order;
+use millpond::source::PartitionedSource;
+use millpond::{ClusterStatus, Feed, RunningCluster};
+use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
+use millpond_connector::files::MemoryFiles;
+
+use super::*;
+use crate::support::until;
+use crate::task_times::Clicks;
+
+struct Application {
+    bench: Bench,
+    storage: ClusterStorage,
+    clicks: Clicks,
+}
+
+impl Application {
+    fn new(followers: usize) -> Self {
+        let mut storage = ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new());
+        (storage.count, storage.member.followers) = (2, followers);
+        Application { bench: Bench::new(), storage, clicks: Clicks::of(["a".into()]) }
+    }
+
+    fn start(
+        &self,
+        machine: &str,
+        pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static,
+    ) -> RunningCluster {
+        let (clicks, out) = (self.clicks.clone(), self.bench.collection.clone());
+        let builder = StreamingContext::builder("pay").directory(self.bench.directory.path().join(machine));
+        let builder =
+            builder.batch_interval(milliseconds(50)).threads(1).partitions(2).state_backend(StateBackend::Memory);
+        let context = builder.checkpoint_interval(minutes(60)).cluster(self.storage.clone()).open(move |graph| {
+            let clicks = clicks.clone();
+            pipeline(graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json()), &out);
+            Ok(())
+        });
+        runtime().block_on(context.unwrap().start_async()).unwrap()
+    }
+
+    fn output<T: DeserializeOwned>(&self, sink: &str) -> Vec<T> {
+        (0..2).flat_map(|task| output(&self.bench.collection, &format!("{sink}/{task}"))).collect()
+    }
+}
+
+#[test]
+fn a_follower_and_a_new_machine_have_the_answers_and_the_ids_of_the_owner() {
+    let (app, risk, bank, feed) = (Application::new(1), Server::default(), Server::default(), Feed::new(100));
+    let start = |machine| {
+        let (risk, bank, feed) =
+            (risk.clone(), bank.clone(), if machine == "last" { feed.clone() } else { Feed::new(0) });
+        app.start(machine, move |pairs, out| {
+            let answered = risk.look_up(pairs, "risk", calls()).shuffle("by-key");
+            answered.clone().sink("answered", out.sink());
+            let outcomes = bank.charge(answered, calls());
+            outcomes.clone().sink("out", out.sink());
+            outcomes.publish(&feed);
+        })
+    };
+    bank.set_down(true);
+    let (first, second) = (start("first"), start("second"));
+    until("followers", || {
+        first.tasks().len() == 1 && first.status().tasks.iter().all(|task| task.followers.len() == 1)
+    });
+    (0..8).for_each(|key| app.clicks.add("a", (key, key)));
+    until("all charges", || BTreeSet::from_iter(bank.requests()).len() == 8);
+    let asked = risk.requests().len();
+    first.stop().unwrap();
+    second.await_tasks(2, LIMIT).and_then(|()| second.stop()).unwrap();
+    bank.set_down(false);
+    let (mut published, last) = (feed.subscribe(), start("last"));
+    until("all outcomes", || app.output::<(u64, String)>("out").len() >= 8);
+    let outcomes = runtime().block_on(async {
+        last.stop_gracefully_async().await.and(last.terminated().await).unwrap();
+        let mut outcomes = BTreeMap::new();
+        while let Some(outcome) = published.recv().await {
+            outcomes.extend(outcome);
+        }
+        outcomes
+    });
+    assert_eq!((risk.requests().len(), app.output::<(u64, String)>("out").len()), (asked, 8));
+    assert!(app.output::<Pair>("answered").iter().all(|(_, answer)| outcomes.contains_key(answer)));
+    assert_eq!(
+        BTreeSet::from_iter(outcomes.iter().map(|(value, id)| format!("{value} {id}"))),
+        BTreeSet::from_iter(bank.requests())
+    );
+}
+
+#[test]
+fn an_order_gets_a_task_past_a_shuffled_record_and_the_next_machine_skips_it_too() {
+    let app = Application::new(0);
+    let start = |machine| {
+        app.start(machine, |pairs, out| {
+            pairs.graph().dead_letters(0).sink("dead", out.sink());
+            shares(pairs.shuffle("by-key")).sink("out", out.sink());
+        })
+    };
+    [1, 0, 2].into_iter().for_each(|value| app.clicks.add("a", (1, value)));
+    let error = start("first").await_termination().unwrap_err().to_string();
+    let task = error.split_once("millpond skip HOST:PORT/pay --task ").expect(&error).1[..1].parse().unwrap();
+    ClusterStatus::give(&*app.storage.tasks, "pay", task, Order::SkipFailing { at_most: 1 }).unwrap();
+    for (machine, sum) in [("second", 7), ("third", 11)] {
+        app.clicks.add("a", (1, 4));
+        let running = start(machine);
+        until("the sum", || app.output::<Pair>("out").last() == Some(&(1, sum)));
+        running.stop().unwrap();
+    }
+    assert_has(
+        &ClusterStatus::orders(&*app.storage.tasks, "pay").unwrap()[0].to_string(),
+        &["Skipped 1: shuffle `by-key`"],
+    );
+    assert_eq!(
+        Vec::from_iter(app.output::<MalformedRecord>("dead").into_iter().flat_map(|record| record.value)),
+        [b"[1,0]"]
+    );
+}
