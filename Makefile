@@ -66,7 +66,7 @@ example-operators: setup-rust ## the tests of examples/operators, a crate with a
 example-nats: setup-nats ## the source of examples/nats against a real NATS server: conformance, kills
 	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/nats/Cargo.toml
 
-example-axum: setup-rust ## the service of examples/axum, which shows the console on its own server
+example-axum: setup-rust ## the payments service of examples/axum
 	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/axum/Cargo.toml
 
 # A workspace of its own. Both goals build all members, so that DataFusion is built once.
@@ -127,6 +127,9 @@ chaos-cluster: setup-prebuilt+postgres+objects ## processes that share an applic
 
 chaos-schemas: ## the gallery's service with Avro, Debezium and Protobuf is killed while its registry comes and goes; KILLS=100
 	MILLPOND_KILLS=$(or $(KILLS),100) $(MAKE) python ARGS="tests/test_schemas.py -k gallery --timeout=3600"
+
+chaos-calls: ## a pipeline that looks up and charges over HTTP is killed, and loses its disk; KILLS=300
+	MILLPOND_KILLS=$(or $(KILLS),300) $(MAKE) python ARGS="tests/test_service.py -k kills --timeout=3600"
 
 chaos-tables: setup-prebuilt+objects ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
 	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \

@@ -27,13 +27,23 @@ impl Function {
 
     /// Calls a function from a list of records to a list of records.
     pub(crate) fn of_chunk(&self, chunk: &[Datum]) -> Result<Vec<Datum>> {
+        self.of_chunk_or(chunk, None)
+    }
+
+    /// Like `of_chunk`. `rescue` replaces a result that cannot be encoded, and also gets the exception.
+    pub(crate) fn of_chunk_or(&self, chunk: &[Datum], rescue: Option<&Function>) -> Result<Vec<Datum>> {
         attach(|py| {
             let records = convert::list(py, chunk).map_err(|error| failed(py, error, &[]))?;
             let results = self.bind(py).call1((records,)).and_then(|results| Ok(results.cast_into::<PyList>()?));
             let (results, mut encoder) = (results.map_err(|error| failed(py, error, &[]))?, Encoder::default());
             let mut data = Vec::with_capacity(results.len());
             for result in results {
-                data.push(result_of(&mut encoder, &result)?);
+                let encoded = encoder.datum(&result).or_else(|error| {
+                    let Some(rescue) = rescue else { return Err(error) };
+                    encoder = Encoder::default();
+                    encoder.datum(&rescue.bind(py).call1((&result, error))?)
+                });
+                data.push(encoded.map_err(|error| explained(py, error, vec![("result", result.clone())]))?);
             }
             Ok(data)
         })

@@ -1,5 +1,6 @@
 //! Builds the engine's graph from the nodes that Python has recorded. Operators on plain records are here.
 
+use crate::outside;
 use millpond::datum::{Token, Writer};
 use millpond::event::EventStream;
 use millpond::{DStream, Datum, Error, Graph, Result};
@@ -77,6 +78,8 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                     Some(pushed) => Stream::Records(pushed),
                     None => sources::add(graph, &node)?,
                 }),
+                "dead_letters" => Some(Stream::Records(outside::dead_letters(graph, &node)?)),
+                "publish" => outside::publish(streams.take(&node, "input")?.records(), &node).map(|()| None)?,
                 // It follows its operator directly.
                 "late" => late.take().map(Stream::Records),
                 "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,
@@ -123,8 +126,10 @@ fn apply<'g>(
     Ok(Stream::Records(match operator {
         "functions" => {
             let functions = node.function("function")?;
-            records.try_map_chunks(move |chunk| functions.of_chunk(&chunk))
+            let rescue = node.function("rescue").ok();
+            records.try_map_chunks(move |chunk| functions.of_chunk_or(&chunk, rescue.as_ref()))
         }
+        "map_async" | "map_recorded" => outside::look_up(operator, records, node)?,
         "transform" => {
             let function = node.function("function")?;
             records.try_map_batch(move |batch, _| function.of_chunk(&batch))

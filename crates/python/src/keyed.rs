@@ -31,6 +31,7 @@ pub(crate) fn apply<'g, K: KeyType>(
             pairs.merged_by(move |one, other| reducer.reduce(one, other)).shuffle(&name()?)
         }
         "shuffle" => pairs.shuffle(&name()?),
+        "call_after_commit" => return crate::outside::call_after_commit(pairs, node).map(Stream::Records),
         "group_by_key" => pairs.group_by_key().map_values(|values| graph::list(&values)),
         "reduce_by_key" => {
             let (pairs, reducer) = reducible(pairs, node)?;

@@ -4,9 +4,9 @@
 //! The engine holds no Python objects but functions: records, keys and states cross as [`Datum`](millpond::Datum).
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
-//! - calling Python: `gil`, `function`, `reducer`, `rules`
-//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `sources`, `files`, `channel`, `sinks`, `connection`
-//! - running it: `context`, `running`, `state`, `logging`, `testing`
+//! - calling Python: `gil`, `function`, `futures`, `reducer`, `rules`
+//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `outside`, `sources`, `files`, `channel`, `sinks`, `connection`
+//! - running it: `context`, `running`, `orders`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
 
@@ -21,6 +21,7 @@ mod documents;
 mod events;
 mod files;
 mod function;
+mod futures;
 mod gil;
 mod graph;
 mod kafka_input;
@@ -29,6 +30,8 @@ mod keyed;
 mod keys;
 mod logging;
 mod migrations;
+mod orders;
+mod outside;
 mod published;
 mod reducer;
 mod rules;
@@ -50,6 +53,10 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<channel::Channel>()?;
     module.add_class::<channel::Push>()?;
     module.add_class::<connection::Connection>()?;
+    module.add_class::<futures::Commit>()?;
+    module.add_class::<futures::Feed>()?;
+    module.add_class::<futures::Subscription>()?;
+    module.add_class::<outside::Attempt>()?;
     module.add_class::<sources::Queue>()?;
     module.add_class::<state::State>()?;
     module.add_class::<testing::Rig>()?;
@@ -63,6 +70,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
     module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;
     module.add_function(wrap_pyfunction!(logging::wake_log_reader, module)?)?;
+    module.add_function(wrap_pyfunction!(orders::order, module)?)?;
     module.add_function(wrap_pyfunction!(published::json, module)?)?;
     module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;

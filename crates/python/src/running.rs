@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::futures::Commit;
 use millpond::{BatchTime, Error, Result, RunningCluster};
 use pyo3::prelude::*;
 
@@ -89,6 +90,25 @@ impl Running {
 
     fn await_committed(&self, py: Python<'_>, time_ms: u64, timeout_ms: u64) -> PyResult<()> {
         detached(py, || self.one()?.await_committed(BatchTime::from_ms(time_ms), Duration::from_millis(timeout_ms)))
+    }
+
+    /// Without a time, waits for the batch of the pushes so far.
+    fn commit(&self, py: Python<'_>, time_ms: Option<u64>, timeout_ms: u64) -> PyResult<Commit> {
+        detached(py, || {
+            let timeout = Duration::from_millis(timeout_ms);
+            let pending = match time_ms {
+                Some(time_ms) => self.one()?.committed(BatchTime::from_ms(time_ms), timeout),
+                None => self
+                    .one()
+                    .map_err(|_| {
+                        Error::configuration(
+                            "in a cluster, subscribe to a Feed before the push, and wait for the result there",
+                        )
+                    })?
+                    .processed(timeout),
+            };
+            Ok(Commit(pending.into()))
+        })
     }
 
     /// Returns the fields of `millpond.Progress` for each context.

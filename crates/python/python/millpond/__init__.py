@@ -16,14 +16,17 @@ from millpond._codec import pickled, register
 from millpond._functions import State
 from millpond._millpond import __version__
 from millpond.aggregations import Aggregation, count, max, min, sum
+from millpond.calls import Call, CallFailed, Calls
 from millpond.connection import KafkaConnection
 from millpond.connectors import FileSink, FileSource, PostgresSink, Sink, SocketSource, Source
 from millpond.context import StreamingContext
 from millpond.errors import (
     ConfigurationError,
+    DeadLetter,
     Error,
     Failed,
     ForkedError,
+    Lagged,
     RestartError,
     RestoreError,
     RetryError,
@@ -31,6 +34,7 @@ from millpond.errors import (
     TaskFailed,
 )
 from millpond.events import EventStream, Late, Window, Windowed
+from millpond.feeds import Feed, Subscription
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
 from millpond.needs import Need, Needs
@@ -44,13 +48,18 @@ from millpond.tables import Table
 __all__ = [
     "Aggregation",
     "Batch",
+    "Call",
+    "CallFailed",
+    "Calls",
     "Channel",
     "Cluster",
     "ConfigurationError",
     "DStream",
+    "DeadLetter",
     "Error",
     "EventStream",
     "Failed",
+    "Feed",
     "FileSink",
     "FileSource",
     "ForkedError",
@@ -61,6 +70,7 @@ __all__ = [
     "KafkaSink",
     "KafkaSource",
     "KafkaTopic",
+    "Lagged",
     "Late",
     "LiveState",
     "Need",
@@ -81,6 +91,7 @@ __all__ = [
     "State",
     "StoppedError",
     "StreamingContext",
+    "Subscription",
     "Table",
     "TaskFailed",
     "Window",

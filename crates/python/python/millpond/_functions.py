@@ -24,7 +24,7 @@ def checked(function: Any, operator: str) -> Any:
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
             f"{operator} cannot take an async function: a replay must get the same answers, which a network "
-            "does not promise. Read the other data as a stream, and join it"
+            "does not promise. Use map_async, or read the other data as a stream, and join it"
         )
     return function
 
@@ -157,6 +157,13 @@ def fuse_catching(steps: Sequence[Step]) -> OfList:
         return results
 
     return run
+
+
+def not_encodable(result: Any, error: Exception) -> Failed:
+    """Returns what `split_errors` gets for a result that the engine cannot hold."""
+    if isinstance(error, MemoryError):
+        raise error
+    return _encodable(_failed(result, error, None))
 
 
 def _encodable(failed: Failed) -> Failed:

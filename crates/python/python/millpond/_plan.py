@@ -1,5 +1,6 @@
 """The pipeline as the methods of streams record it, and its translation into the nodes that the native module reads."""
 
+import asyncio
 import builtins
 from collections import Counter
 from dataclasses import dataclass, field
@@ -9,7 +10,7 @@ from millpond import _functions, _version
 from millpond.aggregations import Aggregation
 from millpond.errors import ConfigurationError
 
-OUTPUTS = ("sink", "for_each_batch", "discard")
+OUTPUTS = ("sink", "for_each_batch", "discard", "publish")
 KEY_TYPES: dict[type | None, str] = {str: "str", int: "int", bytes: "bytes", object: "any", None: "any"}
 
 
@@ -29,11 +30,18 @@ class Node:
     """The reducer with which a shuffle directly after this node merges the results of the tasks."""
     step: _functions.Step | None = None
     """The function of the operator `functions`. Without one, the node catches the errors of the functions before it."""
+    checks: list[_functions.Step] = field(default_factory=list)
+    """What such a node also tries on each result."""
+
+    def split_unless(self, check: _functions.Function) -> None:
+        """If this is the first stream of `split_errors`, sends the records for which `check` raises to the second one."""
+        if self.operator == "split_errors" and self.input is not None and not self.arguments["errors"]:
+            self.input.checks.append(_functions.Step("filter", check, can_be_split=True))
 
     def origin(self) -> "Node":
         """Returns the node before the functions of single records that end here."""
         node = self
-        while node.input is not None and node.operator in ("functions", "split_errors"):
+        while node.input is not None and node.operator in ("functions", "split_errors", "map_async", "map_recorded"):
             node = node.input
         return node
 
@@ -47,6 +55,8 @@ class Plan:
         """Whether the application runs in a cluster."""
         self.callers: _version.Callers = {}
         """In a cluster, the code that has added nodes."""
+        self.loop: asyncio.AbstractEventLoop | None = None
+        """The user's event loop for calls."""
 
     def add(self, node: Node) -> Node:
         if node.other is not None and node.other not in self.nodes:
@@ -116,7 +126,7 @@ def _fuses_with_input(node: Node, readers: Counter[Node]) -> bool:
 
 def _chain(last: Node, steps: list[_functions.Step]) -> _functions.OfList:
     if last.step is None:
-        return _functions.fuse_catching(steps)
+        return _functions.fuse_catching(steps + last.checks)
     run = _functions.fuse(steps, has_keys=last.key_type is None)
     # Each result keeps the time of its record.
     return (lambda records: [run([record]) for record in records]) if last.has_event_time else run

@@ -1,13 +1,16 @@
 """What streams on batch time and on event time share: adding nodes, and sinks."""
 
+import base64
 import re
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from millpond import _functions
+from millpond import _functions, _millpond
 from millpond._plan import Node, Plan
 from millpond.connectors import Sink
+from millpond.errors import Failed
 
+_KAFKA_LIMIT_BYTES = 1_000_000
 _FROM_PYSPARK = {"foreach_r_d_d": "for_each_batch", "pprint": "print", "save_as_text_files": "sink"}
 
 
@@ -17,6 +20,13 @@ def refuse_attribute(stream: object, name: str) -> NoReturn:
     ours = _FROM_PYSPARK.get(ours, ours)
     hint = f". Its name is {ours!r}" if hasattr(type(stream), ours) else ""
     raise AttributeError(f"{type(stream).__name__!r} object has no attribute {name!r}{hint}")
+
+
+def _for_kafka(failed: Failed) -> Failed:
+    """JSON has bytes as a list of numbers, which can make a dead letter larger than a broker accepts."""
+    if not isinstance(failed.record, bytes) or _millpond.has_first_rules() or len(_millpond.json(failed)) <= _KAFKA_LIMIT_BYTES:
+        return failed
+    return failed._replace(record={"base64": base64.b64encode(failed.record).decode()})
 
 
 class Stream:
@@ -50,4 +60,7 @@ class Stream:
             node = self._step("map", lambda record: (key_of(record), value_of(record)), can_be_split=False)
         elif value is not None:
             node = self._step("map", value, can_be_split=False)
+        elif node.arguments.get("errors") and sink._arguments["kind"] == "kafka":
+            is_limited = "message.max.bytes" not in (sink._arguments.get("settings") or {})
+            node = self._step("map", _for_kafka, can_be_split=False) if is_limited else node
         self._plan.add(Node("sink", {"name": name, "sink": sink._arguments, "has_key": key is not None}, node))

@@ -1,5 +1,6 @@
 """`StreamingContext`: the settings and the pipeline of an application."""
 
+import asyncio
 import math
 import os
 import signal
@@ -15,7 +16,7 @@ from millpond import _codec, _millpond, _parse, _process, _rows, _typed, _versio
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
-from millpond.errors import ConfigurationError
+from millpond.errors import ConfigurationError, DeadLetter
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
 from millpond.needs import Need, Needs
@@ -175,6 +176,16 @@ class StreamingContext:
         records = self.source(name, Keyed(arguments), row_type)
         return Table(records if "debezium" in arguments else records.map(pair_of), f"{name}.table")
 
+    def dead_letters(self, at_most: int = 10) -> DStream[DeadLetter]:
+        """Returns the input records that make a batch fail, and lets the batch go on without them. Write them to a sink.
+
+        It covers all functions, also those with state, except for a `RetryError`. Each record comes exactly once, and changes no state.
+        To find it, the engine computes its batch about twenty more times, so use `split_errors` for frequent failures. The application
+        still stops if more than `at_most` records of a batch fail.
+        """
+        records: DStream[Any] = DStream(self._plan, self._plan.add(Node("dead_letters", {"at_most": at_most})))
+        return records.map(lambda fields: DeadLetter(*fields))
+
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
         self._settings["removed"].append(name)
@@ -220,7 +231,17 @@ class StreamingContext:
         """
         return self._start(None)
 
-    def _start(self, rig: _millpond.Rig | None) -> Running:
+    async def start_async(self) -> Running:
+        """Like `start`, without blocking the event loop. The calls of `map_async` and `call_after_commit` run on this loop."""
+        loop = asyncio.get_running_loop()
+        starting = _process.in_background(lambda: self._start(None, loop))
+        try:
+            return await asyncio.wrap_future(starting)
+        except asyncio.CancelledError:
+            starting.add_done_callback(_abandon)
+            raise
+
+    def _start(self, rig: _millpond.Rig | None, loop: asyncio.AbstractEventLoop | None = None) -> Running:
         _process.prepare()
         nodes, place = self._plan.compile(), os.path.realpath(self._settings["directory"])
         if (earlier := _process.runs.get(place)) is not None:
@@ -232,6 +253,7 @@ class StreamingContext:
                 raise ConfigurationError(_ONE_SOURCE)
             source["place"] = place
             source["channel"].disconnect()
+        self._plan.loop = loop
         _codec.forget_replaced_classes()
         settings, cluster = self._settings, self._settings["cluster"]
         if cluster and cluster["program_version"] is None:

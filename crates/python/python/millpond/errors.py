@@ -51,6 +51,22 @@ class TaskFailed(Error):
     """
 
 
+class Lagged(Error):
+    """A subscriber of a `Feed` was too slow, and has missed records."""
+
+
+class DeadLetter(NamedTuple):
+    """An input record that its batch has left out: see `StreamingContext.dead_letters`. Its parts are bytes unless they are UTF-8."""
+
+    origin: str
+    """Where it was read."""
+    error: str
+    key: str | bytes | None
+    value: str | bytes | None
+    """As it was read. A pushed or shuffled record is shown as JSON."""
+    headers: list[tuple[str, str | bytes | None]]
+
+
 class Failed(NamedTuple):
     """A record whose function has raised an exception: see `DStream.split_errors`."""
 
@@ -106,6 +122,7 @@ _TRANSLATIONS = [
     (r"own_topic_setting\(\)", "own_topic_settings="),
     (r"\b(own_topic_replicas|tokens)\(\) on", r"\1= on"),
     (r"partitioner\(\)", "partitioner="),
+    (r"`millpond (skip|accept) ", r"`python -m millpond \1 "),
     (r"for_each_rdd", "for_each_batch"),
     (r"update_touched_by_key", "update_active_by_key"),
     (r"stores .*? declared as ", "stores "),
@@ -180,6 +197,6 @@ def _of_engine(kind: str, message: str) -> Error:
     before = _translated(before)
     if cause is None:
         return _KINDS.get(kind, RestartError)(before)
-    error = TaskFailed(before + text + after).with_traceback(_users_frames(cause))
+    error = TaskFailed(before + text + _translated(after)).with_traceback(_users_frames(cause))
     error.__cause__ = cause.with_traceback(_users_frames(cause))
     return error

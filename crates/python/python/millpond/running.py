@@ -7,7 +7,7 @@ from concurrent.futures import wait
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple, TypeVar, overload
 
-from millpond import _millpond, _process
+from millpond import _loops, _millpond, _process
 from millpond._plan import Plan
 from millpond._types import Duration, milliseconds
 from millpond.errors import ConfigurationError
@@ -74,10 +74,35 @@ class Running:
             self.stop_gracefully()
 
     async def __aenter__(self) -> "Running":
+        self._plan.loop = asyncio.get_running_loop()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await asyncio.to_thread(self.stop_gracefully)
+        await self.stop_gracefully_async()
+
+    async def stop_gracefully_async(self) -> None:
+        """Like `stop_gracefully`, without blocking the event loop. Cancelling it does not cancel the stop."""
+        await _loops.in_thread(self.stop_gracefully)
+
+    async def terminated(self) -> None:
+        """Like `await_termination`, without blocking the event loop."""
+        _process.check_not_forked()
+        await asyncio.wrap_future(self._ended)
+
+    async def ready(self, timeout: Duration = 60) -> None:
+        """Like `await_ready`, without blocking the event loop."""
+        await _loops.in_thread(lambda: self.await_ready(timeout))
+
+    async def committed(self, time_ms: int, timeout: Duration = 60) -> None:
+        """Like `await_committed`, without blocking the event loop."""
+        await _loops.awaited(self._native.commit(time_ms, milliseconds(timeout, "timeout") or 0).poll)
+
+    async def processed(self, timeout: Duration = 60) -> int:
+        """Waits until all pushes that have returned so far are committed, and returns their batch time. Reads of state then include them.
+
+        Raises a `RetryError` after `timeout`. Pushes that go `through` a topic are not covered: wait for their results in a `Feed`.
+        """
+        return await _loops.awaited(self._native.commit(None, milliseconds(timeout, "timeout") or 0).poll)
 
     def is_running(self) -> bool:
         """Returns False once the application has stopped, with or without an error."""

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from millpond import _batches, _functions, _states, _types, tables
 from millpond._functions import State, checked
+from millpond._outside import Outside
 from millpond._plan import Node, key_type_name, reducer
-from millpond._stream import Stream, refuse_attribute
+from millpond._stream import refuse_attribute
 from millpond._types import Duration, milliseconds
 from millpond.aggregations import Aggregation, Count, count
 from millpond.connectors import Sink
@@ -29,7 +30,7 @@ Reduce = Callable[[V, V], V] | Aggregation
 Update = Callable[[list[V], S | None], S | None]
 
 
-class DStream(Stream, Generic[T]):
+class DStream(Outside[T], Generic[T]):
     """A stream of batches of records. `StreamingContext.source` makes the first one, and each operator returns another.
 
     A stream can have several readers. Operators with "key" in their name need records that are tuples of a key and a value.
@@ -105,14 +106,14 @@ class DStream(Stream, Generic[T]):
         """Returns this stream, and a second one with the records whose function has raised an exception.
 
         It covers the unbroken run of `map`, `flat_map`, `filter`, `key_by` and `map_values` that ends here, back to where a stream has
-        two readers, and the parsing of JSON or CSV by the source. Without it, an exception stops the application.
+        two readers, the parsing of JSON or CSV by the source, and the function of an `event_time` directly after it.
         """
         if self._node.step is None:
             raise TypeError(
                 "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source of JSON or CSV. "
-                "The function of another operator has to catch its exceptions itself"
+                "The function of another operator has to catch its exceptions itself, or use dead_letters()"
             )
-        both = self._then("functions")
+        both = self._then("functions", rescue=_functions.not_encodable)
         return both._then("split_errors", errors=False), both._then("split_errors", errors=True)
 
     def map_batches(self, function: Callable[[Any], Any], schema: type[U], *, max_rows: int = 65_536) -> DStream[U]:
@@ -314,6 +315,7 @@ class DStream(Stream, Generic[T]):
                 "event_time follows the partitions of a source other than a Queue, so only functions of single records "
                 "and split_errors may stand between them"
             )
+        self._node.split_unless(lambda record: _types.epoch_ms(time(record)) is not None)
         pairs = self._step("map", lambda record: (_types.epoch_ms(time(record)), record), can_be_split=False)
         timed = self._of(pairs)._then(
             "event_time",
