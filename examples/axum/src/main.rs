@@ -1,151 +1,112 @@
-//! A service with an axum server of its own that counts page views. A pipeline keeps the counts, and the service answers from
-//! the pipeline's state. The pipeline's console is on the same port, below `/pipeline/`.
+//! A payments service. It looks up the risk of each payment, books it, and charges the card once the booking has committed. You can
+//! `kill -9` it at any time.
 //!
 //! ```sh
 //! cargo run &
-//! curl --data /docs/guide http://127.0.0.1:3000/views
-//! curl http://127.0.0.1:3000/count/docs/guide
+//! curl -N http://127.0.0.1:3000/results &
+//! curl -H 'Idempotency-Key: order-1' --json '{"card": "ada", "amount": "12.50"}' http://127.0.0.1:3000/payments
+//! curl http://127.0.0.1:3000/balances/ada
 //! xdg-open http://127.0.0.1:3000/pipeline/
 //! ```
+//!
+//! `PARTNERS` is the URL of the risk service and the bank. Without it, the program starts a mock of both.
+
+mod console;
+mod partners;
+mod pipeline;
+#[cfg(test)]
+mod tests;
 
 use std::path::Path;
 
-use axum::Router;
-use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::{Path as UrlPath, Request, State};
-use axum::http::StatusCode;
-use axum::response::Response;
-use axum::routing::{any, get, post};
-use millpond::console;
-use millpond::prelude::*;
-use millpond::source::{Pusher, channel};
-use millpond::state::LiveState;
+use axum::extract::{Path as UrlPath, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use axum::response::sse::{Event, Sse};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use futures_util::{FutureExt, StreamExt};
+use millpond::{BoxError, seconds};
+use rust_decimal::Decimal;
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 
-/// Where the console begins. With the slash at the end, because the page asks for its figures relative to its own address.
-const CONSOLE: &str = "/pipeline/";
-const MAX_BODY_BYTES: usize = 1 << 20;
+use partners::Partners;
+use pipeline::{Payment, Pipeline};
 
-#[derive(Clone)]
-struct Service {
-    views: Pusher<String>,
-    counts: LiveState<String, u64>,
-    pipeline: Running,
+type Refusal = (StatusCode, &'static str);
+
+#[derive(serde::Deserialize)]
+struct NewPayment {
+    card: String,
+    amount: Decimal,
 }
 
-/// Takes a view of a page. Once this has answered, the view is in the log and will be counted, whatever happens to this process.
-async fn view(State(service): State<Service>, body: Bytes) -> StatusCode {
-    let Ok(page) = String::from_utf8(body.to_vec()) else { return StatusCode::BAD_REQUEST };
-    match service.views.push(page).await {
-        Ok(()) => StatusCode::CREATED,
-        Err(_) => StatusCode::SERVICE_UNAVAILABLE,
+/// Books a payment, and returns the balance of its card. A client can repeat the request with the same key after any error.
+async fn pay(
+    State(pipeline): State<Pipeline>,
+    headers: HeaderMap,
+    Json(new): Json<NewPayment>,
+) -> Result<impl IntoResponse, Refusal> {
+    let id = headers.get("idempotency-key").and_then(|id| id.to_str().ok()).filter(|id| (1..=100).contains(&id.len()));
+    let id = id.ok_or((StatusCode::BAD_REQUEST, "send an Idempotency-Key of up to 100 characters"))?;
+    if new.amount <= Decimal::ZERO || new.amount > Decimal::from(1_000_000) || new.card.len() > 100 {
+        return Err((
+            StatusCode::BAD_REQUEST,
+            "send an amount above 0 and up to 1000000, and a card of up to 100 bytes",
+        ));
     }
+    let payment = Payment { id: id.into(), card: new.card.clone(), amount: new.amount };
+    pipeline.payments.push_with_id(id, payment).await.map_err(unavailable)?;
+    pipeline.running.processed(seconds(30)).await.map_err(unavailable)?;
+    Ok((StatusCode::ACCEPTED, balance(State(pipeline), UrlPath(new.card)).await?))
 }
 
-/// Returns how often a page was viewed, up to the newest committed batch.
-async fn count(State(service): State<Service>, UrlPath(page): UrlPath<String>) -> Result<String, StatusCode> {
-    match service.counts.get_async(&format!("/{page}")).await {
-        Ok(count) => Ok(format!("{}\n", count.unwrap_or(0))),
-        Err(error) => {
-            eprintln!("cannot read the count of /{page}: {error}");
-            Err(StatusCode::SERVICE_UNAVAILABLE)
-        }
-    }
+async fn balance(State(pipeline): State<Pipeline>, UrlPath(card): UrlPath<String>) -> Result<Json<Decimal>, Refusal> {
+    Ok(Json(pipeline.balances.get_async(&card).await.map_err(unavailable)?.unwrap_or_default()))
 }
 
-/// Passes a request on to the console. The console does no I/O, so it does not block the server.
-async fn show(State(service): State<Service>, request: Request) -> Response {
-    let (head, body) = request.into_parts();
-    let header = |(name, value): (&axum::http::HeaderName, &axum::http::HeaderValue)| {
-        Some((name.to_string(), value.to_str().ok()?.to_owned()))
-    };
-    let Ok(body) = to_bytes(Body::new(body), MAX_BODY_BYTES).await else {
-        return answer(console::Response::text(413, "too large"));
-    };
-    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-    answer(service.pipeline.console().respond(&console::Request {
-        method: head.method.to_string(),
-        target: format!("/{}", target.trim_start_matches(CONSOLE)),
-        headers: head.headers.iter().filter_map(header).collect(),
-        body: body.into(),
+/// Streams what becomes of the payments from now on. The folder `results` has all of it.
+async fn results(State(pipeline): State<Pipeline>) -> impl IntoResponse {
+    Sse::new(pipeline.results.subscribe().map(|result| match result {
+        Ok(result) => Event::default().json_data(result),
+        Err(missed) => Event::default().event("missed").json_data(missed.0),
     }))
 }
 
-fn answer(from: console::Response) -> Response {
-    let response = Response::builder().status(from.status);
-    let response = from.headers.into_iter().fold(response, |response, (name, value)| response.header(name, value));
-    response.body(Body::from(from.body)).expect("the console's headers are valid")
+fn unavailable(error: millpond::Error) -> Refusal {
+    eprintln!("a request has failed: {error}");
+    (StatusCode::SERVICE_UNAVAILABLE, "try again")
 }
 
-fn start(directory: &Path) -> millpond::Result<Service> {
-    let (views, source) = channel::<String>();
-    let context = StreamingContext::builder("views").directory(directory.join("views.pond")).open(|graph| {
-        let counts = graph.source("views", source).map(|page| (page, 1_u64)).fold_state("counts", 0, |all, one| all + one);
-        // Answers come from memory, so a request does not wait for the running batch.
-        counts.served().sink("counts-out", FileSink::text(directory.join("counts")));
-        Ok(())
-    })?;
-    let pipeline = context.start()?;
-    Ok(Service { views, counts: pipeline.state("counts")?, pipeline })
-}
-
-fn router(service: Service) -> Router {
-    let console = format!("{CONSOLE}{{*path}}");
-    Router::new()
-        .route("/views", post(view))
-        .route("/count/{*page}", get(count))
-        .route(CONSOLE, any(show))
-        .route(&console, any(show))
-        .with_state(service)
+/// Serves until `stop` completes or the pipeline fails.
+async fn serve(listener: TcpListener, directory: &Path, partners: Partners, stop: impl Future) -> Result<(), BoxError> {
+    let pipeline = Pipeline::start(directory, partners).await?;
+    let running = pipeline.running.clone();
+    let router = Router::new()
+        .route("/payments", post(pay))
+        .route("/balances/{card}", get(balance))
+        .route("/results", get(results))
+        .with_state(pipeline)
+        .merge(console::router(running.clone()));
+    // The pipeline stops first. That answers the waiting requests, and ends the streams of results.
+    let server = tokio::spawn(
+        axum::serve(listener, router).with_graceful_shutdown(running.terminated().map(drop)).into_future(),
+    );
+    tokio::select! {
+        _ = stop => running.stop_gracefully_async().await?,
+        failed = running.terminated() => failed?,
+    }
+    Ok(tokio::time::timeout(seconds(10), server).await???)
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let service = start(Path::new("."))?;
-    let listener = TcpListener::bind("127.0.0.1:3000").await?;
-    axum::serve(listener, router(service)).await?;
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{Read, Write};
-    use std::net::{SocketAddr, TcpStream};
-
-    use super::*;
-
-    fn ask(address: SocketAddr, request: &str, body: &str) -> String {
-        let mut stream = TcpStream::connect(address).unwrap();
-        let length = body.len();
-        write!(stream, "{request} HTTP/1.0\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{body}").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn one_server_counts_views_and_shows_the_pipeline() {
-        let place = tempfile::tempdir().unwrap();
-        let service = start(place.path()).unwrap();
-        let pipeline = service.pipeline.clone();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(async move { axum::serve(listener, router(service)).await });
-        let asked = tokio::task::spawn_blocking(move || {
-            assert!(ask(address, "GET /count/docs/guide", "").ends_with("\r\n\r\n0\n"));
-            for _ in 0..3 {
-                assert!(ask(address, "POST /views", "/docs/guide").starts_with("HTTP/1.0 201"));
-            }
-            // The views are counted by the next batches.
-            while !ask(address, "GET /count/docs/guide", "").ends_with("\r\n\r\n3\n") {}
-            assert!(ask(address, "GET /pipeline/", "").ends_with("</html>\n"));
-            let status = ask(address, "GET /pipeline/status", "");
-            assert!(status.contains("\"application\":\"views\""), "{status}");
-            assert!(ask(address, "GET /pipeline/events", "").contains("data: {"));
-            assert!(ask(address, "POST /pipeline/status", "").starts_with("HTTP/1.0 405"));
-        });
-        asked.await.unwrap();
-        pipeline.stop_gracefully().unwrap();
-        assert_eq!(pipeline.progress().records, 3);
-    }
+async fn main() -> Result<(), BoxError> {
+    let partners = match std::env::var("PARTNERS") {
+        Ok(url) => Partners::at(url),
+        Err(_) => partners::mock().await?,
+    };
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let stop = futures_util::future::select(Box::pin(terminate.recv()), Box::pin(interrupt.recv()));
+    serve(TcpListener::bind("127.0.0.1:3000").await?, Path::new("."), partners, stop).await
 }
