@@ -54,6 +54,12 @@ struct Files;
 #[doc = include_str!("../docs/operators/file-formats.md")]
 struct FileFormats;
 
+#[doc = include_str!("../docs/operators/calls.md")]
+struct Calls;
+
+#[doc = include_str!("../docs/how-to/get-past-a-record.md")]
+struct GetPastARecord;
+
 #[doc = include_str!("../docs/operators/pushes.md")]
 struct Pushes;
 
