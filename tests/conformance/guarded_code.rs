@@ -45,7 +45,8 @@ fn panics_are_caught_by_the_guard_alone() {
 /// really use the guard is checked by the test above. Fields of a generic type are not checked.
 #[test]
 fn what_is_kept_of_the_program_stands_behind_the_guard() {
-    let kept: [(&str, &[Place]); 12] = [
+    let kept: [(&str, &[Place]); 13] = [
+        ("engine/src/calls", &[Place::Output]),
         ("engine/src/rdd", &[Place::Task]),
         ("engine/src/stream", &[Place::Task, Place::Output, Place::OpenState]),
         // Forwards to the operators above.

@@ -16,8 +16,8 @@ const PIECE_BYTES: usize = 256 << 10;
 pub(crate) enum Kind {
     /// Requests with their answers.
     LookUps = 1,
-    /// What the ids of new calls with effects are made from.
-    Ids = 2,
+    /// New calls with effects, and their ids.
+    Requests = 2,
     /// The results of such calls.
     Outcomes = 3,
     /// A record that is left out.
@@ -75,7 +75,7 @@ impl Answers {
         let mut reader = Reader::new("the answers of a batch", whole);
         let sections = reader.list(|reader| {
             let number = reader.u8()?;
-            let kinds = [Kind::LookUps, Kind::Ids, Kind::Outcomes, Kind::Skipped];
+            let kinds = [Kind::LookUps, Kind::Requests, Kind::Outcomes, Kind::Skipped];
             let kind =
                 kinds.into_iter().find(|kind| *kind as u8 == number).ok_or_else(|| reader.unknown("kind", number))?;
             let (part, time) = (reader.text()?, BatchTime::from_ms(reader.u64()?));
@@ -119,7 +119,7 @@ mod tests {
     const BATCH: BatchTime = BatchTime::from_ms(7);
 
     fn answers(bytes: Vec<u8>) -> Answers {
-        Answers(vec![Section { kind: Kind::Ids, part: "a".into(), time: BATCH, bytes: bytes.into() }])
+        Answers(vec![Section { kind: Kind::Requests, part: "a".into(), time: BATCH, bytes: bytes.into() }])
     }
 
     #[test]

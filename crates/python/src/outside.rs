@@ -74,7 +74,17 @@ async fn call(begin: Function, request: Datum) -> Result<Answer, BoxError> {
 }
 
 fn calls(node: &Arguments<'_>) -> Result<Calls> {
-    let calls = Calls::on(RUNTIME.clone()).in_flight(node.get("in_flight")?).max_open(node.get("max_open")?);
+    let wait_for_loop = node.function("wait_for_loop")?;
+    // An attempt begins only when its event loop runs. Otherwise a blocked or closed loop would count against the service.
+    let spawn = move |attempt: millpond::calls::Attempt| {
+        let runs = call(wait_for_loop.clone(), Datum::default());
+        RUNTIME.spawn(async move {
+            if runs.await.is_ok() {
+                attempt.await;
+            }
+        });
+    };
+    let calls = Calls::with_spawner(spawn).in_flight(node.get("in_flight")?).max_open(node.get("max_open")?);
     node.set_duration(calls.timeout(node.duration("timeout")?), "retry_for", Calls::retry_for)
 }
 

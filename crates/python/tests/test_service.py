@@ -98,6 +98,21 @@ def test_a_service_calls_on_its_own_loop_reads_its_writes_and_streams_its_result
     assert list(slow) == [("a", 5)]
 
 
+def test_a_closed_event_loop_stops_the_application_and_gives_up_no_call(tmp_path):
+    async def charge(call):
+        return call.request
+
+    app, channel = mp.StreamingContext("closed", directory=tmp_path / "pond", batch_interval=0.02), mp.Channel()
+    outcomes = app.source("in", channel).call_after_commit("charge", charge, mp.Calls(retry_for=0, timeout=60))
+    outcomes.map(lambda outcome: outcome[1]).sink("out", mp.FileSink(tmp_path / "out"))
+    running = asyncio.run(app.start_async())
+    channel.push_blocking(("a", 5))
+    with pytest.raises(mp.StoppedError, match="has shut down"):
+        running.await_termination(60)
+    with app.start():
+        assert until("the outcome", lambda: lines_in(tmp_path / "out")) == ["5"]
+
+
 def test_the_example_charges_a_card(start):
     program = start(PACKAGE / "examples/charges.py")
     assert (program.wait(), program.said()) == (0, "spent: 1250\nada charged 1250 cents\n")

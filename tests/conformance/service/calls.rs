@@ -194,3 +194,18 @@ fn open_effects_hold_the_sources_back_but_not_their_outcomes() {
     server.set_down(false);
     until("all outcomes", || output::<(u64, String)>(&life.batch(&[]).bench.collection, "out").len() == 3);
 }
+
+#[test]
+fn an_accepted_replay_keeps_the_effects_that_were_committed_with_their_ids() {
+    let (bench, server) = (Bench::new(), Server::default());
+    let pipeline = |pairs: Pairs<'_>| server.charge(pairs, calls()).sink("out", bench.collection.sink());
+    server.set_down(true);
+    let life = Life::start(&bench, &pipeline);
+    life.batch(&[(1, 5), (1, 6)]);
+    until("an attempt", || !server.requests().is_empty());
+    drop(life);
+    server.set_down(false);
+    let changed = |pairs: Pairs<'_>| pipeline(pairs.flat_map_values(|value| [9, value]));
+    Life::with(&bench, Builder::accept_changed_program, &changed).batch(&[]).running.stop_gracefully().unwrap();
+    assert_eq!(Vec::from_iter(BTreeSet::from_iter(server.requests()).iter().map(|request| &request[..1])), ["5", "6"]);
+}

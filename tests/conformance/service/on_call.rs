@@ -90,7 +90,10 @@ fn an_order_finds_the_records_that_fail_within_its_limit_and_they_go_the_way_of_
     Order::SkipFailing { at_most: 1 }.give(pond(&bench)).unwrap();
     assert_has(&error_at_start(&bench, &pipeline), &["No record was skipped, because more than 1 fail", "--at-most"]);
     Order::SkipFailing { at_most: 5 }.give(pond(&bench)).unwrap();
-    assert_has(&Life::start(&bench, &pipeline).batch(&[]).running.prometheus(), &["millpond_skipped_records_total{"]);
+    assert_has(
+        &Life::start(&bench, &pipeline).batch(&[]).running.prometheus(),
+        &["millpond_skipped_records_total{application=\"conformance\",source=\"in\"} 2"],
+    );
     assert_has(&outcomes(&bench), &["Nothing was skipped", "|Skipped 2: source `in`"]);
     assert_has(&Life::start(&bench, &pipeline).batch(&[(1, 8)]).error(&[(1, 0)]), &["millpond skip"]);
     assert_eq!(output::<Pair>(&bench.collection, "out"), [(1, 1), (1, 7), (1, 15)]);
@@ -166,4 +169,24 @@ fn an_order_expires_and_one_of_a_newer_program_is_called_newer() {
     bench.clock.advance(minutes(60));
     assert_has(&error_at_start(&bench, &pipeline), &["millpond skip"]);
     assert_eq!(outcomes(&bench), "Expired without effect");
+}
+
+#[test]
+fn records_that_fail_only_without_their_partners_are_not_blamed() {
+    let (bench, rows) = (Bench::new(), std::cell::OnceCell::new());
+    let life = Life::start(&bench, &|pairs| {
+        let (graph, (pusher, source)) = (pairs.graph(), channel());
+        rows.get_or_init(|| pusher);
+        graph.dead_letters(1).sink("dead", bench.collection.sink());
+        pairs
+            .left_outer_join(shares(graph.source("rows", source)))
+            .map(|(_, (_, row))| row.unwrap())
+            .sink("out", bench.collection.sink());
+    });
+    [(1, 7), (2, 0)].into_iter().for_each(|row| rows.get().unwrap().push_blocking(row).unwrap());
+    life.batch(&[(1, 1), (1, 2)]);
+    assert_eq!(
+        (output(&bench.collection, "out"), values(&output(&bench.collection, "dead"))),
+        (vec![7, 7], vec![(2, 0)])
+    );
 }

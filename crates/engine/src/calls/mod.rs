@@ -177,16 +177,17 @@ pub(crate) fn decode_result<A: Serialize + DeserializeOwned>(
     shape: &str,
     result: &[u8],
 ) -> Result<Result<A, CallFailed>> {
-    let changed = |error: Error| {
-        Error::configuration(format!(
-            "a recorded answer cannot be read: {error}. Go back to the former type, stop gracefully, and change it then"
-        ))
-    };
     match result {
-        [ANSWERED, answer @ ..] => Shaped::new(shape, answer).read(codec).map(Ok).map_err(changed),
+        [ANSWERED, answer @ ..] => Shaped::new(shape, answer).read(codec).map(Ok).map_err(changed_type),
         [FAILED, failure @ ..] => codec::decode(failure).map(Err),
         _ => Err(Error::new(ErrorKind::Restore, "a recorded answer is damaged")),
     }
+}
+
+pub(crate) fn changed_type(error: Error) -> Error {
+    Error::configuration(format!(
+        "a recorded call cannot be read: {error}. Go back to the former type, stop gracefully, and change it then"
+    ))
 }
 
 /// Returns a function that makes the job for a request. The user's function runs on the runtime, where it can start timers and tasks.

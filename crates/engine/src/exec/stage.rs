@@ -63,13 +63,14 @@ pub(super) fn try_task(
     claim: Option<&Arc<AtomicBool>>,
     reports: &Arc<TaskReports>,
 ) -> Outcome {
-    let mut is_at_fault = false;
-    for attempt in 1..=max_attempts {
+    let (mut attempt, mut is_at_fault) = (1, false);
+    while attempt <= max_attempts {
         if failed.load(Ordering::Relaxed) {
             return Outcome::Lost;
         }
         let mut task = Task::new(batch, partition).with_claim(claim.cloned()).with_reports(reports);
-        task.is_traced = is_at_fault && attempt == max_attempts;
+        task.trace = (std::mem::take(&mut is_at_fault) && attempt == max_attempts).then(Default::default);
+        let trace = task.trace.clone();
         let (outcome, not_kept) = reports.rules().apply(|| task.attempt(|task| stage.run(task)));
         let Failed { error, has_left_half } = match outcome {
             Ok(true) => {
@@ -79,6 +80,9 @@ pub(super) fn try_task(
             Ok(false) => return Outcome::Lost,
             Err(failed) => failed,
         };
+        if trace.is_some_and(|trace| trace.has_passed.get()) && !has_left_half {
+            continue;
+        }
         // Retrying does not help if the context is stopped or a setting is wrong.
         let hopeless = has_left_half
             || matches!(
@@ -92,6 +96,7 @@ pub(super) fn try_task(
             if error.is_later() {
                 std::thread::sleep(LATER_PAUSE);
             }
+            attempt += 1;
             continue;
         }
         let error = if attempt == 1 { error } else { error.context(format!("tried {attempt} times")) };

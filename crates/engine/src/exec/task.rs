@@ -1,6 +1,7 @@
 //! One attempt of a task, and the effects it stages.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -32,9 +33,15 @@ pub(crate) struct Task {
     claimed: Cell<bool>,
     reports: Option<Arc<TaskReports>>,
     /// Sources pass on one record at a time, so that an error can name it.
-    pub(crate) is_traced: bool,
-    /// Where that record was read.
+    pub(crate) trace: Option<Rc<Trace>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Trace {
+    /// Where the current record was read.
     pub(crate) origin: Cell<Option<String>>,
+    /// No single record has failed. The attempt is given up all the same, because the failure may depend on the size of chunks.
+    pub(crate) has_passed: Cell<bool>,
 }
 
 impl Task {
@@ -48,8 +55,7 @@ impl Task {
             claim: None,
             claimed: Cell::new(false),
             reports: None,
-            is_traced: false,
-            origin: Cell::new(None),
+            trace: None,
         }
     }
 
@@ -157,7 +163,10 @@ impl Task {
                 let is_hidden =
                     self.reports.zip(operator.as_ref()).is_some_and(|(reports, operator)| reports.hides(operator));
                 let key = key.filter(|_| !is_hidden).map(|key| format!("key {key}"));
-                let origin = self.origin.take().filter(|origin| !error.to_string().contains(origin));
+                let origin = self
+                    .trace
+                    .and_then(|trace| trace.origin.take())
+                    .filter(|origin| !error.to_string().contains(origin));
                 let error = error.context(place(&operator, self.batch, self.partition));
                 let error = key.into_iter().chain(origin).fold(error, Error::context);
                 Err(Failed { error, has_left_half })

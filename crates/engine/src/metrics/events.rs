@@ -73,6 +73,8 @@ impl Metrics {
         checkpoint_interval_ms: u64,
         memory_limit: u64,
     ) {
+        parts.iter().filter(|part| part.is_source()).for_each(|part| self.add(&SKIPPED_RECORDS, &part.name, 0));
+        parts.iter().filter(|part| part.is_sink()).for_each(|part| self.add(&ACCEPTED_MISMATCHES, &part.name, 0));
         self.set(&BUILD, env!("CARGO_PKG_VERSION"), 1.0);
         self.set(&START, "", seconds(now_ms));
         self.set(&BATCH_INTERVAL, "", interval.as_secs_f64());

@@ -33,11 +33,12 @@ struct Output<'a, 'b, T> {
     screening: Option<Screening<'a>>,
     /// Screened records come one by one, and are collected here.
     chunk: Vec<T>,
+    came_singly: bool,
 }
 
 impl<T> SourceOutput<T> for Output<'_, '_, T> {
     fn records(&mut self, mut chunk: Vec<T>) -> Result<()> {
-        if self.screening.is_some() && !self.task.is_traced {
+        if self.screening.is_some() && self.task.trace.is_none() {
             self.chunk.append(&mut chunk);
             if self.chunk.len() < chunk_len::<T>() {
                 return Ok(());
@@ -45,18 +46,19 @@ impl<T> SourceOutput<T> for Output<'_, '_, T> {
             chunk = std::mem::take(&mut self.chunk);
         }
         (self.out)(chunk)?;
-        self.task.origin.set(None);
+        self.task.trace.iter().for_each(|trace| trace.origin.set(None));
         self.task.enter(self.label);
         Ok(())
     }
 
     fn screens(&self) -> bool {
-        self.screening.is_some() || self.task.is_traced
+        self.screening.is_some() || self.task.trace.is_some()
     }
 
     fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
         let is_admitted = self.screening.as_mut().is_none_or(|screening| screening.admits(record));
-        self.task.origin.set((is_admitted && self.task.is_traced).then(|| record().origin));
+        self.task.trace.iter().for_each(|trace| trace.origin.set(is_admitted.then(|| record().origin)));
+        self.came_singly = true;
         is_admitted
     }
 
@@ -90,13 +92,25 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
         task.enter(&self.label);
         let refused = self.refused.as_ref().map(|_| Vec::new());
         let screening = self.screen.as_ref().map(|screen| screen.begin(partition));
-        let mut output = Output { out, task, label: &self.label, refused, skipped: 0, screening, chunk: Vec::new() };
+        let mut output = Output {
+            out,
+            task,
+            label: &self.label,
+            refused,
+            skipped: 0,
+            screening,
+            chunk: Vec::new(),
+            came_singly: false,
+        };
         let (outcome, noted) = parsed_later::counting(|| {
             self.partitions[partition].compute(&mut output)?;
             if output.chunk.is_empty() { Ok(()) } else { (output.out)(std::mem::take(&mut output.chunk)) }
         });
         outcome?;
-        task.origin.set(None);
+        if let Some(trace) = task.trace.as_ref().filter(|_| output.came_singly) {
+            trace.has_passed.set(true);
+            return Err(Error::new(ErrorKind::Program, "no single record has failed"));
+        }
         output
             .screening
             .take()

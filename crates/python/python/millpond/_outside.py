@@ -92,8 +92,19 @@ class Outside(Stream, Generic[T]):
         def begin(request: Any, attempt: _millpond.Attempt) -> Callable[[], object]:
             return asyncio.run_coroutine_threadsafe(run(request, attempt), plan.loop or _loops.own_loop()).cancel
 
+        def wait_for_loop(_: None, attempt: _millpond.Attempt) -> Callable[[], object]:
+            # The handle must not be kept: a loop that closes has to drop the attempt.
+            (plan.loop or _loops.own_loop()).call_soon_threadsafe(attempt.answer, None)
+            return lambda: None
+
         times = {"timeout": milliseconds(calls.timeout, "timeout"), "retry_for": milliseconds(calls.retry_for, "retry_for")}
-        return {"function": begin, "in_flight": calls.in_flight, "max_open": calls.max_open, **times}
+        return {
+            "function": begin,
+            "wait_for_loop": wait_for_loop,
+            "in_flight": calls.in_flight,
+            "max_open": calls.max_open,
+            **times,
+        }
 
 
 def _result(fields: list[Any]) -> Any:

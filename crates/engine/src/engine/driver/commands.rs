@@ -67,8 +67,7 @@ impl Driver {
         };
         let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, limits.rules);
         fail::fail_point!("plan-appended");
-        let (status, now_ms) = (self.reporting.status.clone(), self.clock.now_ms());
-        let waits = |error: &Error| status.update(|shown| shown.stuck = Some((format!("the log: {error}"), now_ms)));
+        let waits = self.reporting.on_full_disk(self.clock.now_ms());
         let logged = match self.journal.append(&plan, &self.clock.runtime, self.settings.full_disk_wait, &waits) {
             Ok(logged) => logged,
             Err(error) => {

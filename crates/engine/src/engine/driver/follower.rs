@@ -83,6 +83,7 @@ impl Driver {
         }
         let committed = stop_on(self.take_over().map_err(|error| self.blame(error)))?;
         self.state.totals.committed(committed);
+        self.contacts.published = committed;
         self.handle(Event::TookOver { committed, plans: self.new_plans() })?;
         self.go_live();
         self.first_tick()

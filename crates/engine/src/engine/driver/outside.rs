@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use crate::engine::stored::journal::when_there_is_room;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::source::Replay;
@@ -27,7 +28,7 @@ pub(super) struct Contacts {
     /// The answers of a batch that are not logged. If the batch fails, its next attempt gets them.
     pub(super) unlogged: BTreeMap<BatchTime, Answers>,
     /// The newest batch that a subscriber may have seen.
-    published: BatchTime,
+    pub(super) published: BatchTime,
 }
 
 impl Contacts {
@@ -108,7 +109,10 @@ impl Driver {
         fail::fail_point!("answers-received");
         if let Some(answers) = self.contacts.unlogged.get(&batch) {
             let new = Answers(answers.0[self.journal.plans.answers(batch).0.len()..].to_vec());
-            self.journal.log_answers(batch, answers)?;
+            let (runtime, waits) = (&self.clock.runtime, self.reporting.on_full_disk(self.clock.now_ms()));
+            when_there_is_room(runtime, self.settings.full_disk_wait, &waits, || {
+                self.journal.log_answers(batch, answers)
+            })?;
             for Skipped { strand: (source, ..), record, order, .. } in Skipped::all_in(&new)? {
                 tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
                 self.reporting.observer.metrics().skipped(&source);
@@ -170,7 +174,9 @@ impl Driver {
         let (open, answered) =
             self.contacts.open_calls().fold((0, 0), |sum, of| (sum.0 + of.open, sum.1 + of.answered));
         let is_late = self.clock.stop_time_left().is_some_and(|left| left <= self.settings.graceful_stop_timeout() / 2);
-        if answered > 0 && (answered >= open || is_late) {
+        let needs_batch =
+            self.machine.computed == self.machine.planned && self.contacts.open_calls().any(|of| of.needs_batch);
+        if needs_batch || answered > 0 && (answered >= open || is_late) {
             self.handle(Event::Waiting(true))?;
         }
         if is_late && answered < open {

@@ -2,10 +2,10 @@
 //!
 //! The finding is logged with the answers of the batch, so a replay leaves out the same records without a search.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::engine::parts::mailbox::Message;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -17,6 +17,8 @@ use crate::stream::{Occasion, OutputTarget};
 
 /// Maximum duration of the search in one batch.
 const LIMIT: Duration = Duration::from_secs(300);
+/// Interval at which the driver attends to its other duties meanwhile.
+const STEP: Duration = Duration::from_millis(50);
 /// Maximum length of the error in a dead letter.
 const REASON_CHARS: usize = 4000;
 
@@ -37,13 +39,32 @@ impl Driver {
         self.on_call.suspect.is_some()
     }
 
+    /// Keeps the time limits of futures and stops during a search. Fails if the context has to stop.
+    fn attend(&mut self) -> Result<()> {
+        let mut stops = self.clock.stop_is_overdue();
+        for message in self.mailbox.take_all() {
+            match message {
+                Message::Await(barrier) => {
+                    self.add_barrier(barrier);
+                    continue;
+                }
+                Message::StopGracefully => self.clock.begin_stop(self.settings.graceful_stop_timeout()),
+                Message::StopNow => stops = true,
+                _ => {}
+            }
+            let _ = self.mailbox.sender().send(message);
+        }
+        self.pass_barriers();
+        if stops { Err(Error::new(ErrorKind::Stopped, "the context stops")) } else { Ok(()) }
+    }
+
     /// Called in a recovery, while the state is closed.
     pub(super) fn search(&mut self) -> Result<()> {
         let suspect = self.on_call.suspect.take().filter(|batch| *batch > self.fixed_until());
         let Some((batch, (at_most, order))) = suspect.zip(self.allowance()) else { return Ok(()) };
         let waits = (format!("the search for the records that make batch {batch} fail"), self.clock.now_ms());
         self.reporting.status.update(|shown| shown.stuck = Some(waits));
-        let deadline = self.clock.now() + self.clock.stop_time_left().unwrap_or(LIMIT).min(LIMIT);
+        let deadline = self.clock.now() + LIMIT;
         let mut search =
             Search { answers: self.occasion(batch).answers, driver: self, batch, found: Vec::new(), deadline };
         let outcome = search.run(at_most as usize);
@@ -56,7 +77,7 @@ impl Driver {
                 }
                 self.on_call.searched = Some((batch, None));
             }
-            Err(error) if error.is_later() => {}
+            Err(error) if error.is_later() || error.kind() == ErrorKind::Stopped => {}
             Err(why) => {
                 order.iter().for_each(|order| self.close_order(order, &why.to_string()));
                 self.on_call.searched = Some((batch, Some(why.to_string())));
@@ -69,13 +90,25 @@ impl Driver {
 
 impl Search<'_> {
     fn run(&mut self, at_most: usize) -> Result<()> {
-        let no_help = |why: &str| Error::new(ErrorKind::Program, why);
-        let mut passed = Arc::new(Probe::default());
-        if self.trial(Some(&passed))?.is_some() {
+        let none = Arc::new(Probe::default());
+        if self.trial(Some(&none))?.is_some() {
             return Err(no_help("the batch also fails without the records that can be left out"));
         }
-        let lengths: BTreeMap<Strand, u64> =
-            passed.seen().iter().map(|(strand, seen)| (strand.clone(), seen.0)).collect();
+        let mut lengths = Vec::from_iter(
+            none.seen().iter().map(|(strand, seen)| (strand.clone(), seen.0)).filter(|(_, length)| *length > 0),
+        );
+        let outcome = self.bisect(&lengths, at_most);
+        if outcome.is_ok() || lengths.iter().all(|((source, ..), _)| *source == lengths[0].0.0) {
+            return outcome;
+        }
+        // Good records may have failed because a later source was withheld, such as their table.
+        self.found.clear();
+        lengths.sort_by(|((one, ..), _), ((other, ..), _)| other.cmp(one));
+        self.bisect(&lengths, at_most)
+    }
+
+    /// Lets more and more records pass, in the order of `lengths`.
+    fn bisect(&mut self, lengths: &[(Strand, u64)], at_most: usize) -> Result<()> {
         let mut good = 0;
         while let Some(mut error) = self.trial(None)? {
             if self.found.len() == at_most {
@@ -84,18 +117,18 @@ impl Search<'_> {
                 )));
             }
             // The first `good` records pass, and the first `bad` ones fail.
-            let mut bad: u64 = lengths.values().sum();
+            let mut bad: u64 = lengths.iter().map(|(_, length)| length).sum();
             while bad > good + 1 {
-                let (middle, probe) = (good.midpoint(bad), first_records(&lengths, good.midpoint(bad)));
+                let (middle, probe) = (good.midpoint(bad), first_records(lengths, good.midpoint(bad)));
                 match self.trial(Some(&probe))? {
                     Some(earlier) => (bad, error) = (middle, earlier),
                     None => good = middle,
                 }
             }
-            passed = first_records(&lengths, good);
+            let passed = first_records(lengths, good);
             let is_confirmed =
-                self.trial(Some(&passed))?.is_none() && self.trial(Some(&first_records(&lengths, bad)))?.is_some();
-            let next = passed.seen().values_mut().find_map(|(_, next)| next.take()).filter(|_| is_confirmed);
+                self.trial(Some(&passed))?.is_none() && self.trial(Some(&first_records(lengths, bad)))?.is_some();
+            let next = lengths.iter().find_map(|(strand, _)| passed.seen().remove(strand)?.1).filter(|_| is_confirmed);
             let mut next = next.ok_or_else(|| no_help("the batch does not always fail at the same record"))?;
             next.record.reason = error.to_string().chars().take(REASON_CHARS).collect();
             self.found.push(next);
@@ -142,20 +175,26 @@ impl Search<'_> {
         let job = driver.job(occasion.batch, targets)?;
         *driver.contacts.outside.occasion() =
             Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
-        let left = self.deadline.saturating_duration_since(driver.clock.now());
-        match driver.clock.runtime.receive_within(&driver.state.try_batch(job), left) {
-            Some(Computed::Failed { error, .. }) if error.kind() == ErrorKind::Program => Ok(Some(error)),
-            Some(Computed::Failed { error, .. }) => Err(error),
-            Some(_) => Ok(None),
-            None => {
-                Err(Error::new(ErrorKind::Program, format!("the search has outlasted {LIMIT:?} or a graceful stop")))
+        let report = driver.state.try_batch(job);
+        while driver.clock.now() < self.deadline {
+            driver.attend()?;
+            match driver.clock.runtime.receive_within(&report, STEP) {
+                Some(Computed::Failed { error, .. }) if error.kind() == ErrorKind::Program => return Ok(Some(error)),
+                Some(Computed::Failed { error, .. }) => return Err(error),
+                Some(_) => return Ok(None),
+                None => {}
             }
         }
+        Err(no_help(&format!("the search has taken more than {LIMIT:?}")))
     }
 }
 
+fn no_help(why: &str) -> Error {
+    Error::new(ErrorKind::Program, why)
+}
+
 /// Returns a probe that lets this many records pass.
-fn first_records(lengths: &BTreeMap<Strand, u64>, mut count: u64) -> Arc<Probe> {
+fn first_records(lengths: &[(Strand, u64)], mut count: u64) -> Arc<Probe> {
     let limits = lengths.iter().map(|(strand, length)| {
         let taken = count.min(*length);
         count -= taken;

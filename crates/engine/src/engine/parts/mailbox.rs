@@ -121,10 +121,13 @@ impl Mailbox {
         message.epoch().is_some_and(|epoch| epoch != self.incarnation)
     }
 
+    pub(crate) fn take_all(&self) -> Vec<Message> {
+        self.inbox.try_iter().collect()
+    }
+
     /// Drops all waiting reports. They belong to dropped state and may keep it open.
     pub(crate) fn drop_reports(&self) {
-        let waiting: Vec<Message> = self.inbox.try_iter().collect();
-        let others = waiting.into_iter().filter(|message| message.epoch().is_none());
+        let others = self.take_all().into_iter().filter(|message| message.epoch().is_none());
         others.for_each(|message| drop(self.outbox.send(message)));
     }
 

@@ -88,6 +88,12 @@ impl Reporting {
         });
     }
 
+    /// Returns a function that reports a wait for room in the log. The next plan ends it.
+    pub(crate) fn on_full_disk(&self, now_ms: u64) -> impl Fn(&Error) + use<> {
+        let status = self.status.clone();
+        move |error| status.update(|shown| shown.stuck = Some((format!("the log: {error}"), now_ms)))
+    }
+
     /// Reports that a plan is durable.
     pub(crate) fn planned(&mut self, plan: &BatchPlan, now_ms: u64) {
         let behind = {

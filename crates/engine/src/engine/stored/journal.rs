@@ -174,42 +174,11 @@ impl Journal {
         let short = self.whole_plan.as_mut().and_then(|whole| whole.shorten(plan));
         let whole = short.as_ref().map(|short| short.whole);
         let entry = short.map_or_else(|| LogEntry::Plan(plan.clone()), LogEntry::ShortPlan);
-        let at = self.append_when_there_is_room(&entry, runtime, limit, waits)?;
+        let at = when_there_is_room(runtime, limit, waits, || self.log.append(&entry))?;
         if whole.is_none() {
             self.whole_plan = Some(WholePlan::new(at, plan));
         }
         Ok(Logged { at, whole })
-    }
-
-    /// Waits for space on a full disk, up to a limit. Nothing is lost, and appends work again once there is space
-    /// (H20).
-    fn append_when_there_is_room(
-        &self,
-        entry: &LogEntry,
-        runtime: &Runtime,
-        limit: Duration,
-        waits: &dyn Fn(&Error),
-    ) -> Result<BlockId> {
-        let since = runtime.now();
-        let mut said = false;
-        loop {
-            match self.log.append(entry) {
-                Err(error) if error.kind() == ErrorKind::Retry => {
-                    if runtime.now() - since >= limit {
-                        // The sources have removed records that are now in no plan. Only a restart returns them.
-                        return Err(Error::new(ErrorKind::Restart, error.to_string()));
-                    }
-                    if !said {
-                        said = true;
-                        tracing::error!(%error, "the log cannot be written; batches wait until it can");
-                        waits(&error);
-                    }
-                    // Blocking is fine: without a plan there is no next batch.
-                    runtime.sleep(FULL_DISK_RETRY);
-                }
-                outcome => return outcome,
-            }
-        }
     }
 
     /// Adds a plan that is in the log.
@@ -311,4 +280,34 @@ pub(crate) fn append_all(log: &dyn BatchLog, mut entries: Vec<LogEntry>) -> Resu
     drop(written);
     log.append(&last)?;
     outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
+}
+
+/// Waits for space on a full disk, up to a limit. Nothing is lost, and appends work again once there is space
+/// (H20).
+pub(crate) fn when_there_is_room<T>(
+    runtime: &Runtime,
+    limit: Duration,
+    waits: &dyn Fn(&Error),
+    mut append: impl FnMut() -> Result<T>,
+) -> Result<T> {
+    let since = runtime.now();
+    let mut said = false;
+    loop {
+        match append() {
+            Err(error) if error.kind() == ErrorKind::Retry => {
+                if runtime.now() - since >= limit {
+                    // The sources have removed records that are now in no plan. Only a restart returns them.
+                    return Err(Error::new(ErrorKind::Restart, error.to_string()));
+                }
+                if !said {
+                    said = true;
+                    tracing::error!(%error, "the log cannot be written; batches wait until it can");
+                    waits(&error);
+                }
+                // Blocking is fine: without a plan there is no next batch.
+                runtime.sleep(FULL_DISK_RETRY);
+            }
+            outcome => return outcome,
+        }
+    }
 }

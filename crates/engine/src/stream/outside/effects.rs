@@ -1,20 +1,21 @@
 //! `call_after_commit`: a request is keyed state until a later batch records its outcome.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_connector::bytes::{Reader, Writer};
-use millpond_connector::codec::{self, Codec};
+use millpond_connector::codec::{self, Codec, Shaped};
 use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::time::BatchTime;
-use millpond_state::{KeyBytes, PartitionGuard, hash};
+use millpond_state::{PartitionGuard, hash};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{AfterCommit, Outside, each_batch};
 use crate::answers::Kind;
-use crate::calls::{Call, CallFailed, Calls, Job, Request, Sender, decode_result, jobs};
+use crate::calls::{Call, CallFailed, Calls, Job, Request, Sender, changed_type, decode_result, jobs};
 use crate::rdd::{Key, Rdd, RddEnv, Value};
 use crate::stream::graph::ANY_SLIDE;
 use crate::stream::state::KeyedState;
@@ -66,7 +67,8 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         let outbox = Arc::new(Outbox { calls, state: Mutex::default() });
         graph.with_parts(|parts| parts.after_commit.push(outbox.clone()));
         let (job, outside) = (Box::new(jobs(call)), graph.outside());
-        let effects = Effects { name: name.clone(), keyed: keyed.clone(), outbox, outside, job };
+        let effects =
+            Effects { name: name.clone(), keyed: keyed.clone(), outbox, outside, job, ids_made: AtomicU64::new(0) };
         let (node, memo, upstream) = (self.node(), graph.next_memo(), self.as_upstream().operator(name.clone()));
         let mut stream = DStream::new(graph.clone(), name.clone(), upstream, move |run| {
             run.once(memo, || {
@@ -88,6 +90,7 @@ struct Effects<K, R: Value> {
     outbox: Arc<Outbox>,
     outside: Arc<Outside>,
     job: Box<dyn Fn(Call<K, R>) -> Job + Send + Sync>,
+    ids_made: AtomicU64,
 }
 
 impl<K: Key + Clone, R: Value> Effects<K, R> {
@@ -109,9 +112,8 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         }
         let mut outcomes = Vec::new();
         for section in self.outside.recorded(Kind::Outcomes, &self.name, env.batch) {
-            let mut reader = Reader::new("recorded outcomes", &section);
-            let shape = reader.str()?;
-            for (key, id, result) in reader.list(|reader| Ok((reader.bytes()?, reader.str()?, reader.bytes()?)))? {
+            let (shape, entries) = read_entries(&section)?;
+            for (key, id, result) in entries {
                 let open = open_of(&mut state, env, key)?;
                 // Of two outcomes, the first counts.
                 let found = open.as_mut().and_then(|open| open.remove(open.iter().position(|(open, _)| open == id)?));
@@ -132,10 +134,10 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                 Ok::<_, Error>(())
             })?;
         }
-        for (key, call) in self.with_ids(env.batch, records)? {
-            let open = open_of(&mut state, env, key.as_bytes())?;
+        for ((key, _), call) in self.with_ids(env.batch, records)? {
+            let open = open_of(&mut state, env, &key)?;
             open.get_or_insert_default().push_back((call.id.clone(), call.request.clone()));
-            requests.extend(is_live.then(|| self.request(key.as_bytes(), call)));
+            requests.extend(is_live.then(|| self.request(&key, call)));
         }
         state.iter_mut().try_for_each(|partition| partition.commit_task())?;
         let mut outbox = self.outbox.lock();
@@ -160,48 +162,73 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             return Ok(());
         }
         outbox.open -= arrived.len();
-        let mut out = Writer::new();
-        out.text(shape);
-        out.list(&arrived, |out, ((key, id), result)| {
-            out.bytes(key);
-            out.text(id);
-            out.bytes(result);
-        });
-        self.outside.record(Kind::Outcomes, &self.name, time, out.into_bytes()).map(drop)
+        let entries = Vec::from_iter(arrived.iter().map(|((key, id), result)| (&key[..], &**id, &result[..])));
+        self.outside.record(Kind::Outcomes, &self.name, time, write_entries(shape, &entries)).map(drop)
     }
 
-    /// An id follows from a recorded random seed, the key, and the place among the requests of that key. A digest of the requests is
-    /// recorded too, because no sink would notice that a replay has put another request under an id that was sent.
-    fn with_ids(&self, time: BatchTime, records: Vec<(K, R)>) -> Result<Vec<(KeyBytes, Call<K, R>)>> {
-        let (seed, recorded_digest) = match self.outside.recorded(Kind::Ids, &self.name, time).last() {
-            Some(section) => {
-                let mut reader = Reader::new("recorded ids", section);
-                (reader.fixed()?, reader.u64()?)
-            }
-            None => {
-                let unique =
-                    [&self.outside.occasion().run[..], &time.as_ms().to_le_bytes(), self.name.as_bytes()].concat();
-                (xxh3_128(&unique).to_le_bytes(), 0)
-            }
-        };
+    /// Returns the new calls of a batch. They are recorded whole, so that no replay can move an id that was sent to another request.
+    fn with_ids(&self, time: BatchTime, records: Vec<(K, R)>) -> Result<Vec<New<K, R>>> {
         let (keys, requests) = (self.keyed.types.keys.codec(), Codec::<R>::new());
-        let (mut counts, mut digest, mut calls) = (HashMap::<Vec<u8>, u64>::new(), 0_u64, Vec::new());
+        let new = |id: String, key: K, request: R| {
+            let mut encoded = (Vec::new(), Vec::new());
+            keys.check(&key).and_then(|()| keys.encode(&key, &mut encoded.0))?;
+            requests.encode_stable(&request, &mut encoded.1).map(|()| (encoded, Call { id, key, request }))
+        };
+        let mut recorded = Vec::new();
+        if let Some(section) = self.outside.recorded(Kind::Requests, &self.name, time).last() {
+            let (shape, entries) = read_entries(section)?;
+            for (key, id, request) in entries {
+                recorded.push(new(
+                    id.into(),
+                    codec::decode(key)?,
+                    Shaped::new(shape, request).read(&requests).map_err(changed_type)?,
+                )?);
+            }
+        }
+        let mut ids = HashMap::<_, VecDeque<_>>::new();
+        recorded.iter().for_each(|(encoded, call)| ids.entry(encoded.clone()).or_default().push_back(call.id.clone()));
+        let seed = [&self.outside.occasion().run[..], &time.as_ms().to_le_bytes(), self.name.as_bytes()].concat();
+        let (mut calls, mut differs) = (Vec::new(), records.len() != recorded.len());
         for (key, request) in records {
-            keys.check(&key)?;
-            let encoded = KeyBytes::encode_with(&keys, &key)?;
-            let count = counts.entry(encoded.as_bytes().into()).and_modify(|count| *count += 1).or_default();
-            let mut bytes = [&seed[..], &count.to_le_bytes(), encoded.as_bytes()].concat();
-            let id = uuid_of(xxh3_128(&bytes));
-            requests.encode_stable(&request, &mut bytes)?;
-            digest = digest.wrapping_add(xxh3_64(&bytes));
-            calls.push((encoded, Call { id, key, request }));
+            let (encoded, call) = new(String::new(), key, request)?;
+            let id = ids.get_mut(&encoded).and_then(VecDeque::pop_front).unwrap_or_else(|| {
+                differs = true;
+                uuid_of(xxh3_128(&[&seed[..], &self.ids_made.fetch_add(1, Ordering::Relaxed).to_le_bytes()].concat()))
+            });
+            calls.push((encoded, Call { id, ..call }));
         }
-        if digest != recorded_digest {
+        if differs {
             self.outside.check_new_requests(&self.name)?;
-            self.outside.record(Kind::Ids, &self.name, time, [&seed[..], &digest.to_le_bytes()].concat())?;
         }
+        // Like output, committed calls stay as they are, even if the user accepts a replay that differs.
+        if !differs || self.outside.occasion().is_fixed {
+            return Ok(recorded);
+        }
+        let entries = Vec::from_iter(calls.iter().map(|((key, request), call)| (&key[..], &*call.id, &request[..])));
+        self.outside.record(Kind::Requests, &self.name, time, write_entries(requests.shape().text(), &entries))?;
         Ok(calls)
     }
+}
+
+/// A call with its encoded key and request.
+type New<K, R> = ((Vec<u8>, Vec<u8>), Call<K, R>);
+/// An encoded key, an id, and an encoded request or result.
+type Entry<'a> = (&'a [u8], &'a str, &'a [u8]);
+
+fn write_entries(shape: &str, entries: &[Entry<'_>]) -> Vec<u8> {
+    let mut out = Writer::new();
+    out.text(shape);
+    out.list(entries, |out, (key, id, value)| {
+        out.bytes(key);
+        out.text(id);
+        out.bytes(value);
+    });
+    out.into_bytes()
+}
+
+fn read_entries(section: &[u8]) -> Result<(&str, Vec<Entry<'_>>)> {
+    let mut reader = Reader::new("recorded calls", section);
+    Ok((reader.str()?, reader.list(|reader| Ok((reader.bytes()?, reader.str()?, reader.bytes()?)))?))
 }
 
 fn open_of<'s, R: Value>(
@@ -230,6 +257,8 @@ pub(crate) struct OpenCalls {
     /// How many of them have a result.
     pub(crate) answered: usize,
     pub(crate) limit: usize,
+    /// A recovery has cancelled the calls, and only another batch sends them again.
+    pub(crate) needs_batch: bool,
 }
 
 /// The open requests in memory.
@@ -267,6 +296,11 @@ impl AfterCommit for Outbox {
     fn open_calls(&self) -> Option<OpenCalls> {
         let state = self.lock();
         let answered = state.sender.as_ref().map_or(0, |sender| sender.outcomes.len());
-        Some(OpenCalls { open: state.open, answered, limit: self.calls.max_open })
+        Some(OpenCalls {
+            open: state.open,
+            answered,
+            limit: self.calls.max_open,
+            needs_batch: state.open > 0 && state.sender.is_none(),
+        })
     }
 }
