@@ -25,6 +25,9 @@ pub(crate) enum Command {
         /// Skip nothing if more records than this fail
         #[arg(long, default_value_t = 10, conflicts_with = "source", value_parser = clap::value_parser!(u32).range(1..))]
         at_most: u32,
+        /// Also skip the records whose look-up keeps failing for a second
+        #[arg(long, conflicts_with = "source")]
+        unanswered: bool,
     },
     /// Let the next start continue a source elsewhere. State stays, so records that are read again count again
     Seek {
@@ -65,6 +68,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::Skip { place, source: Some(source), record: Some(record), .. } => {
             (place, Some(Order::Skip { source, record }))
         }
+        Command::Skip { place, at_most, unanswered: true, .. } => (place, Some(Order::SkipUnanswered { at_most })),
         Command::Skip { place, at_most, .. } => (place, Some(Order::SkipFailing { at_most })),
         Command::Seek { place, source, to } => (place, Some(seek(source, &to)?)),
         Command::Accept { place, batch } => (place, Some(Order::Accept { batch: BatchTime::from_ms(batch) })),

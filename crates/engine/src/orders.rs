@@ -31,6 +31,11 @@ pub enum Order {
         /// If more records fail, none is skipped.
         at_most: u32,
     },
+    /// Like `SkipFailing`, and a look-up of `map_async` that keeps failing for a second counts as a failure of its record.
+    SkipUnanswered {
+        /// If more records fail, none is skipped.
+        at_most: u32,
+    },
     /// Leaves out one record that no sink has committed.
     Skip {
         /// The name of its source.
@@ -173,12 +178,19 @@ impl fmt::Display for GivenOrder {
         write!(f, "Order {}{}: ", self.id, self.task.map(|task| format!(" for task {task}")).unwrap_or_default())?;
         match &self.order {
             Order::SkipFailing { at_most } => write!(f, "skip the records that fail, up to {at_most}"),
+            Order::SkipUnanswered { at_most } => {
+                write!(f, "skip the records that fail or get no answer, up to {at_most}")
+            }
             Order::Skip { source, record } => write!(f, "skip {record} of `{source}`"),
             Order::Seek { source, partition, to } => {
                 write!(f, "move {} of `{source}` to {to}", partition.as_deref().unwrap_or("all partitions"))
             }
             Order::Accept { batch } => write!(f, "accept a replay that differs, up to batch {batch}"),
         }?;
-        write!(f, ". {}.", self.outcome.as_deref().unwrap_or("It waits for a start, and expires after an hour"))
+        write!(
+            f,
+            ". {}.",
+            self.outcome.as_deref().unwrap_or("It is not carried out yet, and expires an hour after it was given")
+        )
     }
 }

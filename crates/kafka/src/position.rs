@@ -77,7 +77,7 @@ impl Position {
     pub(crate) fn moved(self, to: SeekTo) -> Result<Position> {
         let kind = match (self.kind, to) {
             (Next::Absent | Next::Parked, _) => return Ok(self),
-            (_, SeekTo::Offset(_)) => Next::Ahead,
+            (_, SeekTo::Offset(_)) => Next::Offset,
             (_, SeekTo::TimeMs(_)) => Next::Time,
         };
         Ok(Position { next: to.number()?, kind, ..self })

@@ -64,7 +64,12 @@ impl Drop for Cancel {
 async fn call(begin: Function, request: Datum) -> Result<Answer, BoxError> {
     let (sender, mut receiver) = mpsc::channel(1);
     let begun = attach(|py| {
-        let begun = convert::object(py, &request).and_then(|request| begin.bind(py).call1((request, Attempt(sender))));
+        let Ok(request) = convert::object(py, &request) else {
+            return Ok(Err(
+                "the class of its request has changed. Keep the former one until its calls have ended".into()
+            ));
+        };
+        let begun = begin.bind(py).call1((request, Attempt(sender)));
         Ok(begun.map(Bound::unbind).map_err(|error| error.to_string()))
     });
     let mut cancel = Cancel(Some(waker(begun??)));

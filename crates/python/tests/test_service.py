@@ -196,6 +196,9 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
     place = advice.removeprefix("skip ")
     order(advice)
     puts_out([100, 50, 25])
+    order(f"seek {place} in --to {name}-in/0@999")
+    beyond = start(SHARES, brokers, name)
+    assert beyond.wait() == 1 and "999" in beyond.said()
     order(f"seek {place} in --to {name}-in/0@3")
     puts_out([25])
     order(f"seek {place} in --to 2020-01-01T00:00:00Z"), order(f"skip {place} in {name}-in/0@2")
@@ -207,7 +210,7 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
     order(fails(WHOLE="200")[1])
     produce(brokers, f"{name}-in", ["5"])
     puts_out([40], WHOLE="200")
-    assert re.findall(r"\. (Skipped 1|Done)", order(f"orders {place}")) == ["Skipped 1", "Done", "Done", "Skipped 1", "Done"]
+    assert re.findall(r"\. (Skipped 1|Done)", order(f"orders {place}")) == ["Skipped 1", *["Done"] * 3, "Skipped 1", "Done"]
 
 
 @pytest.fixture

@@ -102,6 +102,7 @@ async fn serve(listener: TcpListener, directory: &Path, partners: Partners, stop
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
+    tracing_subscriber::fmt::init();
     let partners = match std::env::var("PARTNERS") {
         Ok(url) => Partners::at(url),
         Err(_) => partners::mock().await?,

@@ -111,7 +111,7 @@ fn an_order_gets_a_task_past_a_shuffled_record_and_the_next_machine_skips_it_too
     }
     assert_has(
         &ClusterStatus::orders(&*app.storage.tasks, "pay").unwrap()[0].to_string(),
-        &["Skipped 1: shuffle `by-key`"],
+        &["Skipped 1: operator `by-key`"],
     );
     assert_eq!(
         Vec::from_iter(app.output::<MalformedRecord>("dead").into_iter().flat_map(|record| record.value)),

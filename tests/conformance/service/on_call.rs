@@ -190,3 +190,61 @@ fn records_that_fail_only_without_their_partners_are_not_blamed() {
         (vec![7, 7], vec![(2, 0)])
     );
 }
+
+#[test]
+fn neither_partner_of_a_join_is_skipped_if_either_may_be_at_fault() {
+    let (bench, rows) = (Bench::new(), std::cell::OnceCell::new());
+    let life = Life::start(&bench, &|pairs| {
+        let (graph, (pusher, source)) = (pairs.graph(), channel::<Pair>());
+        rows.get_or_init(|| pusher);
+        graph.dead_letters(5).sink("dead", bench.collection.sink());
+        pairs.join(graph.source("prices", source)).map(|(_, (count, price))| price / count).discard();
+    });
+    rows.get().unwrap().push_blocking((1, 7)).unwrap();
+    assert_has(&life.error(&[(1, 1), (1, 0)]), &["either 'source `prices`", "or 'source `in`"]);
+}
+
+#[test]
+fn records_that_pass_together_stay_and_one_that_only_closes_a_window_is_not_blamed() {
+    let bench = Bench::new();
+    let life = Life::start(&bench, &|pairs| {
+        pairs.graph().dead_letters(5).sink("dead", bench.collection.sink());
+        pairs.clone().filter(|pair| pair.0 < 4).group_by_key().map(|(_, values)| values[1]).discard();
+        let events = pairs.event_time("time", |pair| pair.1, millpond::event::Watermarks::ascending());
+        events
+            .tumbling(seconds(1))
+            .reduce("least", u64::min)
+            .into_stream()
+            .map(|_| -> u8 { panic!("closed") })
+            .discard();
+    });
+    life.batch(&[(1, 0), (2, 0), (3, 0), (1, 1), (2, 1)]);
+    assert_has(&life.error(&[(4, 2000), (4, 2000)]), &["closed", "when the watermark completes"]);
+    assert_eq!(values(&output(&bench.collection, "dead")), [(3, 0)]);
+}
+
+#[test]
+fn an_outcome_that_fails_is_a_dead_letter_and_an_order_skips_a_record_that_never_gets_an_answer() {
+    let (bench, server) = (Bench::new(), Server::default());
+    let pipeline = |pairs: Pairs<'_>| {
+        pairs.graph().dead_letters(1).sink("dead", bench.collection.sink());
+        let answered = pairs.map_async(
+            "risk",
+            calls(),
+            |pair| pair.1,
+            |value| std::future::ready((value != 9).then_some(0_u8).ok_or("400")),
+        );
+        server
+            .charge(answered.map(|(pair, _)| pair), calls())
+            .map(|(value, _)| 100 / value)
+            .sink("out", bench.collection.sink());
+    };
+    Life::start(&bench, &pipeline).batch(&[(1, 0), (1, 5)]).running.stop_gracefully().unwrap();
+    Order::SkipUnanswered { at_most: 1 }.give(pond(&bench)).unwrap();
+    Life::start(&bench, &pipeline).batch(&[(1, 4), (1, 9)]).running.stop_gracefully().unwrap();
+    assert_eq!(output::<u64>(&bench.collection, "out"), [20, 25]);
+    let [outcome, record] = &output::<MalformedRecord>(&bench.collection, "dead")[..] else {
+        panic!("not two dead letters")
+    };
+    assert_has(&format!("{} {}", outcome.origin, record.reason), &["operator `charge`", "keeps failing: 400"]);
+}

@@ -21,6 +21,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Minimum time between two warnings.
 const WARN_EVERY: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(1);
 const ERROR_CHARS: usize = 1000;
 
 /// The outer error fails the attempt, and the inner one the batch.
@@ -54,6 +55,8 @@ pub(crate) struct Caller<I> {
     /// Number of active calls that are in trouble.
     failing: usize,
     warned: Option<Instant>,
+    /// A call that keeps failing for [`PATIENCE`] fails the batch.
+    pub(crate) is_impatient: bool,
 }
 
 struct Active<I> {
@@ -103,6 +106,7 @@ impl<I> Caller<I> {
             reports: crossbeam_channel::unbounded(),
             failing: 0,
             warned: None,
+            is_impatient: false,
         }
     }
 
@@ -196,6 +200,9 @@ impl<I> Caller<I> {
             let mut result = vec![FAILED];
             codec::encode(&CallFailed { attempts: call.attempts, error }, &mut result)?;
             return Ok(Some((self.end(call), result)));
+        }
+        if self.is_impatient && now >= call.began + PATIENCE {
+            return Err(Error::new(ErrorKind::Program, format!("a call keeps failing: {error}")));
         }
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(call.attempts - 1)).min(LONGEST_PAUSE).min(left);
         (call.running, self.numbers) = (None, self.numbers + 1);

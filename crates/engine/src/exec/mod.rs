@@ -17,7 +17,7 @@ mod waits;
 pub use accumulator::Accumulator;
 pub(crate) use executor::{Executor, run_stages};
 pub(crate) use pool::Pool;
-pub(crate) use reports::{EventTime, Reported};
+pub(crate) use reports::{EventTime, Reported, Trial};
 pub use speculate::Speculation;
 pub(crate) use stage::Stage;
 pub(crate) use task::{Effect, Task};

@@ -29,11 +29,19 @@ pub(crate) struct Reported {
     /// The rules of the batch. `None` for data sets, which have no plan.
     rules: Option<Rules>,
     /// A search computes the batch, and expects it to fail.
-    is_trial: bool,
+    trial: Option<Trial>,
     /// The operators whose keys no error shows.
     hidden: Arc<[Arc<str>]>,
     /// The first change that was passed to [`Rules::cannot_keep`].
     pub(crate) not_kept: Option<&'static str>,
+}
+
+/// How a search computes a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trial {
+    Whole,
+    /// Operators over event time complete nothing that the watermark has passed.
+    WithoutWatermark,
 }
 
 /// How far event time is in an operator.
@@ -64,13 +72,13 @@ pub(crate) struct TaskReports(Mutex<Reported>);
 
 impl TaskReports {
     /// Says how the failures of this batch are treated.
-    pub(crate) fn on_failure(&self, is_trial: bool, hidden: &Arc<[Arc<str>]>) {
+    pub(crate) fn on_failure(&self, trial: Option<Trial>, hidden: &Arc<[Arc<str>]>) {
         let mut reported = self.lock();
-        (reported.is_trial, reported.hidden) = (is_trial, hidden.clone());
+        (reported.trial, reported.hidden) = (trial, hidden.clone());
     }
 
-    pub(super) fn is_trial(&self) -> bool {
-        self.lock().is_trial
+    pub(crate) fn trial(&self) -> Option<Trial> {
+        self.lock().trial
     }
 
     pub(super) fn hides(&self, operator: &Arc<str>) -> bool {

@@ -89,7 +89,7 @@ pub(super) fn try_task(
                 error.kind(),
                 ErrorKind::Stopped | ErrorKind::Configuration | ErrorKind::Restore | ErrorKind::Restart
             );
-        if attempt < max_attempts && !hopeless && stage.can_retry() && !reports.is_trial() {
+        if attempt < max_attempts && !hopeless && stage.can_retry() && reports.trial().is_none() {
             is_at_fault = error.kind() == ErrorKind::Program;
             tracing::warn!(error = %printable::lines(&error), attempt, "a task failed and is tried again");
             reports.retried();

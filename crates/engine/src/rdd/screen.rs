@@ -113,7 +113,7 @@ impl Screening<'_> {
 }
 
 impl<T: Serialize + Send + 'static> Rdd<'static, T> {
-    /// Screens what a shuffle has delivered.
+    /// Screens what a shuffle or `call_after_commit` has delivered.
     pub(crate) fn screened(self, screen: Screen) -> Self {
         Rdd::new(self.env.clone(), Screened { parent: self, screen })
     }
@@ -135,7 +135,7 @@ impl<T: Serialize + Send + 'static> Compute<T> for Screened<T> {
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
         let describe = |record: &T| MalformedRecord {
-            origin: format!("shuffle `{}`, batch {}", self.screen.part, self.screen.time),
+            origin: format!("operator `{}`, batch {}", self.screen.part, self.screen.time),
             reason: String::new(),
             key: None,
             value: serde_json::to_vec(record).ok(),

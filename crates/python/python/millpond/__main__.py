@@ -21,7 +21,7 @@ def _target(text: str) -> dict[str, Any]:
     return {"partition": partition if is_offset else None, "to": to}
 
 
-def _parser() -> argparse.ArgumentParser:
+def _arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m millpond", description="Leaves orders for the next start of an application.")
     commands = parser.add_subparsers(dest="command", required=True)
 
@@ -30,25 +30,29 @@ def _parser() -> argparse.ArgumentParser:
         command.add_argument("directory", help="the directory of the application, or HOST:PORT/APPLICATION for a cluster")
         command.add_argument("--task", type=int, help="the task of the cluster")
         command.add_argument("--setting", action="append", default=[], metavar="KEY=VALUE", help="a property of the Kafka client")
+        command.set_defaults(command=name)
         return command
 
     skip = add("skip", "leave out the records that make a batch fail, or one record that you name")
     skip.add_argument("source", nargs="?", help="the name of the record's source")
     skip.add_argument("record", nargs="?", help="TOPIC/PARTITION@OFFSET, or the record's origin as an error shows it")
     skip.add_argument("--at-most", type=int, default=10, help="skip nothing if more records than this fail (default: 10)")
+    skip.add_argument("--unanswered", action="store_true", help="also skip the records whose look-up keeps failing for a second")
     seek = add("seek", "continue a source elsewhere. State stays, so records that are read again count again")
     seek.add_argument("source", help="the name of the source")
     seek.add_argument("--to", type=_target, required=True, help="TOPIC/PARTITION@OFFSET for one partition, or a time for all")
     accept = add("accept", "go on although the replay differs from what was committed")
     accept.add_argument("--batch", type=int, required=True, help="the batch that the error names")
     add("orders", "list the orders, with their outcomes")
-    return parser
+    # Options may stand between the other arguments, which argparse allows only in a parser without commands.
+    chosen = commands.choices.get(words[0]) if words else None
+    return chosen.parse_intermixed_args(words[1:]) if chosen else parser.parse_args(words)
 
 
 def _order(given: argparse.Namespace) -> dict[str, Any] | None:
     match given.command:
         case "skip" if given.source is None:
-            return {"skip_failing": {"at_most": given.at_most}}
+            return {"skip_unanswered" if given.unanswered else "skip_failing": {"at_most": given.at_most}}
         case "skip" if given.record is None:
             sys.exit("Error: name the record after its source, or leave both out")
         case "skip":
@@ -61,7 +65,7 @@ def _order(given: argparse.Namespace) -> dict[str, Any] | None:
 
 
 def _main() -> None:
-    given = _parser().parse_args()
+    given = _arguments(sys.argv[1:])
     cluster, order = re.fullmatch(r"([^/]*:\d+)/(.*)", given.directory), _order(given)
     brokers, place = cluster.groups() if cluster else (None, given.directory)
     settings = dict(setting.partition("=")[::2] for setting in given.setting)

@@ -58,7 +58,7 @@ class Outside(Stream, Generic[T]):
         arguments = self._calling(call, calls, lambda fields: Call(*fields))
         outcomes = self._stream()._by_key("call_after_commit", name=name, hidden=hidden, **arguments)
         outcomes._node.key_type = None
-        return outcomes.map(lambda fields: (Call(*fields[0]), _result(fields)))
+        return outcomes._of(outcomes._step("result", lambda fields: (Call(*fields[0]), _result(fields))))
 
     def publish(self, feed: Feed[Any]) -> None:
         """Passes the records of each batch to the subscribers of a feed, once all sinks have committed the batch."""
@@ -72,7 +72,8 @@ class Outside(Stream, Generic[T]):
     def _look_up(self, operator: str, name: str, request: Callable[[Any], Any], **arguments: Any) -> DStream[Any]:
         checked(request, f"the request of {operator}")
         pairs = self._stream()._of(self._step("map", lambda record: (request(record), record), can_be_split=False))
-        return pairs._then(operator, name=name, **arguments).map(lambda fields: (fields[0], _result(fields)))
+        answered = pairs._then(operator, name=name, **arguments)
+        return answered._of(answered._step("result", lambda fields: (fields[0], _result(fields))))
 
     def _calling(self, call: Callable[[Any], Any], calls: Calls | None, argument: Callable[[Any], Any]) -> dict[str, Any]:
         """Returns the arguments of a node that makes calls."""

@@ -108,7 +108,7 @@ class DStream(Outside[T], Generic[T]):
         It covers the unbroken run of `map`, `flat_map`, `filter`, `key_by` and `map_values` that ends here, back to where a stream has
         two readers, the parsing of JSON or CSV by the source, and the function of an `event_time` directly after it.
         """
-        if self._node.step is None:
+        if self._node.step is None or self._node.step.kind == "result":
             raise TypeError(
                 "split_errors() must follow map, flat_map, filter, key_by, map_values, or a source of JSON or CSV. "
                 "The function of another operator has to catch its exceptions itself, or use dead_letters()"

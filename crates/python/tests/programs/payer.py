@@ -2,13 +2,14 @@
 
 import asyncio
 import sys
+from typing import Any
 
 import millpond as mp
 
 port, name, directory, *brokers = sys.argv[1:]
 
 
-async def ask(path):
+async def ask(path: str) -> int:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(f"GET /{path} HTTP/1.0\r\n\r\n".encode())
@@ -17,18 +18,20 @@ async def ask(path):
         writer.close()
 
 
-def add(card, scored, state):
+def add(card: int, scored: Any, state: mp.State[int]) -> tuple[int, tuple[Any, ...]]:
     state.update((state.get() or 0) + scored[1])
     return card, (*scored, state.get())
 
 
-def sink(output):
-    return mp.KafkaSink(*brokers, f"{name}-{output}", format="json") if brokers else mp.FileSink(output, format="json")
+def sink(output: str) -> mp.KafkaSink | mp.FileSink:
+    return mp.KafkaSink(brokers[0], f"{name}-{output}", format="json") if brokers else mp.FileSink(output, format="json")
 
 
-cluster = mp.Cluster(*brokers, checkpoints="store", tasks=1, only=range(1)) if brokers else None
+cluster = mp.Cluster(brokers[0], checkpoints="store", tasks=1, only=range(1)) if brokers else None
 app = mp.StreamingContext(name, directory=directory, batch_interval=0.05, checkpoint_interval=2, cluster=cluster, partitions=2)
-payments = app.source("in", mp.KafkaSource(*brokers, f"{name}-in") if brokers else mp.FileSource("in", existing_files=True), int)
+payments = app.source(
+    "in", mp.KafkaSource(brokers[0], f"{name}-in") if brokers else mp.FileSource("in", existing_files=True), int
+)
 scored = payments.map_async("risk", lambda payment: f"risk/{payment}", ask, mp.Calls(in_flight=4))
 sums = scored.key_by(lambda scored: scored[0] % 3).map_with_state("cards", add)
 sums.sink("sums", sink("sums"))

@@ -277,10 +277,13 @@ impl Driver {
         } else {
             format!(", sources with records left: {}", waiting.join(", "))
         };
+        let calls = String::from_iter(
+            self.reporting.status.read().outages.keys().map(|name| format!(", the calls of `{name}` fail")),
+        );
         Error::new(
             ErrorKind::Stopped,
             format!(
-                "the graceful stop took longer than {:?}: {progress} batches are planned and not committed{sources}. Nothing is \
+                "the graceful stop took longer than {:?}: {progress} batches are planned and not committed{sources}{calls}. Nothing is \
                  lost: the next start recovers",
                 self.settings.graceful_stop_timeout()
             ),

@@ -29,6 +29,10 @@ pub(super) struct OnCall {
 }
 
 impl OnCall {
+    pub(super) fn is_impatient(&self) -> bool {
+        self.open.iter().any(|given| given.outcome.is_none() && matches!(given.order, Order::SkipUnanswered { .. }))
+    }
+
     pub(super) fn to_skip(&self) -> Vec<ToSkip> {
         let wanted = |given: &GivenOrder| {
             let Order::Skip { source, record } = &given.order else { return None };
@@ -145,12 +149,15 @@ impl Driver {
     /// Returns how many failing records a batch may leave out, and the order that allows it.
     pub(super) fn allowance(&self) -> Option<(u32, Option<String>)> {
         let ordered = self.on_call.open.iter().filter_map(|given| {
-            let Order::SkipFailing { at_most } = given.order else { return None };
+            let (Order::SkipFailing { at_most } | Order::SkipUnanswered { at_most }) = given.order else { return None };
             let left = at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32);
             given.outcome.is_none().then(|| (left, Some(given.id.clone())))
         });
         let standing = self.contacts.outside.dead_letters.get().map(|at_most| (*at_most, None));
-        ordered.chain(standing).max().filter(|(at_most, _)| *at_most > 0)
+        ordered
+            .chain(standing)
+            .filter(|(at_most, _)| *at_most > 0)
+            .max_by_key(|(at_most, order)| (order.is_some(), *at_most))
     }
 
     /// Closes an order whose search has not helped, so that it does not apply to another failure.
@@ -179,7 +186,14 @@ impl Driver {
     }
 
     pub(super) fn advise_to_skip(&mut self, batch: BatchTime) {
-        let Some(plan) = self.journal.plans.get(batch).filter(|plan| plan.records() > 0) else { return };
+        let Some(plan) = self
+            .journal
+            .plans
+            .get(batch)
+            .filter(|plan| plan.records() > 0 || self.contacts.unlogged.contains_key(&batch))
+        else {
+            return;
+        };
         let input = plan.sources.iter().flat_map(partitions).map(|(partition, range)| format!("{partition} {range}"));
         let way_out = match &self.on_call.searched {
             Some((searched, Some(why))) if *searched == batch => format!("No record was skipped, because {why}"),
@@ -187,7 +201,8 @@ impl Driver {
                 format!("To go on without the records that fail, run `millpond skip {}`, and start again", self.place())
             }
         };
-        self.on_call.advice = Some(format!("The batch has {}. {way_out}", listed(input.collect())));
+        let input = if plan.records() == 0 { "no input".into() } else { listed(input.collect()) };
+        self.on_call.advice = Some(format!("The batch has {input}. {way_out}"));
     }
 }
 

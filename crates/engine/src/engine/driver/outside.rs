@@ -91,6 +91,7 @@ impl Driver {
             is_news: !self.is_following() && batch > self.contacts.published,
             to_skip: if is_fixed { Vec::new() } else { self.on_call.to_skip() },
             run: self.journal.run,
+            is_impatient: self.on_call.is_impatient(),
             ..Occasion::default()
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::parts::mailbox::Message;
+use crate::exec::Trial;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -19,6 +20,8 @@ use crate::stream::{Occasion, OutputTarget};
 const LIMIT: Duration = Duration::from_secs(300);
 /// Interval at which the driver attends to its other duties meanwhile.
 const STEP: Duration = Duration::from_millis(50);
+/// Maximum number of findings of which all pairs are tried.
+const PAIRED_RECORDS: usize = 10;
 /// Maximum length of the error in a dead letter.
 const REASON_CHARS: usize = 4000;
 
@@ -67,7 +70,13 @@ impl Driver {
         let deadline = self.clock.now() + LIMIT;
         let mut search =
             Search { answers: self.occasion(batch).answers, driver: self, batch, found: Vec::new(), deadline };
-        let outcome = search.run(at_most as usize);
+        let unseen = || {
+            no_help(
+                "the batch does not fail without its outputs. Name the record with `millpond skip DIR SOURCE RECORD`",
+            )
+        };
+        let outcome =
+            search.run(at_most as usize).and_then(|()| if search.found.is_empty() { Err(unseen()) } else { Ok(()) });
         let Search { mut answers, found, .. } = search;
         self.reporting.status.update(|shown| shown.stuck = None);
         match outcome {
@@ -98,13 +107,31 @@ impl Search<'_> {
             none.seen().iter().map(|(strand, seen)| (strand.clone(), seen.0)).filter(|(_, length)| *length > 0),
         );
         let outcome = self.bisect(&lengths, at_most);
-        if outcome.is_ok() || lengths.iter().all(|((source, ..), _)| *source == lengths[0].0.0) {
+        if lengths.iter().all(|((source, ..), _)| *source == lengths[0].0.0) {
             return outcome;
         }
-        // Good records may have failed because a later source was withheld, such as their table.
+        // Of two records that fail only together, the later one is blamed. So the other order of the sources must not contradict.
+        let first = outcome.map(|()| std::mem::take(&mut self.found));
         self.found.clear();
         lengths.sort_by(|((one, ..), _), ((other, ..), _)| other.cmp(one));
-        self.bisect(&lengths, at_most)
+        match (first, self.bisect(&lengths, at_most)) {
+            (Err(error), _) | (_, Err(error))
+                if error.kind() != ErrorKind::Program || self.driver.clock.now() >= self.deadline =>
+            {
+                Err(error)
+            }
+            (Ok(first), Ok(())) => match lacking(&first, &self.found).zip(lacking(&self.found, &first)) {
+                Some((one, other)) => Err(no_help(&format!(
+                    "either {one} or {other} may be at fault. Name one with `millpond skip DIR SOURCE RECORD`"
+                ))),
+                None => Ok(()),
+            },
+            (Ok(first), Err(_)) => {
+                self.found = first;
+                Ok(())
+            }
+            (Err(_), second) => second,
+        }
     }
 
     /// Lets more and more records pass, in the order of `lengths`.
@@ -130,24 +157,44 @@ impl Search<'_> {
                 self.trial(Some(&passed))?.is_none() && self.trial(Some(&first_records(lengths, bad)))?.is_some();
             let next = lengths.iter().find_map(|(strand, _)| passed.seen().remove(strand)?.1).filter(|_| is_confirmed);
             let mut next = next.ok_or_else(|| no_help("the batch does not always fail at the same record"))?;
+            if self.trial_as(Trial::WithoutWatermark, Some(&first_records(lengths, bad)))?.is_none() {
+                return Err(no_help(
+                    "it fails when the watermark completes what earlier records have left. Correct the program",
+                ));
+            }
             next.record.reason = error.to_string().chars().take(REASON_CHARS).collect();
             self.found.push(next);
             good = bad;
         }
-        // A record may have failed only because a later one was withheld, such as its row of a table.
-        for number in (0..self.found.len()).rev() {
-            let doubtful = self.found.remove(number);
-            if self.trial(None)?.is_some() {
-                self.found.insert(number, doubtful);
+        self.acquit()
+    }
+
+    /// A record may have failed only because later ones were withheld. Lets those pass again that do alone or in a pair.
+    fn acquit(&mut self) -> Result<()> {
+        'again: loop {
+            let all = self.found.clone();
+            let most = if all.len() > PAIRED_RECORDS { 1 } else { all.len() };
+            for pair in (0..most).flat_map(|distance| (distance..all.len()).map(move |later| [later - distance, later]))
+            {
+                self.found =
+                    (0..all.len()).filter(|number| !pair.contains(number)).map(|number| all[number].clone()).collect();
+                if self.trial(None)?.is_none() {
+                    continue 'again;
+                }
             }
+            self.found = all;
+            return Ok(());
         }
-        Ok(())
     }
 
     /// Computes the batch without the records found so far. Returns the error of the program, if any.
     fn trial(&mut self, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
+        self.trial_as(Trial::Whole, probe)
+    }
+
+    fn trial_as(&mut self, trial: Trial, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
         self.driver.open_state()?;
-        let outcome = self.compute(probe);
+        let outcome = self.compute(trial, probe);
         self.driver.contacts.interrupt();
         self.driver.state.await_threads(&self.driver.clock.runtime)?;
         self.driver.state.close_store();
@@ -155,27 +202,27 @@ impl Search<'_> {
         outcome
     }
 
-    fn compute(&mut self, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
+    fn compute(&mut self, trial: Trial, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
         let earlier =
             Vec::from_iter(self.driver.journal.plans.iter().map(|plan| plan.last).filter(|last| *last < self.batch));
         for batch in earlier {
-            self.compute_one(self.driver.occasion(batch))?.map_or(Ok(()), Err)?;
+            self.compute_one(Trial::Whole, self.driver.occasion(batch))?.map_or(Ok(()), Err)?;
         }
         let mut answers = Answers(self.found.iter().map(Skipped::section).collect::<Result<_>>()?);
         answers.0.extend_from_slice(&self.answers.0);
         let failure =
-            self.compute_one(Occasion { answers, probe: probe.cloned(), ..self.driver.occasion(self.batch) })?;
+            self.compute_one(trial, Occasion { answers, probe: probe.cloned(), ..self.driver.occasion(self.batch) })?;
         self.answers.0 = self.driver.contacts.outside.occasion().answers.0.split_off(self.found.len());
         Ok(failure)
     }
 
-    fn compute_one(&mut self, occasion: Occasion) -> Result<Option<Error>> {
+    fn compute_one(&mut self, trial: Trial, occasion: Occasion) -> Result<Option<Error>> {
         let driver = &mut *self.driver;
         let targets = driver.outputs.sinks.iter().map(|_| OutputTarget::new(None)).collect();
         let job = driver.job(occasion.batch, targets)?;
         *driver.contacts.outside.occasion() =
             Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
-        let report = driver.state.try_batch(job);
+        let report = driver.state.try_batch(job, trial);
         while driver.clock.now() < self.deadline {
             driver.attend()?;
             match driver.clock.runtime.receive_within(&report, STEP) {
@@ -187,6 +234,14 @@ impl Search<'_> {
         }
         Err(no_help(&format!("the search has taken more than {LIMIT:?}")))
     }
+}
+
+/// Names the first of some records that is not among the others.
+fn lacking(records: &[Skipped], others: &[Skipped]) -> Option<String> {
+    let found = records
+        .iter()
+        .find(|one| others.iter().all(|other| (&other.strand, other.index) != (&one.strand, one.index)))?;
+    Some(format!("'{}' of `{}`", found.record.origin, found.strand.0))
 }
 
 fn no_help(why: &str) -> Error {

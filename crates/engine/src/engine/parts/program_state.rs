@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::exec::Trial;
 use crossbeam_channel::{Receiver, Sender};
 use millpond_state::{Frozen, SnapshotStore, StateStore};
 
@@ -161,9 +162,9 @@ impl ProgramState {
     }
 
     /// Sends it a trial, whose report does not go to the mailbox.
-    pub(crate) fn try_batch(&self, job: Job) -> Receiver<Computed> {
+    pub(crate) fn try_batch(&self, job: Job, trial: Trial) -> Receiver<Computed> {
         let (done, report) = crossbeam_channel::bounded(1);
-        self.computer.send(Compute::Trial(job, done));
+        self.computer.send(Compute::Trial(job, trial, done));
         report
     }
 

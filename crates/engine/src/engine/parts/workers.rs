@@ -14,7 +14,7 @@ use crate::engine::base::actor::Runtime;
 use crate::engine::base::aside::on_threads;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::Directory;
-use crate::exec::{Accumulator, Executor, Pool, Reported, accumulator};
+use crate::exec::{Accumulator, Executor, Pool, Reported, Trial, accumulator};
 use crate::listen::{Bus, Event, OutputOperationInfo};
 use crate::metrics::{Metrics, OperatorState};
 use crate::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
@@ -34,7 +34,7 @@ pub(crate) enum Compute {
     /// A batch, and how to report its output operations to listeners, if at all.
     Batch(Job, Option<ListenerClock>),
     /// A batch of a search, and where its report goes.
-    Trial(Job, Sender<Computed>),
+    Trial(Job, Trial, Sender<Computed>),
     Freeze {
         incarnation: u64,
         store: StateStore,
@@ -164,9 +164,9 @@ impl BatchRunner {
                 return None;
             }
             Compute::Read(reading) => return Some(Message::Read(reading.run(runtime))),
-            Compute::Batch(job, listener_clock) => (job.incarnation, self.batch(job, listener_clock, false)),
-            Compute::Trial(job, done) => {
-                let _ = done.send(self.batch(job, None, true));
+            Compute::Batch(job, listener_clock) => (job.incarnation, self.batch(job, listener_clock, None)),
+            Compute::Trial(job, trial, done) => {
+                let _ = done.send(self.batch(job, None, Some(trial)));
                 return None;
             }
             Compute::Freeze { incarnation, store, batch } => {
@@ -180,7 +180,7 @@ impl BatchRunner {
         Some(Message::Computed(incarnation, computed))
     }
 
-    fn batch(&self, job: Job, listener_clock: Option<ListenerClock>, is_trial: bool) -> Computed {
+    fn batch(&self, job: Job, listener_clock: Option<ListenerClock>, trial: Option<Trial>) -> Computed {
         let Job { store, times, rules, not_kept, inputs, empty, targets, .. } = job;
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
@@ -190,7 +190,7 @@ impl BatchRunner {
         // planned because they fitted, but the memory limit may have been lowered since.
         store.hold_changes(self.is_several(times));
         self.executor.reports.begin(rules);
-        self.executor.reports.on_failure(is_trial, &self.hidden);
+        self.executor.reports.on_failure(trial, &self.hidden);
         // Dropping the batch's data can run user code too, so it happens inside.
         let (outcome, outside_tasks) =
             rules.apply(|| caught(|| self.compute(times, inputs, empty, &outputs, listener_clock)));

@@ -21,7 +21,7 @@ use super::mark::Mark;
 use super::progress::Progress;
 use super::reading::{Reading, Report};
 use super::watermarks::InSilence;
-use crate::exec::{Effect, EventTime, Stage, Task};
+use crate::exec::{Effect, EventTime, Stage, Task, Trial};
 use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
 use crate::stream::state::Part;
 use crate::stream::state::{
@@ -413,7 +413,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         if let Some(records) = &self.late {
             records.set(partition, late);
         }
-        self.complete(&mut state, &mut agenda, &mut output)?;
+        if self.batch.env.executor.reports.trial() != Some(Trial::WithoutWatermark) {
+            self.complete(&mut state, &mut agenda, &mut output)?;
+        }
         ends.enter(0, agenda.later)?;
         output.pass_on()?;
         // Open windows have results even if no further record arrives. With one task, later operators see the sources themselves.

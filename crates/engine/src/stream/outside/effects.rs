@@ -80,7 +80,7 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         let node = stream.node();
         graph.add_output(each_batch(&name, move |run| node.rdd(run).map(drop)));
         stream.operator = Some(keyed);
-        stream
+        stream.screened(&name)
     }
 }
 

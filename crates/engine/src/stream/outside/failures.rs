@@ -15,7 +15,8 @@ use crate::stream::{BatchRun, DStream, Graph, State, Upstream};
 impl<'g> Graph<'g> {
     /// Returns the input records that make a batch fail, and lets the batch go on without them. Without this call, the context stops.
     ///
-    /// It covers every panic and error of a decoder, a function or an encoder, except an error of the kind `Retry`. Each record comes
+    /// It covers a panic or an error of a decoder, a function or an encoder in the record's own batch, except one of the kind `Retry`.
+    /// Each record comes
     /// exactly once, with its origin and the error, and changes no state. Records that `millpond skip` leaves out come here too.
     ///
     /// To find a record, the engine computes its batch about twenty more times. The context still stops if more than `at_most` records of
@@ -144,14 +145,14 @@ impl<T: Send + 'static> DStream<'_, T> {
         self.graph.with_parts(|parts| parts.before_outputs.insert(0, look));
     }
 
-    /// Lets a search leave out the records that a shuffle has delivered.
-    pub(in crate::stream) fn screened(self, shuffle: &str) -> Self
+    /// Lets a search leave out the records that a shuffle or `call_after_commit` has delivered.
+    pub(in crate::stream) fn screened(self, name: &str) -> Self
     where
         T: Serialize,
     {
-        let (node, outside, shuffle) = (self.node(), self.graph.outside(), shuffle.to_owned());
+        let (node, outside, name) = (self.node(), self.graph.outside(), name.to_owned());
         self.node.replace(Arc::new(move |run: &Arc<BatchRun>| {
-            Ok(outside.screen(&shuffle, run.env.batch)?.into_iter().fold(node.rdd(run)?, Rdd::screened))
+            Ok(outside.screen(&name, run.env.batch)?.into_iter().fold(node.rdd(run)?, Rdd::screened))
         }));
         self
     }

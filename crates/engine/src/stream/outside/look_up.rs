@@ -49,9 +49,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     {
         calls.problem(name).into_iter().for_each(|problem| self.graph.fail(problem));
         self.graph.with_parts(|parts| parts.in_flight.push(calls.in_flight as u64));
-        let (job, label, signals) = (jobs(call), Arc::from(name), self.graph.outside().signals.clone());
+        let (job, label, outside) = (jobs(call), Arc::from(name), self.graph.outside());
         let ask = move |requests: Vec<R>, answered: Answered<'_>| {
-            let mut caller = Caller::new(&label, &calls, &signals);
+            let mut caller = Caller::new(&label, &calls, &outside.signals);
+            caller.is_impatient = outside.occasion().is_impatient;
             requests.into_iter().enumerate().for_each(|(number, request)| caller.add(number, job(request)));
             while !caller.is_idle() {
                 caller.step()?.into_iter().for_each(|(number, result)| answered(number, &result));

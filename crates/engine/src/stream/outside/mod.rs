@@ -43,6 +43,8 @@ pub(crate) struct Occasion {
     pub(crate) is_news: bool,
     /// Its results are dropped, because a search computes it.
     pub(crate) is_trial: bool,
+    /// A look-up that keeps failing fails the batch, so that a search finds its record.
+    pub(crate) is_impatient: bool,
     pub(crate) probe: Option<Arc<Probe>>,
     pub(crate) to_skip: Vec<ToSkip>,
     /// The random id of this start.
