@@ -54,6 +54,18 @@ pub(crate) struct Checkpoints {
     /// The table files that the database was seen to have since the last full snapshot.
     seen: HashSet<String>,
     retention: Retention,
+    /// An incremental snapshot whose batch has not committed yet.
+    pub(crate) prepared: Option<Staged>,
+}
+
+/// A snapshot whose files are in the store.
+pub(crate) struct Staged {
+    pub(crate) manifest: Manifest,
+    added: Added,
+    linked: Option<PathBuf>,
+    was_tidy: bool,
+    started: Instant,
+    link_time: Duration,
 }
 
 struct Newest {
@@ -89,12 +101,12 @@ impl Checkpoints {
             files,
             operators: snapshot.manifest().operators.clone(),
         });
-        Checkpoints { newest, known, seen: HashSet::new(), retention: Retention::default() }
+        Checkpoints { newest, known, seen: HashSet::new(), retention: Retention::default(), prepared: None }
     }
 
     /// Makes the next snapshot a full one, because the database changes in another way than by values.
     pub(crate) fn wants_full(&mut self) {
-        self.newest = None;
+        (self.newest, self.prepared) = (None, None);
     }
 
     /// Returns whether the next snapshot should be replaced with a full one. `tables` are the table files of the database.
@@ -137,14 +149,17 @@ impl Checkpoints {
         Ok(Content { operators, started, link_time, files: Files::Linked(directory) })
     }
 
-    pub(crate) fn publish(
+    /// Adds the files of a snapshot to the store.
+    pub(crate) fn stage(
         &mut self,
         content: Content,
         batch: u64,
-        options: StoreOptions,
+        options: &StoreOptions,
         snapshots: &dyn SnapshotStore,
         meta: Vec<u8>,
-    ) -> Result<SnapshotInfo> {
+    ) -> Result<Staged> {
+        // Publishing this snapshot deletes the files of that one.
+        self.prepared = None;
         fail::fail_point!(crate::failpoints::CHECKPOINT_LINKED);
         let was_tidy = self.retention.files_come();
         let mut added = Added::default();
@@ -160,6 +175,17 @@ impl Checkpoints {
             files: named,
             meta,
         };
+        Ok(Staged { manifest, added, linked, was_tidy, started: content.started, link_time: content.link_time })
+    }
+
+    pub(crate) fn publish(
+        &mut self,
+        staged: Staged,
+        options: &StoreOptions,
+        snapshots: &dyn SnapshotStore,
+    ) -> Result<SnapshotInfo> {
+        let Staged { manifest, added, linked, was_tidy, started, link_time } = staged;
+        let batch = manifest.batch;
         refuse_bad(&manifest, &snapshots.bad()?)?;
         let encoded = manifest.encode()?;
         snapshots.publish(batch, &encoded)?;
@@ -187,8 +213,8 @@ impl Checkpoints {
             new_files: added.files,
             new_bytes: added.bytes + encoded.len() as u64,
             oldest_batch,
-            link_time: content.link_time,
-            time: content.started.elapsed(),
+            link_time,
+            time: started.elapsed(),
         })
     }
 

@@ -3,6 +3,7 @@
 use crate::StateValue;
 use crate::error::{Error, Result};
 use crate::freeze::FrozenPart;
+use crate::notable::Notable;
 use crate::operator::OperatorCore;
 use crate::shared::Eviction;
 use crate::shared::{OperatorShared, PoisonOnPanic};
@@ -21,6 +22,8 @@ pub(crate) trait ErasedOperator: Send + Sync {
     fn evict_partition(&self, index: usize, eviction: Eviction);
     /// Returns the number of keys in memory and their size in bytes.
     fn resident(&self) -> (u64, u64);
+    /// Returns the notable keys of each partition.
+    fn notable(&self) -> Vec<Notable>;
     /// Collects the changes of a batch for the view, if there is one.
     fn computed(&self, batch: u64);
     /// Shows the state after a batch in the view.
@@ -78,6 +81,10 @@ impl<V: StateValue> ErasedOperator for OperatorCore<V> {
             (partition.table.len() as u64, partition.bytes())
         });
         parts.fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1))
+    }
+
+    fn notable(&self) -> Vec<Notable> {
+        self.partitions.iter().map(|partition| partition.lock().notable.take()).collect()
     }
 
     fn computed(&self, batch: u64) {

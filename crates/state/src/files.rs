@@ -29,20 +29,23 @@ pub(crate) fn sync_directory(path: &Path) -> Result<()> {
 /// Writes `bytes` to the temporary file `aside`, syncs it, and renames it to `path`. Both must be in the same
 /// directory, which the caller has to sync. `between` runs before the rename.
 pub(crate) fn replace(path: &Path, aside: &Path, bytes: &[u8], between: impl FnOnce()) -> Result<()> {
-    let write = || -> std::io::Result<()> {
-        let mut file = File::create(aside)?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    let written = write().map_err(|error| Error::io("write", aside, error)).and_then(|()| {
-        between();
-        fs::rename(aside, path).map_err(|error| Error::io("rename a file to", path, error))
-    });
-    if written.is_err() {
-        // The disk may be full, so try to delete the partial file.
-        let _ = fs::remove_file(aside);
-    }
-    written
+    write_aside(aside, bytes)?;
+    between();
+    rename_aside(aside, path)
+}
+
+/// The first half of [`replace`].
+pub(crate) fn write_aside(aside: &Path, bytes: &[u8]) -> Result<()> {
+    let written = File::create(aside).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+    // The disk may be full, so try to delete the partial file.
+    written.map_err(|error| Error::io("write", aside, error)).inspect_err(|_| drop(fs::remove_file(aside)))
+}
+
+/// The second half of [`replace`].
+pub(crate) fn rename_aside(aside: &Path, path: &Path) -> Result<()> {
+    fs::rename(aside, path)
+        .map_err(|error| Error::io("rename a file to", path, error))
+        .inspect_err(|_| drop(fs::remove_file(aside)))
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {

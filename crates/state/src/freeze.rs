@@ -150,6 +150,9 @@ pub struct Frozen {
     /// Number of keys of each operator at the freeze.
     pub(crate) keys: BTreeMap<String, u64>,
     pub(crate) written: bool,
+    /// Whether a restart would take long to make the saved changes again.
+    pub(crate) is_large: bool,
+    pub(crate) is_prepared: bool,
 }
 
 impl Frozen {
@@ -165,7 +168,17 @@ impl Frozen {
 
     pub(crate) fn new(shared: &Arc<Shared>, number: u64, batch: u64) -> Self {
         let (operators, saved, keys) = (Vec::new(), Vec::new(), BTreeMap::new());
-        Frozen { shared: shared.clone(), number, batch, operators, saved, keys, written: false }
+        Frozen {
+            shared: shared.clone(),
+            number,
+            batch,
+            operators,
+            saved,
+            keys,
+            written: false,
+            is_large: false,
+            is_prepared: false,
+        }
     }
 
     /// Writes the changes to files outside the database. Call it before the batch has committed, so that less remains to
@@ -216,6 +229,9 @@ impl Frozen {
         self.shared.check_poison()?;
         for FrozenOperator { name, layout, parts, .. } in &mut self.operators {
             let rows: usize = parts.iter().map(|part| part.rows.len()).sum();
+            let spilled =
+                parts.iter().flat_map(|part| &part.files).filter_map(|file| Some(file.metadata().ok()?.len()));
+            self.is_large |= rows >= TABLE_FILE_ROWS || spilled.sum::<u64>() >= TABLE_FILE_BYTES;
             if rows == 0 || self.saved.iter().any(|saved| saved.operator == *name) {
                 continue;
             }

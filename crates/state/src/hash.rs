@@ -109,6 +109,21 @@ pub fn key_hash(encoded_key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(encoded_key)
 }
 
+/// Returns the hash with which to look up a row that belongs to the shard of another key, if there are 256 shards. Only a
+/// [`Partition`](crate::Partition) finds such a row by its key.
+///
+/// ```
+/// use millpond_state::hash::{beside, key_hash, shard_of};
+///
+/// assert_eq!(shard_of(beside(key_hash(b"cart"), b"cart 7"), 256), shard_of(key_hash(b"cart"), 256));
+/// ```
+#[inline]
+pub fn beside(owner_hash: u64, encoded_key: &[u8]) -> u64 {
+    // Neither the index nor the filter of evicted keys uses the highest byte.
+    const SHARD: u64 = 0xff << 56;
+    owner_hash & SHARD | key_hash(encoded_key) & !SHARD
+}
+
 /// Returns the shard for a hash: its top bits, scaled to `shards`.
 #[inline]
 pub fn shard_of(hash: u64, shards: u16) -> u16 {

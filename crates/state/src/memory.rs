@@ -26,13 +26,25 @@ impl Meter {
 /// Estimates the heap usage of `value` in bytes. Also counts parts stored inline, so it tends to overestimate. Unused
 /// capacity of containers is not counted.
 pub(crate) fn heap_estimate<T: Serialize + ?Sized>(value: &T) -> u32 {
-    let mut counter = Counter(0);
+    let mut counter = Counter(0, usize::MAX);
     // A value that serde rejects fails at its first encoding, with a proper error.
     let _ = value.serialize(&mut counter);
     u32::try_from(counter.0).unwrap_or(u32::MAX)
 }
 
-struct Counter(usize);
+/// Returns whether a value takes more memory than this. It looks at no more of the value than it must.
+///
+/// ```
+/// assert!(millpond_state::is_larger(&vec![0_u64; 1000], 4096));
+/// ```
+pub fn is_larger<T: Serialize + ?Sized>(value: &T, bytes: usize) -> bool {
+    let mut counter = Counter(0, bytes);
+    let _ = value.serialize(&mut counter);
+    counter.0 > bytes
+}
+
+/// The bytes so far, and the number at which counting ends.
+struct Counter(usize, usize);
 
 #[derive(Debug)]
 struct Refused;
@@ -187,6 +199,9 @@ struct Elements<'a> {
 impl Elements<'_> {
     fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
         self.counter.0 += self.each;
+        if self.counter.0 > self.counter.1 {
+            return Err(Refused);
+        }
         value.serialize(&mut *self.counter)
     }
 }

@@ -12,11 +12,14 @@ use crate::evicted::Evicted;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::memory::heap_estimate;
+use crate::notable::{Measure, Notable};
 use crate::prefetch::AHEAD;
+use crate::release::Released;
 use crate::rows::{Rows, StoredForm};
 use crate::shared::OperatorShared;
 use crate::slot::{KeyBlock, Slot};
 use crate::table::{CHANGED, DIRTY, DIRTY_FIRST, OCCUPIED, REFERENCED, STORED, Table, UNLOADED};
+use crate::undo::{Before, Undo};
 use crate::unsaved::Unsaved;
 use crate::view::Collected;
 use crate::visit::Progress;
@@ -24,19 +27,6 @@ use millpond_connector::codec;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-/// The previous content of a slot that the current task has changed.
-struct Undo<V> {
-    slot: u32,
-    flags: u8,
-    before: Before<V>,
-}
-
-enum Before<V> {
-    Value(Option<V>),
-    /// A value encoded in `undo_bytes`, as start and length.
-    Encoded(usize, usize),
-}
 
 /// One partition of an operator's keyed state, returned by [`Operator::partition`](crate::Operator::partition).
 pub struct Partition<V> {
@@ -50,13 +40,13 @@ pub struct Partition<V> {
     misses: Vec<u32>,
     /// Slots created by the current task.
     pub(crate) fresh: Vec<u32>,
-    undo: Vec<Undo<V>>,
+    pub(crate) undo: Vec<Undo<V>>,
     pub(crate) undo_bytes: Vec<u8>,
     /// Slots changed since the last freeze. May contain duplicates, and slots that are clean again.
     pub(crate) dirty: Vec<u32>,
     /// The one of the flags in `DIRTY` that marks them. Entries with the other one are frozen, but not encoded yet.
     pub(crate) dirty_flag: u8,
-    dirty_before_task: usize,
+    pub(crate) dirty_before_task: usize,
     /// Number of changes made by the last finished task.
     pub(crate) task_changes: usize,
     /// Number of keys that the current task has looked for in the database.
@@ -75,6 +65,9 @@ pub struct Partition<V> {
     pub(crate) task_removed: i64,
     /// Changes for the operator's view, if it has one.
     pub(crate) served: Option<Collected<V>>,
+    pub(crate) released: Released,
+    pub(crate) notable: Notable,
+    remembered: Option<u64>,
     task_open: bool,
     /// Bytes last reported to the meter.
     reported: u64,
@@ -105,6 +98,9 @@ impl<V: StateValue> Partition<V> {
             visiting: Progress::default(),
             task_removed: 0,
             served: is_served.then(Collected::default),
+            released: Released::default(),
+            notable: Notable::default(),
+            remembered: None,
             task_open: false,
             reported: 0,
         }
@@ -147,7 +143,7 @@ impl<V: StateValue> Partition<V> {
     fn make_slot(&mut self, hash: u64, key: KeyBytes) -> Slot {
         self.open_task();
         let shard = hash::shard_of(hash, self.operator.shared.options.shards);
-        let is_miss = self.evicted.may_contain(hash);
+        let is_miss = self.evicted.may_contain(hash) && !self.released.has_removed(key.as_bytes());
         let slot = self.table.insert(hash, key, shard, REFERENCED | if is_miss { UNLOADED } else { 0 });
         self.fresh.push(slot);
         if is_miss {
@@ -237,7 +233,7 @@ impl<V: StateValue> Partition<V> {
     pub fn get_mut(&mut self, slot: Slot) -> &mut Option<V> {
         let flags = self.table.entries[slot.index()].flags;
         if flags & (CHANGED | UNLOADED) != CHANGED {
-            self.begin_change(slot);
+            self.begin_change(slot, |before| before.clone());
         }
         &mut self.table.entries[slot.index()].value
     }
@@ -251,43 +247,45 @@ impl<V: StateValue> Partition<V> {
     /// Sets the value. `None` removes the key.
     #[inline]
     pub fn put(&mut self, slot: Slot, value: Option<V>) {
-        *self.get_mut(slot) = value;
+        if !self.is_changed(slot) {
+            self.begin_change(slot, Option::take);
+        }
+        self.table.entries[slot.index()].value = value;
+    }
+
+    /// Returns whether this task has changed a key. Further changes then copy nothing.
+    #[inline]
+    pub fn is_changed(&self, slot: Slot) -> bool {
+        self.table.entries[slot.index()].flags & CHANGED != 0
+    }
+
+    /// Returns whether the partition is known to have no keys. After a restart, only a visit finds that out.
+    pub fn is_known_empty(&self) -> bool {
+        self.table.len() == 0 && matches!(self.evicted, Evicted::Nothing)
+    }
+
+    /// Returns whether all keys can be looked up, which is not the case while changes are spilled outside the database.
+    pub fn is_readable(&self) -> bool {
+        self.check_spills().and(self.operator.shared.check_poison()).is_ok()
+    }
+
+    /// Returns the place for a number that follows from the committed keys. It is emptied when a task commits a change.
+    ///
+    /// ```
+    /// # fn f(state: &mut millpond_state::Partition<u64>, slot: millpond_state::Slot) {
+    /// if state.is_readable() && !state.is_known_empty() && !state.is_changed(slot) {
+    ///     *state.remembered() = state.get(slot).copied();
+    /// }
+    /// # }
+    /// ```
+    pub fn remembered(&mut self) -> &mut Option<u64> {
+        &mut self.remembered
     }
 
     /// Returns the encoded key of a slot.
     #[inline]
     pub fn key(&self, slot: Slot) -> &[u8] {
         self.table.entries[slot.index()].key.as_bytes()
-    }
-
-    #[inline]
-    fn begin_change(&mut self, slot: Slot) {
-        self.open_task();
-        if self.is_frozen(slot.0) {
-            self.keep_frozen(slot.0);
-        }
-        let entry = &mut self.table.entries[slot.index()];
-        assert!(entry.flags & UNLOADED == 0, "load_misses comes before a change");
-        let before = Before::Value(entry.value.clone());
-        self.undo.push(Undo { slot: slot.0, flags: entry.flags, before });
-        mark_changed(&mut entry.flags, self.dirty_flag, &mut self.dirty, slot.0);
-    }
-
-    /// Returns whether a slot has a frozen value that is not encoded yet.
-    #[inline]
-    fn is_frozen(&self, slot: u32) -> bool {
-        self.table.entries[slot as usize].flags & (self.dirty_flag ^ DIRTY) != 0
-    }
-
-    /// Like `begin_change`, but after the change. `undo_bytes` contains the encoded previous value from `start` on.
-    pub(crate) fn note_change(&mut self, slot: u32, start: usize) {
-        if self.is_frozen(slot) {
-            self.keep_frozen_bytes(slot, start);
-        }
-        let before = Before::Encoded(start, self.undo_bytes.len() - start);
-        let entry = &mut self.table.entries[slot as usize];
-        self.undo.push(Undo { slot, flags: entry.flags, before });
-        mark_changed(&mut entry.flags, self.dirty_flag, &mut self.dirty, slot);
     }
 
     /// Ends the task and keeps its changes.
@@ -302,6 +300,9 @@ impl<V: StateValue> Partition<V> {
     pub fn commit_task(&mut self) -> Result<()> {
         self.operator.shared.check_poison()?;
         self.check_changes(self.undo.iter().map(|change| change.slot))?;
+        self.write_released()?;
+        self.task_spills.append(&mut self.released.files);
+        self.remembered.take_if(|_| !self.undo.is_empty() || !self.task_spills.is_empty());
         let (mut keys, mut fits) = (-self.task_removed, Ok(()));
         self.task_changes = self.undo.len();
         let new_keys = self.fresh.len().saturating_sub(self.task_reads);
@@ -332,6 +333,9 @@ impl<V: StateValue> Partition<V> {
                     entry.heap_bytes = 0;
                 }
             }
+            if !self.operator.flat {
+                self.notable.note(Measure::Bytes, &entry.key, entry.heap_bytes.into());
+            }
             if let Some((served, limit_bytes)) = &mut served {
                 served.push(&entry.key, entry.value.as_ref(), entry.heap_bytes, *limit_bytes);
             }
@@ -358,41 +362,7 @@ impl<V: StateValue> Partition<V> {
         Ok(())
     }
 
-    /// Ends the task and undoes its changes.
-    pub fn rollback_task(&mut self) {
-        self.note_broken_visit();
-        while let Some(change) = self.undo.pop() {
-            let before = match change.before {
-                Before::Value(value) => value,
-                Before::Encoded(start, length) => {
-                    let bytes = &self.undo_bytes[start..start + length];
-                    match codec::decode(bytes) {
-                        Ok(value) => Some(value),
-                        Err(error) => {
-                            self.operator.shared.poison(&error.to_string());
-                            None
-                        }
-                    }
-                }
-            };
-            let entry = &mut self.table.entries[change.slot as usize];
-            entry.value = before;
-            entry.flags = change.flags;
-        }
-        if self.task_open {
-            self.dirty.truncate(self.dirty_before_task);
-        }
-        for file in self.task_spills.drain(..) {
-            // A leftover file is deleted with the live directory.
-            let _ = std::fs::remove_file(file);
-        }
-        if let Some(served) = &mut self.served {
-            served.end_task(false);
-        }
-        self.end_task();
-    }
-
-    fn end_task(&mut self) {
+    pub(crate) fn end_task(&mut self) {
         self.misses.clear();
         for slot in std::mem::take(&mut self.fresh) {
             let entry = &self.table.entries[slot as usize];
@@ -405,6 +375,7 @@ impl<V: StateValue> Partition<V> {
         self.undo.clear();
         self.undo_bytes.clear();
         self.visiting = Progress::default();
+        self.released = Released::default();
         (self.task_removed, self.task_reads) = (0, 0);
         self.task_open = false;
         self.report();
@@ -472,14 +443,6 @@ impl<V> Drop for Partition<V> {
     fn drop(&mut self) {
         self.operator.shared.meter.report(&mut self.reported, 0);
     }
-}
-
-#[inline]
-fn mark_changed(flags: &mut u8, dirty_flag: u8, dirty: &mut Vec<u32>, slot: u32) {
-    if *flags & dirty_flag == 0 {
-        dirty.push(slot);
-    }
-    *flags |= CHANGED | dirty_flag;
 }
 
 /// Returns the key as stored in the database, with its shard as prefix.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 #[cfg(doc)]
 use crate::checkpoint::CHANGES_LIMIT;
 use crate::checkpoint::SnapshotInfo;
+use crate::checkpoint::{Checkpoints, Content};
 use crate::error::{Error, Result};
 use crate::files;
 use crate::freeze::{ChangeFile, Frozen};
@@ -43,7 +44,8 @@ impl StateStore {
             records.iter_mut().for_each(|record| record.keys = disk.keys.get(&record.name).copied().unwrap_or(0));
             (shared.guard(checkpoints.link(&shared.database, &self.inner.live, &mut records))?, disk.changes.len())
         };
-        let info = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta)?;
+        let staged = checkpoints.stage(content, batch, &shared.options, snapshots, meta)?;
+        let info = checkpoints.publish(staged, &shared.options, snapshots)?;
         self.forget_changes(covered).map(|()| info)
     }
 
@@ -83,6 +85,54 @@ impl StateStore {
         self.check_due(&frozen)?;
         frozen.save()?;
         let mut checkpoints = lock(&self.inner.checkpoints);
+        let (content, covered) = self.with_changes(&checkpoints, &frozen);
+        let is_full_due = checkpoints.is_full_due(shared.guard(shared.database.table_names())?);
+        let Some(content) = content else {
+            drop(checkpoints);
+            self.write_behind(frozen)?;
+            return self.checkpoint(batch, snapshots, meta);
+        };
+        let prepared = checkpoints.prepared.take().filter(|known| frozen.is_prepared && known.manifest.meta == meta);
+        let staged =
+            prepared.map_or_else(|| checkpoints.stage(content, batch, &shared.options, snapshots, meta.clone()), Ok);
+        let published = staged.and_then(|staged| checkpoints.publish(staged, &shared.options, snapshots));
+        // Also if that has failed, so that the store stays usable.
+        let written = self.write_behind(frozen);
+        let info = published?;
+        written.and_then(|()| self.forget_changes(covered))?;
+        drop(checkpoints);
+        if is_full_due { self.checkpoint(batch, snapshots, meta) } else { Ok(info) }
+    }
+
+    /// If the changes are large, does all of [`checkpoint_changes`](Self::checkpoint_changes) that can precede the commit of their
+    /// batch, and returns true. That call must get the same `snapshots`, and then publishes them with a single rename.
+    ///
+    /// ```
+    /// # use millpond_state::{Frozen, LocalSnapshotStore, Result, StateStore};
+    /// # fn f(store: StateStore, mut frozen: Frozen, snapshots: LocalSnapshotStore, commit: fn()) -> Result<()> {
+    /// store.prepare_changes(&mut frozen, &snapshots, Vec::new())?;
+    /// commit();
+    /// store.checkpoint_changes(frozen, &snapshots, Vec::new()).map(drop)
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// A failed write.
+    pub fn prepare_changes(&self, frozen: &mut Frozen, snapshots: &dyn SnapshotStore, meta: Vec<u8>) -> Result<bool> {
+        self.check_due(frozen)?;
+        frozen.save()?;
+        let mut checkpoints = lock(&self.inner.checkpoints);
+        let Some(content) = frozen.is_large.then(|| self.with_changes(&checkpoints, frozen).0).flatten() else {
+            return Ok(false);
+        };
+        let staged = checkpoints.stage(content, frozen.batch, self.options(), snapshots, meta)?;
+        snapshots.prepare(frozen.batch, &staged.manifest.encode()?)?;
+        (checkpoints.prepared, frozen.is_prepared) = (Some(staged), true);
+        Ok(true)
+    }
+
+    /// Returns the content of an incremental snapshot, if there can be one, and its number of files with new changes.
+    fn with_changes(&self, checkpoints: &Checkpoints, frozen: &Frozen) -> (Option<Content>, usize) {
         let mut records = self.records();
         let changes = {
             let Disk { keys, changes, .. } = &*lock(&self.inner.disk);
@@ -90,19 +140,7 @@ impl StateStore {
             records.iter_mut().for_each(|record| record.keys = keys_of(&record.name));
             [changes.clone(), frozen.files()].concat()
         };
-        let is_full_due = checkpoints.is_full_due(shared.guard(shared.database.table_names())?);
-        let Some(content) = checkpoints.add(&changes, &mut records) else {
-            drop(checkpoints);
-            self.write_behind(frozen)?;
-            return self.checkpoint(batch, snapshots, meta);
-        };
-        let published = checkpoints.publish(content, batch, shared.options.clone(), snapshots, meta.clone());
-        // Also if that has failed, so that the store stays usable.
-        let written = self.write_behind(frozen);
-        let info = published?;
-        written.and_then(|()| self.forget_changes(changes.len()))?;
-        drop(checkpoints);
-        if is_full_due { self.checkpoint(batch, snapshots, meta) } else { Ok(info) }
+        (checkpoints.add(&changes, &mut records), changes.len())
     }
 
     fn records(&self) -> Vec<OperatorRecord> {

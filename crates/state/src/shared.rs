@@ -158,9 +158,9 @@ impl Shared {
         self.limit_bytes() / 8 * 7 / parts
     }
 
-    /// Returns the memory for a partition's filter of evicted keys.
-    pub(crate) fn filter_bytes(&self) -> u64 {
-        self.share_bytes() / 16
+    /// Returns the memory for a partition's filter of evicted keys. One with a large key wants more than an equal share.
+    pub(crate) fn filter_bytes(&self, wanted: u64) -> u64 {
+        wanted.min(self.limit_bytes() / 16).max(self.share_bytes() / 16)
     }
 
     /// Returns the memory share of a view. All views together get a quarter.
@@ -234,11 +234,16 @@ pub(crate) struct OperatorShared {
 impl OperatorShared {
     /// Names the operator and a key, for messages.
     pub(crate) fn name_with(&self, key: &[u8]) -> String {
-        let key = crate::StoredValue::new(Some(self.key_codec.shape().structure()), key);
-        match serde_json::to_string(&key).ok().filter(|_| self.shows_keys) {
-            Some(key) => format!("operator `{}`, key {key:.200}", self.name),
+        match self.show(key) {
+            Some(key) => format!("operator `{}`, key {key}", self.name),
             None => format!("operator `{}`", self.name),
         }
+    }
+
+    /// Returns the beginning of a key as JSON, if it may be shown.
+    pub(crate) fn show(&self, key: &[u8]) -> Option<String> {
+        let key = crate::StoredValue::new(Some(self.key_codec.shape().structure()), key);
+        serde_json::to_string(&key).ok().filter(|_| self.shows_keys).map(|key| format!("{key:.200}"))
     }
 
     /// Explains why the stored value of a key was not decoded.

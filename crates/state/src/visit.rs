@@ -234,6 +234,10 @@ impl<V: StateValue> Partition<V> {
             if self.table.find(hash, key).is_some() {
                 return Ok(true);
             }
+            if self.released.has_removed(key) {
+                streamed += 1;
+                return Ok(true);
+            }
             let value = self.form.decode(stored).map_err(|error| operator.unreadable(key, error))?;
             since_look += 1;
             if since_look >= ROOM_EVERY {
@@ -242,7 +246,7 @@ impl<V: StateValue> Partition<V> {
                 has_room = shared.has_room();
             }
             if has_room {
-                let shard = hash::shard_of(hash, shared.options.shards);
+                let shard = u16::from_be_bytes([full[0], full[1]]);
                 let slot = self.table.insert(hash, KeyBytes::new(key), shard, STORED | REFERENCED);
                 let entry = &mut self.table.entries[slot as usize];
                 if !operator.flat {

@@ -26,6 +26,27 @@ fn backends() -> Vec<StateBackend> {
 }
 
 #[test]
+fn large_changes_are_prepared_unseen_and_published_without_another_file() {
+    let (pond, keys) = (Pond::new(StoreOptions::default()), Vec::from_iter((0..10_000).map(|n| n.to_string())));
+    for (value, commits) in [(1, false), (2, true)] {
+        let (store, counts) = pond.open_with::<u64>("counts");
+        assert_eq!(counts.keys(), 0);
+        pond.save(&store, 0);
+        put(&store, &counts, &Vec::from_iter(keys.iter().map(|key| (key.as_str(), Some(value)))));
+        let mut frozen = freeze(&store, 1);
+        assert!(store.prepare_changes(&mut frozen, &*pond.snapshots, Vec::new()).unwrap());
+        assert_eq!(pond.snapshots.batches().unwrap(), [0]);
+        if commits {
+            let files = pond.snapshots.files().unwrap();
+            assert!(store.checkpoint_changes(frozen, &*pond.snapshots, Vec::new()).unwrap().incremental);
+            assert!(pond.snapshots.files().unwrap().iter().all(|file| files.contains(file)));
+        }
+    }
+    let (store, counts) = pond.open_with::<u64>("counts");
+    assert_eq!((counts.keys(), get(&store, &counts, "7")), (10_000, Some(2)));
+}
+
+#[test]
 fn a_restart_applies_the_changes_in_their_order() {
     for backend in backends() {
         // A compaction would make a snapshot full.

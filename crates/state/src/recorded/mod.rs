@@ -31,7 +31,8 @@ pub struct StoredValue<'a> {
 }
 
 impl<'a> StoredValue<'a> {
-    pub(crate) fn new(structure: Option<&'a Structure>, bytes: &'a [u8]) -> Self {
+    /// Wraps an encoded value that has this structure.
+    pub fn new(structure: Option<&'a Structure>, bytes: &'a [u8]) -> Self {
         let is_named = codec::is_named(bytes);
         let structure =
             structure.filter(|structure| is_named || !structure.is_open() || Document::read(bytes, structure).is_ok());

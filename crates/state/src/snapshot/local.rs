@@ -12,9 +12,11 @@ use super::SnapshotStore;
 use super::manifest::{MANIFEST_LIMIT_BYTES, is_file_name};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
+use crate::store::lock;
 use std::fs::{self, File};
 use std::io::{ErrorKind as IoKind, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const FORMAT_FILE: &str = "FORMAT";
@@ -31,6 +33,8 @@ pub struct LocalSnapshotStore {
     directory: PathBuf,
     /// Files were added since the directory was last synced.
     unsynced: AtomicBool,
+    /// The batch and the content of a manifest that only waits for its rename.
+    prepared: Mutex<Option<(u64, Vec<u8>)>>,
 }
 
 impl LocalSnapshotStore {
@@ -54,7 +58,11 @@ impl LocalSnapshotStore {
         files::sync_directory(directory)?;
         // Syncs the name of the directory itself, created now or by a process that died before its sync.
         files::sync_directory(&files::parent(directory))?;
-        let store = LocalSnapshotStore { directory: directory.to_owned(), unsynced: AtomicBool::new(false) };
+        let store = LocalSnapshotStore {
+            directory: directory.to_owned(),
+            unsynced: AtomicBool::new(false),
+            prepared: Mutex::default(),
+        };
         for part in DIRECTORIES.map(|name| directory.join(name)) {
             for name in files::names(&part)?.into_iter().filter(|name| name.starts_with('.')) {
                 files::remove_file(&part.join(name))?;
@@ -73,7 +81,11 @@ impl LocalSnapshotStore {
                 format!("{} holds no snapshots of Millpond", directory.display()),
             ));
         }
-        Ok(LocalSnapshotStore { directory: directory.to_owned(), unsynced: AtomicBool::new(false) })
+        Ok(LocalSnapshotStore {
+            directory: directory.to_owned(),
+            unsynced: AtomicBool::new(false),
+            prepared: Mutex::default(),
+        })
     }
 
     /// Returns whether `directory` is a store. Fails if it contains other files.
@@ -120,6 +132,10 @@ impl LocalSnapshotStore {
             return Err(Error::misuse(format!("{name:?} is no name for a snapshot file")));
         }
         Ok(self.directory.join("files").join(name))
+    }
+
+    fn aside_path(&self, batch: u64) -> PathBuf {
+        self.directory.join("manifests").join(format!(".{batch:020}.aside"))
     }
 
     fn manifest_path(&self, batch: u64) -> PathBuf {
@@ -180,20 +196,29 @@ impl SnapshotStore for LocalSnapshotStore {
         files::remove_file(&self.directory.join("bad").join(name))
     }
 
-    fn publish(&self, batch: u64, manifest: &[u8]) -> Result<()> {
+    fn prepare(&self, batch: u64, manifest: &[u8]) -> Result<()> {
         if self.unsynced.swap(false, Ordering::AcqRel)
             && let Err(error) = files::sync_directory(&self.directory.join("files"))
         {
             self.unsynced.store(true, Ordering::Release);
             return Err(error);
         }
-        let manifests = self.directory.join("manifests");
-        let aside = manifests.join(format!(".{batch:020}.aside"));
-        files::replace(&self.manifest_path(batch), &aside, manifest, || {
-            fail::fail_point!(crate::failpoints::MANIFEST_WRITTEN);
-        })?;
+        let mut prepared = lock(&self.prepared);
+        if prepared.as_ref().is_none_or(|known| (known.0, &known.1[..]) != (batch, manifest)) {
+            prepared.take().map_or(Ok(()), |(other, _)| files::remove_file(&self.aside_path(other)))?;
+            files::write_aside(&self.aside_path(batch), manifest)?;
+            *prepared = Some((batch, manifest.to_vec()));
+        }
+        Ok(())
+    }
+
+    fn publish(&self, batch: u64, manifest: &[u8]) -> Result<()> {
+        self.prepare(batch, manifest)?;
+        *lock(&self.prepared) = None;
+        fail::fail_point!(crate::failpoints::MANIFEST_WRITTEN);
+        files::rename_aside(&self.aside_path(batch), &self.manifest_path(batch))?;
         fail::fail_point!(crate::failpoints::MANIFEST_RENAMED);
-        files::sync_directory(&manifests)
+        files::sync_directory(&self.directory.join("manifests"))
     }
 
     fn batches(&self) -> Result<Vec<u64>> {

@@ -56,6 +56,12 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Deletes a file and its bad mark. Succeeds if the file does not exist.
     fn delete(&self, name: &str) -> Result<()>;
 
+    /// Does as much of [`publish`](Self::publish) as no reader can see, so that the same manifest can be published at once. It may
+    /// never be. By default, this does nothing.
+    fn prepare(&self, _batch: u64, _manifest: &[u8]) -> Result<()> {
+        Ok(())
+    }
+
     /// Publishes the manifest of a batch, replacing an existing one.
     ///
     /// When it returns, the manifest and all files added before are durable. A failure or crash leaves either the new
