@@ -33,6 +33,9 @@ struct PerBatch;
 #[doc = include_str!("../docs/operators/joins.md")]
 struct Joins;
 
+#[doc = include_str!("../docs/operators/collections.md")]
+struct Collections;
+
 #[doc = include_str!("../docs/operators/windows.md")]
 struct Windows;
 

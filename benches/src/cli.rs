@@ -8,7 +8,8 @@ use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
     Failure, batchwise, calls, checkpoint, csv_rows, event_close, event_count, files, kafka_latency, kafka_throughput,
-    keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, tasks, timeouts, wal, window,
+    keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, shapes, tasks, timeouts, wal,
+    window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -42,6 +43,8 @@ enum Workload {
     Resident(resident::Options),
     /// Time of a batch in which a few of many keys time out.
     Timeouts(timeouts::Options),
+    /// The cost of an operator with one key or with many, and that of missed batches.
+    Shapes(shapes::Options),
     /// Checkpoints of a large state in which little has changed.
     Checkpoint(checkpoint::Options),
     /// Apply map, filter and flat_map to records of 100 bytes.
@@ -118,6 +121,7 @@ impl Arguments {
                 Workload::Join(options) => batchwise::join(options, directory.path())?,
                 Workload::Wal(options) => wal::run(options, directory.path())?,
                 Workload::Files(options) => files::run(options, directory.path())?,
+                Workload::Shapes(options) => shapes::run(options, directory.path())?,
                 Workload::KafkaCount(options) => kafka_throughput::run(Kind::Count, options, directory.path())?,
                 Workload::KafkaPass(options) => kafka_throughput::run(Kind::Pass, options, directory.path())?,
                 Workload::KafkaStamp(options) => kafka_throughput::run(Kind::Stamp, options, directory.path())?,

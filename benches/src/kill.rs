@@ -38,6 +38,9 @@ pub(crate) struct Options {
     /// Each process is killed at random between one and three times this duration after it has committed something new.
     #[arg(long, default_value_t = 2000)]
     life_ms: u64,
+    /// Then wait for the next commit, and kill the process right after it.
+    #[arg(long)]
+    at_commit: bool,
     /// Instead, kill each process this long after its start, whatever it has committed.
     #[arg(long)]
     after_start_ms: Option<u64>,
@@ -117,6 +120,9 @@ fn kill_again_and_again(options: &Options, pipeline: &Pipeline, progress: &Progr
         let (meter, before) = (Meter::of_process(running.id())?, progress.committed()?);
         std::thread::sleep(Duration::from_millis(options.life_ms + mix(kill) % (2 * options.life_ms)));
         running.check()?;
+        if options.at_commit {
+            progress.wait_for(progress.committed()? + 1, &mut running)?;
+        }
         records += progress.committed()? - before;
         let life = meter.used()?;
         used = Used {

@@ -29,6 +29,7 @@ mod recover;
 mod report;
 mod resident;
 mod sales;
+mod shapes;
 mod tasks;
 mod ten_fields;
 mod timeouts;

@@ -45,7 +45,7 @@ fn start(directory: &std::path::Path, busy_ms: &Arc<AtomicU64>) -> Running {
 }
 
 /// Reads the status until it passes, and returns it.
-fn status_when(address: SocketAddr, what: &str, passes: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn status_when(address: SocketAddr, what: &str, passes: impl Fn(&Value) -> bool) -> Value {
     let deadline = Instant::now() + LIMIT;
     loop {
         let status: Value = serde_json::from_str(&get(address, "/status").1).expect("JSON");

@@ -28,6 +28,7 @@ mod input_files;
 mod interrupted_log;
 mod joins;
 mod keyed_state;
+mod large_keys;
 mod lifecycle;
 mod listeners;
 mod live_state;

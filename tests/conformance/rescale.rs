@@ -183,6 +183,23 @@ fn one_task_becomes_several() {
 }
 
 #[test]
+fn the_entries_of_a_map_follow_their_key() {
+    fn with_maps(clicks: DStream<'_, Click>, out: &Collection) {
+        mergeable(clicks.clone(), out);
+        let add = |_, key: &u64, time_ms: u64, seen: &mut millpond::collections::Map<u64, u64>| {
+            (0..40).for_each(|number| _ = seen.insert(time_ms * 100 + number, time_ms));
+            (time_ms == HOUR).then(|| (*key, seen.iter().map(|(_, time_ms)| time_ms).sum::<u64>()))
+        };
+        clicks.shuffle("for-maps").map_with_collection("seen", add).sink("sums", out.sink());
+    }
+    let new = continued(&stopped(1, with_maps), 2);
+    let running = new.start_all("three");
+    until("all sums", || new.output::<(u64, u64)>("sums").len() as u64 >= KEYS);
+    running.stop_gracefully().unwrap();
+    assert_eq!(BTreeMap::from_iter(new.output("sums")), (0..KEYS).map(|key| (key, 40 * (HOUR + 6))).collect());
+}
+
+#[test]
 fn tasks_are_merged_where_their_partitions_end() {
     continued(&stopped(4, mergeable), 3);
 }

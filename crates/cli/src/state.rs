@@ -85,6 +85,9 @@ fn list(state: &SavedState) -> String {
     for panes in state.panes().iter().filter(|panes| !panes.hidden) {
         text += &format!("{:<width$}   {}   batch time -> records   ({})\n", panes.name, size(panes.bytes), panes.kind);
     }
+    for table in state.collections().iter().filter(|table| !table.hidden) {
+        text += &format!("{:<width$}   {}   key -> {}\n", table.name, size(table.bytes), table.kind);
+    }
     if state.operators().is_empty() && state.panes().is_empty() {
         text += "no operator keeps state\n";
     }

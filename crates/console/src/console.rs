@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::access::Access;
 use crate::http::{Request, Response};
 use crate::page;
-use crate::status::{PassedOverFiles, Phase, Status};
+use crate::status::{NotableKey, PassedOverFiles, Phase, Status};
 use crate::summary::Summary;
 use crate::verdict::Verdict;
 use crate::words::duration;
@@ -23,6 +23,11 @@ pub trait Application: Send + Sync + 'static {
 
     /// Returns the sources that pass over files. Called with [`status`](Application::status). Default: none.
     fn passed_over(&self) -> Vec<PassedOverFiles> {
+        Vec::new()
+    }
+
+    /// Returns the largest and the busiest keys. Called with [`status`](Application::status). Default: none.
+    fn notable_keys(&self) -> Vec<NotableKey> {
         Vec::new()
     }
 
@@ -143,6 +148,7 @@ struct Shown {
     status: Status,
     summary: Summary,
     passed_over: Vec<PassedOverFiles>,
+    notable_keys: Vec<NotableKey>,
 }
 
 impl Console {
@@ -276,6 +282,7 @@ impl Console {
                     summary: Summary::of(&status),
                     status,
                     passed_over: application.passed_over(),
+                    notable_keys: application.notable_keys(),
                 })
             }
             Subject::Cluster(member) => {

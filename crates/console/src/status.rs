@@ -191,6 +191,20 @@ pub struct PassedOverFiles {
     pub incidents: u64,
 }
 
+/// One of the largest or busiest keys of an operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NotableKey {
+    /// Name of the operator.
+    pub operator: String,
+    /// The beginning of the key, as JSON.
+    pub key: String,
+    /// About how much it has.
+    pub amount: u64,
+    /// `records` in one batch, `entries` or `bytes`.
+    pub unit: String,
+}
+
 /// The state that an operator keeps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -85,7 +85,14 @@ pub mod sink {
 pub mod event {
     #[cfg(feature = "calendar")]
     pub use millpond_engine::stream::event::Period;
-    pub use millpond_engine::stream::event::{EventStream, Late, Side, Watermarks, Window, Windowed};
+    pub use millpond_engine::stream::event::{
+        EventStream, Late, Revised, Revision, Side, Timing, Watermarks, Window, Windowed,
+    };
+}
+
+/// A map, a sorted map or a list for each key, which can be larger than memory.
+pub mod collections {
+    pub use millpond_engine::stream::collections::{Collection, CollectionSize, List, Map, SortedMap};
 }
 
 /// Reading the state of a running context.

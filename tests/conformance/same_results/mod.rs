@@ -3,6 +3,7 @@
 mod cases;
 mod migration;
 mod random;
+mod table_joins;
 mod tables;
 
 use std::collections::BTreeMap;

@@ -163,10 +163,12 @@ function show(state) {
     ...row.examples.map(example => ["", ...example])]), "");
   table("state", [["operator"], ["keys", "number"], ["in memory", "number"], ["on disk", "number"]],
     state.state.map(row => [row.operator, count(row.keys), bytes(row.memory_bytes), bytes(row.disk_bytes)]), "No operator keeps state.");
+  table("keys", [["operator"], ["key", "text"], ["has about", "number"]], state.notable_keys.map(row =>
+    [row.operator, row.key, { bytes: bytes(row.amount), entries: `${count(row.amount)} entries`, records: `${count(row.amount)} records in a batch` }[row.unit]]), "");
   table("event-times", [["operator"], ["event time", "number"], ["behind", "number"], ["waits for"], ["late records", "number"]],
     state.event_times.map(row => [row.operator, row.watermark_ms == null ? UNKNOWN : when(row.watermark_ms, now), row.watermark_ms == null ? UNKNOWN : duration(Math.max(0, now - row.watermark_ms)), row.held_back_by, count(row.late_records)]), "");
   // What the engine does not report is not claimed to be missing.
-  for (const id of ["sources", "passed-over", "state", "event-times"]) element(id).closest("section").hidden = !element(id).querySelector("td:not(.dim)");
+  for (const id of ["sources", "passed-over", "state", "keys", "event-times"]) element(id).closest("section").hidden = !element(id).querySelector("td:not(.dim)");
   table("problems", [["times", "number"], ["last"], ["where"], ["what", "text"]],
     state.problems.map(row => [count(row.count), when(row.last_ms, now), row.stage, row.example ? `${row.text}, for example ${row.example}` : row.text]), "None since the start.");
   table("starts", [["when"], ["why", "text"], ["replayed", "number"], ["took", "number"]],

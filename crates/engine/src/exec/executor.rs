@@ -4,11 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::pool::Pool;
+use super::pool::{as_task, refuse_in_task};
 use super::reports::TaskReports;
 use super::speculate::{Speculation, race};
 use super::stage::{Outcome, Stage, try_task};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::time::BatchTime;
+use std::time::{Duration, Instant};
 
 /// Runs the tasks of one context.
 pub(crate) struct Executor {
@@ -23,6 +25,8 @@ pub(crate) struct Executor {
     pub(crate) speculation: Option<Speculation>,
     /// How long the operators have run since a batch began.
     pub(crate) reports: Arc<TaskReports>,
+    /// Whether the current batch was missed, and has no input.
+    pub(crate) is_missed: AtomicBool,
 }
 
 impl Executor {
@@ -34,7 +38,13 @@ impl Executor {
             has_accumulators: false,
             speculation: None,
             reports: Arc::default(),
+            is_missed: AtomicBool::new(false),
         }
+    }
+
+    /// Returns whether idle tasks are left out. Only missed batches come so fast that this pays.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.is_missed.load(Ordering::Relaxed)
     }
 }
 
@@ -61,7 +71,12 @@ pub(crate) fn run_stages(executor: &Executor, batch: BatchTime, stages: Vec<Arc<
 fn run_stage(executor: &Executor, batch: BatchTime, stage: &Arc<dyn Stage>) -> Result<()> {
     let span = tracing::debug_span!("stage", tasks = stage.tasks());
     let _entered = span.enter();
+    let first = if executor.is_catching_up() { run_here(executor, batch, &**stage)? } else { 0 };
+    if first == stage.tasks() {
+        return Ok(());
+    }
     if let Some(speculation) = executor.speculation
+        && first == 0
         && stage.tasks() > 1
         && stage.can_race()
     {
@@ -81,7 +96,7 @@ fn run_stage(executor: &Executor, batch: BatchTime, stage: &Arc<dyn Stage>) -> R
         let (attempts_made, reports) = (attempts_made.clone(), executor.reports.clone());
         move |partition| {
             if let Outcome::Failed { attempts, error } =
-                try_task(&*stage, batch, partition, max_attempts, &failed, None, &reports)
+                try_task(&*stage, batch, first + partition, max_attempts, &failed, None, &reports)
             {
                 failed.store(true, Ordering::Relaxed);
                 attempts_made.store(attempts, Ordering::Relaxed);
@@ -89,8 +104,28 @@ fn run_stage(executor: &Executor, batch: BatchTime, stage: &Arc<dyn Stage>) -> R
             }
         }
     };
-    executor.reports.waited(executor.pool.for_each(stage.tasks(), work)?);
+    executor.reports.waited(executor.pool.for_each(stage.tasks() - first, work)?);
     executor.failed_attempts.store(attempts_made.load(Ordering::Relaxed), Ordering::Relaxed);
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
+}
+
+/// Runs the tasks that are not idle on this thread, until it is worth waking others. Returns the first task that is left.
+fn run_here(executor: &Executor, batch: BatchTime, stage: &dyn Stage) -> Result<usize> {
+    const WORTH_THREADS: Duration = Duration::from_millis(1);
+    refuse_in_task()?;
+    let (mut began, failed) = (None, AtomicBool::new(false));
+    for partition in (0..stage.tasks()).filter(|partition| !stage.skip(*partition)) {
+        // A single thread gains nothing, and a simulation must not depend on the time.
+        if executor.pool.threads() > 1 && began.get_or_insert_with(Instant::now).elapsed() > WORTH_THREADS {
+            return Ok(partition);
+        }
+        let outcome =
+            as_task(|| try_task(stage, batch, partition, executor.max_attempts, &failed, None, &executor.reports));
+        if let Outcome::Failed { attempts, error } = outcome {
+            executor.failed_attempts.store(attempts, Ordering::Relaxed);
+            return Err(error);
+        }
+    }
+    Ok(stage.tasks())
 }

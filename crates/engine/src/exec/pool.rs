@@ -197,7 +197,7 @@ impl Pool {
 }
 
 /// Fails on a task's thread, because a task might wait for its own thread forever.
-fn refuse_in_task() -> Result<()> {
+pub(super) fn refuse_in_task() -> Result<()> {
     if !IN_TASK.get() {
         return Ok(());
     }

@@ -23,6 +23,11 @@ pub(crate) trait Stage: Send + Sync {
     /// Runs the task of `task.partition`. Called again after a failure.
     fn run(&self, task: &Task) -> Result<()>;
 
+    /// Counts a task of a missed batch as done if it would have no records and no effects. Returns whether it has.
+    fn skip(&self, _partition: usize) -> bool {
+        false
+    }
+
     /// Returns whether a failed task can be retried. If not, its input is gone, because it was consumed and depends on
     /// state that has changed since. The batch must then be recovered.
     fn can_retry(&self) -> bool;

@@ -4,6 +4,8 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use crate::stream::{ENTRIES, PAGES};
+use millpond_connector::codec::Document;
 use millpond_state::{OperatorRecord, StateReader, Structure};
 use serde::Serialize;
 use serde_json::Value;
@@ -28,6 +30,7 @@ pub struct SavedState {
     batch: BatchTime,
     operators: Vec<SavedOperator>,
     panes: Vec<SavedOperator>,
+    collections: Vec<SavedOperator>,
     /// The operators whose keys are decimals without trailing zeros.
     merging: Vec<String>,
 }
@@ -38,6 +41,9 @@ pub struct SavedState {
 pub struct SavedEntry<'a> {
     /// The key.
     pub key: StoredValue<'a>,
+    /// The key within the key's map, in `NAME/entries`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entry: Option<StoredValue<'a>>,
     /// Its state. A window without an inverse function has two values, `front` and `back`: `back` combines the newest batches.
     pub value: StoredValue<'a>,
     /// When the state was last used, if it has a timeout, as a batch time in ms. 0 if that was before the timeout existed.
@@ -48,7 +54,7 @@ pub struct SavedEntry<'a> {
 impl<'a> SavedEntry<'a> {
     fn new(kind: &str, key: StoredValue<'a>, stored: StoredValue<'a>) -> Self {
         let [value, updated_ms] = shown_fields(kind).map(|name| stored.field(name?));
-        SavedEntry { key, value: value.unwrap_or(stored), updated_ms }
+        SavedEntry { key, entry: None, value: value.unwrap_or(stored), updated_ms }
     }
 
     /// Returns `None` for the rows that only link the panes.
@@ -58,6 +64,7 @@ impl<'a> SavedEntry<'a> {
             key: key.first().unwrap_or(key),
             value: row.variant("Chunk").unwrap_or(row),
             updated_ms: None,
+            entry: None,
         })
     }
 }
@@ -128,6 +135,19 @@ impl SavedState {
         &self.panes
     }
 
+    /// Returns the tables in which a key can have many entries. `NAME/entries` has those of maps. An entry of `NAME/pages` has a list
+    /// with some of the items of a key.
+    ///
+    /// ```
+    /// # use millpond::inspect::SavedState;
+    /// # fn f(state: &SavedState) {
+    /// let bytes: u64 = state.collections().iter().map(|table| table.bytes).sum();
+    /// # }
+    /// ```
+    pub fn collections(&self) -> &[SavedOperator] {
+        &self.collections
+    }
+
     /// Returns the structures of `key`, `value` and `updated_ms` in an operator's [entries](SavedEntry). Each is `None` if it is
     /// unknown, or if the entries have no such part.
     ///
@@ -143,6 +163,10 @@ impl SavedState {
     pub fn structures(&self, operator: &str) -> Result<[Option<Structure>; 3]> {
         let known = self.shown(operator)?;
         let (key, stored) = self.reader.structures(operator)?;
+        if is_collection(operator) {
+            let values = stored.and_then(|row| row.at(&["Leaf"]).or_else(|| row.field("value")));
+            return Ok([self.reader.structures(owner_of(operator))?.0, values, None]);
+        }
         if operator.ends_with(PANES) {
             return Ok([Structure::of::<u64>(), stored.and_then(|row| row.at(&["Chunk"])), None]);
         }
@@ -170,9 +194,36 @@ impl SavedState {
     /// errors, and errors of `each`.
     pub fn scan(&self, operator: &str, mut each: impl FnMut(SavedEntry<'_>) -> Result<bool>) -> Result<()> {
         let known = self.shown(operator)?;
+        if is_collection(operator) {
+            return self.scan_collections(operator, &mut each);
+        }
         self.reader.scan(operator, |key, stored| match operator.ends_with(PANES) {
             true => SavedEntry::of_pane(key, stored).map_or(Ok(true), &mut each),
             false => each(SavedEntry::new(&known.kind, key, stored)),
+        })
+    }
+
+    fn scan_collections(&self, table: &str, each: &mut dyn FnMut(SavedEntry<'_>) -> Result<bool>) -> Result<()> {
+        let (keys, rows) = (self.reader.structures(owner_of(table))?.0, self.reader.structures(table)?.0);
+        let rows = rows.unwrap_or_else(Structure::unknown);
+        let entries = rows.at(&["1"]);
+        self.reader.scan(table, |row_key, row| {
+            let (owner, entry): (Vec<u8>, _) =
+                match table.ends_with(ENTRIES).then(|| Document::read(row_key.encoded(), &rows)).transpose()? {
+                    Some(Document::List(parts)) if parts.len() == 2 => {
+                        (codec::decode(&parts[0].encode())?, Some(parts[1].encode()))
+                    }
+                    _ => (codec::take(&mut row_key.encoded()).unwrap_or_default(), None),
+                };
+            if row.variant("Branch").is_some() {
+                return Ok(true);
+            }
+            each(SavedEntry {
+                key: StoredValue::new(keys.as_ref(), &owner),
+                entry: entry.as_ref().map(|entry| StoredValue::new(entries.as_ref(), entry)),
+                value: row.variant("Leaf").or(row.field("value")).unwrap_or(row),
+                updated_ms: None,
+            })
         })
     }
 
@@ -214,6 +265,7 @@ impl SavedState {
             let shown = serde_json::to_string(&entry.key).map_err(unreadable)?;
             // A decimal is shown as a text, and can be asked for without quotes, like one.
             let mut is_there = shown == wanted || is_decimal && shown.trim_matches('"') == wanted;
+            is_there |= is_collection(operator) && serde_json::from_str(&shown).is_ok_and(|text: String| text == key);
             is_there |= in_any_order.is_some()
                 && shown.len() == wanted.len()
                 && serde_json::from_str(&shown).ok() == in_any_order;
@@ -221,16 +273,23 @@ impl SavedState {
                 is_found = true;
                 found(entry)?;
             }
-            Ok(!is_there || operator.ends_with(PANES))
+            Ok(!is_there || operator.contains('/'))
         })?;
         Ok(is_found)
     }
 
     /// Returns an operator whose keys and values may be shown.
     fn shown(&self, operator: &str) -> Result<&SavedOperator> {
-        let Some(known) = self.operators.iter().chain(&self.panes).find(|known| known.name == operator) else {
-            let names: Vec<String> =
-                self.operators.iter().chain(&self.panes).map(|known| format!("`{}`", known.name)).collect();
+        let Some(known) =
+            self.operators.iter().chain(&self.panes).chain(&self.collections).find(|known| known.name == operator)
+        else {
+            let names: Vec<String> = self
+                .operators
+                .iter()
+                .chain(&self.panes)
+                .chain(&self.collections)
+                .map(|known| format!("`{}`", known.name))
+                .collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             return Err(Error::configuration(format!(
                 "there is no operator `{operator}`. Operators with state: {names}"
@@ -293,14 +352,24 @@ pub fn read_state(directory: &Path) -> Result<SavedState> {
     let (snapshot, reader) = place
         .read_newest(|snapshot| StateReader::open(snapshot, &scratch.path().join(snapshot.batch().to_string())))?;
     let operators = operators(&snapshot.manifest().operators);
-    let of_window = |record: &OperatorRecord| {
-        let window = record.name.strip_suffix(PANES)?;
-        Some(SavedOperator { hidden: operators.iter().any(|keys| keys.name == window && keys.hidden), ..saved(record) })
+    let tables = |is_wanted: &dyn Fn(&OperatorRecord) -> bool| {
+        let is_hidden = |table: &str| operators.iter().any(|keys| keys.name == owner_of(table) && keys.hidden);
+        let wanted = snapshot.manifest().operators.iter().filter(|record| is_wanted(record));
+        wanted.map(|record| SavedOperator { hidden: is_hidden(&record.name), ..saved(record) }).collect()
     };
-    let panes = snapshot.manifest().operators.iter().filter_map(of_window).collect();
+    let panes = tables(&|record| record.name.ends_with(PANES));
+    let collections = tables(&|record| record.keys > 0 && is_collection(&record.name));
     let merges = |record: &&OperatorRecord| record.key_shape.as_deref() == Some("decimal");
     let merging = snapshot.manifest().operators.iter().filter(merges).map(|record| record.name.clone()).collect();
-    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators, panes, merging })
+    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators, panes, collections, merging })
+}
+
+fn is_collection(table: &str) -> bool {
+    table.ends_with(PAGES) || table.ends_with(ENTRIES)
+}
+
+fn owner_of(table: &str) -> &str {
+    table.split('/').next().unwrap_or(table)
 }
 
 /// Returns whether a value has no number that may be a rounded integer.

@@ -9,6 +9,7 @@ use super::families::*;
 use crate::listen::BatchInfo;
 use crate::stream::PartInfo;
 use millpond_connector::time::BatchTime;
+use millpond_state::NotableKey;
 use millpond_state::OperatorStatistics;
 
 /// The phases of a batch, in order.
@@ -33,11 +34,12 @@ pub(crate) struct OperatorState {
     pub(crate) keys: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) disk_bytes: u64,
+    pub(crate) notable: Vec<NotableKey>,
 }
 
 impl OperatorState {
     /// Summarizes the statistics of a store by operator. A window stores its panes separately, under `name/panes`. Their rows are no keys.
-    pub(crate) fn of(statistics: Vec<OperatorStatistics>) -> Vec<Self> {
+    pub(crate) fn of(statistics: Vec<OperatorStatistics>, notable: &[NotableKey]) -> Vec<Self> {
         let mut all: Vec<OperatorState> = Vec::new();
         for OperatorStatistics { name, keys, resident_bytes, table_bytes, .. } in statistics {
             let (name, keys) = name.split_once('/').map_or((&*name, keys), |(name, _)| (name, 0));
@@ -52,6 +54,7 @@ impl OperatorState {
                     keys,
                     memory_bytes: resident_bytes,
                     disk_bytes: table_bytes,
+                    notable: notable.iter().filter(|key| key.operator == name).cloned().collect(),
                 }),
             }
         }

@@ -19,6 +19,8 @@ pub(crate) struct Exchange<B> {
     parent: Arc<dyn Parent>,
     /// By reading partition, then by filling task. `None` before the bucket is filled and after it is taken.
     buckets: Vec<Mutex<Vec<Option<B>>>>,
+    /// By filling task: it was idle, and has no buckets.
+    skipped: Vec<AtomicBool>,
     done: AtomicBool,
 }
 
@@ -26,6 +28,7 @@ pub(crate) struct Exchange<B> {
 trait Parent: Send + Sync {
     fn partitions(&self) -> usize;
     fn dependencies(&self) -> Vec<Arc<dyn Stage>>;
+    fn is_idle(&self, partition: usize) -> bool;
     fn retryable(&self) -> bool;
     fn repeatable(&self) -> bool;
 }
@@ -36,6 +39,9 @@ impl<T: Send + 'static> Parent for Rdd<'static, T> {
     }
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
         self.op.dependencies()
+    }
+    fn is_idle(&self, partition: usize) -> bool {
+        self.op.is_idle(partition)
     }
     fn retryable(&self) -> bool {
         self.op.retryable()
@@ -59,12 +65,22 @@ impl<B: Send + 'static> Exchange<B> {
             parent: Arc::new(parent.clone()),
             fill: Box::new(move |m, task| fill(&parent, m, task)),
             buckets: (0..readers).map(|_| empty()).collect(),
+            skipped: (0..tasks).map(|_| AtomicBool::new(false)).collect(),
             done: AtomicBool::new(false),
         })
     }
 
     pub(crate) fn readers(&self) -> usize {
         self.buckets.len()
+    }
+
+    fn is_skipped(&self, m: usize) -> bool {
+        self.skipped[m].load(Ordering::Relaxed)
+    }
+
+    /// Returns whether no task has filled buckets, once the stage has run.
+    pub(crate) fn is_empty(&self) -> bool {
+        (0..self.skipped.len()).all(|m| self.is_skipped(m))
     }
 
     /// Shows each bucket that no reader has taken.
@@ -79,6 +95,7 @@ impl<B: Send + 'static> Exchange<B> {
         for m in 0..buckets.len() {
             let bucket = match buckets[m].take() {
                 Some(bucket) => bucket,
+                None if self.is_skipped(m) => continue,
                 // A failed attempt took the bucket; recompute it.
                 None if self.repeatable() => accumulator::muted(|| (self.fill)(m, task))?.swap_remove(r),
                 None => {
@@ -128,6 +145,11 @@ impl<B: Send + 'static> Stage for Exchange<B> {
             self.lock(r)[task.partition] = Some(bucket);
         }
         Ok(())
+    }
+
+    fn skip(&self, m: usize) -> bool {
+        self.skipped[m].store(self.parent.is_idle(m), Ordering::Relaxed);
+        self.is_skipped(m)
     }
 
     fn can_retry(&self) -> bool {
@@ -184,6 +206,10 @@ impl<T: Send + 'static> Compute<T> for Gather<T> {
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
         self.exchange.take(partition, task)?.into_iter().flatten().try_for_each(out)
+    }
+
+    fn is_idle(&self, _: usize) -> bool {
+        self.exchange.is_empty()
     }
 
     fn retryable(&self) -> bool {

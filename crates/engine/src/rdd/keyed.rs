@@ -213,6 +213,10 @@ where
         in_chunks(merged.into_records(), out)
     }
 
+    fn is_idle(&self, _: usize) -> bool {
+        self.exchange.is_empty()
+    }
+
     fn retryable(&self) -> bool {
         self.exchange.repeatable()
     }

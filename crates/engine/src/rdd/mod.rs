@@ -180,6 +180,12 @@ pub(crate) trait Compute<T>: Send + Sync {
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()>;
 
+    /// Returns whether it is known that computing a partition of a missed batch would have no records and no effects. The
+    /// dependencies must have run.
+    fn is_idle(&self, _partition: usize) -> bool {
+        false
+    }
+
     /// Returns whether a failed and undone attempt can be retried, which requires that its input is still available.
     fn retryable(&self) -> bool;
 

@@ -35,6 +35,10 @@ where
         })
     }
 
+    fn is_idle(&self, partition: usize) -> bool {
+        self.parent.op.is_idle(partition)
+    }
+
     fn retryable(&self) -> bool {
         self.parent.op.retryable()
     }

@@ -5,6 +5,7 @@
 
 mod as_table;
 mod checkpoint;
+pub mod collections;
 mod delivery;
 mod epoch;
 pub mod event;
@@ -68,7 +69,7 @@ pub(crate) use outside::{AfterCommit, Occasion, OpenCalls, Outside, ToSkip};
 pub(crate) use run::BatchRun;
 pub(crate) use scope::Home;
 pub(crate) use source::{AnySource, Input, Withheld};
-pub(crate) use state::{AnyOperator, ReadState, Readable, ScanStored, TIMED};
+pub(crate) use state::{AnyOperator, ENTRIES, PAGES, ReadState, Readable, ScanStored, TIMED};
 pub(crate) use table_load::{TableJoins, Waiting};
 pub(crate) use target::OutputTarget;
 pub(crate) use upstream::Upstream;

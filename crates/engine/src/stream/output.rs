@@ -125,6 +125,10 @@ where
         Ok(())
     }
 
+    fn skip(&self, partition: usize) -> bool {
+        self.rdd.op.is_idle(partition) && self.target.skip(partition)
+    }
+
     fn can_retry(&self) -> bool {
         self.rdd.op.retryable()
     }

@@ -61,6 +61,14 @@ impl OutputTarget {
         }
     }
 
+    /// Passes over a task without output, if it is the next one.
+    pub(super) fn skip(&self, partition: usize) -> bool {
+        let mut order = self.lock();
+        let is_next = order.next == partition && order.early.is_empty();
+        order.next += usize::from(is_next);
+        is_next
+    }
+
     /// Hands records to the sink without adding them to the digest.
     pub(super) fn pass(&self, batch: BatchTime, records: Records) {
         if let Some(send) = &self.send {

@@ -312,6 +312,12 @@ impl<K: Key, V: Send + 'static, S: Value, O: Send + 'static> Compute<(K, O)> for
         Ok(())
     }
 
+    fn is_idle(&self, partition: usize) -> bool {
+        self.f.others.is_none()
+            && self.batch.is_idle()
+            && self.batch.opened.has_nothing_due(partition, None, &self.batch.env)
+    }
+
     fn retryable(&self) -> bool {
         self.batch.exchange.repeatable()
     }

@@ -16,8 +16,8 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 /// The routes take the place of a sink that the program no longer has, so a release that does not know them keeps them.
 pub(crate) const NAME: &str = "cluster/routes";
 
-/// What follows a name in that of the shuffle that belongs to it: nothing, or the ending for an operator of Python or for a table.
-const ENDINGS: [&str; 4] = ["", "-keys", ".edits", ".table.edits"];
+/// What follows a name in that of the shuffle that belongs to it: nothing, or the ending for an operator that adds shuffles itself.
+const ENDINGS: [&str; 8] = ["", "-keys", ".edits", ".table.edits", ".references", ".replies", ".pairs", ".windows"];
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -9,6 +9,7 @@ use super::running::RunningCluster;
 use crate::engine::context::live_state::{LiveState, find_operator};
 use crate::rdd::{Key, Value};
 use crate::stream::Home;
+use crate::stream::collections::{Collection, CollectionSize};
 use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -153,6 +154,54 @@ impl<K: Key, V: Value> ClusterState<K, V> {
 
     fn not_here(&self, task: u32, which: &str) -> Error {
         Error::new(ErrorKind::Retry, format!("this key of `{}` belongs to task {task}, which {which}", self.operator))
+    }
+}
+
+impl<K: Key> ClusterState<K, CollectionSize> {
+    /// Like [`LiveState::read`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    ///
+    /// ```
+    /// # use millpond::{collections::*, state::ClusterState};
+    /// # fn f(carts: ClusterState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
+    /// carts.read("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied())
+    /// # }
+    /// ```
+    pub fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<R>
+    where
+        K: Borrow<Q>,
+    {
+        self.of_task(self.task_of(key)?)?.read(key, f)
+    }
+
+    /// Like [`read`](Self::read), without blocking the thread.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    ///
+    /// ```
+    /// # use millpond::{collections::*, state::ClusterState};
+    /// # async fn f(carts: ClusterState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
+    /// carts.read_async("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied()).await
+    /// # }
+    /// ```
+    pub async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<R>
+    where
+        K: Borrow<Q>,
+    {
+        self.of_task(self.task_of(key)?)?.read_async(key, f).await
     }
 }
 

@@ -35,7 +35,8 @@ impl Driver {
                 // The write shows the batch to readers of served state, so its commit has to be in the progress first.
                 self.show();
                 let (incarnation, now) = (self.mailbox.incarnation, self.clock.now());
-                self.state.write(incarnation, batch, full, now).map(|()| Vec::new())
+                self.state.write(incarnation, batch, full, now);
+                Ok(Vec::new())
             }
             Command::StopReceiving => {
                 self.stop_receiving();

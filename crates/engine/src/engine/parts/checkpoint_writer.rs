@@ -13,7 +13,8 @@ use crate::engine::base::aside::on_threads;
 /// Messages to the thread.
 pub(crate) enum WriteJob {
     /// Save frozen changes beside the database. Their batch may still be aborted. `saving` is dropped afterwards.
-    Save { frozen: Frozen, threads: usize, saving: Option<Sender<()>> },
+    /// `manifest` is the engine's section.
+    Save { frozen: Frozen, store: StateStore, manifest: Vec<u8>, threads: usize, saving: Option<Sender<()>> },
     /// Write the changes to the database and publish a checkpoint.
     Write(Write),
     /// Answered once all earlier jobs are done and their state is released.
@@ -23,10 +24,7 @@ pub(crate) enum WriteJob {
 /// The batch of the saved changes has been committed.
 pub(crate) struct Write {
     pub(crate) incarnation: u64,
-    pub(crate) store: StateStore,
     pub(crate) batch: BatchTime,
-    /// The engine's section of the manifest.
-    pub(crate) manifest: Vec<u8>,
     /// Whether to checkpoint everything instead of adding the changes to the last checkpoint.
     pub(crate) full: bool,
 }
@@ -39,7 +37,15 @@ pub(crate) struct Written {
 
 pub(crate) struct CheckpointWriter {
     snapshots: Arc<LocalSnapshotStore>,
-    saved: Option<Frozen>,
+    saved: Option<Saved>,
+}
+
+struct Saved {
+    frozen: Frozen,
+    store: StateStore,
+    manifest: Vec<u8>,
+    /// Only a rename is left to publish the changes.
+    is_prepared: millpond_state::Result<bool>,
 }
 
 impl CheckpointWriter {
@@ -50,13 +56,19 @@ impl CheckpointWriter {
     /// Executes a job. Returns the recovery epoch and outcome of a write.
     pub(crate) fn run(&mut self, job: WriteJob) -> Option<(u64, Written)> {
         match job {
-            WriteJob::Save { mut frozen, threads, saving } => {
+            WriteJob::Save { mut frozen, store, manifest, threads, saving } => {
                 if let Err(error) = frozen.save_in(threads, &|count, work| on_threads(threads, count, work)) {
                     // The store refuses all further work with this reason.
                     tracing::error!(%error, "the changes of a batch could not be saved");
                 }
+                // Only the last save of a stop has several threads.
+                let is_prepared = if threads > 1 {
+                    Ok(false)
+                } else {
+                    store.prepare_changes(&mut frozen, &*self.snapshots, manifest.clone())
+                };
                 drop(saving);
-                self.saved = Some(frozen);
+                self.saved = Some(Saved { frozen, store, manifest, is_prepared });
                 None
             }
             WriteJob::Write(write) => {
@@ -74,16 +86,19 @@ impl CheckpointWriter {
     }
 
     fn write(&mut self, write: Write) -> Result<SnapshotInfo> {
-        let Write { store, batch, manifest, full, .. } = write;
+        let Write { batch, full, .. } = write;
         let nothing = || Error::new(ErrorKind::Restart, format!("nothing was saved of batch {batch}"));
-        let frozen = self.saved.take().ok_or_else(nothing)?;
+        let Saved { frozen, store, manifest, is_prepared } = self.saved.take().ok_or_else(nothing)?;
         let evict = || guard::call(Place::Evict, || store.evict());
-        if full {
-            store.write_behind(frozen)?;
-            evict()?;
-            return Ok(store.checkpoint(batch.as_ms(), &*self.snapshots, manifest)?);
+        // A full checkpoint takes long, and a crash before its end would cost this batch too.
+        let published = match is_prepared? || !full {
+            true => Some(store.checkpoint_changes(frozen, &*self.snapshots, manifest.clone())?),
+            false => store.write_behind(frozen).map(|()| None)?,
+        };
+        evict()?;
+        match published.filter(|published| !full || !published.incremental) {
+            Some(published) => Ok(published),
+            None => Ok(store.checkpoint(batch.as_ms(), &*self.snapshots, manifest)?),
         }
-        let published = store.checkpoint_changes(frozen, &*self.snapshots, manifest)?;
-        evict().map(|()| published)
     }
 }

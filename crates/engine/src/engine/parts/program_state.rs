@@ -36,8 +36,6 @@ pub(crate) struct ProgramState {
     store: Option<StateStore>,
     /// Size of the newest checkpoint's files.
     stored_bytes: u64,
-    /// The manifest for the checkpoint of the frozen changes.
-    frozen: Option<Manifest>,
     /// Dropped when the changes to be frozen next are saved.
     pub(crate) saving: Option<Sender<()>>,
     /// Batch of the newest checkpoint that this process has started to write.
@@ -91,7 +89,7 @@ impl ProgramState {
             totals: Totals::new(parts.accumulators.clone().into(), &manifest.accumulators),
             store: None,
             stored_bytes: 0,
-            frozen: None,
+
             saving: None,
             checkpoint_begun: None,
             viewer,
@@ -208,19 +206,22 @@ impl ProgramState {
 
     /// Begins to save frozen changes, while their batch is still being committed.
     pub(crate) fn frozen(&mut self, frozen: Frozen, manifest: Manifest, threads: usize) {
-        self.writer.send(WriteJob::Save { frozen, threads, saving: self.saving.take() });
-        self.frozen = Some(manifest);
+        if let Some(store) = self.store.clone() {
+            self.writer.send(WriteJob::Save {
+                frozen,
+                store,
+                manifest: manifest.encode(),
+                threads,
+                saving: self.saving.take(),
+            });
+        }
     }
 
     /// Writes the frozen changes to the database, and publishes a checkpoint: a full one, or the changes only.
-    pub(crate) fn write(&mut self, incarnation: u64, batch: BatchTime, full: bool, now: Instant) -> Result<()> {
-        let nothing = || Error::new(ErrorKind::Restart, format!("nothing is frozen of batch {batch}"));
-        let manifest = self.frozen.take().ok_or_else(nothing)?.encode();
+    pub(crate) fn write(&mut self, incarnation: u64, batch: BatchTime, full: bool, now: Instant) {
         self.writing_since = now;
         self.checkpoint_begun = Some(batch);
-        let store = self.store()?;
-        self.writer.send(WriteJob::Write(Write { incarnation, store, batch, manifest, full }));
-        Ok(())
+        self.writer.send(WriteJob::Write(Write { incarnation, batch, full }));
     }
 
     /// Returns how long the last write has taken.
@@ -273,7 +274,7 @@ impl ProgramState {
 
     /// Releases all state in memory.
     pub(crate) fn close_store(&mut self) {
-        (self.frozen, self.shown) = (None, None);
+        self.shown = None;
         close_store(&self.operators, self.store.take());
     }
 

@@ -224,7 +224,7 @@ impl BatchRunner {
         }
         self.next_state_ms.store(now_ms + STATE_INTERVAL_MS, Ordering::Relaxed);
         // Only figures for people: an error will come up where it matters.
-        store.statistics().ok().map(OperatorState::of)
+        Some(OperatorState::of(store.statistics().ok()?, &store.notable_keys()))
     }
 
     fn freeze(&self, store: &StateStore, batch: BatchTime) -> Result<Frozen> {
@@ -288,6 +288,7 @@ impl BatchRunner {
             data_set: false,
             storage: self.storage.clone(),
         };
+        self.executor.is_missed.store(is_missed, Ordering::Relaxed);
         let run = BatchRun::new(Arc::new(env), inputs, is_missed);
         let run_all = |parts: &[Box<dyn Output>]| {
             parts.iter().try_for_each(|part| {

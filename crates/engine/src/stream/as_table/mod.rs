@@ -2,10 +2,12 @@
 //!
 //! - `edits` turns changes into edits, and brings them to the task of their key
 //! - `batch` collects the edits of a batch, and writes them to the state after all outputs
+//! - `joins` makes a table of two others
 //! - `readers` computes differences and joins from the state and the collected edits
 
 mod batch;
 mod edits;
+mod joins;
 mod keyed;
 mod readers;
 
@@ -130,9 +132,14 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn differences(&self) -> DStream<'g, (K, Difference<R>)> {
+        self.differences_or_all(Arc::new(|_| Ok(false)))
+    }
+
+    /// Like `differences`. In a batch for which `wants_all` holds, every row is new.
+    fn differences_or_all(&self, wants_all: joins::IsFirst) -> DStream<'g, (K, Difference<R>)> {
         let (operator, label) = (self.operator.clone(), format!("{}.differences", self.place.label));
         let stream = DStream::new(self.place.graph(), label.into(), self.place.as_upstream(), move |run| {
-            Ok(Rdd::new(run.env.clone(), Differences(operator.batch(run)?)))
+            Ok(Rdd::new(run.env.clone(), Differences(operator.batch(run)?, wants_all(run)?)))
         });
         stream.in_scope(Scope::WholeKeys)
     }
@@ -269,6 +276,16 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         table: &MaterializedTable<'g, K, R>,
         warning: Option<Arc<Once>>,
     ) -> DStream<'g, (K, (V, Option<R>))> {
+        self.graph.with_parts(|parts| parts.tables[table.number].of_streams.extend(&self.lineage.sources));
+        self.with_rows_now(table, warning)
+    }
+
+    /// Like `with_rows`, without waiting for the table.
+    fn with_rows_now<R: Value>(
+        self,
+        table: &MaterializedTable<'g, K, R>,
+        warning: Option<Arc<Once>>,
+    ) -> DStream<'g, (K, (V, Option<R>))> {
         let label: Arc<str> = format!("{}.join_table", self.label).into();
         self.needs_the_same_tasks(&table.place, &label);
         let mut upstream = self.as_upstream();
@@ -278,7 +295,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         }
         // A later join holds back the records, and not the rows that they have found here.
         upstream.lineage.sources.clone_from(&self.lineage.sources);
-        self.graph.with_parts(|parts| parts.tables[table.number].of_streams.extend(&self.lineage.sources));
         let (node, operator) = (self.node(), table.operator.clone());
         let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
             let records = shuffle(node.rdd(run)?, &label, Some(operator.state.key_codec()));

@@ -11,7 +11,8 @@ use millpond_connector::codec;
 use millpond_connector::error::Result;
 use millpond_connector::source::chunk_len;
 
-pub(super) struct Differences<K, R>(pub(super) Arc<TableBatch<K, R>>);
+/// With the flag, the table counts as empty before the batch.
+pub(super) struct Differences<K, R>(pub(super) Arc<TableBatch<K, R>>, pub(super) bool);
 
 impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
     fn partitions(&self) -> usize {
@@ -36,7 +37,8 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
         };
         let (rows, mut bytes) = (codec::Codec::new(), Vec::new());
         for (slot, (key, after)) in edited.look_up(&mut state)?.into_iter().zip(&edited.rows) {
-            let [before, after] = [state.get(slot), after.as_ref()].map(|stored| stored.map(|stored| &stored.row));
+            let [before, after] =
+                [state.get(slot).filter(|_| !self.1), after.as_ref()].map(|stored| stored.map(|stored| &stored.row));
             bytes.clear();
             before.iter().try_for_each(|row| rows.encode_stable(*row, &mut bytes))?;
             let middle = bytes.len();
@@ -46,11 +48,10 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
             }
         }
         let oldest = self.0.oldest();
-        if oldest > 0 {
-            state.visit_all(|visited| match visited.get() {
-                Some(stored) if stored.generation < oldest && !edited.contains(visited.key()) => {
-                    emit(visited.key(), Some(&stored.row), None)
-                }
+        if oldest > 0 || self.1 {
+            state.visit_all(|visited| match visited.get().filter(|_| !edited.contains(visited.key())) {
+                Some(stored) if stored.generation < oldest => emit(visited.key(), Some(&stored.row), None),
+                Some(stored) if self.1 => emit(visited.key(), None, Some(&stored.row)),
                 _ => Ok(()),
             })?;
         }

@@ -6,7 +6,7 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ToSpan};
 use millpond_connector::error::Result;
 
-use super::keyed::{Made, Rules};
+use super::rules::{CallOf, Rules};
 use super::watermarks::END_MS;
 use super::window::Window;
 use crate::rdd::Value;
@@ -44,7 +44,11 @@ impl Calendar {
         Some(Calendar { period, zone: TimeZoneDatabase::bundled().get(zone).ok().filter(|zone| !zone.is_unknown())? })
     }
 
-    fn window_of(&self, time_ms: u64) -> Window {
+    pub(super) fn describe(&self) -> String {
+        format!("{:?} in {}", self.period, self.zone.iana_name().unwrap_or("UTC"))
+    }
+
+    pub(super) fn window_of(&self, time_ms: u64) -> Window {
         self.period_of(time_ms).unwrap_or(Window { start_ms: LAST_MS, end_ms: END_MS + 1 })
     }
 
@@ -80,20 +84,22 @@ impl<V, A: Value, Add: Fn(Option<A>, V) -> A + Send + Sync + 'static> Rules<V> f
     const KIND: &'static str = "event_time_calendar";
     type State = Open<A>;
     type Output = (Window, A);
+    type First = u64;
+    type Second = u64;
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<A>(&["state", "*", "2"])]
     }
 
     fn settings(&self) -> String {
-        format!("windows of a {:?} in {}", self.calendar.period, self.calendar.zone.iana_name().unwrap_or("UTC"))
+        format!("windows of a {}", self.calendar.describe())
     }
 
     fn is_late(&self, _: Option<&Open<A>>, time_ms: u64, watermark_ms: u64) -> bool {
         time_ms < watermark_ms && self.calendar.window_of(time_ms).end_ms <= watermark_ms
     }
 
-    fn add(&self, state: &mut Open<A>, time_ms: u64, value: V, _: u64, _: &mut Made<(Window, A)>) {
+    fn add(&self, state: &mut Open<A>, time_ms: u64, value: V, _: &mut CallOf<Self, V>) {
         let place = state.partition_point(|(_, end_ms, _)| *end_ms <= time_ms);
         let window = if state.get(place).is_some_and(|(start_ms, ..)| *start_ms <= time_ms) {
             let (start_ms, end_ms, before) = state.remove(place);
@@ -109,9 +115,9 @@ impl<V, A: Value, Add: Fn(Option<A>, V) -> A + Send + Sync + 'static> Rules<V> f
         state.first().map(|(_, end_ms, _)| *end_ms)
     }
 
-    fn complete(&self, state: &mut Open<A>, _: &[u8], watermark_ms: u64, out: &mut Made<(Window, A)>) -> Result<()> {
+    fn complete(&self, state: &mut Open<A>, _: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
         let over = state.partition_point(|(_, end_ms, _)| *end_ms <= watermark_ms);
-        out.extend(
+        call.out.extend(
             state.drain(..over).map(|(start_ms, end_ms, value)| (end_ms - 1, (Window { start_ms, end_ms }, value))),
         );
         Ok(())

@@ -6,10 +6,10 @@ use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
-use super::keyed::{Made, Rules};
+use super::rules::{CallOf, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
-use crate::stream::state::Part;
+use crate::stream::state::{Part, Timeline};
 
 /// A record of one of the two streams of a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,9 +112,15 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
     const KIND: &'static str = "event_time_join";
     type State = Waiting<V, W>;
     type Output = (V, Option<W>);
+    type First = (u64, V, bool);
+    type Second = (u64, W);
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<V>(&["state", "left", "*", "1"]), Part::at::<W>(&["state", "right", "*", "1"])]
+    }
+
+    fn pages() -> Vec<Vec<Part>> {
+        vec![vec![Part::at::<V>(&["Leaf", "*", "1"])], vec![Part::at::<W>(&["Leaf", "*", "1"])]]
     }
 
     fn settings(&self) -> String {
@@ -125,27 +131,29 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
         )
     }
 
-    fn add(&self, state: &mut Waiting<V, W>, time_ms: u64, value: Side<V, W>, _: u64, out: &mut Made<(V, Option<W>)>) {
+    fn add(&self, state: &mut Waiting<V, W>, time_ms: u64, value: Side<V, W>, call: &mut CallOf<Self, Side<V, W>>) {
+        let mut left = Timeline::new(&mut state.left, &mut call.first);
+        let mut right = Timeline::new(&mut state.right, &mut call.second);
         match value {
             Side::Left(value) => {
-                let from = state.right.partition_point(|(at_ms, _)| at_ms.saturating_add(self.before_ms) < time_ms);
-                let partners = state.right[from..].iter();
-                let partners = partners.take_while(|(at_ms, _)| *at_ms <= time_ms.saturating_add(self.after_ms));
-                let before = out.len();
-                out.extend(partners.map(|(at_ms, right)| (time_ms.max(*at_ms), (value.clone(), Some(right.clone())))));
-                let place = state.left.partition_point(|(at_ms, ..)| *at_ms <= time_ms);
-                state.left.insert(place, (time_ms, value, out.len() > before));
+                let (before, until_ms) = (call.out.len(), time_ms.saturating_add(self.after_ms));
+                call.out.extend((right.position(time_ms.saturating_sub(self.before_ms))..).map_while(|place| {
+                    let (at_ms, right) = right.get(place).filter(|(at_ms, _)| *at_ms <= until_ms)?;
+                    Some((time_ms.max(*at_ms), (value.clone(), Some(right.clone()))))
+                }));
+                left.add((time_ms, value, call.out.len() > before));
             }
             Side::Right(value) => {
-                let from = state.left.partition_point(|(at_ms, ..)| at_ms.saturating_add(self.after_ms) < time_ms);
-                let partners = state.left[from..].iter_mut();
-                let partners = partners.take_while(|(at_ms, ..)| *at_ms <= time_ms.saturating_add(self.before_ms));
-                out.extend(partners.map(|(at_ms, left, has_partner)| {
-                    *has_partner = true;
-                    (time_ms.max(*at_ms), (left.clone(), Some(value.clone())))
+                let until_ms = time_ms.saturating_add(self.before_ms);
+                call.out.extend((left.position(time_ms.saturating_sub(self.after_ms))..).map_while(|place| {
+                    let (at_ms, partner, had_partner) =
+                        left.get(place).filter(|(at_ms, ..)| *at_ms <= until_ms)?.clone();
+                    if !had_partner {
+                        left.get_mut(place)?.2 = true;
+                    }
+                    Some((time_ms.max(at_ms), (partner, Some(value.clone()))))
                 }));
-                let place = state.right.partition_point(|(at_ms, _)| *at_ms <= time_ms);
-                state.right.insert(place, (time_ms, value));
+                right.add((time_ms, value));
             }
         }
     }
@@ -162,13 +170,16 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
         state: &mut Waiting<V, W>,
         _: &[u8],
         watermark_ms: u64,
-        out: &mut Made<(V, Option<W>)>,
+        call: &mut CallOf<Self, Side<V, W>>,
     ) -> Result<()> {
-        let over = state.left.partition_point(|(at_ms, ..)| at_ms.saturating_add(self.after_ms) < watermark_ms);
-        let alone = state.left.drain(..over).filter(|(_, _, has_partner)| self.is_left && !has_partner);
-        out.extend(alone.map(|(at_ms, value, _)| (at_ms, (value, None))));
-        let over = state.right.partition_point(|(at_ms, _)| at_ms.saturating_add(self.before_ms) < watermark_ms);
-        state.right.drain(..over);
+        Timeline::new(&mut state.left, &mut call.first).drain(
+            |(at_ms, ..)| at_ms.saturating_add(self.after_ms) < watermark_ms,
+            |(at_ms, value, has_partner)| {
+                call.out.extend((self.is_left && !has_partner).then_some((at_ms, (value, None))))
+            },
+        );
+        Timeline::new(&mut state.right, &mut call.second)
+            .drain(|(at_ms, _)| at_ms.saturating_add(self.before_ms) < watermark_ms, drop);
         Ok(())
     }
 }

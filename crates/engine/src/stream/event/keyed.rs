@@ -4,14 +4,16 @@
 //! watermark after it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use super::agenda::Agenda;
+use super::rules::{Call, CallOf, Made, Rules};
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::chunk_len;
-use millpond_state::{Operator, PartitionGuard, Slot};
+use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot};
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
@@ -22,59 +24,12 @@ use super::progress::Progress;
 use super::reading::{Reading, Report};
 use super::watermarks::InSilence;
 use crate::exec::{Effect, EventTime, Stage, Task, Trial};
-use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
-use crate::stream::state::Part;
+use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Rdd, Value};
+use crate::stream::BatchRun;
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, Held, KeyedBatch, PartitionKeys, Row, RowKey, Stateful, Times, for_each_looked_up,
-    keys, look_up_encoded,
+    ComputeOnce, Entered, Entries, Held, KeyedBatch, PageTable, PartitionKeys, Row, RowKey, Stateful, Times,
+    for_each_due, for_each_looked_up,
 };
-
-/// Results with their times.
-pub(super) type Made<U> = Vec<(u64, U)>;
-
-/// What an operator does with the state of a key. All times are in ms.
-pub(super) trait Rules<V>: Send + Sync + 'static {
-    /// The kind of operator, in checkpoints.
-    const KIND: &'static str;
-    type State: Value + Default;
-    type Output: Send + 'static;
-
-    /// Returns where an [`OfKey`] has values of the program.
-    fn parts() -> Vec<Part>;
-
-    /// Describes the settings that a stored state depends on. A start with others is refused.
-    fn settings(&self) -> String;
-
-    /// Returns whether `complete` needs the encoded key.
-    fn reads_key(&self) -> bool {
-        false
-    }
-
-    /// Returns whether a record came too late. `watermark_ms` is that before the batch, here and in `add`.
-    fn is_late(&self, _: Option<&Self::State>, time_ms: u64, watermark_ms: u64) -> bool {
-        time_ms < watermark_ms
-    }
-
-    /// Adds a record that is not late.
-    fn add(&self, state: &mut Self::State, time_ms: u64, value: V, watermark_ms: u64, out: &mut Made<Self::Output>);
-
-    /// Returns the watermark at which the state is due, which is at least 1. `None`: it waits for nothing.
-    fn due_ms(&self, state: &Self::State) -> Option<u64>;
-
-    /// Returns whether a state that waits for nothing can be dropped.
-    fn is_empty(&self, _: &Self::State) -> bool {
-        true
-    }
-
-    /// Puts out and drops what is complete at a watermark. Afterwards the state is due later than that.
-    fn complete(
-        &self,
-        state: &mut Self::State,
-        key: &[u8],
-        watermark_ms: u64,
-        out: &mut Made<Self::Output>,
-    ) -> Result<()>;
-}
 
 /// The state of a key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -93,9 +48,36 @@ struct Noted {
     waiting: BTreeMap<u64, u64>,
 }
 
+/// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
+pub(super) type Combine<T> =
+    Box<dyn Fn(Rdd<'static, T>, &Arc<str>, codec::KeyCodec, u64) -> Rdd<'static, T> + Send + Sync>;
+
+/// Returns the highest watermark of any partition before a batch.
+fn watermark_ms(noted: &Operator<Noted>) -> Result<u64> {
+    let mut highest_ms = None;
+    for partition in 0..noted.partitions() {
+        noted.partition(partition).visit_all(|row| {
+            highest_ms = highest_ms.max(row.get().and_then(|row| row.watermark_ms));
+            Ok::<_, Error>(())
+        })?;
+    }
+    Ok(highest_ms.unwrap_or(0))
+}
+
 impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
     /// Creates the stream of a named operator. Its results are at most `held_ms` older than the watermark.
     pub(super) fn keyed<R: Rules<V>>(self, name: &str, rules: R, held_ms: u64) -> EventStream<'g, (K, R::Output)> {
+        self.keyed_with(name, rules, held_ms, None)
+    }
+
+    /// Like [`keyed`](Self::keyed), for records that can be merged.
+    pub(super) fn keyed_with<R: Rules<V>>(
+        self,
+        name: &str,
+        rules: R,
+        held_ms: u64,
+        combine: Option<Combine<(K, (u64, V))>>,
+    ) -> EventStream<'g, (K, R::Output)> {
         let EventStream { records, mut origins, in_silence, .. } = self;
         let graph = records.graph.clone();
         let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
@@ -117,6 +99,21 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             origins = vec![own.clone()];
         }
         let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
+        if let Some(combine) = combine {
+            let (node, noted, label) = (keyed.node(), noted.clone(), Arc::from(name));
+            // Equal keys under this codec are equal under that of the state.
+            let keys = codec::KeyCodec::of::<K>().with_exact_decimals();
+            keyed.node.replace(Arc::new(move |run: &Arc<BatchRun>| {
+                let records = node.rdd(run)?;
+                Ok(if run.is_missed {
+                    records
+                } else {
+                    combine(records, &label, keys, watermark_ms(&noted.operator()?)?)
+                })
+            }));
+        }
+        let pages = Arc::<Paged<R::First, R::Second>>::default();
+        let of_batches = pages.clone();
         let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
             Ok(EventRdd {
                 batch,
@@ -129,18 +126,29 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 late: of_records.of_batch::<(K, V)>(run)?,
                 lates: of_records.clone(),
                 rules: rules.clone(),
+                pages: of_batches.clone(),
             })
         });
-        results
-            .operator
-            .iter()
-            .filter_map(|operator| operator.stored_types())
-            .for_each(|types| types.set_parts(R::parts()));
+        if let Some(types) = results.operator.as_ref().and_then(|operator| operator.stored_types()) {
+            types.set_parts(R::parts());
+            let mut used = R::pages().into_iter().map(|parts| Some(types.followed_at(parts)));
+            if let Some(types) = used.next() {
+                graph.add_operator(pages.0.get_or_init(|| PageTable::overflow(name, types)).clone());
+            }
+            if let Some(types) = used.next() {
+                graph.add_operator(
+                    pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types)).clone(),
+                );
+            }
+        }
         graph.add_parameter(&results.label, R::KIND, &settings);
         let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
         EventStream { records: results.in_scope(scope), origins, in_silence, lates: Some(lates) }
     }
 }
+
+/// The tables of the timelines that an operator uses.
+type Paged<A, B> = (OnceLock<Arc<PageTable<A>>>, OnceLock<Arc<PageTable<B>>>);
 
 struct EventRdd<K, V, R: Rules<V>> {
     batch: KeyedBatch<K, (u64, V), OfKey<R::State>>,
@@ -156,49 +164,7 @@ struct EventRdd<K, V, R: Rules<V>> {
     late: Option<Arc<LateRecords<(K, V)>>>,
     lates: Arc<Lates>,
     rules: Arc<R>,
-}
-
-/// The keys that are due in this batch or later.
-struct Agenda<'n> {
-    watermark_ms: u64,
-    waiting: &'n mut BTreeMap<u64, u64>,
-    /// By the unit of time in which they are due.
-    due: BTreeMap<u64, Vec<Slot>>,
-    later: Entries,
-}
-
-/// Buckets are wider for distant times, so that there are at most some hundreds. When the first key of a bucket is due, the others move
-/// to narrower ones.
-impl Agenda<'_> {
-    /// Width of the narrowest buckets. Results are put out in the order of these units.
-    const UNIT_MS: u64 = 100;
-    /// Each level has buckets 64 times as wide as the one before.
-    const LEVEL_BITS: u32 = 6;
-    /// Place of the level in a bucket's number.
-    const LEVEL_SHIFT: u32 = 60;
-
-    fn bucket(&self, due_ms: u64) -> u64 {
-        let units = due_ms.saturating_sub(self.watermark_ms) / Self::UNIT_MS;
-        let level = units.checked_ilog2().unwrap_or(0) / Self::LEVEL_BITS;
-        (u64::from(level) << Self::LEVEL_SHIFT) | (due_ms / (Self::UNIT_MS << (Self::LEVEL_BITS * level)))
-    }
-
-    /// Returns the last time in a bucket.
-    fn last_ms(bucket: u64) -> u64 {
-        let (level, number) = ((bucket >> Self::LEVEL_SHIFT) as u32, bucket & ((1 << Self::LEVEL_SHIFT) - 1));
-        (number + 1).saturating_mul(Self::UNIT_MS << (Self::LEVEL_BITS * level)) - 1
-    }
-
-    fn enter(&mut self, due_ms: u64, slot: Slot, key: &[u8]) {
-        if due_ms <= self.watermark_ms {
-            self.due.entry(due_ms / Self::UNIT_MS).or_default().push(slot);
-        } else {
-            let bucket = self.bucket(due_ms);
-            let first_ms = self.waiting.entry(bucket).or_insert(due_ms);
-            *first_ms = due_ms.min(*first_ms);
-            self.later.add(bucket, due_ms, key);
-        }
-    }
+    pages: Arc<Paged<R::First, R::Second>>,
 }
 
 /// Passes results on in chunks.
@@ -251,24 +217,26 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         &self,
         state: &mut PartitionGuard<OfKey<R::State>>,
         buckets: Vec<Bucket<Keyed<K, (u64, V)>>>,
-        watermark_ms: u64,
+        call: &mut CallOf<R, V>,
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<Vec<Late<(K, V)>>> {
-        let (mut late, mut made) = (Vec::new(), Vec::new());
+        let (mut late, watermark_ms) = (Vec::new(), call.before_ms);
         for_each_looked_up(state, buckets, |state, Keyed { key, value: (time_ms, value), .. }, slot| {
             if self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms) {
                 late.push(Late { record: (key, value), time_ms, watermark_ms });
                 return Ok(());
             }
+            call.select(state.key(slot));
             let of_key = state.get_mut(slot).get_or_insert_with(OfKey::default);
-            for_key(&key, || self.rules.add(&mut of_key.state, time_ms, value, watermark_ms, &mut made));
+            for_key(&key, || self.rules.add(&mut of_key.state, time_ms, value, call));
             if let Some(due_ms) = self.rules.due_ms(&of_key.state).filter(|due_ms| of_key.entered.add(*due_ms)) {
-                agenda.enter(due_ms, slot, state.key(slot));
+                agenda.enter(due_ms, state.key(slot));
             }
-            if !made.is_empty() {
+            note_size(state, slot, call.paged());
+            if !call.out.is_empty() {
                 let mut key = Some(key);
-                output.add(&mut made, || key.take().map_or_else(|| codec::decode(state.key(slot)), Ok))?;
+                output.add(&mut call.out, || key.take().map_or_else(|| codec::decode(state.key(slot)), Ok))?;
             }
             Ok(())
         })?;
@@ -299,20 +267,21 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
             agenda.waiting.remove(&bucket);
             let encoded = ends.take(0, bucket)?;
             let last_ms = Agenda::last_ms(bucket);
-            let slots = look_up_encoded(state, keys(&encoded))?;
-            for (position, (key, &slot)) in keys(&encoded).zip(&slots).enumerate() {
-                state.prefetch_after(&slots, position);
+            for_each_due(state, &encoded, |state, key, slot| {
                 // Another entry has served the key already.
-                if !state.get(slot).is_some_and(|of_key| of_key.entered.has_until(last_ms)) {
-                    continue;
-                }
-                let of_key = state.get_mut(slot);
-                let Some(known) = of_key else { continue };
-                known.entered.take_until(last_ms);
-                if let Some(due_ms) = self.next_entry_ms(of_key) {
-                    agenda.enter(due_ms, slot, key);
-                }
-            }
+                let Some(known) = state.get(slot).filter(|known| known.entered.has_until(last_ms)) else {
+                    return Ok(());
+                };
+                // A row whose entry is still right does not change, so it need not stay in memory.
+                let due_ms =
+                    self.rules.due_ms(&known.state).filter(|due_ms| known.entered.is_only(*due_ms)).or_else(|| {
+                        let of_key = state.get_mut(slot);
+                        of_key.as_mut()?.entered.take_until(last_ms);
+                        self.next_entry_ms(of_key)
+                    });
+                due_ms.into_iter().for_each(|due_ms| agenda.enter(due_ms, key));
+                Ok(())
+            })?;
         }
         Ok(())
     }
@@ -321,27 +290,26 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     fn complete(
         &self,
         state: &mut PartitionGuard<OfKey<R::State>>,
+        call: &mut CallOf<R, V>,
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<()> {
-        let (mut made, mut key) = (Vec::new(), Vec::new());
-        while let Some((unit, slots)) = agenda.due.pop_first() {
+        while let Some((unit, keys)) = agenda.due.pop_first() {
             let until_ms = agenda.watermark_ms.min(Agenda::last_ms(unit));
-            for (position, &slot) in slots.iter().enumerate() {
-                state.prefetch_after(&slots, position);
-                if self.rules.reads_key() {
-                    key.clear();
-                    key.extend_from_slice(state.key(slot));
-                }
+            for_each_due(state, &keys, |state, key, slot| {
                 let of_key = state.get_mut(slot);
-                let Some(known) = of_key.as_mut().filter(|known| known.entered.has_until(until_ms)) else { continue };
+                let Some(known) = of_key.as_mut().filter(|known| known.entered.has_until(until_ms)) else {
+                    return Ok(());
+                };
                 known.entered.take_until(until_ms);
-                self.rules.complete(&mut known.state, &key, until_ms, &mut made)?;
+                call.select(key);
+                self.rules.complete(&mut known.state, key, until_ms, call)?;
                 if let Some(due_ms) = self.next_entry_ms(of_key) {
-                    agenda.enter(due_ms, slot, state.key(slot));
+                    agenda.enter(due_ms, key);
                 }
-                output.add(&mut made, || codec::decode(state.key(slot)))?;
-            }
+                note_size(state, slot, call.paged());
+                output.add(&mut call.out, || codec::decode(key))
+            })?;
         }
         Ok(())
     }
@@ -396,9 +364,16 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             later: Entries::default(),
         };
         let mut output = Output { chunk: Vec::new(), out, task, label };
+        let mut call = Call {
+            before_ms,
+            after_ms: agenda.watermark_ms,
+            first: self.pages.0.get().and_then(|table| table.lock(partition, task.batch).ok()),
+            second: self.pages.1.get().and_then(|table| table.lock(partition, task.batch).ok()),
+            out: Vec::new(),
+        };
         // Before any new entry, which can be in the same bucket but later than the watermark.
         self.take_due(&mut state, &mut ends, &mut agenda)?;
-        let late = self.add(&mut state, buckets, before_ms, &mut agenda, &mut output)?;
+        let late = self.add(&mut state, buckets, &mut call, &mut agenda, &mut output)?;
         let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
         let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
         self.warn(task, &late, late_by_pacing);
@@ -414,7 +389,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             records.set(partition, late);
         }
         if self.batch.env.executor.reports.trial() != Some(Trial::WithoutWatermark) {
-            self.complete(&mut state, &mut agenda, &mut output)?;
+            self.complete(&mut state, &mut call, &mut agenda, &mut output)?;
         }
         ends.enter(0, agenda.later)?;
         output.pass_on()?;
@@ -425,6 +400,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             (noted.watermark_ms, noted.marks) = (None, Vec::new());
         }
         rows.put(row, Some(noted));
+        call.first.into_iter().for_each(|pages| task.stage(pages));
+        call.second.into_iter().for_each(|pages| task.stage(pages));
         task.stage(Staged { state, ends, noted: rows, once });
         Ok(())
     }
@@ -435,6 +412,14 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
 
     fn repeatable(&self) -> bool {
         false
+    }
+}
+
+#[inline]
+fn note_size<S: Value>(state: &mut PartitionGuard<S>, slot: Slot, entries: Option<u64>) {
+    if let Some(entries) = entries {
+        let key = KeyBytes::new(state.key(slot));
+        state.note(Measure::Entries, &key, entries);
     }
 }
 

@@ -6,26 +6,33 @@
 //! - `watermarks`: the settings; `reading`: what a batch says about an input
 //! - `mark`: how far a source has come, with `neighbours`, which finds wrong clocks, and `safeguards`, their state
 //! - `inputs`: the watermark of all inputs of an operator
-//! - `keyed`: what the following operators have in common
+//! - `keyed`: what the following operators have in common, with `rules`, what each defines, and `agenda`
 //! - `window`: tumbling and sliding windows, with `panes`, their state, `session` and `calendar`
+//! - `revised`, `groups`: windows with several results or with all values, on `open_windows`
 //! - `join`: records of two streams whose times are close to each other
 //! - `order`: records in the order of their times, and without duplicates
 //! - `with_state`: functions with state and timers
 //! - `shuffle`: records and watermarks between the tasks of a cluster, with `progress`, which combines those of several tasks
 //! - `late`: records that came too late
 
+mod agenda;
 #[cfg(feature = "calendar")]
 mod calendar;
+mod combine;
+mod groups;
 mod inputs;
 mod join;
 mod keyed;
 mod late;
 mod mark;
 mod neighbours;
+mod open_windows;
 mod order;
 mod panes;
 mod progress;
 mod reading;
+mod revised;
+mod rules;
 mod safeguards;
 mod schema;
 mod session;
@@ -41,7 +48,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub use calendar::Period;
 pub use join::Side;
 pub use late::Late;
+pub use open_windows::{Revision, Timing};
 pub(crate) use reading::{InputPart, Reading, Surveyed};
+pub use revised::Revised;
 pub use watermarks::Watermarks;
 pub use window::{Window, Windowed};
 
@@ -384,7 +393,10 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     pub fn hidden(self) -> EventStream<'g, T> {
         let graph = &self.records.graph;
         match self.lates.as_ref().and_then(|lates| graph.readable(&lates.operator)) {
-            Some(readable) => readable.hide(),
+            Some(readable) => {
+readable.hide();
+graph.readable(&format!("{}{}", readable.name, groups::COUNTS)).inspect(|counts| counts.hide());
+}
             None => graph.fail(format!(
                 "hidden() on `{}`: call it directly on the result of a window, a join or another operator with state, before split_late()",
                 self.records.label

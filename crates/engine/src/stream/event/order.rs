@@ -5,10 +5,10 @@ use std::time::Duration;
 use millpond_connector::error::Result;
 
 use super::EventStream;
-use super::keyed::{Made, Rules};
+use super::rules::{CallOf, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
-use crate::stream::state::Part;
+use crate::stream::state::{Part, Timeline};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// Returns the records of each key in the order of their times. Each waits until the watermark has passed its time, so the result
@@ -62,28 +62,32 @@ struct InOrder;
 impl<V: Value> Rules<V> for InOrder {
     const KIND: &'static str = "event_time_order";
     type State = Vec<(u64, V)>;
+    type First = (u64, V);
+    type Second = u64;
     type Output = V;
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<V>(&["state", "*", "1"])]
     }
 
+    fn pages() -> Vec<Vec<Part>> {
+        vec![vec![Part::at::<V>(&["Leaf", "*", "1"])]]
+    }
+
     fn settings(&self) -> String {
         "records in time order".to_owned()
     }
 
-    fn add(&self, state: &mut Self::State, time_ms: u64, value: V, _: u64, _: &mut Made<V>) {
-        let place = state.partition_point(|(at_ms, _)| *at_ms <= time_ms);
-        state.insert(place, (time_ms, value));
+    fn add(&self, state: &mut Self::State, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+        Timeline::new(state, &mut call.first).add((time_ms, value));
     }
 
     fn due_ms(&self, state: &Self::State) -> Option<u64> {
         state.first().map(|(at_ms, _)| at_ms.saturating_add(1))
     }
 
-    fn complete(&self, state: &mut Self::State, _: &[u8], watermark_ms: u64, out: &mut Made<V>) -> Result<()> {
-        let passed = state.partition_point(|(at_ms, _)| *at_ms < watermark_ms);
-        out.extend(state.drain(..passed));
+    fn complete(&self, state: &mut Self::State, _: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
+        Timeline::new(state, &mut call.first).drain(|(at_ms, _)| *at_ms < watermark_ms, |record| call.out.push(record));
         Ok(())
     }
 }
@@ -97,20 +101,30 @@ impl<V: Send + 'static> Rules<V> for Once {
     const KIND: &'static str = "event_time_duplicates";
     /// The times of the records that were kept, ascending.
     type State = Vec<u64>;
+    type First = u64;
+    type Second = u64;
     type Output = V;
 
     fn parts() -> Vec<Part> {
         Vec::new()
     }
 
+    fn pages() -> Vec<Vec<Part>> {
+        vec![Vec::new()]
+    }
+
     fn settings(&self) -> String {
         format!("duplicates within {} ms", self.length_ms)
     }
 
-    fn add(&self, state: &mut Vec<u64>, time_ms: u64, value: V, _: u64, out: &mut Made<V>) {
-        if state.iter().all(|kept_ms| kept_ms.abs_diff(time_ms) > self.length_ms) {
-            state.insert(state.partition_point(|kept_ms| *kept_ms < time_ms), time_ms);
-            out.push((time_ms, value));
+    fn add(&self, state: &mut Vec<u64>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+        let mut kept = Timeline::new(state, &mut call.first);
+        if kept
+            .next(time_ms.saturating_sub(self.length_ms))
+            .is_none_or(|kept_ms| kept_ms.abs_diff(time_ms) > self.length_ms)
+        {
+            kept.add(time_ms);
+            call.out.push((time_ms, value));
         }
     }
 
@@ -118,8 +132,9 @@ impl<V: Send + 'static> Rules<V> for Once {
         state.first().map(|kept_ms| kept_ms.saturating_add(self.length_ms).saturating_add(1))
     }
 
-    fn complete(&self, state: &mut Vec<u64>, _: &[u8], watermark_ms: u64, _: &mut Made<V>) -> Result<()> {
-        state.retain(|kept_ms| kept_ms.saturating_add(self.length_ms) >= watermark_ms);
+    fn complete(&self, state: &mut Vec<u64>, _: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
+        Timeline::new(state, &mut call.first)
+            .drain(|kept_ms| kept_ms.saturating_add(self.length_ms) < watermark_ms, drop);
         Ok(())
     }
 }

@@ -32,7 +32,7 @@ impl Shape {
 
     /// Returns the beginning of the pane that has a time.
     #[inline]
-    fn pane_of(self, time_ms: u64) -> u64 {
+    pub(super) fn pane_of(self, time_ms: u64) -> u64 {
         time_ms / self.pane_ms * self.pane_ms
     }
 

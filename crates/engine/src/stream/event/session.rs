@@ -4,10 +4,10 @@ use std::marker::PhantomData;
 
 use millpond_connector::error::Result;
 
-use super::keyed::{Made, Rules};
+use super::rules::{CallOf, Rules};
 use super::window::Window;
 use crate::rdd::Value;
-use crate::stream::state::Part;
+use crate::stream::state::{Part, Timeline};
 
 /// The open sessions of a key, ascending: the times of their first and last records, and their values.
 type Open<A> = Vec<(u64, u64, A)>;
@@ -36,49 +36,57 @@ where
     const KIND: &'static str = "event_time_session";
     type State = Open<A>;
     type Output = (Window, A);
+    type First = (u64, u64, A);
+    type Second = u64;
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<A>(&["state", "*", "2"])]
+    }
+
+    fn pages() -> Vec<Vec<Part>> {
+        vec![vec![Part::at::<A>(&["Leaf", "*", "2"])]]
     }
 
     fn settings(&self) -> String {
         format!("sessions that end after {} ms", self.gap_ms)
     }
 
-    /// A record that is older than the watermark still belongs to an open session.
+    /// A record that is older than the watermark still belongs to an open session, which can only be the first.
     fn is_late(&self, state: Option<&Open<A>>, time_ms: u64, watermark_ms: u64) -> bool {
         let is_over = time_ms.saturating_add(self.gap_ms) <= watermark_ms;
-        is_over && !state.is_some_and(|open| open.iter().any(|session| self.joins(session, time_ms)))
+        is_over && !state.is_some_and(|open| open.first().is_some_and(|session| self.joins(session, time_ms)))
     }
 
-    fn add(&self, state: &mut Open<A>, time_ms: u64, value: V, _: u64, _: &mut Made<(Window, A)>) {
+    fn add(&self, state: &mut Open<A>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+        let mut open = Timeline::new(state, &mut call.first);
         // A record can be in reach of two sessions, which become one.
-        let first = state.iter().position(|session| self.joins(session, time_ms));
-        let Some(place) = first else {
-            let place = state.partition_point(|(first_ms, ..)| *first_ms < time_ms);
-            state.insert(place, (time_ms, time_ms, (self.add)(None, value)));
-            return;
+        let next = open.position(time_ms + 1);
+        let mut take = |place: usize| {
+            open.get(place).filter(|session| self.joins(session, time_ms))?;
+            open.remove(place)
         };
-        let (first_ms, last_ms, before) = state.remove(place);
-        let mut session = (first_ms.min(time_ms), last_ms.max(time_ms), (self.add)(Some(before), value));
-        if state.get(place).is_some_and(|next| self.joins(next, time_ms)) {
-            let (_, last_ms, next) = state.remove(place);
-            session = (session.0, last_ms, (self.merge)(session.2, next));
-        }
-        state.insert(place, session);
+        let (later, earlier) = (take(next), next.checked_sub(1).and_then(take));
+        let place = next - usize::from(earlier.is_some());
+        let mut joined = earlier.into_iter().chain(later);
+        let session = match joined.next() {
+            Some((first_ms, last_ms, before)) => {
+                (first_ms.min(time_ms), last_ms.max(time_ms), (self.add)(Some(before), value))
+            }
+            None => (time_ms, time_ms, (self.add)(None, value)),
+        };
+        open.insert(place, joined.fold(session, |one, other| (one.0, other.1, (self.merge)(one.2, other.2))));
     }
 
     fn due_ms(&self, state: &Open<A>) -> Option<u64> {
         state.first().map(|(_, last_ms, _)| last_ms.saturating_add(self.gap_ms))
     }
 
-    fn complete(&self, state: &mut Open<A>, _: &[u8], watermark_ms: u64, out: &mut Made<(Window, A)>) -> Result<()> {
+    fn complete(&self, state: &mut Open<A>, _: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
         let is_over = |(_, last_ms, _): &(u64, u64, A)| last_ms.saturating_add(self.gap_ms) <= watermark_ms;
-        let over = state.iter().take_while(|session| is_over(session)).count();
-        out.extend(state.drain(..over).map(|(start_ms, last_ms, value)| {
+        Timeline::new(state, &mut call.first).drain(is_over, |(start_ms, last_ms, value)| {
             let end_ms = last_ms.saturating_add(self.gap_ms);
-            (end_ms - 1, (Window { start_ms, end_ms }, value))
-        }));
+            call.out.push((end_ms - 1, (Window { start_ms, end_ms }, value)));
+        });
         Ok(())
     }
 }

@@ -8,13 +8,14 @@ use millpond_connector::error::Result;
 use millpond_state::hash;
 use serde::{Deserialize, Serialize};
 
-use super::EventStream;
 #[cfg(feature = "calendar")]
 use super::calendar::{Calendar, Period, Periods};
-use super::keyed::{Made, Rules};
+use super::keyed::Combine;
 use super::panes::{Panes, Shape};
+use super::rules::{CallOf, Rules};
 use super::session::Sessions;
 use super::watermarks::ms;
+use super::{EventStream, combine};
 use crate::rdd::{Key, Value};
 use crate::stream::state::Part;
 
@@ -30,11 +31,11 @@ pub struct Window {
 /// A keyed stream that is divided into windows of event time.
 #[must_use = "choose what to compute for each window: reduce or fold"]
 pub struct Windowed<'g, K, V> {
-    stream: EventStream<'g, (K, V)>,
-    extent: Extent,
+    pub(super) stream: EventStream<'g, (K, V)>,
+    pub(super) extent: Extent,
 }
 
-enum Extent {
+pub(super) enum Extent {
     Fixed(Shape),
     Session {
         gap_ms: u64,
@@ -142,11 +143,13 @@ impl<'g, K: Key, V: Send + 'static> Windowed<'g, K, V> {
     {
         let f = Arc::new(f);
         let merge = f.clone();
+        let combine =
+            if let Extent::Fixed(shape) = self.extent { Some(combine::by_pane(shape, f.clone())) } else { None };
         let add = move |before: Option<V>, value| match before {
             Some(before) => f(before, value),
             None => value,
         };
-        self.compute(name, add, move |a, b| merge(a, b))
+        self.compute(name, add, move |a, b| merge(a, b), combine)
     }
 
     /// Folds the values of each key and window, beginning with `zero`. `merge` combines the results of two parts of a window, the
@@ -171,24 +174,33 @@ impl<'g, K: Key, V: Send + 'static> Windowed<'g, K, V> {
         add: impl Fn(A, V) -> A + Send + Sync + 'static,
         merge: impl Fn(A, A) -> A + Send + Sync + 'static,
     ) -> EventStream<'g, ((K, Window), A)> {
-        self.compute(name, move |before, value| add(before.unwrap_or_else(|| zero.clone()), value), merge)
+        self.compute(name, move |before, value| add(before.unwrap_or_else(|| zero.clone()), value), merge, None)
     }
 
-    fn compute<A: Value>(
+    pub(super) fn compute<A: Value>(
         self,
         name: &str,
         add: impl Fn(Option<A>, V) -> A + Send + Sync + 'static,
         merge: impl Fn(A, A) -> A + Send + Sync + 'static,
+        combine: Option<Combine<(K, (u64, V))>>,
     ) -> EventStream<'g, ((K, Window), A)> {
         let results = match self.extent {
-            Extent::Fixed(shape) => self.stream.keyed(name, Windows { shape, add, merge, value: PhantomData }, 0),
+            Extent::Fixed(shape) => {
+                self.stream.keyed_with(name, Windows { shape, add, merge, value: PhantomData }, 0, combine)
+            }
             #[cfg(feature = "calendar")]
             Extent::Calendar(calendar) => self.stream.keyed(name, Periods { calendar, add, value: PhantomData }, 0),
             Extent::Session { gap_ms } => {
                 self.stream.keyed(name, Sessions { gap_ms, add, merge, value: PhantomData }, 0)
             }
         };
-        results.convert(|results| results.map(|(key, (window, value))| ((key, window), value)))
+        results.by_window()
+    }
+}
+
+impl<'g, K: Key, A: Send + 'static> EventStream<'g, (K, (Window, A))> {
+    pub(super) fn by_window(self) -> EventStream<'g, ((K, Window), A)> {
+        self.convert(|results| results.map(|(key, (window, value))| ((key, window), value)))
     }
 }
 
@@ -209,6 +221,8 @@ where
     const KIND: &'static str = "event_time_window";
     type State = Panes<A>;
     type Output = (Window, A);
+    type First = u64;
+    type Second = u64;
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<A>(&["state", "panes", "*", "1"])]
@@ -218,23 +232,19 @@ where
         format!("windows every {} ms, {} ms long", self.shape.slide_ms, self.shape.size_ms)
     }
 
-    fn reads_key(&self) -> bool {
-        self.shape.has_folds::<A>()
-    }
-
     fn is_late(&self, _: Option<&Panes<A>>, time_ms: u64, watermark_ms: u64) -> bool {
         self.shape.last_of(time_ms) < self.shape.first_after(watermark_ms)
     }
 
-    fn add(&self, state: &mut Panes<A>, time_ms: u64, value: V, watermark_ms: u64, _: &mut Made<(Window, A)>) {
-        state.add(self.shape, time_ms, value, self.shape.first_after(watermark_ms), &self.add);
+    fn add(&self, state: &mut Panes<A>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+        state.add(self.shape, time_ms, value, self.shape.first_after(call.before_ms), &self.add);
     }
 
     fn due_ms(&self, state: &Panes<A>) -> Option<u64> {
         state.next(self.shape).map(|window_ms| window_ms.saturating_add(self.shape.size_ms))
     }
 
-    fn complete(&self, state: &mut Panes<A>, key: &[u8], watermark_ms: u64, out: &mut Made<(Window, A)>) -> Result<()> {
+    fn complete(&self, state: &mut Panes<A>, key: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
         let seed = if self.shape.has_folds::<A>() { hash::key_hash(key) } else { 0 };
         while let Some(start_ms) = state.next(self.shape) {
             let end_ms = start_ms.saturating_add(self.shape.size_ms);
@@ -242,7 +252,7 @@ where
                 break;
             }
             let value = state.fold(self.shape, start_ms, seed, &self.merge);
-            out.extend(value.map(|value| (end_ms - 1, (Window { start_ms, end_ms }, value))));
+            call.out.extend(value.map(|value| (end_ms - 1, (Window { start_ms, end_ms }, value))));
             state.close(self.shape, start_ms);
         }
         Ok(())

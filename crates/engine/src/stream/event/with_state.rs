@@ -10,11 +10,11 @@ use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
-use super::keyed::{Made, Rules};
+use super::rules::{CallOf, Rules};
 use super::watermarks::END_MS;
 use crate::rdd::{Key, Value};
 use crate::stream::map_with_state::{Change, State, TimerChange, check_timers};
-use crate::stream::state::Part;
+use crate::stream::state::{Part, Timeline};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// Calls `f(time, key, Some(record), state)` for the records of each key, in the order of their times. Each record waits until the
@@ -68,27 +68,32 @@ struct WithState<K, S, U, F> {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pending<S, V> {
     state: Option<S>,
-    timers_ms: VecDeque<u64>,
-    records: VecDeque<(u64, V)>,
+    timers_ms: Vec<u64>,
+    records: Vec<(u64, V)>,
 }
 
 impl<S, V> Default for Pending<S, V> {
     fn default() -> Self {
-        Pending { state: None, timers_ms: VecDeque::new(), records: VecDeque::new() }
+        Pending { state: None, timers_ms: Vec::new(), records: Vec::new() }
     }
 }
 
-impl<S, V> Pending<S, V> {
+/// The timers of a key, and its records that are due.
+struct Calls<'a, V> {
+    timers_ms: Timeline<'a, u64>,
+    records: VecDeque<(u64, V)>,
+}
+
+impl<V> Calls<'_, V> {
     /// Takes the next call that is due: its time, and its record unless it is for a timer.
     fn next(&mut self, watermark_ms: u64) -> Option<(u64, Option<V>)> {
-        // Another record may still have the time of the watermark, but none an earlier one.
-        let record_ms = self.records.front().map(|(at_ms, _)| *at_ms).filter(|at_ms| *at_ms < watermark_ms);
-        let timer_ms = self.timers_ms.front().copied().filter(|at_ms| *at_ms <= watermark_ms);
+        let record_ms = self.records.front().map(|(at_ms, _)| *at_ms);
+        let timer_ms = self.timers_ms.get(0).copied().filter(|at_ms| *at_ms <= watermark_ms);
         if let Some(timer_ms) = timer_ms.filter(|timer_ms| record_ms.is_none_or(|record_ms| *timer_ms <= record_ms)) {
-            self.timers_ms.pop_front();
+            self.timers_ms.remove(0);
             return Some((timer_ms, None));
         }
-        let (at_ms, record) = record_ms.and_then(|_| self.records.pop_front())?;
+        let (at_ms, record) = self.records.pop_front()?;
         Some((at_ms, Some(record)))
     }
 
@@ -100,16 +105,14 @@ impl<S, V> Pending<S, V> {
                 TimerChange::Set(at_ms) => set.push(at_ms),
                 TimerChange::Cancelled(cancelled_ms) => {
                     set.retain(|at_ms| *at_ms != cancelled_ms);
-                    if let Ok(place) = self.timers_ms.binary_search(&cancelled_ms) {
-                        self.timers_ms.remove(place);
-                    }
+                    self.timers_ms.cancel(cancelled_ms);
                 }
             }
         }
         // After the end of time, there is none left.
         for at_ms in set.into_iter().filter(|_| from_ms <= END_MS) {
             let at_ms = at_ms.clamp(from_ms, END_MS);
-            if let Err(place) = self.timers_ms.binary_search(&at_ms) {
+            if let Err(place) = self.timers_ms.search(at_ms) {
                 self.timers_ms.insert(place, at_ms);
             }
         }
@@ -127,28 +130,30 @@ where
     const KIND: &'static str = "event_time_map_with_state";
     type State = Pending<S, V>;
     type Output = U;
+    type First = (u64, V);
+    type Second = u64;
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<S>(&["state", "state", "?"]), Part::waiting_at::<V>(&["state", "records", "*", "1"])]
+    }
+
+    fn pages() -> Vec<Vec<Part>> {
+        // Pages have no states, but a migration of the states is not meant for the records.
+        vec![vec![Part::at::<S>(&["state"]), Part::waiting_at::<V>(&["Leaf", "*", "1"])], Vec::new()]
     }
 
     fn settings(&self) -> String {
         "state by key".to_owned()
     }
 
-    fn reads_key(&self) -> bool {
-        true
-    }
-
-    fn add(&self, of_key: &mut Pending<S, V>, time_ms: u64, value: V, _: u64, _: &mut Made<U>) {
-        let place = of_key.records.partition_point(|(at_ms, _)| *at_ms <= time_ms);
-        of_key.records.insert(place, (time_ms, value));
+    fn add(&self, of_key: &mut Pending<S, V>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+        Timeline::new(&mut of_key.records, &mut call.first).add((time_ms, value));
     }
 
     fn due_ms(&self, of_key: &Pending<S, V>) -> Option<u64> {
-        let record_ms = of_key.records.front().map(|(at_ms, _)| at_ms.saturating_add(1));
+        let record_ms = of_key.records.first().map(|(at_ms, _)| at_ms.saturating_add(1));
         // Nothing is due at 0.
-        let timer_ms = of_key.timers_ms.front().map(|at_ms| (*at_ms).max(1));
+        let timer_ms = of_key.timers_ms.first().map(|at_ms| (*at_ms).max(1));
         record_ms.into_iter().chain(timer_ms).min()
     }
 
@@ -156,26 +161,35 @@ where
         of_key.state.is_none() && of_key.records.is_empty()
     }
 
-    fn complete(&self, of_key: &mut Pending<S, V>, key: &[u8], watermark_ms: u64, out: &mut Made<U>) -> Result<()> {
+    fn complete(
+        &self,
+        of_key: &mut Pending<S, V>,
+        key: &[u8],
+        watermark_ms: u64,
+        call: &mut CallOf<Self, V>,
+    ) -> Result<()> {
         let key: K = codec::decode(key)?;
-        while let Some((at_ms, record)) = of_key.next(watermark_ms) {
-            let (is_record, mut state) = (record.is_some(), State::of(of_key.state.as_ref()));
+        let mut calls =
+            Calls { records: VecDeque::new(), timers_ms: Timeline::new(&mut of_key.timers_ms, &mut call.second) };
+        // Another record may still have the time of the watermark, but none an earlier one.
+        Timeline::new(&mut of_key.records, &mut call.first)
+            .drain(|(at_ms, _)| *at_ms < watermark_ms, |record| calls.records.push_back(record));
+        while let Some((at_ms, record)) = calls.next(watermark_ms) {
+            let (is_record, mut state) = (record.is_some(), State::owning(of_key.state.take()));
             state.timer_ms = (!is_record).then_some(at_ms);
             let made = for_key(&key, || (self.f)(at_ms, &key, record, &mut state));
             let State { change, timer_changes, .. } = state;
-            match change {
-                Change::None | Change::Refused(_) => {}
-                Change::Updated(state) => of_key.state = Some(state),
-                Change::Removed => of_key.state = None,
+            if let Change::Updated(state) = change {
+                of_key.state = Some(state);
             }
             // A timer that sets itself again would otherwise run for ever.
             if of_key.state.is_some() {
-                of_key.change_timers(if is_record { at_ms } else { at_ms + 1 }, timer_changes);
+                calls.change_timers(if is_record { at_ms } else { at_ms + 1 }, timer_changes);
             } else {
                 check_timers(&timer_changes, &self.name)?;
-                of_key.timers_ms.clear();
+                calls.timers_ms.drain(|_| true, drop);
             }
-            out.extend(made.map(|made| (at_ms, made)));
+            call.out.extend(made.map(|made| (at_ms, made)));
         }
         Ok(())
     }

@@ -2,8 +2,13 @@
 //! of its timers.
 
 mod plain;
+mod state;
 mod timed;
 mod timers;
+
+pub use state::State;
+pub(super) use state::{Change, TimerChange};
+pub(super) use timers::FOREVER_MS;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -18,215 +23,6 @@ use crate::rdd::{Compute, Key, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
 use millpond_connector::time::BatchTime;
-
-/// The state of one key during a call of the `map_with_state` function.
-#[derive(Debug)]
-pub struct State<'a, S> {
-    stored: Option<&'a S>,
-    pub(super) change: Change<S>,
-    is_timing_out: bool,
-    /// The timer that this call is for.
-    pub(super) timer_ms: Option<u64>,
-    pub(super) timer_changes: Vec<TimerChange>,
-}
-
-/// A call of `set_timer` or `cancel_timer`.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum TimerChange {
-    Set(u64),
-    Cancelled(u64),
-}
-
-#[derive(Debug)]
-pub(super) enum Change<S> {
-    None,
-    Updated(S),
-    Removed,
-    /// `update` or `remove` was called while timing out; holds the method's name.
-    Refused(&'static str),
-}
-
-impl<'a, S> State<'a, S> {
-    pub(super) fn of(stored: Option<&'a S>) -> Self {
-        State { stored, change: Change::None, is_timing_out: false, timer_ms: None, timer_changes: Vec::new() }
-    }
-
-    fn timing_out(stored: &'a S) -> Self {
-        State { is_timing_out: true, ..State::of(Some(stored)) }
-    }
-
-    /// Returns whether the key has state.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(logins: DStream<'_, (String, u64)>) -> DStream<'_, String> {
-    /// // Each user once.
-    /// logins.map_with_state("users", |_time, user, _login, seen: &mut State<()>| {
-    ///     let is_new = !seen.exists();
-    ///     seen.update(());
-    ///     is_new.then(|| user.clone())
-    /// })
-    /// # }
-    /// ```
-    pub fn exists(&self) -> bool {
-        self.get().is_some()
-    }
-
-    /// Returns the key's state, including changes made earlier in this call.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(logins: DStream<'_, (String, u64)>) -> DStream<'_, u64> {
-    /// // The time since the last login.
-    /// logins.map_with_state("logins", |_time, _user, at: Option<u64>, last: &mut State<u64>| {
-    ///     let before = last.get().copied();
-    ///     last.update(at?);
-    ///     Some(at? - before?)
-    /// })
-    /// # }
-    /// ```
-    pub fn get(&self) -> Option<&S> {
-        match &self.change {
-            Change::None | Change::Refused(_) => self.stored,
-            Change::Updated(state) => Some(state),
-            Change::Removed => None,
-        }
-    }
-
-    /// Sets the key's state. Calling this while the key is timing out fails the batch.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(logins: DStream<'_, (String, u64)>) -> DStream<'_, (String, u32)> {
-    /// logins.map_with_state("logins", |_time, user, _login, count: &mut State<u32>| {
-    ///     let logins = count.get().unwrap_or(&0) + 1;
-    ///     count.update(logins);
-    ///     Some((user.clone(), logins))
-    /// })
-    /// # }
-    /// ```
-    pub fn update(&mut self, state: S) {
-        self.change = if self.is_timing_out { Change::Refused("update") } else { Change::Updated(state) };
-    }
-
-    /// Removes the key's state, if any. Calling this while the key is timing out fails the batch; the state is removed
-    /// after that call anyway.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(logins: DStream<'_, (String, u64)>) -> DStream<'_, String> {
-    /// // Every second login of a user.
-    /// logins.map_with_state("logins", |_time, user, _login, waits: &mut State<()>| {
-    ///     if waits.exists() {
-    ///         waits.remove();
-    ///         return Some(user.clone());
-    ///     }
-    ///     waits.update(());
-    ///     None
-    /// })
-    /// # }
-    /// ```
-    pub fn remove(&mut self) {
-        self.change = if self.is_timing_out { Change::Refused("remove") } else { Change::Removed };
-    }
-
-    /// Returns whether this is the timeout call, which has no record. The state is removed after it.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(logins: DStream<'_, (String, u64)>) -> DStream<'_, String> {
-    /// // The users without a login for an hour.
-    /// let last = logins.map_with_state("last", |_time, user, _login, last: &mut State<()>| {
-    ///     if last.is_timing_out() {
-    ///         return Some(user.clone());
-    ///     }
-    ///     last.update(());
-    ///     None
-    /// });
-    /// last.timeout(minutes(60))
-    /// # }
-    /// ```
-    pub fn is_timing_out(&self) -> bool {
-        self.is_timing_out
-    }
-
-    /// Sets a timer: the function is called for this key, without a record, in the first batch at or after `at_ms`.
-    /// [`timer_ms`](State::timer_ms) then returns this time. Needs [`timers`](DStream::timers) on the stream.
-    ///
-    /// `at_ms` is a batch time, or milliseconds since the Unix epoch. A key can have many timers, but only one for each
-    /// time. They belong to its state, and go with it. A time that has passed is due at the end of the current batch, or in the
-    /// next batch if a timer's own call sets it.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(orders: DStream<'g, (u64, bool)>) -> DStream<'g, u64> {
-    /// // The orders that are not paid within half an hour.
-    /// orders
-    ///     .map_with_state("unpaid", |time, order, is_paid: Option<bool>, placed: &mut State<()>| {
-    ///         match is_paid {
-    ///             Some(false) => {
-    ///                 placed.update(());
-    ///                 placed.set_timer(time + minutes(30));
-    ///             }
-    ///             Some(true) => placed.remove(),
-    ///             None => return Some(*order),
-    ///         }
-    ///         None
-    ///     })
-    ///     .timers()
-    /// # }
-    /// ```
-    pub fn set_timer(&mut self, at_ms: impl Into<u64>) {
-        self.timer_changes.push(TimerChange::Set(at_ms.into()));
-    }
-
-    /// Removes the timer for this time, if there is one.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(beats: DStream<'g, (String, ())>) -> DStream<'g, String> {
-    /// // The machines that are silent for a minute.
-    /// beats
-    ///     .map_with_state("silent", |time, machine, beat: Option<()>, alarm_ms: &mut State<u64>| {
-    ///         if beat.is_none() {
-    ///             return Some(machine.clone());
-    ///         }
-    ///         if let Some(before) = alarm_ms.get().copied() {
-    ///             alarm_ms.cancel_timer(before);
-    ///         }
-    ///         let next = time + minutes(1);
-    ///         alarm_ms.set_timer(next);
-    ///         alarm_ms.update(next.as_ms());
-    ///         None
-    ///     })
-    ///     .timers()
-    /// # }
-    /// ```
-    pub fn cancel_timer(&mut self, at_ms: impl Into<u64>) {
-        self.timer_changes.push(TimerChange::Cancelled(at_ms.into()));
-    }
-
-    /// Returns the time of the timer that this call is for; `None` if it is for a record.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(steps: DStream<'g, (String, u64)>) -> DStream<'g, (String, u64)> {
-    /// // Reminds each user at the times that they have chosen.
-    /// steps
-    ///     .map_with_state("reminders", |_time, user, at_ms: Option<u64>, chosen: &mut State<()>| {
-    ///         if let Some(at_ms) = at_ms {
-    ///             chosen.update(());
-    ///             chosen.set_timer(at_ms);
-    ///         }
-    ///         chosen.timer_ms().map(|at_ms| (user.clone(), at_ms))
-    ///     })
-    ///     .timers()
-    /// # }
-    /// ```
-    pub fn timer_ms(&self) -> Option<u64> {
-        self.timer_ms
-    }
-}
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Calls `f(batch time, key, Some(value), state)` for each record, in record order per key. The output consists of
@@ -385,8 +181,11 @@ where
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, U>) -> Result<()> {
+        if self.is_idle(partition) {
+            return Ok(());
+        }
         let (once, buckets) = self.batch.begin(partition, task)?;
-        let mut output = Output { made: Vec::new(), out, task, label: &self.batch.label };
+        let mut output = Output::new(out, task, &self.batch.label);
         match (&self.batch.opened.held, &self.batch.opened.timers) {
             (Held::Plain(operator), Some(timers)) => {
                 let state = operator.partition(partition);
@@ -406,6 +205,15 @@ where
         output.finish()
     }
 
+    fn is_idle(&self, partition: usize) -> bool {
+        let KeyedBatch { opened, env, .. } = &self.batch;
+        let timeout_ms = match opened.held {
+            Held::Timed(_, timeout_ms) => Some(timeout_ms),
+            Held::Plain(_) => opened.timers.as_ref().map(|_| FOREVER_MS),
+        };
+        self.batch.is_idle() && self.timers_ms.is_none() && opened.has_nothing_due(partition, timeout_ms, env)
+    }
+
     fn retryable(&self) -> bool {
         self.batch.exchange.repeatable()
     }
@@ -416,16 +224,20 @@ where
 }
 
 /// Collects the function's return values and forwards them in chunks.
-struct Output<'a, 'b, U> {
+pub(super) struct Output<'a, 'b, U> {
     made: Vec<U>,
     out: &'a mut Out<'b, U>,
     task: &'a Task,
     label: &'a Arc<str>,
 }
 
-impl<U> Output<'_, '_, U> {
+impl<'a, 'b, U> Output<'a, 'b, U> {
+    pub(super) fn new(out: &'a mut Out<'b, U>, task: &'a Task, label: &'a Arc<str>) -> Self {
+        Output { made: Vec::new(), out, task, label }
+    }
+
     #[inline]
-    fn add(&mut self, made: Option<U>) -> Result<()> {
+    pub(super) fn add(&mut self, made: Option<U>) -> Result<()> {
         self.made.extend(made);
         if self.made.len() >= chunk_len::<U>() { self.pass_on() } else { Ok(()) }
     }
@@ -437,7 +249,7 @@ impl<U> Output<'_, '_, U> {
         Ok(())
     }
 
-    fn finish(self) -> Result<()> {
+    pub(super) fn finish(self) -> Result<()> {
         if self.made.is_empty() { Ok(()) } else { (self.out)(self.made) }
     }
 }

@@ -27,7 +27,7 @@ where
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
         let slots = look_up(&mut state, &buckets)?;
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
-            let mut of_key = State::of(state.get(slot));
+            let mut of_key = State::at(&mut state, slot);
             let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             if !timer_changes.is_empty() {

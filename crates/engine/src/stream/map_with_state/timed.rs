@@ -8,7 +8,7 @@ use millpond_state::{PartitionGuard, Slot};
 
 use super::{Change, MapWithStateRdd, Output, State, refused, without_timers};
 use crate::rdd::{Bucket, Key, Keyed, Value};
-use crate::stream::state::{Entries, Gathered, Resumed, RunHeader, Timed, Times, keys, look_up, look_up_encoded};
+use crate::stream::state::{Entries, Gathered, Resumed, RunHeader, Timed, Times, for_each_due, look_up};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -114,9 +114,11 @@ where
         let bucket_now = clock.bucket(now_ms);
         let mut removed = false;
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
-            let stored = state.get(slot);
-            let entered = stored.map(|timed| (timed.updated_ms, timed.bucket));
-            let mut of_key = State::of(stored.map(|timed| &timed.state));
+            let entered = state.get(slot).map(|timed| (timed.updated_ms, timed.bucket));
+            let mut of_key = match state.is_changed(slot) {
+                true => State::owning(state.take(slot).map(|timed| timed.state)),
+                false => State::of(state.get(slot).map(|timed| &timed.state)),
+            };
             let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             if !of_key.timer_changes.is_empty() {
                 return Err(without_timers(&self.batch.label));
@@ -161,10 +163,9 @@ where
         entries: &mut Entries,
         output: &mut Output<'_, '_, U>,
     ) -> Result<()> {
-        let slots = look_up_encoded(state, keys(due))?;
-        for (key, slot) in keys(due).zip(slots) {
+        for_each_due(state, due, |state, key, slot| {
             // The key was removed, or removed and created again: its current entry is in another bucket.
-            let Some(timed) = state.get(slot).filter(|timed| timed.bucket == bucket) else { continue };
+            let Some(timed) = state.get(slot).filter(|timed| timed.bucket == bucket) else { return Ok(()) };
             let updated_ms = timed.updated_ms;
             if clock.has_timed_out(updated_ms) {
                 self.time_out(key, &timed.state, output)?;
@@ -175,8 +176,8 @@ where
                 }
                 clock.enter(entries, updated_ms, key);
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Enters every key again and times out those whose new deadline has passed.

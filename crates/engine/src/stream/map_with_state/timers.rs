@@ -1,7 +1,7 @@
 //! State with timers. Each batch calls the function for the timers that are due, in order, then for the records, and then for
 //! timers whose time had passed when a record set them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -9,17 +9,19 @@ use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot, hash};
+use smallvec::SmallVec;
 
 use super::{Change, KIND, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use crate::stream::state::{
-    Entered, Entries, KeyedState, Resumed, RunHeader, TimerRow, Times, keys, look_up, look_up_encoded,
+    DUE_KEYS, Entered, Entries, KeyedState, Overflow, Resumed, RunHeader, Timeline, TimerRow, Times, for_each_due,
+    look_up, look_up_encoded,
 };
 use crate::stream::{BatchRun, DStream};
 use millpond_connector::time::BatchTime;
 
 /// In the header of an operator with timers. Its buckets can be in the distant future.
-const FOREVER_MS: u64 = u64::MAX >> 1;
+pub(in crate::stream) const FOREVER_MS: u64 = u64::MAX >> 1;
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Like `map_with_state(..).timers()`, but timers follow `clock`, which may be behind the batch time, and batches can be left
@@ -46,13 +48,17 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 }
 
+type Encoded = SmallVec<[u8; 16]>;
+
 /// The timers of a partition during a batch.
 struct Timers {
     rows: PartitionGuard<TimerRow>,
-    /// Due timers that have not fired: time and encoded key.
-    due: BTreeSet<(u64, Vec<u8>)>,
+    pages: Overflow<u64>,
+    /// Timers to fire, by time and key. Each has the end of the last bucket from which its key was taken, or 0. A row changes only when
+    /// its timer fires, so it need not stay in memory until then.
+    due: BTreeMap<(u64, Encoded), u64>,
     /// Keys whose timers have changed.
-    touched: BTreeSet<Vec<u8>>,
+    touched: BTreeSet<Encoded>,
     /// All earlier entries are lost.
     is_new: bool,
     now_ms: u64,
@@ -62,63 +68,78 @@ struct Timers {
 impl Timers {
     /// Takes the keys of a due bucket. Keys whose entry is in another bucket are skipped.
     fn take(&mut self, bucket: u64, encoded: &[u8]) -> Result<()> {
-        let slots = look_up_encoded(&mut self.rows, keys(encoded))?;
-        for (key, slot) in keys(encoded).zip(slots) {
-            let until_ms = (bucket + 1).saturating_mul(self.bucket_ms) - 1;
-            if self.rows.get(slot).is_some_and(|row| row.entered.has_until(until_ms))
-                && let Some(row) = self.rows.get_mut(slot)
-            {
+        let until_ms = (bucket + 1).saturating_mul(self.bucket_ms) - 1;
+        for_each_due(&mut self.rows, encoded, |rows, key, slot| {
+            let Some(row) = rows.get(slot).filter(|row| row.entered.has_until(until_ms)) else { return Ok(()) };
+            if let Some(at_ms) = row.at_ms.first().filter(|at_ms| **at_ms <= self.now_ms) {
+                self.due.insert((*at_ms, key.into()), until_ms);
+            } else if let Some(row) = rows.get_mut(slot) {
                 row.entered.take_until(until_ms);
-                let due = row.at_ms.iter().take_while(|at_ms| **at_ms <= self.now_ms);
-                self.due.extend(due.map(|at_ms| (*at_ms, key.to_vec())));
-                self.touched.insert(key.to_vec());
+                self.touched.insert(key.into());
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Takes all keys, because their entries are lost or belong to an earlier program.
     fn take_all(&mut self) -> Result<()> {
         let Timers { rows, due, touched, now_ms, .. } = self;
         rows.visit_all(|visited| {
-            if let Some(row) = visited.get() {
-                let past = row.at_ms.iter().take_while(|at_ms| **at_ms <= *now_ms);
-                due.extend(past.map(|at_ms| (*at_ms, visited.key().to_vec())));
-                touched.insert(visited.key().to_vec());
-            }
+            let first_ms = visited.get().and_then(|row| row.at_ms.first()).filter(|at_ms| **at_ms <= *now_ms);
+            due.extend(first_ms.map(|at_ms| ((*at_ms, visited.key().into()), 0)));
+            touched.insert(visited.key().into());
             Ok::<_, Error>(())
         })
+    }
+
+    /// Returns the timers and the entries of a key, for a change.
+    fn of(&mut self, slot: Slot) -> (Timeline<'_, u64>, &mut Entered) {
+        self.pages.iter_mut().for_each(|pages| pages.select(self.rows.key(slot)));
+        let row = self.rows.get_mut(slot).get_or_insert_default();
+        (Timeline::new(&mut row.at_ms, &mut self.pages), &mut row.entered)
     }
 
     /// Applies the changes of a call. `fired_ms` is the time of the timer that the call was for. `is_removed` is set if the key
     /// has no state now.
     fn apply(&mut self, slot: Slot, changes: &[TimerChange], fired_ms: Option<u64>, is_removed: bool) {
-        let key = self.rows.key(slot).to_vec();
-        let mut row = self.rows.take(slot).unwrap_or_default();
+        let key = Encoded::from(self.rows.key(slot));
         for change in changes {
-            match (*change, row.at_ms.binary_search(&change.at_ms())) {
+            let (mut timers, _) = self.of(slot);
+            match (*change, timers.search(change.at_ms())) {
                 (TimerChange::Set(at_ms), Err(place)) => {
-                    row.at_ms.insert(place, at_ms);
+                    timers.insert(place, at_ms);
                     // A timer that sets itself again would otherwise run for ever.
                     if at_ms <= self.now_ms && fired_ms.is_none_or(|fired_ms| at_ms > fired_ms) {
-                        self.due.insert((at_ms, key.clone()));
+                        self.due.entry((at_ms, key.clone())).or_default();
                     }
                 }
-                (TimerChange::Cancelled(_), Ok(place)) => drop(row.at_ms.remove(place)),
+                (TimerChange::Cancelled(_), Ok(place)) => drop(timers.remove(place)),
                 _ => {}
             }
         }
-        if is_removed {
-            row.at_ms.clear();
+        let (mut timers, entered) = self.of(slot);
+        timers.drain(|_| is_removed, drop);
+        if timers.get(0).is_none() && entered.is_empty() {
+            self.rows.put(slot, None);
+        } else {
+            self.touched.insert(key);
         }
-        self.rows.put(slot, Some(row));
-        self.touched.insert(key);
+    }
+
+    /// Makes the next timer of a key due, if its time has come.
+    fn follow(&mut self, slot: Slot, fired_ms: u64, key: Encoded) {
+        if self.rows.get(slot).is_some()
+            && let Some(&at_ms) = self.of(slot).0.next(fired_ms + 1)
+            && at_ms <= self.now_ms
+        {
+            self.due.entry((at_ms, key)).or_default();
+        }
     }
 
     /// Gives every changed key an entry for its next timer, and removes keys without timers and entry.
     fn enter(mut self) -> Result<(PartitionGuard<TimerRow>, Entries)> {
         let touched = std::mem::take(&mut self.touched);
-        let slots = look_up_encoded(&mut self.rows, touched.iter().map(Vec::as_slice))?;
+        let slots = look_up_encoded(&mut self.rows, touched.iter().map(Encoded::as_slice))?;
         let mut entries = Entries::default();
         for (key, slot) in touched.into_iter().zip(slots) {
             let Some(mut row) = self.rows.take(slot) else { continue };
@@ -174,48 +195,65 @@ where
             self.batch.keyed.initial.put(&mut state, partition, &self.batch.env, |state| state)?;
         }
         let bucket_ms = begun.bucket_ms;
-        let (due, touched) = (BTreeSet::new(), BTreeSet::new());
-        let mut timers = Timers { rows, due, touched, is_new, now_ms, bucket_ms };
+        let (due, touched) = (BTreeMap::new(), BTreeSet::new());
+        let pages = self.batch.keyed.timer_pages.lock(partition, self.batch.env.batch).ok();
+        let mut timers = Timers { rows, pages, due, touched, is_new, now_ms, bucket_ms };
         if is_new {
             times.forget_others(begun.generation)?;
             timers.take_all()?;
         } else {
             times.take_due(&begun, now_ms)?.iter().try_for_each(|(bucket, keys)| timers.take(*bucket, keys))?;
         }
-        self.fire(&mut state, &mut timers, output)?;
+        self.fire(&mut state, &mut timers, true, output)?;
         self.call_with_timers(&mut state, &mut timers, buckets, output)?;
-        self.fire(&mut state, &mut timers, output)?;
+        self.fire(&mut state, &mut timers, false, output)?;
         if let Some(snapshots) = &self.batch.snapshots {
             let gathered = crate::stream::state::Gathered::new(&self.batch.label, self.batch.env.partitions);
             snapshots.set(partition, gathered.all(&mut state, |state| state)?);
         }
+        timers.pages.take().into_iter().for_each(|pages| output.task.stage(pages));
         let (rows, entries) = timers.enter()?;
         times.enter(begun.generation, entries)?;
         times.note(RunHeader { checked_ms: now_ms, ..begun });
         Ok((state, times, rows))
     }
 
-    /// Calls the function for all due timers, those that it sets meanwhile included.
-    fn fire(&self, state: &mut PartitionGuard<S>, timers: &mut Timers, output: &mut Output<'_, '_, U>) -> Result<()> {
-        // All states are read in one sorted pass.
-        look_up_encoded(state, timers.due.iter().map(|(_, key)| key.as_slice()))?;
-        while let Some((at_ms, encoded)) = timers.due.pop_first() {
-            let row = look_up_encoded(&mut timers.rows, [encoded.as_slice()])?[0];
-            // It was cancelled, or the state was removed.
-            let Some(place) = timers.rows.get(row).and_then(|row| row.at_ms.binary_search(&at_ms).ok()) else {
-                continue;
-            };
-            if let Some(row) = timers.rows.get_mut(row) {
-                row.at_ms.remove(place);
+    /// Calls the function for the due timers, those that it sets meanwhile included. With `follows`, each is the first of its key,
+    /// and the later ones follow.
+    fn fire(
+        &self,
+        state: &mut PartitionGuard<S>,
+        timers: &mut Timers,
+        follows: bool,
+        output: &mut Output<'_, '_, U>,
+    ) -> Result<()> {
+        for fired in 0.. {
+            if fired % DUE_KEYS == 0 {
+                state.release_loaded()?;
+                timers.rows.release_loaded()?;
+                let next = timers.due.keys().take(DUE_KEYS).map(|(_, key)| key.as_slice());
+                look_up_encoded(state, next.clone())?;
+                look_up_encoded(&mut timers.rows, next)?;
             }
+            let Some(((at_ms, encoded), until_ms)) = timers.due.pop_first() else { break };
+            let row = timers.rows.slot(hash::key_hash(&encoded), &encoded);
+            timers.rows.load_misses()?;
+            // It was cancelled, or the state was removed.
+            if timers.rows.get(row).is_none() || !timers.of(row).0.cancel(at_ms) {
+                continue;
+            }
+            timers.of(row).1.take_until(until_ms);
             let slot = state.slot(hash::key_hash(&encoded), &encoded);
             state.load_misses()?;
             let key: K = codec::decode(&encoded)?;
-            let mut of_key = State { timer_ms: Some(at_ms), ..State::of(state.get(slot)) };
+            let mut of_key = State { timer_ms: Some(at_ms), ..State::at(state, slot) };
             let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;
             timers.apply(row, &timer_changes, Some(at_ms), is_removed);
+            if follows {
+                timers.follow(row, at_ms, encoded);
+            }
             output.add(made)?;
         }
         Ok(())
@@ -234,7 +272,7 @@ where
         let mut changed = Vec::new();
         for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
             let had_state = state.get(slot).is_some();
-            let mut of_key = State::of(state.get(slot));
+            let mut of_key = State::at(state, slot);
             let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;

@@ -141,7 +141,10 @@ impl<F: Fn(&Arc<BatchRun>) -> Result<()> + Send> Output for EachBatch<F> {
     }
 }
 
-fn each_batch(name: &Arc<str>, work: impl Fn(&Arc<BatchRun>) -> Result<()> + Send + 'static) -> Box<dyn Output> {
+pub(super) fn each_batch(
+    name: &Arc<str>,
+    work: impl Fn(&Arc<BatchRun>) -> Result<()> + Send + 'static,
+) -> Box<dyn Output> {
     Box::new(EachBatch(name.clone(), work))
 }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use millpond_state::KeyBytes;
+use millpond_state::Measure;
 
 use super::{AnyOperator, ComputeOnce, Held, KeyedState, Opened, Readable, Snapshots};
 use crate::exec::Task;
@@ -13,6 +14,9 @@ use millpond_connector::error::Result;
 
 /// Maximum number of records of a batch whose states are read ahead. In a larger one, each partition keeps the disk busy.
 const READ_AHEAD_RECORDS: usize = 1024;
+
+/// Number of records of a partition among which its busiest key is looked for.
+const SAMPLES: usize = 32;
 
 /// The records of a partition, by the task that produced them.
 type Records<K, V> = Vec<Bucket<Keyed<K, V>>>;
@@ -41,7 +45,31 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
         });
         let buckets = self.exchange.take(partition, task)?;
         task.enter(&self.label);
+        match (&self.opened.held, self.busiest(&buckets)) {
+            (_, None) => {}
+            (Held::Plain(operator), Some((key, records))) => {
+                operator.partition(partition).note(Measure::Records, &key, records)
+            }
+            (Held::Timed(operator, _), Some((key, records))) => {
+                operator.partition(partition).note(Measure::Records, &key, records)
+            }
+        }
         Ok((once, buckets))
+    }
+
+    /// Returns whether the batch was missed, and has no records for the operator and no reader of all states.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.env.executor.is_catching_up() && self.snapshots.is_none() && self.exchange.is_empty()
+    }
+
+    /// Estimates which key has the most records, and how many, if it has about an eighth of them or more.
+    fn busiest(&self, buckets: &Records<K, V>) -> Option<(KeyBytes, u64)> {
+        let step = Some(buckets.iter().map(Bucket::len).sum::<usize>() / SAMPLES).filter(|step| *step > 0)?;
+        // An odd step sees more than one of the keys that take turns.
+        let samples = || buckets.iter().flat_map(Bucket::pieces).flatten().step_by(step | 1);
+        let (hash, count) = most_frequent(samples().map(|record| record.hash).collect())?;
+        let key = &samples().find(|record| record.hash == hash)?.key;
+        Some((KeyBytes::encode_with(&self.keyed.types.keys.codec(), key).ok()?, (count * (step | 1)) as u64))
     }
 
     /// Returns the keys of all partitions; none if there are more than [`READ_AHEAD_RECORDS`].
@@ -94,4 +122,10 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         stream.operator = Some(operator);
         stream
     }
+}
+
+fn most_frequent(mut hashes: Vec<u64>) -> Option<(u64, usize)> {
+    hashes.sort_unstable();
+    let runs = hashes.chunk_by(u64::eq).map(|run| (run[0], run.len()));
+    runs.max_by_key(|(_, count)| *count).filter(|(_, count)| *count >= SAMPLES / 8)
 }

@@ -5,6 +5,7 @@
 use std::any::Any;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
+use super::PageTable;
 use millpond_state::{Operator, OperatorSpec, PartitionGuard, StateStore};
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +105,11 @@ impl<S: Value> Opened<S> {
         }
     }
 
+    /// Returns whether it is known that no key of a partition is due in this batch.
+    pub(crate) fn has_nothing_due(&self, partition: usize, timeout_ms: Option<u64>, env: &RddEnv) -> bool {
+        self.times.as_ref().is_none_or(|times| Times::earliest_ms(times, partition, timeout_ms) >= env.batch.as_ms())
+    }
+
     /// Locks the additional rows of a partition. Always lock them after the state itself.
     pub(crate) fn times(&self, partition: usize, env: &RddEnv) -> Result<Option<(Times, Resumed)>> {
         let Some(operator) = &self.times else { return Ok(None) };
@@ -136,6 +142,7 @@ pub(crate) struct KeyedState<K, S> {
     timeouts: Timeouts<K, S>,
     times: Arc<Stateful<Row>>,
     timers: Arc<Stateful<TimerRow>>,
+    pub(crate) timer_pages: Arc<PageTable<u64>>,
     has_timers: OnceLock<()>,
     salts: Arc<Salts>,
     pub(crate) types: Types,
@@ -152,6 +159,7 @@ impl<K: Key, S: Value> KeyedState<K, S> {
         let times = Stateful::new::<(RowKey, u32)>(format!("{name}{TIMES}").into(), "times");
         let timers = Stateful::new::<K>(format!("{name}{TIMERS}").into(), "timers");
         Arc::new(KeyedState {
+            timer_pages: PageTable::overflow(timers.name(), None),
             name,
             kind,
             timeouts,
@@ -239,6 +247,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
 
     fn open(&self, store: &StateStore) -> Result<()> {
         let timed_kind = format!("{}{TIMED}", self.kind);
+        self.types.dropped().clear();
         let has_timers = self.has_timers.get().is_some();
         let wants_times = self.timeout_ms.get().is_some() || has_timers || self.initial.is_given();
         let stored = store.unopened_operators();
@@ -264,11 +273,11 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         };
         let timers = if has_timers {
             self.timers.open(store)?;
+            self.timer_pages.open(store)?;
             Some(self.timers.operator()?)
-        } else if found(self.timers.name()).is_some() {
-            store.remove_operator(self.timers.name())?;
-            None
         } else {
+            let mut left = [self.timers.name(), self.timer_pages.name()].into_iter().filter_map(found);
+            left.try_for_each(|table| store.remove_operator(&table.name))?;
             None
         };
         let opened = Opened { held, times, timers, salts: self.salts.clone(), was_empty };
@@ -280,6 +289,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
         self.times.close();
         self.timers.close();
+        self.timer_pages.close();
     }
 
     fn stored_types(&self) -> Option<&Types> {

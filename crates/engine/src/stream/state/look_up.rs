@@ -77,3 +77,25 @@ pub(crate) fn look_up_encoded<'k, S: Value>(
     state.load_misses()?;
     Ok(slots)
 }
+
+/// Passes each key of a bucket to `each` with its slot. The states need not fit into memory together, so all earlier slots
+/// become invalid.
+pub(crate) fn for_each_due<S: Value>(
+    state: &mut PartitionGuard<S>,
+    entries: &[u8],
+    mut each: impl FnMut(&mut PartitionGuard<S>, &[u8], Slot) -> Result<()>,
+) -> Result<()> {
+    let (mut ahead, mut keys) = (super::keys(entries).peekable(), super::keys(entries));
+    while ahead.peek().is_some() {
+        let slots = look_up_encoded(state, ahead.by_ref().take(DUE_KEYS))?;
+        for (position, (slot, key)) in slots.iter().zip(keys.by_ref()).enumerate() {
+            state.prefetch_after(&slots, position);
+            each(state, key, *slot)?;
+        }
+        state.release_loaded()?;
+    }
+    Ok(())
+}
+
+/// Number of due keys whose states are read together.
+pub(crate) const DUE_KEYS: usize = 1024;

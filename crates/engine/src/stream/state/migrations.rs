@@ -1,7 +1,7 @@
 //! The migrations of an operator, and the way through them from a stored version to the current one.
 
 use std::any::{Any, TypeId, type_name};
-use std::sync::atomic::{AtomicBool, Ordering};
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_connector::codec::{self, Codec, Conversion, Document, Shape, Structure};
@@ -113,7 +113,9 @@ pub(crate) struct Types {
     /// All tables of the operator share these three.
     steps: Arc<Mutex<Vec<Arc<Step>>>>,
     rescue: Arc<Mutex<Option<Rescue>>>,
-    has_dropped: Arc<AtomicBool>,
+    dropped: Arc<Mutex<Vec<Vec<u8>>>>,
+    /// Another table of the operator has all its types. This one takes each new version, and those migrations that fit.
+    pub(super) follows: bool,
 }
 
 type Chain = Vec<Arc<Step>>;
@@ -131,7 +133,8 @@ impl Types {
             parts: vec![part].into(),
             steps: Arc::default(),
             rescue: Arc::default(),
-            has_dropped: Arc::default(),
+            dropped: Arc::default(),
+            follows: false,
         }
     }
 
@@ -142,8 +145,14 @@ impl Types {
             parts: parts.into(),
             steps: self.steps.clone(),
             rescue: self.rescue.clone(),
-            has_dropped: self.has_dropped.clone(),
+            dropped: self.dropped.clone(),
+            follows: false,
         }
+    }
+
+    /// Like [`also_at`](Self::also_at), for a table with only some of the types.
+    pub(crate) fn followed_at(&self, parts: Vec<Part>) -> Self {
+        Types { follows: true, ..self.also_at(parts) }
     }
 
     pub(crate) fn set_parts(&self, parts: Vec<Part>) {
@@ -168,16 +177,16 @@ impl Types {
     }
 
     pub(super) fn drop_unreadable(&self) {
-        let has_dropped = self.has_dropped.clone();
-        *lock(&self.rescue) = Some(Arc::new(move |_, _| {
-            has_dropped.store(true, Ordering::Relaxed);
+        let dropped = self.dropped.clone();
+        *lock(&self.rescue) = Some(Arc::new(move |key, _| {
+            lock(&dropped).push(key.to_vec());
             Ok(None)
         }));
     }
 
-    /// Returns whether a row was dropped since the last call.
-    pub(super) fn take_dropped(&self) -> bool {
-        self.has_dropped.swap(false, Ordering::Relaxed)
+    /// Returns the encoded keys of the rows that were dropped as unreadable.
+    pub(super) fn dropped(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+        lock(&self.dropped)
     }
 
     pub(super) fn has_rescue(&self) -> bool {
@@ -188,7 +197,7 @@ impl Types {
     pub(crate) fn problem(&self, operator: &str) -> Option<String> {
         let (steps, parts) = (lock(&self.steps), lock(&self.parts));
         let stray = steps.iter().rfind(|step| !parts.iter().any(|part| leads_to(&steps, step, part.of)))?;
-        let operator = operator.trim_end_matches("/panes");
+        let operator = operator.split('/').next()?;
         Some(format!(
             "{} of `{operator}`: its state is not a {}, and no later migration takes one",
             stray.call(),
@@ -257,7 +266,8 @@ impl Types {
                     Some((part, chain(&steps, step, part.of)))
                 };
                 let chains: Vec<(Part, Chain)> = parts.iter().filter_map(of_part).collect();
-                chains.iter().any(|(_, chain)| chain[0].from == first.from).then_some(Way::Parts(structure, chains))
+                (self.follows || chains.iter().any(|(_, chain)| chain[0].from == first.from))
+                    .then_some(Way::Parts(structure, chains))
             }
         };
         way.map(Some).ok_or_else(|| {

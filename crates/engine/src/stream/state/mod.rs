@@ -6,11 +6,14 @@ mod key_types;
 mod keyed;
 mod look_up;
 mod migrations;
+mod page_table;
+mod pages;
 mod reads;
 mod salts;
 mod schema;
 mod snapshots;
 mod time_rows;
+mod timeline;
 mod times;
 
 use std::any::Any;
@@ -30,12 +33,15 @@ pub(crate) use batch::KeyedBatch;
 pub(crate) use initial::GivenStates;
 pub(crate) use key_types::KeyType;
 pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed};
-pub(crate) use look_up::{find, for_each_looked_up, look_up, look_up_encoded};
+pub(crate) use look_up::{DUE_KEYS, find, for_each_due, for_each_looked_up, look_up, look_up_encoded};
 pub(crate) use migrations::{Part, Step, Types};
+pub(crate) use page_table::{PAGES, PageTable};
+pub(crate) use pages::{Item, NEVER, Pages, damaged, or_fail};
 pub(crate) use reads::{Access, ReadState, Readable, ScanStored, WindowValues};
 pub(crate) use salts::{PartitionKeys, Salts};
 pub(crate) use snapshots::{Gathered, Snapshots};
-pub(crate) use times::{Entered, Entries, Row, RowKey, RunHeader, TimerRow, Times, keys};
+pub(crate) use timeline::{Overflow, Timeline};
+pub(crate) use times::{Entered, Entries, Row, RowKey, RunHeader, TimerRow, Times, keys, push_key};
 
 /// A type-erased stateful operator, which the engine opens at every recovery.
 pub(crate) trait AnyOperator: Send + Sync {
@@ -75,9 +81,14 @@ pub(crate) trait AnyOperator: Send + Sync {
 /// Returns whether the key with a hash belongs to this task.
 pub(crate) type IsOwn<'a> = &'a dyn Fn(u64) -> bool;
 
+/// Follows the name of an operator in that of the entries of its maps.
+pub(crate) const ENTRIES: &str = "/entries";
+/// The same for the marks that a join of tables has got the rows that were there before it.
+pub(crate) const FILLED: &str = "/filled";
+
 /// Returns whether a stored operator has rows for each partition, such as a schedule or panes, instead of a row for each key.
 pub(crate) fn is_by_partition(stored: &str) -> bool {
-    stored.contains('/') && !stored.ends_with(keyed::TIMERS)
+    stored.contains('/') && ![keyed::TIMERS, PAGES, ENTRIES, FILLED].iter().any(|by_key| stored.ends_with(by_key))
 }
 
 /// How a table stays consistent when the program drops what is unreadable.
@@ -124,7 +135,16 @@ impl<V: Value> Stateful<V> {
 
     /// Like `new`, for rows that can have values of the program.
     pub(crate) fn with_types<K: Key>(name: Arc<str>, kind: &'static str, types: Option<Types>) -> Arc<Self> {
-        let keys = OperatorSpec::keys::<K>;
+        Stateful::with_spec(name, kind, types, OperatorSpec::keys::<K>)
+    }
+
+    /// Like `with_types`, with a function that describes the keys.
+    pub(crate) fn with_spec(
+        name: Arc<str>,
+        kind: &'static str,
+        types: Option<Types>,
+        keys: fn(OperatorSpec<V>) -> OperatorSpec<V>,
+    ) -> Arc<Self> {
         Arc::new(Stateful {
             name,
             kind,
@@ -155,16 +175,13 @@ impl<V: Value> AnyOperator for Stateful<V> {
     }
 
     fn open(&self, store: &StateStore) -> Result<()> {
-        let mut spec = self.access.apply((self.keys)(OperatorSpec::new(&*self.name, self.kind)));
+        let mut spec = (self.keys)(self.access.apply(OperatorSpec::new(&*self.name, self.kind)));
         if let Some(types) = &self.types {
             let stored = store.unopened_operators();
             types.keys.settle(&stored);
             let stored = stored.iter().find(|record| *record.name == *self.name && record.kind == self.kind);
-            spec = types.apply(
-                if is_by_partition(&self.name) { spec } else { types.keys.apply(spec) },
-                stored,
-                |row| row.state,
-            )?;
+            spec = types
+                .apply(if self.name.contains('/') { spec } else { types.keys.apply(spec) }, stored, |row| row.state)?;
         }
         let repair = self.repair.get().zip(self.types.as_ref().filter(|types| types.has_rescue()));
         if let Some((&Repair { lost, .. }, _)) = repair {
@@ -172,7 +189,7 @@ impl<V: Value> AnyOperator for Stateful<V> {
         }
         let operator = store.operator(spec)?;
         if let Some((Repair { after_lost_keys: Some(adapt), .. }, types)) = repair
-            && types.take_dropped()
+            && !std::mem::take(&mut *types.dropped()).is_empty()
         {
             change_all(&operator, store, adapt)?;
         }
@@ -221,6 +238,16 @@ impl<V: Value> Effect for StagedState<V> {
     fn undo(mut self: Box<Self>) {
         // Dropping the additional rows rolls them back.
         self.state.rollback_task();
+    }
+}
+
+impl<T: Item> Effect for Pages<T> {
+    fn keep(mut self: Box<Self>) -> Result<()> {
+        Ok(self.rows.commit_task()?)
+    }
+
+    fn undo(mut self: Box<Self>) {
+        self.rows.rollback_task();
     }
 }
 

@@ -56,6 +56,14 @@ impl Readable {
         self.access.is_hidden.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn set_collection(&self, tables: Arc<dyn Any + Send + Sync>, name: &'static str) {
+        self.access.collection.get_or_init(|| (tables, name));
+    }
+
+    pub(crate) fn collection(&self) -> Option<(Arc<dyn Any + Send + Sync>, &'static str)> {
+        self.access.collection.get().cloned()
+    }
+
     /// Keeps tools from showing keys and values.
     pub(crate) fn hide(&self) {
         self.access.is_hidden.store(true, Ordering::Relaxed);
@@ -68,6 +76,8 @@ pub(crate) struct Access {
     is_served: AtomicBool,
     is_hidden: AtomicBool,
     declared_type: OnceLock<String>,
+    /// The tables of its collections, and the name of their type.
+    collection: OnceLock<(Arc<dyn Any + Send + Sync>, &'static str)>,
 }
 
 impl Access {

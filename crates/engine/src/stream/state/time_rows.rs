@@ -81,6 +81,12 @@ impl Entered {
         self.first_ms <= until_ms && self.first_ms != Entered::NEVER
     }
 
+    /// Returns whether the key has a single entry, for this time.
+    #[inline]
+    pub(crate) fn is_only(&self, time_ms: u64) -> bool {
+        self.first_ms == time_ms && self.later_ms.is_empty()
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.first_ms == Entered::NEVER
@@ -112,6 +118,14 @@ pub(crate) enum RowKey {
         bucket: u64,
         chunk: u32,
     },
+}
+
+/// Appends a key to a list for [`keys`].
+#[inline]
+pub(crate) fn push_key(entries: &mut Vec<u8>, key: &[u8]) {
+    // The codec limits a key to 64 MiB.
+    entries.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    entries.extend_from_slice(key);
 }
 
 /// Iterates over the keys in `entries`.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::salts::{PartitionKeys, Salts};
-pub(crate) use super::time_rows::{Chunk, Entered, Row, RowKey, RunHeader, TimerRow, keys};
+pub(crate) use super::time_rows::{Chunk, Entered, Row, RowKey, RunHeader, TimerRow, keys, push_key};
 use crate::rdd::RddEnv;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot};
@@ -23,6 +23,9 @@ const CHUNK_BYTES: usize = 4096;
 /// Number of bucket heads read together.
 const HEADS: usize = 4096;
 
+/// Maximum number of rows that are all read to learn the next deadline.
+const FEW_ROWS: u64 = 1024;
+
 /// New entries by bucket: the earliest deadline, and the keys with their lengths.
 #[derive(Default)]
 pub(crate) struct Entries(BTreeMap<u64, (u64, Vec<u8>)>);
@@ -31,9 +34,7 @@ impl Entries {
     pub(crate) fn add(&mut self, bucket: u64, deadline_ms: u64, key: &[u8]) {
         let (earliest, keys) = self.0.entry(bucket).or_insert((deadline_ms, Vec::new()));
         *earliest = deadline_ms.min(*earliest);
-        // The codec limits a key to 64 MiB.
-        keys.extend_from_slice(&(key.len() as u32).to_le_bytes());
-        keys.extend_from_slice(key);
+        push_key(keys, key);
     }
 }
 
@@ -42,6 +43,8 @@ pub(crate) struct Times {
     rows: PartitionGuard<Row>,
     keys: PartitionKeys,
     begun: Slot,
+    /// Number of rows in all partitions.
+    all_rows: u64,
 }
 
 impl Times {
@@ -62,7 +65,19 @@ impl Times {
             Some(Row::Chunk(_)) => return Err(damaged(operator.name())),
             None => None,
         };
-        Ok((Times { rows, keys, begun }, noted))
+        Ok((Times { rows, keys, begun, all_rows: operator.keys() }, noted))
+    }
+
+    /// Returns the earliest deadline of a partition. It is 0 if that would take long to find, or if the header is not for this timeout.
+    pub(crate) fn earliest_ms(operator: &Operator<Row>, partition: usize, timeout_ms: Option<u64>) -> u64 {
+        let mut rows = operator.partition(partition);
+        if rows.remembered().is_none() && operator.keys() <= FEW_ROWS {
+            let found = survey(&mut rows)
+                .ok()
+                .filter(|(header, _)| header.as_ref().is_some_and(|header| header.timeout_ms == timeout_ms));
+            *rows.remembered() = found.map(|(_, buckets)| buckets.into_values().fold(u64::MAX, u64::min));
+        }
+        rows.remembered().unwrap_or(0)
     }
 
     /// Returns the lock, for the task's effects.
@@ -96,7 +111,11 @@ impl Times {
         // No key was used after the last checked batch.
         let last = (now_ms.saturating_sub(1)).min(checked_ms.saturating_add(timeout_ms)) / bucket_ms;
         let mut due = Vec::new();
-        let mut buckets = first..=last;
+        // After a long time, most buckets do not exist.
+        let mut buckets: Box<dyn Iterator<Item = u64>> = match last.saturating_sub(first) > self.all_rows {
+            true => Box::new(survey(&mut self.rows)?.1.into_keys().filter(|bucket| (first..=last).contains(bucket))),
+            false => Box::new(first..=last),
+        };
         loop {
             let some: Vec<(u64, Slot)> = buckets
                 .by_ref()
@@ -180,8 +199,7 @@ impl Times {
                 // This chunk does not exist yet, but its slot must be loaded.
                 self.rows.load_misses()?;
             }
-            chunk.keys.extend_from_slice(&(key.len() as u32).to_le_bytes());
-            chunk.keys.extend_from_slice(key);
+            push_key(&mut chunk.keys, key);
         }
         self.rows.put(slot, Some(Row::Chunk(chunk)));
         let stale = self.chunk(head).is_none_or(|first| first.more != more || first.earliest_ms > earliest_ms);
@@ -210,6 +228,22 @@ impl Times {
             Ok(())
         })
     }
+}
+
+/// Reads all rows. Returns the header, and the earliest deadline of each bucket.
+fn survey(rows: &mut PartitionGuard<Row>) -> Result<(Option<RunHeader>, BTreeMap<u64, u64>)> {
+    let (mut header, mut buckets) = (None, BTreeMap::new());
+    rows.visit_all(|row| {
+        match (codec::decode::<(RowKey, u32)>(row.key())?.0, row.get()) {
+            (_, Some(Row::RunHeader(found))) => header = Some(found.clone()),
+            (RowKey::Chunk { bucket, chunk: 0, .. }, Some(Row::Chunk(head))) => {
+                _ = buckets.insert(bucket, head.earliest_ms)
+            }
+            _ => {}
+        }
+        Ok::<_, Error>(())
+    })?;
+    Ok((header, buckets))
 }
 
 fn damaged(operator: &str) -> Error {
@@ -263,7 +297,7 @@ mod tests {
             let (hash, key) = keys.key(&RowKey::RunHeader).expect("there is a salt");
             let begun = rows.slot(hash, &key);
             rows.load_misses().expect("they are read");
-            let mut times = Times { rows, keys, begun };
+            let mut times = Times { rows, keys, begun, all_rows: 4 };
             let made = work(&mut times);
             times.into_rows().commit_task().expect("it ends");
             made

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
 use super::panes::{Pane, Panes, Row};
+use super::rows::List;
 use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{Key, Out, Value};
@@ -48,6 +49,21 @@ where
 
     fn hash_of(codec: &KeyCodec, (key, _): &(K, V)) -> Option<u64> {
         millpond_state::hash::hash_with(codec, key).ok()
+    }
+
+    fn next_change_ms(list: &List, _: usize, _: u32, length_ms: u64) -> u64 {
+        if list.turned > 0 { 0 } else { list.oldest.map_or(u64::MAX, |oldest_ms| oldest_ms.saturating_add(length_ms)) }
+    }
+
+    fn has_keys(&self, partition: usize) -> bool {
+        !self.keys.operator().is_ok_and(|keys| keys.partition(partition).is_known_empty())
+    }
+
+    fn repeat(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, V)>) -> Result<()> {
+        let mut state = self.keys.operator()?.partition(partition);
+        put_out(&mut state, task, &self.name, out, |key: &K, held, _| self.value(key, held))?;
+        task.stage(StagedKeys(state));
+        Ok(())
     }
 
     fn slide(
@@ -93,14 +109,21 @@ where
             if held.panes > 0 && is_orphan(in_panes.as_ref(), slot) {
                 return (None, Stays::No);
             }
-            let kept = (self.keep)(key, &held.value);
-            (kept.then(|| held.value.clone()), if kept || held.panes > 0 { Stays::Yes } else { Stays::No })
+            self.value(key, held)
         })?;
         Ok(Some(Box::new(StagedKeys(state))))
     }
 }
 
 impl<V: Value, F: Fn(V, V) -> V, I, P> WithInverse<V, F, I, P> {
+    fn value<K>(&self, key: &K, held: &Held<V>) -> (Option<V>, Stays)
+    where
+        P: Fn(&K, &V) -> bool,
+    {
+        let kept = (self.keep)(key, &held.value);
+        (kept.then(|| held.value.clone()), if kept || held.panes > 0 { Stays::Yes } else { Stays::No })
+    }
+
     /// Combines the values of each key in some panes. Also returns the number of panes that contain the key.
     fn reduced<K: Key + Clone>(&self, panes: &mut Panes<(K, V)>, of: &[Pane]) -> Result<Vec<(K, (V, u64))>> {
         fold_panes(

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::rows::List;
+use crate::exec::run_stages;
 use millpond_state::{Operator, PartitionGuard};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
@@ -34,6 +36,21 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     /// Returns the hash of a record's key, if it has one.
     fn hash_of(_: &KeyCodec, _: &T) -> Option<u64> {
         None
+    }
+
+    /// Returns the first batch time at which a slide changes a group, if no pane enters. 0 if every slide needs its panes.
+    fn next_change_ms(list: &List, _partition: usize, _group: u32, _length_ms: u64) -> u64 {
+        list.oldest.map_or(u64::MAX, |_| 0)
+    }
+
+    /// Returns whether a partition can have output without a look at its panes.
+    fn has_keys(&self, _partition: usize) -> bool {
+        false
+    }
+
+    /// Like [`slide`](Self::slide), before the next change.
+    fn repeat(&self, _partition: usize, _: &Task, _: &mut Out<'_, Self::Output>) -> Result<()> {
+        Ok(())
     }
 
     /// Outputs the window of the batches after `start_ms` up to `end_ms`, and deletes the panes that have left it.
@@ -152,6 +169,10 @@ impl<T: Value, W: Slide<T>> Output for Upkeep<T, W> {
             return Ok(());
         }
         let rdd = self.window.rdd(run, false)?;
+        run_stages(&run.env.executor, run.env.batch, rdd.op.dependencies())?;
+        if (0..rdd.partitions()).all(|partition| rdd.op.is_idle(partition)) {
+            return Ok(());
+        }
         rdd.run(|rdd, partition, task| rdd.op.compute(partition, task, &mut |_| Ok(())))?;
         Ok(())
     }
@@ -170,6 +191,43 @@ struct WindowRdd<T: Value, W> {
     computed: Vec<Arc<AtomicBool>>,
 }
 
+impl<T: Value, W: Slide<T>> WindowRdd<T, W> {
+    /// Returns whether slides must not overlap, so that the end of each is noted.
+    fn is_tumbling(&self) -> bool {
+        self.window_ms <= self.slide_ms && self.slide_ms > self.parent.env.interval_ms
+    }
+
+    fn open(&self, partition: usize) -> Result<Panes<T>> {
+        let keys = PartitionKeys::new(&self.salts, partition, &self.parent.env);
+        Panes::open(self.panes.partition(partition), partition, keys, self.key_codec, W::GROUPS, &self.label)
+    }
+
+    /// Returns whether a missed batch leaves the panes of a partition as they are.
+    fn is_unchanged(&self, partition: usize) -> bool {
+        let env = &self.parent.env;
+        if !env.executor.is_catching_up() || !self.parent.op.is_idle(partition) {
+            return false;
+        }
+        if self.work.is_none() && !(self.is_tumbling() && env.has_common_zero) {
+            return true;
+        }
+        let known_ms = *self.panes.partition(partition).remembered();
+        // The task reports an error.
+        known_ms.or_else(|| self.next_change_ms(partition).ok()).is_some_and(|next_ms| env.batch.as_ms() < next_ms)
+    }
+
+    fn next_change_ms(&self, partition: usize) -> Result<u64> {
+        let (mut panes, mut next_ms) = (self.open(partition)?, u64::MAX);
+        for group in 0..=W::GROUPS {
+            panes.select(group);
+            let list = panes.list();
+            let is_busy = list.oldest.is_some() && (list.entering.is_some() || self.is_tumbling());
+            next_ms = if is_busy { 0 } else { next_ms.min(W::next_change_ms(list, partition, group, self.window_ms)) };
+        }
+        Ok(*panes.finish()?.remembered().insert(next_ms))
+    }
+}
+
 impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
     fn partitions(&self) -> usize {
         self.computed.len()
@@ -180,11 +238,12 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, W::Output>) -> Result<()> {
+        if self.is_unchanged(partition) {
+            task.enter(&self.label);
+            return self.work.iter().try_for_each(|work| work.repeat(partition, task, out));
+        }
         let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
-        let end_ms = task.batch.as_ms();
-        let keys = PartitionKeys::new(&self.salts, partition, &self.parent.env);
-        let mut panes =
-            Panes::open(self.panes.partition(partition), partition, keys, self.key_codec, W::GROUPS, &self.label)?;
+        let (end_ms, mut panes) = (task.batch.as_ms(), self.open(partition)?);
         if W::GROUPS > 0 && panes.list().oldest.is_some() {
             panes.divide(|record| W::group_of(&self.key_codec, record))?;
         }
@@ -205,7 +264,7 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         }
         panes.select(UNGROUPED);
         let mut start_ms = end_ms.saturating_sub(self.window_ms);
-        if self.window_ms <= self.slide_ms && self.slide_ms > self.parent.env.interval_ms {
+        if self.is_tumbling() {
             start_ms = start_ms.max(panes.previous_end(&self.parent.env, self.slide_ms, self.work.is_some())?);
         }
         let beside = match &self.work {
@@ -217,6 +276,10 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         };
         task.stage(StagedPanes { panes: panes.finish()?, beside, once });
         Ok(())
+    }
+
+    fn is_idle(&self, partition: usize) -> bool {
+        self.is_unchanged(partition) && self.work.as_ref().is_none_or(|work| !work.has_keys(partition))
     }
 
     fn retryable(&self) -> bool {

@@ -10,6 +10,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::panes::UNGROUPED;
+use super::rows::List;
 use millpond_state::{Partition, Slot, hash};
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +65,26 @@ where
 
     fn hash_of(codec: &KeyCodec, (key, _): &(K, Option<V>)) -> Option<u64> {
         hash::hash_with(codec, key).ok()
+    }
+
+    fn next_change_ms(list: &List, partition: usize, group: u32, length_ms: u64) -> u64 {
+        match list.oldest {
+            None => u64::MAX,
+            Some(_) if group == UNGROUPED => 0,
+            Some(oldest_ms) if oldest_ms > list.turned => next_turn_ms(partition, group, oldest_ms - 1, length_ms),
+            Some(oldest_ms) => oldest_ms.saturating_add(length_ms),
+        }
+    }
+
+    fn has_keys(&self, partition: usize) -> bool {
+        !self.keys.operator().is_ok_and(|keys| keys.partition(partition).is_known_empty())
+    }
+
+    fn repeat(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, V)>) -> Result<()> {
+        let mut state = self.keys.operator()?.partition(partition);
+        put_out(&mut state, task, &self.name, out, |_: &K, stacks, _| self.value(stacks))?;
+        task.stage(StagedKeys(state));
+        Ok(())
     }
 
     fn slide(

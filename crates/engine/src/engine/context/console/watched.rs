@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millpond_console::{
-    Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, Partition, PassedOverFiles, Phase, Role, Stage,
-    Start, StateOfOperator, Status, Wait,
+    Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, NotableKey, Partition, PassedOverFiles, Phase,
+    Role, Stage, Start, StateOfOperator, Status, Wait,
 };
 
 use super::Problems;
@@ -142,6 +142,16 @@ impl Application for Watched {
             incidents: files.incidents,
         };
         self.status.read().passed_over.iter().map(files).collect()
+    }
+
+    fn notable_keys(&self) -> Vec<NotableKey> {
+        let shown = |found: &millpond_state::NotableKey| NotableKey {
+            operator: found.operator.clone(),
+            key: found.key.clone(),
+            amount: found.amount,
+            unit: format!("{:?}", found.measure).to_lowercase(),
+        };
+        self.status.read().stored.iter().flat_map(|state| &state.notable).map(shown).collect()
     }
 
     fn metrics(&self) -> String {

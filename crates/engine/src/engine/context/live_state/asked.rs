@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use millpond_state::KeyBytes;
-
 use super::AsOf;
 use crate::engine::parts::questions::Question;
 use crate::reply::Reply;
-use crate::stream::ReadState;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -47,10 +44,12 @@ impl Drop for Place {
     }
 }
 
+/// Returns the values of a question, or `None` if they cannot be read before the next write to the database.
+pub(super) type Read<V> = Box<dyn FnMut() -> Result<Option<Vec<Option<V>>>> + Send>;
+
 pub(super) struct Asked<V> {
     operator: Arc<str>,
-    state: Arc<dyn ReadState<V>>,
-    keys: Vec<KeyBytes>,
+    read: Read<V>,
     values: Vec<Option<V>>,
     reply: Arc<Reply<Answer<V>>>,
     timeout: Duration,
@@ -59,17 +58,11 @@ pub(super) struct Asked<V> {
 }
 
 impl<V> Asked<V> {
-    pub(super) fn new(
-        operator: &Arc<str>,
-        state: &Arc<dyn ReadState<V>>,
-        keys: Vec<KeyBytes>,
-        timeout: Duration,
-        queue: &Queue,
-    ) -> Result<Self> {
+    pub(super) fn new(operator: &Arc<str>, read: Read<V>, timeout: Duration, queue: &Queue) -> Result<Self> {
         let _place = queue.enter()?;
         let due = Instant::now() + timeout;
-        let (operator, state, reply) = (operator.clone(), state.clone(), Reply::new());
-        Ok(Asked { operator, state, keys, values: Vec::new(), reply, timeout, due, _place })
+        let (operator, reply) = (operator.clone(), Reply::new());
+        Ok(Asked { operator, read, values: Vec::new(), reply, timeout, due, _place })
     }
 
     pub(super) fn reply(&self) -> Arc<Reply<Answer<V>>> {
@@ -79,10 +72,7 @@ impl<V> Asked<V> {
 
 impl<V: Send> Question for Asked<V> {
     fn read(&mut self) -> Result<bool> {
-        self.values.clear();
-        self.values.resize_with(self.keys.len(), || None);
-        let values = &mut self.values;
-        self.state.read(&self.keys, &mut |number, value| values[number] = value)
+        Ok((self.read)()?.map(|values| self.values = values).is_some())
     }
 
     fn answer(mut self: Box<Self>, outcome: Result<BatchTime>) {

@@ -1,6 +1,7 @@
 //! Reads the state of a running context: what [`Running::state`](crate::Running::state) returns.
 
 mod asked;
+mod collection;
 mod future;
 mod scan;
 
@@ -243,7 +244,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
         if self.read_served(&key, &mut |_, found| value = found)?.is_some() {
             return Ok(value);
         }
-        Ok(self.ask(key.into())?.content.pop().flatten())
+        Ok(self.ask(self.reading(key.into()))?.content.pop().flatten())
     }
 
     /// Returns the values of several keys in the order of the keys, all from the same batch.
@@ -270,7 +271,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
         let keys = keys.into_iter().map(|key| self.encode(key)).collect::<millpond_state::Result<Vec<_>>>()?;
         match self.get_served(&keys)? {
             Some(found) => Ok(found),
-            None => self.ask(keys),
+            None => self.ask(self.reading(keys)),
         }
     }
 
@@ -312,7 +313,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
         let keys = keys.into_iter().map(|key| self.encode(key)).collect::<millpond_state::Result<Vec<_>>>();
         let asked = keys.map_err(Error::from).and_then(|keys| match self.get_served(&keys)? {
             Some(found) => Ok(Step::Done(Some(Ok(found)))),
-            None => self.send(keys).map(Step::Waiting),
+            None => self.send(self.reading(keys)).map(Step::Waiting),
         });
         GetMany { step: asked.unwrap_or_else(|error| Step::Done(Some(Err(error)))), seen: self.seen.clone() }
     }
@@ -365,14 +366,22 @@ impl<K: Key, V: Value> LiveState<K, V> {
         Ok(batch.filter(|batch| batch.as_ms() >= self.seen.batch.load(Ordering::Relaxed)))
     }
 
-    fn ask(&self, keys: Vec<KeyBytes>) -> Result<AsOf<Vec<Option<V>>>> {
+    fn reading(&self, keys: Vec<KeyBytes>) -> asked::Read<V> {
+        let reads = self.reads.clone();
+        Box::new(move || {
+            let mut values = vec![None; keys.len()];
+            Ok(reads.read(&keys, &mut |number, value| values[number] = value)?.then_some(values))
+        })
+    }
+
+    fn ask<R: Send + 'static>(&self, read: asked::Read<R>) -> Answer<R> {
         let until = Instant::now() + self.timeout;
-        let answer = self.send(keys)?.wait(until);
+        let answer = self.send(read)?.wait(until);
         self.seen.finish(answer.unwrap_or_else(|| Err(too_late(&self.operator, self.timeout))))
     }
 
-    fn send(&self, keys: Vec<KeyBytes>) -> Result<Arc<Reply<Answer<V>>>> {
-        let asked = Asked::new(&self.operator, &self.reads, keys, self.timeout, &self.links.queue)?;
+    fn send<R: Send + 'static>(&self, read: asked::Read<R>) -> Result<Arc<Reply<Answer<R>>>> {
+        let asked = Asked::new(&self.operator, read, self.timeout, &self.links.queue)?;
         let reply = asked.reply();
         // If the driver is gone, dropping the question answers it.
         let _ = self.links.outbox.send(Message::Ask(Box::new(asked)));

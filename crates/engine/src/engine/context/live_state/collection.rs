@@ -1,0 +1,73 @@
+//! Reads the entries of a collection.
+
+use std::borrow::Borrow;
+
+use millpond_connector::error::Result;
+use serde::Serialize;
+
+use super::asked::Read;
+use super::future::Step;
+use super::{Get, GetMany, LiveState, find_operator};
+use crate::rdd::Key;
+use crate::stream::collections::{Collection, CollectionSize, Reader};
+
+impl<K: Key> LiveState<K, CollectionSize> {
+    /// Calls a function with the collection of a key, and returns its result once that state is committed. The function runs between
+    /// two batches, even if the operator is served, so the next one waits for it. Its changes are undone.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    ///
+    /// ```
+    /// # use millpond::{collections::*, state::LiveState};
+    /// # fn f(carts: LiveState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
+    /// carts.read("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied())
+    /// # }
+    /// ```
+    pub fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<R>
+    where
+        K: Borrow<Q>,
+    {
+        Ok(self.ask(self.calling(key, f)?)?.content.pop().flatten().expect("the function has a result"))
+    }
+
+    /// Like [`read`](Self::read), without blocking the thread.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    ///
+    /// ```
+    /// # use millpond::{collections::*, state::LiveState};
+    /// # async fn f(carts: LiveState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
+    /// carts.read_async("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied()).await
+    /// # }
+    /// ```
+    pub async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<R>
+    where
+        K: Borrow<Q>,
+    {
+        let step = Step::Waiting(self.send(self.calling(key, f)?)?);
+        Ok(Get(GetMany { step, seen: self.seen.clone() }).await?.expect("the function has a result"))
+    }
+
+    fn calling<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<Read<R>> {
+        self.check_caller()?;
+        let (readable, _) = find_operator::<K, CollectionSize>(&self.operator, &self.links.readable)?;
+        let (reader, key) = (Reader::of(readable)?, self.encode(key)?);
+        Ok(Box::new(move || Ok(reader.read(&key, &f)?.map(|result| vec![Some(result)]))))
+    }
+}

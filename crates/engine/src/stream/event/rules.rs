@@ -1,0 +1,86 @@
+//! What each keyed operator over event time defines.
+
+use millpond_connector::error::Result;
+
+use crate::rdd::Value;
+use crate::stream::state::{Item, Overflow, Pages, Part};
+
+/// Results with their times.
+pub(super) type Made<U> = Vec<(u64, U)>;
+
+/// What an operator does with the state of a key. All times are in ms.
+pub(super) trait Rules<V>: Send + Sync + 'static {
+    /// The kind of operator, in checkpoints.
+    const KIND: &'static str;
+    type State: Value + Default;
+    type Output: Send + 'static;
+    /// The items of up to two timelines in the state. An unused one has `u64`.
+    type First: Item;
+    type Second: Item;
+
+    /// Returns where the row of a key has values of the program.
+    fn parts() -> Vec<Part>;
+
+    /// Returns the same for the pages of each timeline that is used.
+    fn pages() -> Vec<Vec<Part>> {
+        Vec::new()
+    }
+
+    /// Describes the settings that a stored state depends on. A start with others is refused.
+    fn settings(&self) -> String;
+
+    /// Returns whether a record came too late. `watermark_ms` is that before the batch.
+    fn is_late(&self, _: Option<&Self::State>, time_ms: u64, watermark_ms: u64) -> bool {
+        time_ms < watermark_ms
+    }
+
+    /// Adds a record that is not late.
+    fn add(&self, state: &mut Self::State, time_ms: u64, value: V, call: &mut CallOf<Self, V>);
+
+    /// Returns the watermark at which the state is due. 0: in this batch, even without a watermark. `None`: it waits for nothing.
+    fn due_ms(&self, state: &Self::State) -> Option<u64>;
+
+    /// Returns whether a state that waits for nothing can be dropped.
+    fn is_empty(&self, _: &Self::State) -> bool {
+        true
+    }
+
+    /// Puts out and drops what is complete at a watermark. Afterwards the state is due later than that.
+    fn complete(
+        &self,
+        state: &mut Self::State,
+        key: &[u8],
+        watermark_ms: u64,
+        call: &mut CallOf<Self, V>,
+    ) -> Result<()>;
+}
+
+/// What a call gets besides the state of its key.
+pub(super) struct Call<A: Item, B: Item, U> {
+    /// The watermark before the batch, and after it.
+    pub(super) before_ms: u64,
+    pub(super) after_ms: u64,
+    /// The pages of the key's timelines.
+    pub(super) first: Overflow<A>,
+    pub(super) second: Overflow<B>,
+    pub(super) out: Made<U>,
+}
+
+pub(super) type CallOf<R, V> = Call<<R as Rules<V>>::First, <R as Rules<V>>::Second, <R as Rules<V>>::Output>;
+
+impl<A: Item, B: Item, U> Call<A, B, U> {
+    #[inline]
+    pub(super) fn select(&mut self, key: &[u8]) {
+        self.first.iter_mut().for_each(|pages| pages.select(key));
+        self.second.iter_mut().for_each(|pages| pages.select(key));
+    }
+
+    /// Returns the number of items in the key's pages, if the call has changed it.
+    #[inline]
+    pub(super) fn paged(&mut self) -> Option<u64> {
+        let has_changed =
+            self.first.as_ref().is_some_and(Pages::has_changed) || self.second.as_ref().is_some_and(Pages::has_changed);
+        has_changed
+            .then(|| (self.first.as_mut().map_or(0, Pages::len) + self.second.as_mut().map_or(0, Pages::len)) as u64)
+    }
+}
