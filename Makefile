@@ -89,6 +89,10 @@ python: setup-prebuilt+postgres+objects+files ## the tests of the Python package
 	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --bin priced_orders --example word_count
 	$(LINT) scripts/test-python $(ARGS)
 
+compare-table-joins: setup-prebuilt+kafka ## the joins of two tables against those of Kafka Streams; SEED=1
+	scripts/test-python tests/test_collections.py -k tables
+	"$${CARGO_TARGET_DIR:-target}/python/bin/python" tests/table-joins/compare.py $(or $(SEED),1)
+
 bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpark; ARGS="--rounds 1 memory"
 	$(LINT) $(CARGO) build --workspace --all-features --bin test_server
 	$(CARGO) build --release -p millpond-benches

@@ -1,7 +1,7 @@
 //! Operators over event time. Their keys can be of any type.
 
 use millpond::datum::Token;
-use millpond::event::{EventStream, Late, Period, Side, Watermarks, Window};
+use millpond::event::{EventStream, Late, Period, Revision, Side, Timing, Watermarks, Window, Windowed};
 use millpond::{Datum, Result};
 
 use crate::arguments::{Arguments, unknown};
@@ -13,11 +13,11 @@ use crate::migrations::{Waiting, migrated};
 use crate::reducer::Reducer;
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
+const REVISION: Token<'_> = Token::Record("millpond.events:Revision\0value\0timing\0replaces");
 const LATE: Token<'_> = Token::Record("millpond.events:Late\0record\0time_ms\0watermark_ms");
 
 type Events<'g> = EventStream<'g, Datum>;
 type KeyedEvents<'g> = EventStream<'g, (Datum, Datum)>;
-type Totals<'g> = EventStream<'g, ((Datum, Window), Option<Datum>)>;
 
 /// Python has made each record a pair of its time and itself.
 pub(crate) fn begin<'g>(timed: Records<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
@@ -63,7 +63,10 @@ pub(crate) fn apply<'g>(
         "drop_duplicates_within" => {
             // Python has made each record a pair of its id and itself.
             let once = by_key(input)?.drop_duplicates_within(&name()?, |(id, _)| id.clone(), node.duration("length")?);
-            Stream::Events(late.split(once, |(_, record): (Datum, Datum)| record).map(|(_, record)| record))
+            Stream::Events(
+                late.split(migrated::<Datum, _>(once, node)?, |(_, record): (Datum, Datum)| record)
+                    .map(|(_, record)| record),
+            )
         }
         "join_between" => {
             let (left, right) = (by_key(input)?, by_key(streams.take(node, "other")?)?);
@@ -88,28 +91,69 @@ pub(crate) fn apply<'g>(
             let results = migrated::<Waiting, _>(migrated::<Datum, _>(results, node)?, node)?;
             Stream::Events(late.split(results, move |(key, Waiting(value))| pair((key, value))))
         }
-        "windows" => {
-            Stream::Events(late.split(reduce_windows(by_key(input)?, node)?, pair).map(|((key, window), total)| {
-                let window = compose(WINDOW, &[count(window.start_ms), count(window.end_ms)]);
-                Datum::pair(&Datum::pair(&key, &window), &total.unwrap_or_default())
-            }))
-        }
+        "windows" | "groups" | "count_distinct" => Stream::Events(of_windows(operator, by_key(input)?, node, late)?),
         other => return Err(unknown(other)),
     })
 }
 
-fn reduce_windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Totals<'g>> {
-    let windows = match node.optional::<String>("period")? {
+fn windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Windowed<'g, Datum, Datum>> {
+    Ok(match node.optional::<String>("period")? {
         Some(name) => pairs.calendar(period(&name)?, &node.text("zone")?),
         None if node.optional::<u64>("gap")?.is_some() => pairs.session(node.duration("gap")?),
         None => pairs.sliding(node.duration("size")?, node.duration("slide")?),
+    })
+}
+
+fn of_windows<'g>(
+    operator: &str,
+    pairs: KeyedEvents<'g>,
+    node: &Arguments<'_>,
+    mut late: Lates<'_, 'g>,
+) -> Result<Events<'g>> {
+    let (windows, name) = (windows(pairs, node)?, node.text("name")?);
+    let pair = |(key, value): (Datum, Datum)| Datum::pair(&key, &value);
+    let totals = match operator {
+        "groups" => late
+            .split(migrated::<Datum, _>(windows.group(&name), node)?, pair)
+            .map_values(|values| graph::list(&values)),
+        "count_distinct" => migrated::<Datum, _>(windows.count_distinct(&name), node)?.map_values(count),
+        _ => {
+            // A fold leaves the records as they are, which matters for the late ones.
+            let (adder, merger, in_lists) =
+                (Reducer::of(node, "function")?, Reducer::of(node, "function")?, node.flag("in_lists")?);
+            let add = move |total: Option<Datum>, value| {
+                combine(&adder, total, Some(if in_lists { graph::list(&[value]) } else { adder.first(value) }))
+            };
+            let merge = move |one, other| combine(&merger, one, other);
+            if node.optional::<u64>("lateness")?.is_some() {
+                let revised =
+                    node.set_flag(windows.allowed_lateness(node.duration("lateness")?), "early", |revised| {
+                        revised.early_results()
+                    })?;
+                late.split(migrated::<Option<Datum>, _>(revised.fold(&name, None, add, merge), node)?, pair)
+                    .map_values(revision)
+            } else {
+                late.split(migrated::<Option<Datum>, _>(windows.fold(&name, None, add, merge), node)?, pair)
+                    .map_values(Option::unwrap_or_default)
+            }
+        }
     };
-    // A fold leaves the records as they are, which matters for the late ones.
-    let (adder, merger) = (Reducer::of(node, "function")?, Reducer::of(node, "function")?);
-    let add = move |total: Option<Datum>, value| combine(&adder, total, Some(adder.first(value)));
-    migrated::<Option<Datum>, _>(
-        windows.fold(&node.text("name")?, None, add, move |one, other| combine(&merger, one, other)),
-        node,
+    Ok(totals.map(|((key, bounds), total)| Datum::pair(&Datum::pair(&key, &window(bounds)), &total)))
+}
+
+fn window(Window { start_ms, end_ms }: Window) -> Datum {
+    compose(WINDOW, &[count(start_ms), count(end_ms)])
+}
+
+fn revision(Revision { value, timing, replaces }: Revision<Option<Datum>>) -> Datum {
+    let timing = match timing {
+        Timing::Early => "early",
+        Timing::OnTime => "on_time",
+        Timing::Late => "late",
+    };
+    compose(
+        REVISION,
+        &[value.unwrap_or_default(), timing.into(), graph::list(&Vec::from_iter(replaces.into_iter().map(window)))],
     )
 }
 

@@ -84,7 +84,10 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 "late" => late.take().map(Stream::Records),
                 "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,
                 "for_each_batch" => for_each_batch(streams.take(&node, "input")?.records(), &node).map(|()| None)?,
-                operator @ ("to_table" | "table_updates" | "join_table") => {
+                operator @ ("map_with_collection" | "count_window" | "count_distinct_by_key") => {
+                    Some(crate::collections::apply(operator, streams.take(&node, "input")?, &node)?)
+                }
+                operator @ ("to_table" | "join_tables" | "table_updates" | "join_table") => {
                     Some(tables::apply(operator, &node, &mut streams)?)
                 }
                 "discard" => {

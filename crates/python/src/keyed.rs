@@ -149,10 +149,16 @@ fn seeded<'g, K: KeyType, S: Value, T: Send + 'static>(
 
 /// Applies what every operator with state can be told.
 fn with_options<'g, T: Send + 'static>(stream: DStream<'g, T>, node: &Arguments<'_>) -> Result<DStream<'g, T>> {
-    let stream = node.set_flag(stream, "served", DStream::served)?;
-    let stream = node.set_flag(stream, "hidden", DStream::hidden)?;
-    let stream = node.set(stream, "state_type", |stream, text: String| stream.declared_type(&text))?;
+    let stream =
+        node.set(with_access(stream, node)?, "state_type", |stream, text: String| stream.declared_type(&text))?;
     migrations::add(stream, node)
+}
+
+pub(crate) fn with_access<'g, T: Send + 'static>(
+    stream: DStream<'g, T>,
+    node: &Arguments<'_>,
+) -> Result<DStream<'g, T>> {
+    node.set_flag(node.set_flag(stream, "served", DStream::served)?, "hidden", DStream::hidden)
 }
 
 /// Attaches once for a chunk of keys.

@@ -5,13 +5,14 @@
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
 //! - calling Python: `gil`, `function`, `futures`, `reducer`, `rules`
-//! - the graph: `arguments`, `graph`, `keyed`, `events`, `migrations`, `outside`, `sources`, `files`, `channel`, `sinks`, `connection`
+//! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `sources`, `files`, `channel`, `sinks`, `connection`
 //! - running it: `context`, `running`, `orders`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
 
 mod arguments;
 mod channel;
+mod collections;
 mod columns;
 mod connection;
 mod context;
@@ -52,6 +53,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<running::Running>()?;
     module.add_class::<channel::Channel>()?;
     module.add_class::<channel::Push>()?;
+    module.add_class::<collections::Lent>()?;
     module.add_class::<connection::Connection>()?;
     module.add_class::<futures::Commit>()?;
     module.add_class::<futures::Feed>()?;

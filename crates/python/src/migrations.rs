@@ -43,8 +43,15 @@ impl Migration {
 }
 
 pub(crate) fn add<'g, T: Send + 'static>(stream: DStream<'g, T>, node: &Arguments<'_>) -> Result<DStream<'g, T>> {
-    let steps = Migration::all_of(node, Datum::ARGUMENT)?.into_iter();
-    Ok(steps.fold(stream, |stream, step| stream.schema(step.version, move |old: Datum| step.apply(&old))))
+    add_for::<Datum, T>(stream, node)
+}
+
+pub(crate) fn add_for<'g, S: Stored, T: Send + 'static>(
+    stream: DStream<'g, T>,
+    node: &Arguments<'_>,
+) -> Result<DStream<'g, T>> {
+    let steps = Migration::all_of(node, S::ARGUMENT)?.into_iter();
+    Ok(steps.fold(stream, |stream, step| stream.schema(step.version, move |old: S| old.migrated(&step))))
 }
 
 pub(crate) fn add_to_table<'g>(table: Table<'g>, node: &Arguments<'_>) -> Result<Table<'g>> {
@@ -52,7 +59,7 @@ pub(crate) fn add_to_table<'g>(table: Table<'g>, node: &Arguments<'_>) -> Result
     Ok(steps.fold(table, |table, step| table.schema(step.version, move |old: Datum| step.apply(&old))))
 }
 
-/// What an operator over event time stores for Python. The engine chooses a migration by its type.
+/// What an operator stores for Python. The engine chooses a migration by its type.
 pub(crate) trait Stored: Value {
     /// The argument that has its migrations.
     const ARGUMENT: &str = "migrations";
@@ -63,6 +70,13 @@ pub(crate) trait Stored: Value {
 impl Stored for Datum {
     fn migrated(self, step: &Migration) -> Self {
         step.apply(&self)
+    }
+}
+
+/// An entry of a map.
+impl Stored for (Datum, Datum) {
+    fn migrated(self, step: &Migration) -> Self {
+        (self.0, step.apply(&self.1))
     }
 }
 
@@ -90,6 +104,7 @@ pub(crate) fn migrated<'g, S: Stored, T: Send + 'static>(
     events: EventStream<'g, T>,
     node: &Arguments<'_>,
 ) -> Result<EventStream<'g, T>> {
+    let events = node.set_flag(events, "hidden", EventStream::hidden)?;
     let steps = Migration::all_of(node, S::ARGUMENT)?.into_iter();
     Ok(steps.fold(events, |events, step| events.schema(step.version, move |old: S| old.migrated(&step))))
 }

@@ -1,13 +1,15 @@
 //! Reads the committed state of a running application.
 
+use millpond::collections::{Collection, CollectionSize, List};
 use millpond::rdd::Value;
 use millpond::state::{ClusterState, LiveState};
 use millpond::{Datum, Error, Result};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
+use crate::collections::{Entries, HashedPairs, SortedPairs, lend};
 use crate::convert::{self, Encoder};
-use crate::function::detached;
+use crate::function::{Function, detached};
 use crate::gil::DroppedDetached;
 use crate::graph;
 use crate::keys::{KeyType, with_key_type};
@@ -17,7 +19,7 @@ use crate::running::Kind;
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct State(DroppedDetached<Box<dyn Read>>);
 
-trait Read: Send + Sync {
+trait Read: std::any::Any + Send + Sync {
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>>;
 
     /// Passes on each key with its state.
@@ -37,6 +39,12 @@ impl StateType for Datum {
 impl StateType for u64 {
     fn datum(self) -> Datum {
         graph::count(self)
+    }
+}
+
+impl StateType for CollectionSize {
+    fn datum(self) -> Datum {
+        graph::count(self.entries)
     }
 }
 
@@ -71,10 +79,26 @@ impl<K: KeyType + Sync, S: StateType> Read for ClusterState<K, S> {
 
 impl State {
     pub(crate) fn of(running: &Kind, name: &str, key_type: &str, is_count: bool) -> Result<State> {
+        if key_type == "collection" {
+            return State::typed::<Datum, CollectionSize>(running, name);
+        }
         with_key_type!(key_type, K => match is_count {
             true => State::typed::<K, u64>(running, name),
             false => State::typed::<K, Datum>(running, name),
         })
+    }
+
+    fn lend<C: Collection + Entries>(&self, key: &Datum, function: Function) -> Result<Datum> {
+        let (state, read) =
+            (&**self.0 as &dyn std::any::Any, move |collection: &mut C| lend(collection, &function, &[]));
+        match (
+            state.downcast_ref::<LiveState<Datum, CollectionSize>>(),
+            state.downcast_ref::<ClusterState<Datum, CollectionSize>>(),
+        ) {
+            (Some(state), _) => state.read(key, read)?,
+            (_, Some(state)) => state.read(key, read)?,
+            _ => Err(crate::arguments::unknown("read")),
+        }
     }
 
     fn typed<K: KeyType + Sync, S: StateType>(running: &Kind, name: &str) -> Result<State> {
@@ -91,6 +115,16 @@ impl State {
         let mut encoder = Encoder::default();
         let keys = keys.iter().map(|key| encoder.datum(key)).collect::<PyResult<_>>()?;
         convert::list(py, detached(py, || self.0.get(keys))?)
+    }
+
+    fn read(&self, py: Python<'_>, kind: &str, key: Bound<'_, PyAny>, function: Py<PyAny>) -> PyResult<()> {
+        let lend = match kind {
+            "Map" => State::lend::<HashedPairs>,
+            "SortedMap" => State::lend::<SortedPairs>,
+            _ => State::lend::<List<Datum>>,
+        };
+        let key = Encoder::default().datum(&key)?;
+        detached(py, || lend(self, &key, Function::new(function))).map(drop)
     }
 
     fn items<'py>(&self, py: Python<'py>, limit: u64) -> PyResult<Bound<'py, PyList>> {

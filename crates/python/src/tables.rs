@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use crate::function::or_fail;
 use millpond::datum::Token;
 use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
 use millpond::source::{KeyedChange, RowEdit};
@@ -24,7 +25,30 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 "waits",
                 |table, waits| if waits { table.loaded_first() } else { table.without_waiting() },
             )?;
+            let table = node.set_flag(table, "hidden", Table::hidden)?;
             return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));
+        }
+        ("join_tables", Stream::Table(left)) => {
+            let Stream::Table(right) = streams.take(node, "other")? else { return Err(unknown(operator)) };
+            let (name, keeps) = (node.text("table")?, [node.flag("keeps_left")?, node.flag("keeps_right")?]);
+            let both = match node.function("on").ok() {
+                None => left.by_key(&name, &right),
+                Some(on) => left.by_foreign_key(
+                    &name,
+                    &right,
+                    std::sync::Arc::new(move |row| {
+                        Some(or_fail(on.of_values(["row"], [row]))).filter(|key| !key.is_null())
+                    }),
+                ),
+            };
+            both.map_values(move |both| match (both, keeps) {
+                ((left @ Some(_), right @ Some(_)), _)
+                | ((left @ Some(_), right), [true, _])
+                | ((left, right @ Some(_)), [_, true]) => {
+                    Datum::pair(&left.unwrap_or_default(), &right.unwrap_or_default())
+                }
+                _ => Datum::default(),
+            })
         }
         ("table_updates", Stream::Table(table)) => table.updates().map_values(Option::unwrap_or_default),
         (_, Stream::Keyed(Keyed::Any(pairs))) => {

@@ -18,6 +18,7 @@ mod answers;
 mod calendar;
 mod connectors;
 mod coverage;
+mod large_keys;
 mod newer;
 mod operators;
 mod pushes;

@@ -17,6 +17,7 @@ from millpond._functions import State
 from millpond._millpond import __version__
 from millpond.aggregations import Aggregation, count, max, min, sum
 from millpond.calls import Call, CallFailed, Calls
+from millpond.collections import List, Map, SortedMap
 from millpond.connection import KafkaConnection
 from millpond.connectors import FileSink, FileSource, PostgresSink, Sink, SocketSource, Source
 from millpond.context import StreamingContext
@@ -33,7 +34,7 @@ from millpond.errors import (
     StoppedError,
     TaskFailed,
 )
-from millpond.events import EventStream, Late, Window, Windowed
+from millpond.events import EventStream, Late, Revision, Window, Windowed
 from millpond.feeds import Feed, Subscription
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
@@ -72,7 +73,9 @@ __all__ = [
     "KafkaTopic",
     "Lagged",
     "Late",
+    "List",
     "LiveState",
+    "Map",
     "Need",
     "Needs",
     "PostgresSink",
@@ -81,12 +84,14 @@ __all__ = [
     "RestartError",
     "RestoreError",
     "RetryError",
+    "Revision",
     "Running",
     "Schema",
     "SchemaFormat",
     "SchemaRegistry",
     "Sink",
     "SocketSource",
+    "SortedMap",
     "Source",
     "State",
     "StoppedError",

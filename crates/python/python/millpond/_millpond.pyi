@@ -47,6 +47,18 @@ class Running:
 class State:
     def get_many(self, keys: Sequence[object]) -> list[Any]: ...
     def items(self, limit: int) -> list[Any]: ...
+    def read(self, kind: str, key: object, function: object) -> None: ...
+
+@final
+class Lent:
+    def ask(
+        self,
+        operation: str,
+        place: bytes | int | None = None,
+        key: object = None,
+        value: object = None,
+        until_ms: int | None = None,
+    ) -> Any: ...
 
 @final
 class Channel:

@@ -7,7 +7,9 @@ from typing import Any, Generic, Literal, NamedTuple, TypeVar, overload
 from zoneinfo import ZoneInfo
 
 from millpond import _functions
+from millpond._collecting import best
 from millpond._functions import State, checked
+from millpond._order import ordered
 from millpond._plan import Node, reducer
 from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
@@ -36,6 +38,14 @@ class Late(NamedTuple):
     record: Any
     time_ms: int
     watermark_ms: int
+
+
+class Revision(NamedTuple):
+    """A result of a window that can have several. `replaces` lists the sessions that have grown into this one."""
+
+    value: Any
+    timing: Literal["early", "on_time", "late"]
+    replaces: list[Window]
 
 
 class EventStream(Stream, Generic[T]):
@@ -147,7 +157,7 @@ class EventStream(Stream, Generic[T]):
 
         `map_with_state` also stores the values that wait for the watermark. If their class has changed too, `records` converts them.
         """
-        if not self._node.has_state or self._node.operator == "drop_duplicates_within":
+        if not self._node.has_state or self._node.operator in ("drop_duplicates_within", "count_distinct"):
             raise TypeError("schema() must directly follow a window, a join, in_time_order or map_with_state")
         if records is not None:
             if self._node.operator != "map_with_state":
@@ -156,10 +166,19 @@ class EventStream(Stream, Generic[T]):
         self._schema(version, migrate)
         return self
 
+    def hidden(self) -> EventStream[T]:
+        """Like `DStream.hidden`."""
+        if not self._node.has_state:
+            raise TypeError("hidden() must directly follow a window, a join or another operator with state")
+        self._node.arguments["hidden"] = True
+        return self
+
     def split_late(self) -> tuple[EventStream[T], DStream[Late]]:
         """Returns this stream, and the records that came too late for the operator that has made it."""
         if not self._node.has_state or self._node.arguments.get("splits_late"):
             raise TypeError("split_late() must directly follow a window, a join or another operator with state, once")
+        if self._node.operator == "count_distinct":
+            raise TypeError("count_distinct does not keep the values of late records. Use group, and count a set() of them")
         self._node.arguments["splits_late"] = True
         late = Node("late")
         # The native module expects it directly after its operator.
@@ -207,5 +226,50 @@ class Windowed(Generic[K, V]):
         return self._pairs._then("windows", name=name, function=reducer(function, "reduce"), **self._arguments)
 
     def count(self, name: str) -> EventStream[tuple[tuple[K, Window], int]]:
+        """Like `reduce` with `millpond.count`."""
+        return self.reduce(name, count)
+
+    def top(self, name: str, n: int, by: Callable[[V], Any] | None = None) -> EventStream[tuple[tuple[K, Window], list[V]]]:
+        """Returns the `n` greatest values of each key and window, or those with the greatest results of `by`."""
+        return self._pairs._then("windows", name=name, function=best(n, by), in_lists=True, **self._arguments)
+
+    def group(self, name: str) -> EventStream[tuple[tuple[K, Window], list[V]]]:
+        """Returns all values of each key and window, in the order of their times."""
+        return self._pairs._then("groups", name=name, **self._arguments)
+
+    def count_distinct(self, name: str) -> EventStream[tuple[tuple[K, Window], int]]:
+        """Counts the different values of each key and window exactly. In a cluster, it shuffles the pairs itself."""
+        pairs = self._pairs.map_values(ordered)
+        pairs = pairs.shuffle(f"{name}-keys") if "gap" in self._arguments and pairs._plan.is_shared else pairs
+        return pairs._then("count_distinct", name=name, **self._arguments)
+
+    def early_results(self) -> Revised[K, V]:
+        """Also returns each open window after every batch that changes it."""
+        return self.allowed_lateness(0).early_results()
+
+    def allowed_lateness(self, lateness: Duration) -> Revised[K, V]:
+        """Keeps each window for this much event time after its end, and returns it again after every batch that changes it."""
+        return Revised(self._pairs, self._arguments).allowed_lateness(lateness)
+
+
+class Revised(Generic[K, V]):
+    """Windows that can have several results. Each is a `Revision` that replaces the one before."""
+
+    def __init__(self, pairs: EventStream[tuple[K, V]], arguments: dict[str, Any]) -> None:
+        self._pairs, self._arguments = pairs, arguments
+
+    def early_results(self) -> Revised[K, V]:
+        """See `Windowed.early_results`."""
+        return Revised(self._pairs, self._arguments | {"early": True})
+
+    def allowed_lateness(self, lateness: Duration) -> Revised[K, V]:
+        """See `Windowed.allowed_lateness`."""
+        return Revised(self._pairs, self._arguments | {"lateness": milliseconds(lateness, "lateness") or 0})
+
+    def reduce(self, name: str, function: Reduce[V]) -> EventStream[tuple[tuple[K, Window], Revision]]:
+        """Like `Windowed.reduce`."""
+        return self._pairs._then("windows", name=name, function=reducer(function, "reduce"), **self._arguments)
+
+    def count(self, name: str) -> EventStream[tuple[tuple[K, Window], Revision]]:
         """Like `reduce` with `millpond.count`."""
         return self.reduce(name, count)

@@ -190,7 +190,9 @@ class Running:
         if node is None or node.input is None or node not in readable.values():
             raise ConfigurationError(f"{operator!r} has no state for each key. These have: {', '.join(readable) or 'none'}")
         is_count = node.operator == "reduce_state" and node.arguments["function"] == "count"
-        return LiveState(self._native.state(node.arguments["name"], node.input.key_type or "any", is_count), self)
+        kind = node.arguments.get("kind")
+        key_type = "collection" if kind else node.input.key_type or "any"
+        return LiveState(self._native.state(node.arguments["name"], key_type, is_count), self, kind)
 
 
 def _next_of(events: SimpleQueue[str]) -> str:

@@ -6,15 +6,18 @@ import asyncio
 import dataclasses
 import heapq
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from millpond import _millpond, _notebook, _process
+from millpond._collecting import KINDS
 
 if TYPE_CHECKING:
     from millpond.running import Running
 
 K = TypeVar("K")
 S = TypeVar("S")
+R = TypeVar("R")
 
 
 class LiveState(Generic[K, S]):
@@ -27,8 +30,8 @@ class LiveState(Generic[K, S]):
     that names its owner, and only `get` and `get_many` work.
     """
 
-    def __init__(self, native: _millpond.State, running: Running) -> None:
-        self._native, self._running = native, running
+    def __init__(self, native: _millpond.State, running: Running, kind: str | None = None) -> None:
+        self._native, self._running, self._kind = native, running, kind
 
     def get(self, key: K) -> S | None:
         """Returns the state of a key, or None."""
@@ -42,6 +45,28 @@ class LiveState(Generic[K, S]):
     async def get_async(self, key: K) -> S | None:
         """Like `get`, on a thread of the event loop's executor."""
         return await asyncio.to_thread(self.get, key)
+
+    def read(self, key: K, function: Callable[[Any], R]) -> R:
+        """Calls a function, such as `dict` or `len`, with the collection of a key. The other methods see only its size.
+
+        The function runs between two batches, so the next one waits for it. Its changes are undone.
+        """
+        _process.check_not_forked()
+        if self._kind is None or self._kind not in KINDS:
+            raise TypeError("read() is for the state of map_with_collection. Use get()")
+        kind, time_ms = KINDS[self._kind], self._running.progress().committed_ms
+        outcomes: list[Future[R]] = []
+
+        def call(lent: _millpond.Lent, _: object) -> None:
+            # A recovery can ask again.
+            outcomes.append(Future())
+            try:
+                outcomes[-1].set_result(function(kind(lent, time_ms)))
+            except Exception as error:
+                outcomes[-1].set_exception(error)
+
+        self._native.read(self._kind, key, call)
+        return outcomes[-1].result()
 
     def items(self, limit: int | None = None) -> list[tuple[K, S]]:
         """Returns all keys with their states, or at most `limit`, in no particular order. They must fit into memory."""

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from millpond import _batches, _functions, _states, _types, tables
+from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
 from millpond._plan import Node, key_type_name, reducer
@@ -30,7 +31,7 @@ Reduce = Callable[[V, V], V] | Aggregation
 Update = Callable[[list[V], S | None], S | None]
 
 
-class DStream(Outside[T], Generic[T]):
+class DStream(Outside[T], Collecting[T], Generic[T]):
     """A stream of batches of records. `StreamingContext.source` makes the first one, and each operator returns another.
 
     A stream can have several readers. Operators with "key" in their name need records that are tuples of a key and a value.
@@ -436,8 +437,8 @@ class DStream(Outside[T], Generic[T]):
 
     def initial_state(self, states: Mapping[Any, Any]) -> DStream[T]:
         """Gives keys their states in the first batch of this operator. Later starts ignore it."""
-        if self._node.operator == "reduce_by_key_and_window":
-            raise TypeError("a window has no initial state")
+        if self._node.operator == "reduce_by_key_and_window" or "kind" in self._node.arguments:
+            raise TypeError("a window has no initial state, and neither has a collection")
         return self._option("initial_state", initial_state=list(states.items()))
 
     def served(self) -> DStream[T]:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
+from millpond._functions import checked
 from millpond._plan import Node
 from millpond._stream import Stream
 from millpond.records import KafkaInput
@@ -31,6 +32,31 @@ class Table(Stream, Generic[K, R]):
     def updates(self) -> DStream[tuple[K, R | None]]:
         """Returns the rows that each batch has changed, with None for a removed one. A `KafkaSink` writes that as a tombstone."""
         return self._stream_of(self._plan.add(Node("table_updates", {}, self._node, key_type="any")))
+
+    def join(
+        self,
+        name: str,
+        other: Table[Any, Any],
+        *,
+        on: Callable[[R], object] | None = None,
+        how: Literal["inner", "left", "outer"] = "inner",
+    ) -> Table[K, tuple[Any, Any]]:
+        """Returns a table that pairs the rows of both, and follows every change. None stands for a row that is missing.
+
+        Rows are joined by their keys, or by the foreign key that `on` returns for a row of this table. If you change `on` or `how`,
+        change `name` too.
+        """
+        if not isinstance(other, Table):
+            raise TypeError(f"join needs a name and a Table, but it got {other!r}. Make one with to_table")
+        if how not in ("inner", "left", "outer") or (how == "outer" and on is not None):
+            raise ValueError(f"how must be 'inner' or 'left', or 'outer' for a join without on=, but it is {how!r}")
+        arguments = {"table": name, "on": on and checked(on, "join"), "keeps_left": how != "inner", "keeps_right": how == "outer"}
+        return Table(self._stream_of(self._plan.add(Node("join_tables", arguments, self._node, other._node, "any"))), name)
+
+    def hidden(self) -> Table[K, R]:
+        """Like `DStream.hidden`."""
+        self._node.arguments["hidden"] = True
+        return self
 
     def loaded_first(self) -> Table[K, R]:
         """Makes joins wait until the table is loaded even with `align_sources`."""

@@ -94,6 +94,56 @@ def tables(updates):
     yield updates.map(lambda pair: ("e", pair)).left_join_table(updates.to_table("copy"))
 
 
+def long_lists(pairs):
+    def events(name):
+        timed = pairs.event_time(name, lambda pair: pair[1] * 1000, out_of_orderness=100, idle_after=None)
+        return timed.flat_map(lambda pair: [("all", pair[1] * 100 + n) for n in range(20)])
+
+    def remind(key, value, state):
+        for number in range(20 if value else 0):
+            state.update(0)
+            state.set_timer(ZERO_MS + 6 * INTERVAL * 1000 - value * 100 - number)
+        return state.timer_ms
+
+    yield events("ordered").in_time_order("order").into_stream()
+    some = events("right").filter(lambda pair: pair[1] % 300 == 0)
+    yield events("left").left_join_between("join", some, before=0, after=0).into_stream()
+    yield pairs.map(lambda pair: ("all", pair[1])).map_with_state("timers", remind, timers=True)
+
+
+def collections(pairs):
+    def count(key, value, seen):
+        entry = (key, value % 3 / 2 - 0.5, None, b"\0", Color.RED)
+        seen[entry] = seen.get(entry, 0) + 1
+        return list(seen.items())
+
+    def windows(name):
+        return pairs.event_time(name, lambda pair: pair[1] * 1000, out_of_orderness=10, idle_after=None).tumbling(40)
+
+    yield pairs.map_with_collection("map", mp.Map, count)
+    yield pairs.map_with_collection("sorted", mp.SortedMap, count)
+    yield pairs.map_values(lambda value: value % 3).count_distinct_by_key("distinct")
+    yield pairs.count_window("last", 3, 1)
+    yield pairs.top_by_key("top", 2)
+    rows = pairs.to_table("rows")
+    yield rows.join("joined", rows, on=lambda value: "ab"[value % 2]).updates()
+    yield windows("a").group("group").into_stream()
+    yield windows("b").top("best", 2).into_stream()
+    yield windows("c").count_distinct("different").into_stream()
+    yield windows("d").early_results().count("early").into_stream()
+
+
+def calls(pairs):
+    async def double(number):
+        return 2 * number
+
+    yield pairs.map_recorded("recorded", lambda pair: pair[0], str.upper)
+    yield pairs.map_async("looked_up", lambda pair: pair[1], double)
+    # An outcome can come in any batch, so only a wrong one is put out.
+    outcomes = pairs.call_after_commit("called", lambda call: double(call.request))
+    yield outcomes.filter(lambda outcome: outcome[1] != 2 * outcome[0].request)
+
+
 def values(records):
     keys = records.filter(can_be_key)
     yield keys.running_count("keys").map(lambda pair: f"key {show(pair[0])} {pair[1]}")
@@ -115,6 +165,11 @@ PIPELINES = {"batch_time": (batch_time, PAIRS), "event_time": (event_time, PAIRS
 """Each with the records of six batches."""
 if hasattr(mp.EventStream, "calendar"):  # Older packages write their fixtures with this module too.
     PIPELINES["calendar"] = (calendar, PAIRS)
+PIPELINES["long_lists"] = (long_lists, PAIRS)
+if hasattr(mp, "Calls"):
+    PIPELINES["calls"] = (calls, PAIRS)
+if hasattr(mp, "Map"):
+    PIPELINES["collections"] = (collections, PAIRS)
 if hasattr(mp, "Table"):  # Only the stored row shows that the last record changes nothing.
     PIPELINES["tables"] = (tables, [*PAIRS[:5], [("a", None), ("z", 1), ("c", 6)]])
 

@@ -1,0 +1,73 @@
+"""The operators of `DStream` that keep many values for each key."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from millpond import _millpond
+from millpond._functions import checked
+from millpond._order import ordered
+from millpond.collections import Collection, List, Map, SortedMap
+
+if TYPE_CHECKING:
+    from millpond.streams import DStream
+
+T = TypeVar("T", covariant=True)
+K = TypeVar("K")
+V = TypeVar("V")
+
+KINDS: dict[str, type[Collection]] = {kind.__name__: kind for kind in (Map, SortedMap, List)}
+
+
+def best(n: int, by: Callable[[Any], Any] | None) -> Callable[[list[Any], list[Any]], list[Any]]:
+    if not isinstance(n, int) or n < 1:
+        raise ValueError(f"the number of values to keep must be at least 1, but it is {n!r}")
+    return lambda older, newer: heapq.nlargest(n, older + newer, key=by)
+
+
+class Collecting(Generic[T]):
+    def _pairs(self) -> DStream[Any]:
+        return cast("DStream[Any]", self)
+
+    def map_with_collection(
+        self: Collecting[tuple[K, V]], name: str, kind: type[Collection], function: Callable[[K, V, Any], Any]
+    ) -> DStream[Any]:
+        """Calls `function(key, value, collection)` for each record, with the key's `Map`, `SortedMap` or `List`.
+
+        It returns the results that are not None. For several results, use `yield`. `schema` migrates the values of the entries.
+        """
+        kind = getattr(kind, "__origin__", kind)
+        if kind not in KINDS.values():
+            raise TypeError(f"map_with_collection needs millpond.Map, SortedMap or List after its name, but it got {kind!r}")
+        checked(function, "map_with_collection")
+
+        def call(lent: _millpond.Lent, arguments: list[Any]) -> list[Any]:
+            key, value, time_ms = arguments
+            collection = kind(lent, time_ms)
+            made = function(key, value, collection)
+            results = list(made) if isinstance(made, Iterator) else [] if made is None else [made]
+            collection._store()
+            return results
+
+        results = self._pairs()._by_key("map_with_collection", object, name=name, kind=kind.__name__, function=call)
+        results._node.key_type = None
+        return results
+
+    def count_distinct_by_key(self: Collecting[tuple[K, V]], name: str) -> DStream[tuple[K, int]]:
+        """Counts the different values of each key exactly, and returns the counts that a batch has changed."""
+        return self._pairs().map_values(ordered)._by_key("count_distinct_by_key", object, name=name, kind="distinct")
+
+    def count_window(self: Collecting[tuple[K, V]], name: str, size: int, slide: int | None = None) -> DStream[tuple[K, list[V]]]:
+        """Returns the last `size` values of a key as soon as it has so many, and then after every `slide` more. Default: `size`."""
+        return self._pairs()._by_key(
+            "count_window", object, name=name, size=size, slide=size if slide is None else slide, kind="List"
+        )
+
+    def top_by_key(
+        self: Collecting[tuple[K, V]], name: str, n: int, by: Callable[[V], Any] | None = None
+    ) -> DStream[tuple[K, list[V]]]:
+        """Keeps the `n` greatest values of each key, or those with the greatest results of `by`. Returns them for each key of a batch."""
+        merge = best(n, by)
+        return self._pairs().update_active_by_key(name, lambda values, kept: merge(kept or [], values))

@@ -1,0 +1,57 @@
+"""Turns a value into bytes that are equal and ordered like the values. Stored collections depend on them: see docs/formats-state.md."""
+
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from numbers import Integral
+from uuid import UUID
+
+_INVERTED = bytes(range(255, -1, -1))
+
+
+def ordered(value: object) -> bytes:
+    match value:
+        case str():
+            return b"\x20" + _ended(value.encode("utf-8", "surrogatepass"))
+        case int() | float() | Decimal():
+            return _number(Decimal(value))
+        case tuple():
+            return b"\x40" + b"".join(map(ordered, value)) + b"\0"
+        case None:
+            return b"\x01"
+        case bytes():
+            return b"\x21" + _ended(value)
+        case UUID():
+            return b"\x22" + value.bytes
+        case datetime():
+            offset, since = value.utcoffset(), value.replace(tzinfo=None) - datetime(1970, 1, 1)
+            return b"\x31" + ordered(since) if offset is None else b"\x32" + ordered(since - offset)
+        case date():
+            return b"\x30" + ordered(value.toordinal())
+        case timedelta():
+            # The times of pandas have nanoseconds.
+            return b"\x33" + ordered(value // timedelta(microseconds=1) * 1000 + getattr(value, "nanoseconds", 0))
+        case Enum():
+            return b"\x23" + ordered((type(value).__name__, value.value))
+        case Integral():
+            return ordered(int(value))
+    raise TypeError(
+        f"a {type(value).__name__} cannot be the key of an entry or a distinct value. Use a number, a str, bytes, a UUID, a date, "
+        "a datetime, a timedelta, an Enum, None, or a tuple of these"
+    )
+
+
+def _ended(data: bytes) -> bytes:
+    return data.replace(b"\0", b"\0\xff") + b"\0"
+
+
+def _number(number: Decimal) -> bytes:
+    if number.is_nan():
+        raise ValueError("NaN cannot be the key of an entry or a distinct value, because it equals nothing. Use None")
+    if number.is_zero():
+        return b"\x12"
+    if number.is_infinite():
+        return b"\x10" if number < 0 else b"\x14"
+    digits = bytes(digit + 1 for digit in number.as_tuple().digits).rstrip(b"\x01")
+    magnitude = (number.adjusted() + 2**31).to_bytes(4, "big") + digits + b"\0"
+    return b"\x11" + magnitude.translate(_INVERTED) if number < 0 else b"\x13" + magnitude

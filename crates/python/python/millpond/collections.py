@@ -1,0 +1,184 @@
+"""`Map`, `SortedMap` and `List`: what `DStream.map_with_collection` keeps for each key. They can be larger than memory."""
+
+from __future__ import annotations
+
+import gc
+import sys
+from bisect import bisect_left
+from collections.abc import Iterator, MutableMapping, MutableSequence
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any, TypeVar, overload
+from uuid import UUID
+
+from millpond import _millpond
+from millpond._order import ordered
+from millpond._types import epoch_ms
+
+E = TypeVar("E")
+V = TypeVar("V")
+
+_IMMUTABLE = {type(None), bool, int, float, str, bytes, Decimal, UUID, date, datetime, timedelta}
+_WATCHED = 1000
+
+
+def _is_in_use(owner: object) -> bool:
+    """Returns whether anything else refers to a mutable part of an object."""
+    # The first part shows how many references the counting itself takes.
+    parts: list[object] = [
+        [],
+        *(part for part in gc.get_referents(owner) if type(part) not in _IMMUTABLE and not isinstance(part, type | Enum)),
+    ]
+    own, *counts = map(sys.getrefcount, parts)
+    return any(count > own + 1 for count in counts) or any(map(_is_in_use, parts[1:]))
+
+
+class Collection:
+    """The entries of one key during one call. A value that the call changes in place is stored too, as in a dict or a list."""
+
+    def __init__(self, lent: _millpond.Lent, time_ms: int) -> None:
+        self.time_ms = time_ms
+        """The time of the batch, in milliseconds since 1970."""
+        self._ask = lent.ask
+        # By place, the mutable values that the function has seen, with their stored bytes.
+        self._watched: dict[Any, tuple[Any, bytes]] = {}
+        self._limit = _WATCHED
+
+    def __len__(self) -> int:
+        return int(self._ask("len"))
+
+    def __repr__(self) -> str:
+        return f"<millpond.{type(self).__name__}>"
+
+    def clear(self) -> None:
+        """Removes all entries."""
+        self._ask("clear")
+        self._watched.clear()
+
+    def _get(self, place: bytes | int) -> Any:
+        """Returns a tuple that ends with the value, or None."""
+        if place in self._watched:
+            return self._watched[place][:1]
+        if (found := self._ask("get", place)) is not None:
+            self._watch(place, found[1])
+        return found
+
+    def _watch(self, place: bytes | int, value: Any) -> None:
+        self._watched.pop(place, None)
+        if type(value) in _IMMUTABLE:
+            return
+        if len(self._watched) >= self._limit:
+            # A long scan must not keep its values. Those that nothing else refers to can no longer be changed.
+            self._store()
+            self._watched = {at: known for at, known in self._watched.items() if _is_in_use(known)}
+            self._limit = 2 * len(self._watched) + _WATCHED
+        self._watched[place] = value, _millpond.encode(value)
+
+    def _store(self) -> None:
+        for place, (value, stored) in self._watched.items():
+            if (now := _millpond.encode(value)) != stored:
+                self._ask("replace", place, None, value)
+                self._watched[place] = value, now
+
+
+class Map(Collection, MutableMapping[E, V]):
+    """Like a dict. Keys are numbers, texts, bytes, UUIDs, dates, times, enums, None, or tuples of these."""
+
+    def __getitem__(self, key: E) -> V:
+        if (found := self._get(ordered(key))) is None:
+            raise KeyError(key)
+        value: V = found[-1]
+        return value
+
+    def __setitem__(self, key: E, value: V) -> None:
+        self.set(key, value)
+
+    def set(self, key: E, value: V, *, until: datetime | int | None = None) -> None:
+        """Sets a value, which is gone in the first later batch at or after `until`. Without that, it does not expire."""
+        place = ordered(key)
+        self._ask("insert", place, key, value, None if until is None else epoch_ms(until))
+        self._watch(place, value)
+
+    def __delitem__(self, key: E) -> None:
+        place = ordered(key)
+        self._watched.pop(place, None)
+        if self._ask("remove", place) is None:
+            raise KeyError(key)
+
+    def __iter__(self) -> Iterator[E]:
+        return self._keys(range(len(self)))
+
+    def __reversed__(self) -> Iterator[E]:
+        return self._keys(range(len(self))[::-1])
+
+    def _keys(self, positions: range) -> Iterator[E]:
+        size = len(self)
+        for position in positions:
+            yield self._ask("nth", position)[0]
+            if len(self) != size:
+                raise RuntimeError("the map has changed its size during a loop. Loop over a list() of its keys")
+
+
+class SortedMap(Map[E, V]):
+    """Like `Map`, in the order of its keys."""
+
+    def rank(self, key: E) -> int:
+        """Returns the number of keys below this one."""
+        return int(self._ask("rank", ordered(key)))
+
+    def nth(self, rank: int) -> tuple[E, V]:
+        """Returns the entry with this rank. The highest has -1."""
+        key = self._ask("nth", range(len(self))[rank])[0]
+        return key, self[key]
+
+    def range(self, start: E | None = None, stop: E | None = None, *, reverse: bool = False) -> Iterator[tuple[E, V]]:
+        """Returns the entries from `start` up to, but without, `stop`."""
+        ranks = range(0 if start is None else self.rank(start), len(self) if stop is None else self.rank(stop))
+        return ((key, self[key]) for key in self._keys(ranks[::-1] if reverse else ranks))
+
+
+class List(Collection, MutableSequence[V]):
+    """Like a list, but a change is cheap at any position."""
+
+    def _position(self, index: Any) -> int:
+        if isinstance(index, slice):
+            raise TypeError("a List cannot assign to a slice. Use del and insert")
+        if not -(size := len(self)) <= index < size:
+            raise IndexError(f"a List of {size} values has no index {index}")
+        return int(range(size)[index])
+
+    @overload
+    def __getitem__(self, index: int) -> V: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[V]: ...
+    def __getitem__(self, index: int | slice) -> Any:
+        if isinstance(index, slice):
+            return [self._get(position)[-1] for position in range(len(self))[index]]
+        return self._get(self._position(index))[-1]
+
+    def __setitem__(self, index: Any, value: Any) -> None:
+        position = self._position(index)
+        self._ask("replace", position, None, value)
+        self._watch(position, value)
+
+    def __delitem__(self, index: int | slice) -> None:
+        gone = sorted(range(len(self))[index]) if isinstance(index, slice) else [self._position(index)]
+        for position in reversed(gone):
+            self._ask("remove", position)
+            self._watched.pop(position, None)
+        if gone and gone[0] < len(self):
+            self._watched = {at - bisect_left(gone, at): known for at, known in self._watched.items()}
+
+    def insert(self, index: int, value: V) -> None:
+        """Inserts a value before a position."""
+        position = len(range(len(self))[:index])
+        self._ask("insert", position, None, value)
+        self._watched = {at + (at >= position): known for at, known in self._watched.items()}
+        self._watch(position, value)
+
+    def append(self, value: V, *, until: datetime | int | None = None) -> None:
+        """Appends a value, which is gone in the first later batch at or after `until`. Without that, it does not expire."""
+        position = len(self)
+        self._ask("insert", position, None, value, None if until is None else epoch_ms(until))
+        self._watch(position, value)

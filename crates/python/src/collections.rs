@@ -1,0 +1,198 @@
+//! Lends the collection of a key to a Python function. `millpond.collections` has the classes that the function sees.
+
+use std::sync::{Mutex, PoisonError};
+use std::thread::{self, ThreadId};
+
+use millpond::collections::{Collection, List, Map, SortedMap};
+use millpond::{Datum, Error, Result};
+use millpond_connector::guard::{self, Place};
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+
+use crate::arguments::{Arguments, unknown};
+use crate::convert::{self, Encoder};
+use crate::function::{Function, failed, or_fail, raised, result_of};
+use crate::gil::attach;
+use crate::graph::{self, Records, Stream, count};
+use crate::keyed::with_access;
+use crate::keys::{Keyed, Pairs};
+use crate::migrations;
+
+/// A key as the program has given it, and its value. Maps find it by bytes that are in the order of Python's values.
+pub(crate) type Pair = (Datum, Datum);
+pub(crate) type HashedPairs = Map<Vec<u8>, Pair>;
+pub(crate) type SortedPairs = SortedMap<Vec<u8>, Pair>;
+
+/// What Python asks of a collection. Each operation uses only some of the fields.
+pub(crate) struct Request<'a> {
+    operation: &'a str,
+    order: &'a [u8],
+    index: usize,
+    pair: Pair,
+    until_ms: Option<u64>,
+}
+
+pub(crate) trait Entries {
+    /// Returns a number, or the pair that was found.
+    fn answer(&mut self, request: Request<'_>) -> Option<Datum>;
+}
+
+fn shown((key, value): &Pair) -> Datum {
+    Datum::pair(key, value)
+}
+
+macro_rules! answer_of_map {
+    ($map:ident, $request:ident) => {{
+        let Request { operation, order, index, pair, until_ms } = $request;
+        match (operation, until_ms) {
+            ("len", _) => return Some(count($map.len() as u64)),
+            ("get", _) => return $map.get(order).map(shown),
+            ("nth", _) => return $map.nth(index).map(|(_, pair)| shown(&pair)),
+            ("remove", _) => return $map.remove(order).as_ref().map(shown),
+            ("insert", None) => _ = $map.insert(order.to_vec(), pair),
+            ("insert", Some(at_ms)) => _ = $map.insert_until(order.to_vec(), pair, at_ms),
+            ("replace", _) => $map.get_mut(order)?.1 = pair.1,
+            ("clear", _) => $map.clear(),
+            (other, _) => guard::fail(unknown(other)),
+        }
+        None
+    }};
+}
+
+impl Entries for HashedPairs {
+    fn answer(&mut self, request: Request<'_>) -> Option<Datum> {
+        answer_of_map!(self, request)
+    }
+}
+
+impl Entries for SortedPairs {
+    fn answer(&mut self, request: Request<'_>) -> Option<Datum> {
+        if request.operation == "rank" {
+            Some(count(self.rank(request.order) as u64))
+        } else {
+            answer_of_map!(self, request)
+        }
+    }
+}
+
+impl Entries for List<Datum> {
+    fn answer(
+        &mut self,
+        Request { operation, index, pair: (none, value), until_ms, .. }: Request<'_>,
+    ) -> Option<Datum> {
+        match (operation, until_ms) {
+            ("len", _) => return Some(count(self.len() as u64)),
+            ("get", _) => return self.get(index).map(|value| Datum::pair(&none, value)),
+            ("remove", _) => _ = self.remove(index),
+            ("insert", None) => self.insert(index, value),
+            ("insert", Some(at_ms)) => self.push_until(value, at_ms),
+            ("replace", _) => *self.get_mut(index)? = value,
+            ("clear", _) => self.clear(),
+            (other, _) => guard::fail(unknown(other)),
+        }
+        None
+    }
+}
+
+struct Loan {
+    entries: *mut dyn Entries,
+    thread: ThreadId,
+    /// The collection may be half changed, so the call fails even if the function catches the exception.
+    failure: Option<Error>,
+}
+
+// SAFETY: Only `thread` follows the pointer.
+unsafe impl Send for Loan {}
+
+/// A collection during one call.
+#[pyclass(frozen, module = "millpond._millpond")]
+pub(crate) struct Lent(Mutex<Option<Loan>>);
+
+#[pymethods]
+impl Lent {
+    /// `place` is the position in a list, or the ordered bytes of a key.
+    #[pyo3(signature = (operation, place=None, key=None, value=None, until_ms=None))]
+    fn ask<'py>(
+        &self,
+        py: Python<'py>,
+        operation: &str,
+        place: Option<Bound<'py, PyAny>>,
+        key: Option<Bound<'py, PyAny>>,
+        value: Option<Bound<'py, PyAny>>,
+        until_ms: Option<u64>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let [key, value] =
+            [key, value].map(|one| one.map_or(Ok(Datum::default()), |one| Encoder::default().datum(&one)));
+        let order =
+            place.as_ref().and_then(|place| place.cast::<pyo3::types::PyBytes>().ok()).map(|bytes| bytes.as_bytes());
+        let index = place.as_ref().filter(|_| order.is_none()).map_or(Ok(0), |place| place.extract())?;
+        let request = Request { operation, order: order.unwrap_or_default(), index, pair: (key?, value?), until_ms };
+        let answer = self.answer(request).ok_or_else(|| {
+            PyRuntimeError::new_err(
+                "a collection can only be used in the call that has got it. Copy it with list() or dict()",
+            )
+        })?;
+        convert::object(py, &answer.map_err(|error| raised(py, &error))?.unwrap_or_default())
+    }
+}
+
+impl Lent {
+    /// Runs no Python code, which could wait for the lock.
+    fn answer(&self, request: Request<'_>) -> Option<Result<Option<Datum>>> {
+        let mut loan = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let loan = loan.as_mut().filter(|loan| loan.thread == thread::current().id() && loan.failure.is_none())?;
+        // SAFETY: `lend` does not use its exclusive reference before it has taken the loan back, and the lock excludes other uses.
+        let entries = unsafe { &mut *loan.entries };
+        let answer = guard::call(Place::Task, || entries.answer(request));
+        Some(answer.inspect_err(|error| loan.failure = Some(Error::new(error.kind(), error.to_string()))))
+    }
+}
+
+/// Calls `function(lent, [arguments])`. Errors show the arguments that have a name.
+pub(crate) fn lend(
+    entries: &mut (dyn Entries + 'static),
+    function: &Function,
+    arguments: &[(&str, &Datum)],
+) -> Result<Datum> {
+    attach(|py| {
+        let (loan, failed) =
+            (Loan { entries, thread: thread::current().id(), failure: None }, |error| failed(py, error, arguments));
+        let lent = Bound::new(py, Lent(Mutex::new(Some(loan)))).map_err(failed)?;
+        let values = convert::list(py, arguments.iter().map(|(_, value)| *value));
+        // A panic must not leave the loan open.
+        let result = guard::call(Place::Task, || function.bind(py).call1((&lent, values?)));
+        let loan = lent.get().0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        loan.and_then(|loan| loan.failure).map_or(Ok(()), Err)?;
+        result_of(&mut Encoder::default(), &result?.map_err(failed)?)
+    })
+}
+
+pub(crate) fn apply<'g>(operator: &str, input: Stream<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
+    let (Stream::Keyed(Keyed::Any(pairs)), name) = (input, node.text("name")?) else { return Err(unknown(operator)) };
+    Ok(match operator {
+        "count_distinct_by_key" => {
+            Stream::Keyed(Keyed::Any(with_access(pairs.count_distinct_by_key(&name), node)?.map_values(count)))
+        }
+        "count_window" => {
+            let windows = with_access(pairs.count_window(&name, node.get("size")?, node.get("slide")?), node)?;
+            Stream::Keyed(Keyed::Any(migrations::add(windows, node)?.map_values(|values| graph::list(&values))))
+        }
+        _ => Stream::Records(match node.text("kind")?.as_str() {
+            "Map" => migrations::add_for::<Pair, _>(mapped::<HashedPairs>(pairs, node)?, node)?,
+            "SortedMap" => migrations::add_for::<Pair, _>(mapped::<SortedPairs>(pairs, node)?, node)?,
+            _ => migrations::add(mapped::<List<Datum>>(pairs, node)?, node)?,
+        }),
+    })
+}
+
+fn mapped<'g, C: Collection + Entries>(pairs: Pairs<'g, Datum>, node: &Arguments<'_>) -> Result<Records<'g>> {
+    let function = node.function("function")?;
+    let results = pairs.map_with_collection(&node.text("name")?, move |time, key, value, collection: &mut C| {
+        graph::parts(&or_fail(lend(
+            collection,
+            &function,
+            &[("key", key), ("value", &value), ("", &count(time.as_ms()))],
+        )))
+    });
+    with_access(results, node)
+}

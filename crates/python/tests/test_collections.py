@@ -1,0 +1,134 @@
+"""Collections as state, the operators on them, windows with several results, and joins of tables."""
+
+import re
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+
+import millpond as mp
+import pytest
+from conftest import ROOT
+from hypothesis import given
+from hypothesis import strategies as st
+from millpond._order import ordered
+from millpond.testing import Pond
+from pipelines import collect, outputs, seeded, source
+from test_event_time import timed
+
+NUMBERS = (
+    st.integers() | st.floats(allow_nan=False) | st.decimals(allow_nan=False) | st.sampled_from([1, 1.0, True, Decimal("1.0")])
+)
+TIMES = st.datetimes(timezones=st.integers(-12, 12).map(lambda hours: timezone(timedelta(hours=hours))))
+TEXTS = st.text("\0a\xff😀", max_size=3)
+KEYS = [NUMBERS, TIMES, st.dates(), st.uuids(), st.tuples(TEXTS, NUMBERS), st.lists(TEXTS, max_size=2).map(tuple)]
+
+
+@seeded
+@given(st.one_of(st.lists(keys, min_size=4) for keys in KEYS))
+def test_the_bytes_of_keys_are_equal_and_ordered_like_the_keys(keys):
+    assert sorted(keys, key=ordered) == sorted(keys)
+    assert len(set(map(ordered, keys))) == len(set(keys))
+
+
+def test_the_example_of_the_book_forgets_a_country_after_a_minute():
+    example = {}
+    exec(re.findall(r"```python\n(.*?)```", (ROOT / "docs/operators/collections.md").read_text(), re.DOTALL)[0], example)
+    with Pond(lambda app: collect(example["alerts"](source(app))), batch_interval=30) as pond:
+        pond.feed("in", [(7, "DE"), (8, "DE")]).tick().feed("in", [(7, "FR"), (8, "FR"), (8, "BR")]).tick().crash()
+        assert pond.feed("in", [(7, "BR")]).tick().output("out") == [8]
+        countries = pond.running().state("countries")
+        assert (countries.get(8), countries.read(7, list)) == (2, ["FR", "BR"])
+        with pytest.raises(KeyError):
+            countries.read(7, lambda seen: seen["DE"])
+        with pytest.raises(RuntimeError, match="only be used in the call"):
+            len(countries.read(7, lambda seen: seen))
+
+
+@pytest.mark.parametrize("kind", [mp.Map, mp.SortedMap])
+def test_a_value_that_is_changed_in_place_is_stored_and_migrated(kind):
+    def add(_, count, lists):
+        first = lists.setdefault(Decimal("0.0"), [])
+        for number in range(count):
+            lists.setdefault(number, []).append(count)
+        first.append("last")
+        yield from (len(lists), lists[0.0])
+
+    with Pond(lambda app: collect(source(app).map_with_collection("s", kind, add))) as pond:
+        pond.feed("in", [("a", 1100)]).tick().crash().feed("in", [("a", 2)]).tick().stop_gracefully()
+        assert pond.output("out")[2:] == [1100, [1100, "last", 2, "last"]]
+        pond.build = lambda app: collect(source(app).map_with_collection("s", kind, add).schema(2, len))
+        assert pond.running().state("s").read("a", dict) == dict.fromkeys(range(1100), 1) | {0: 4, 1: 2}
+
+
+def test_a_long_scan_keeps_only_the_values_with_a_part_that_can_still_be_changed():
+    def tag(_, count, rows):
+        rows.update({number: {"tags": ([],)} for number in range(count)})
+        tags = rows[0]["tags"][0]
+        tags.append(sum(len(row["tags"][0]) for row in rows.values()))
+        return tags, len(rows._watched) < 1100
+
+    found = outputs(lambda pairs: pairs.map_with_collection("s", mp.Map, tag), [("a", 1200)], [("a", 0)], [("a", 0)])
+    assert found[2] == [([0, 1, 2], True)]
+
+
+def test_a_list_does_what_a_list_of_python_does():
+    def change(_, value, values):
+        values.append(new := [value])
+        values.insert(-2, [0])
+        values[0].append(value)
+        if value % 3 == 0:
+            del values[1:3]
+            values.pop(0)
+            values.reverse()
+        new.append(len(values))
+        return repr(values[:])
+
+    model = []
+    expected = [[change("a", value, model)] for value in range(1, 8)]
+    assert outputs(lambda pairs: pairs.map_with_collection("s", mp.List, change), *([("a", n)] for n in range(1, 8))) == expected
+
+
+def test_a_sorted_map_has_ranges_and_refuses_a_key_without_an_order():
+    def add(_, day, days):
+        days[day] = None
+        return [day.day for day, _ in days.range(datetime(2026, 1, 2), day, reverse=True)], days.nth(-1)[0].day
+
+    days = [[("a", datetime(2026, 1, day))] for day in (9, 1, 2, 3, 5)]
+    assert outputs(lambda pairs: pairs.map_with_collection("s", mp.SortedMap, add), *days)[-1] == [([3, 2], 9)]
+    with pytest.raises(mp.TaskFailed, match="a list cannot be the key"):
+        outputs(lambda pairs: pairs.map_with_collection("s", mp.SortedMap, add), [("a", [])])
+
+
+def test_distinct_counts_windows_by_count_and_the_best_values_span_batches():
+    batches = [("a", 5), ("a", 9), ("a", Decimal("5.0"))], [("a", 7)]
+    assert outputs(lambda pairs: pairs.count_distinct_by_key("s"), *batches) == [[("a", 2)], [("a", 3)]]
+    assert outputs(lambda pairs: pairs.count_window("s", 2), *batches) == [[("a", [5, 9])], [("a", [5, 7])]]
+    assert outputs(lambda pairs: pairs.top_by_key("s", 2), *batches)[1] == [("a", [9, 7])]
+
+
+def test_windows_have_groups_best_values_distinct_counts_and_revisions():
+    def results(compute):
+        batches = [("a", 2, 8), ("a", 1, 7), ("a", 2, 9)], [("z", 0, 13)], [("a", 4, 1)], [("z", 0, 40)], [("a", 8, 1)]
+        found = outputs(lambda records: compute(timed(records).tumbling(10)).hidden(), *batches)
+        return [value for batch in found for (key, _), value in batch if key == "a"]
+
+    assert results(lambda windows: windows.group("w")) == [[1, 2, 2]]
+    assert results(lambda windows: windows.top("w", 2, by=lambda value: -value)) == [[1, 2]]
+    assert results(lambda windows: windows.count_distinct("w")) == [2]
+    revisions = results(lambda windows: windows.early_results().allowed_lateness(10).reduce("w", mp.sum))
+    assert revisions == [(5, "early", []), (5, "on_time", []), (9, "late", [])]
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, [[], [(1, (2, "x"))], [(1, None)]]),
+        ({"how": "outer"}, [[(1, (2, None)), (2, (None, "y"))], [(1, (2, "x")), (2, None)], [(1, (None, "x"))]]),
+        ({"on": int}, [[(1, (2, "y"))], [(1, None)], []]),
+        ({"on": int, "how": "left"}, [[(1, (2, "y"))], [(1, (2, None))], [(1, None)]]),
+    ],
+)
+def test_a_join_of_tables_follows_both_sides(options, expected):
+    def join(left, right):
+        return left.to_table("left").join("both", right.to_table("right"), **options).updates()
+
+    assert outputs(join, [(1, 2)], [], [(1, None)], others=[[(2, "y")], [(1, "x"), (2, None)], []]) == expected
