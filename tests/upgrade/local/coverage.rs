@@ -79,8 +79,8 @@ fn stateful_operators(functions: &[Function]) -> BTreeSet<String> {
     let mut operators = BTreeSet::new();
     while let Some(Function { prefix, name, is_public, signature, .. }) = stateful.pop() {
         operators.extend(is_public.then(|| format!("{prefix}{name}")));
-        // The name of the state tells a window's `reduce` from that of an iterator.
-        let argument = if *is_public && signature.contains("name: &str") { r#"("|&|name)"# } else { "" };
+        // The name of the state tells a window's `reduce` from that of an iterator, and a table's `join` from that of texts.
+        let argument = if *is_public && signature.contains("name: &str") { r#"("\w|&|name)"# } else { "" };
         let call = regex(&format!(r"(?-u)\b{name}(::<[\w, ]*>)?\({argument}"));
         stateful.extend(others.extract_if(.., |function| call.is_match(&function.body)));
     }
