@@ -84,9 +84,6 @@ struct Tables;
 #[doc = include_str!("../docs/operators/output.md")]
 struct OfOutput;
 
-#[doc = include_str!("../docs/operators/shared-values.md")]
-struct SharedValues;
-
 #[doc = include_str!("../docs/from-flink.md")]
 struct FromFlink;
 

@@ -1,5 +1,5 @@
-//! The table of faults, with the expected outcome of each and the test that applies it. A test compares it with
-//! docs/failure-matrix.md.
+//! The table of faults, with the expected outcome of each and the test that applies it. `make chaos FAULT=list`
+//! prints it.
 
 use millpond_chaos::{Expected, Fault, Needs, Scene, Seen, faults};
 

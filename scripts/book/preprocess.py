@@ -1,4 +1,4 @@
-"""An mdBook preprocessor. Fills in generated lists, and redirects links that leave docs/."""
+"""An mdBook preprocessor. Redirects links that leave docs/."""
 
 import base64
 import json
@@ -13,27 +13,6 @@ DOCS = Path("docs")
 
 def chapters(items):
     return [item["Chapter"] for item in items if isinstance(item, dict) and "Chapter" in item]
-
-
-def all_settings():
-    """Returns the rows of all tables of settings in settings.md as one sorted table."""
-    rows = []
-    for section in (DOCS / "settings.md").read_text().split("\n## ")[1:]:
-        anchor = section.split("\n")[0].lower().replace(" ", "-")
-        for table in re.findall(r"(?m)(?:^\|.*\n)+", section):
-            head, _, *body = [[cell.strip() for cell in line[1:-1].split("|")] for line in table.splitlines()]
-            # The type either heads the column of names, or has a column of its own before it.
-            has_type_column = head[2:3] == ["what it does"]
-            if not has_type_column and not head[0].startswith("`"):
-                continue
-            owner = head[0]
-            for cells in body:
-                if has_type_column:
-                    owner = cells.pop(0) or owner
-                name, meaning, *values = cells
-                row = [f"[{name}](#{anchor})", owner, meaning, *(values or ["off", ""])]
-                rows.append(f"| {' | '.join(row)} |".replace("](#", "](settings.md#"))
-    return "\n".join(["| setting | of | what it does | default | unit and limits |", "|---" * 5 + "|", *sorted(rows)])
 
 
 def redirect(link, page):
@@ -69,11 +48,10 @@ def process(items):
         if chapter["path"]:
             page = DOCS / chapter["path"]
             pages.add(page)
-            text = re.sub("<!-- all settings -->", lambda _: all_settings(), chapter["content"])
             chapter["content"] = re.sub(
                 r"(?ms)^```.*?^```|\[([^\[\]]*)\]\(([^)\s]+)\)",
                 lambda found: rewrite(found[1], found[2], page) if found[2] else found[0],
-                text,
+                chapter["content"],
             )
     return pages
 

@@ -1,4 +1,4 @@
-//! Section C of docs/cases-operators.md: joins within a batch.
+//! The conformance cases C: joins within a batch.
 
 use millpond::DStream;
 use millpond_testkit::{OutputBatches, batches};

@@ -1,4 +1,4 @@
-//! Section J of docs/cases-operators.md: the life cycle, and failures that are recovered while the context runs.
+//! The conformance cases J: the life cycle, and failures that are recovered while the context runs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

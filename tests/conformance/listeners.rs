@@ -1,4 +1,4 @@
-//! Section R of docs/cases-operators.md: the events for listeners, the progress tracker, and failing listeners.
+//! The conformance cases R: the events for listeners, the progress tracker, and failing listeners.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};

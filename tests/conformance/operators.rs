@@ -1,4 +1,4 @@
-//! Section B of docs/cases-operators.md: stateless operators. Also H14: a stream that is used twice is computed once.
+//! The conformance cases B: stateless operators. Also H14: a stream that is used twice is computed once.
 
 use millpond::TextFile as _;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Section P of docs/cases-operators.md: the rate estimator, and inputs with a rate limit.
+//! The conformance cases P: the rate estimator, and inputs with a rate limit.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Sections J, L and M of docs/cases-operators.md, for receivers and the end of sources, with complete contexts.
+//! The conformance cases J, L and M, for receivers and the end of sources, with complete contexts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

@@ -1,4 +1,4 @@
-//! Section I of docs/cases-operators.md: a sink's output across crashes.
+//! The conformance cases I: a sink's output across crashes.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

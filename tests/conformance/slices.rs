@@ -1,4 +1,4 @@
-//! Section E of docs/cases-operators.md: remember and slice.
+//! The conformance cases E: remember and slice.
 
 use millpond::stream::Slices;
 use millpond::{BatchTime, Result, Running, StreamingContext, seconds};

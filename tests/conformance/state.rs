@@ -1,4 +1,4 @@
-//! Sections D and G of docs/cases-operators.md: keyed state, with and without a crash after every batch.
+//! The conformance cases D and G: keyed state, with and without a crash after every batch.
 
 use millpond::{BatchTime, DStream, State};
 

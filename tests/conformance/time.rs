@@ -1,4 +1,4 @@
-//! Section A of docs/cases-operators.md: times, durations, and the times of the first batches.
+//! The conformance cases A: times, durations, and the times of the first batches.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Section G of docs/cases-operators.md: timeouts, initial states and state snapshots. Also the initial state of D3.
+//! The conformance cases G: timeouts, initial states and state snapshots. Also the initial state of D3.
 
 use std::time::Duration;
 

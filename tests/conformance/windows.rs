@@ -1,4 +1,4 @@
-//! Section F of docs/cases-operators.md: windows.
+//! The conformance cases F: windows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

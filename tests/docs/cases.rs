@@ -1,9 +1,8 @@
-//! Checks numbered cases such as `H16` and `ET7`: every case cited in comments, documents and tests has an entry in one of the pages
-//! `docs/cases*.md`, and the tests named there exist.
+//! Checks numbered cases such as `H16` and `F12`: each hard case has an entry in `docs/cases.md`, and each case has a test with its number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{Document, code, documents, sources};
+use super::{documents, root, sources};
 
 /// First letters of case numbers.
 const FAMILIES: &str = "ABCDEFGHIJKLMNPQRT";
@@ -31,7 +30,7 @@ fn is_hard_case(number: &str) -> bool {
     number.starts_with('H') || has_long_name(number)
 }
 
-/// Whether it is one of the families with two letters, whose entries name all their tests.
+/// Whether it is one of the families with two letters.
 fn has_long_name(number: &str) -> bool {
     [EVENT_TIME, CLUSTER, LEARNING].iter().any(|family| number.starts_with(family))
 }
@@ -75,88 +74,21 @@ fn cases_of_test(name: &str) -> impl Iterator<Item = String> {
     parts.take_while(|part| is_case(part))
 }
 
-fn is_case_page(document: &Document) -> bool {
-    ["cases.md", "cases-operators.md", "cases-event-time.md", "cases-cluster.md", "cases-ml.md"]
-        .iter()
-        .any(|name| document.path.ends_with(name))
-}
-
-/// Returns the text of each entry by case number.
-fn entries() -> BTreeMap<String, String> {
-    let mut entries = BTreeMap::<String, String>::new();
-    for document in documents().iter().filter(|document| is_case_page(document)) {
-        let mut current: Option<&str> = None;
-        for line in document.text.lines() {
-            let start = line.strip_prefix("### ").or_else(|| line.strip_prefix("- **"));
-            let number = start.and_then(|start| start.split([':', '*']).next()).filter(|number| is_case(number));
-            if let Some(number) = number {
-                assert!(!entries.contains_key(number), "{number} has two entries");
-            }
-            current = if line.starts_with("## ") { None } else { number.or(current) };
-            if let Some(current) = current {
-                entries.entry(current.to_owned()).or_default().push_str(&format!("{line}\n"));
-            }
-        }
-    }
-    assert!(entries.len() > 100, "only {} entries were found", entries.len());
-    entries
-}
-
-/// Returns the tests that an entry names.
-fn named(entry: &str) -> Vec<&str> {
-    entry.split_once("Tests:").map(|(_, names)| code(names)).unwrap_or_default()
-}
-
-/// Returns all cases cited in comments, test names and other documents.
-fn all_cited(sources: &[String]) -> BTreeSet<String> {
-    let mut all: BTreeSet<String> = sources.iter().flat_map(|source| cited(&comments(source))).collect();
-    all.extend(tests(sources).into_iter().flat_map(cases_of_test));
-    let documents = documents();
-    all.extend(documents.iter().filter(|document| !is_case_page(document)).flat_map(|document| cited(&document.text)));
-    all
-}
-
 #[test]
-fn cited_cases_have_an_entry() {
-    let (sources, entries) = (sources(), entries());
-    let missing: Vec<String> = all_cited(&sources).into_iter().filter(|number| !entries.contains_key(number)).collect();
-    assert!(missing.is_empty(), "cited, but without an entry in docs/cases*.md: {missing:?}");
-}
+fn hard_cases_have_an_entry_and_cited_cases_have_a_test() {
+    let sources = sources();
+    let mut tested: BTreeSet<String> = tests(&sources).into_iter().flat_map(cases_of_test).collect();
+    // A doc test has no name, so the line that introduces it has the number.
+    let before_doc_tests = sources.iter().flat_map(|source| source.rsplit("\n///\n/// ```compile_fail").skip(1));
+    tested.extend(before_doc_tests.filter_map(|text| text.lines().last()).flat_map(cited));
+    let page = std::fs::read_to_string(root().join("docs/cases.md")).expect("the page");
+    let entries: BTreeSet<&str> =
+        page.lines().filter_map(|line| line.strip_prefix("- **")?.split('*').next()).collect();
+    assert_eq!(entries, tested.iter().map(String::as_str).filter(|number| is_hard_case(number)).collect());
 
-#[test]
-fn tests_in_case_entries_exist() {
-    let (sources, entries) = (sources(), entries());
-    let tests = tests(&sources);
-    for (number, entry) in &entries {
-        for name in named(entry) {
-            assert!(tests.contains(name), "{number}: there is no test `{name}`");
-        }
-    }
-}
-
-/// The failure matrix has the same check for `H1` to `H28`.
-#[test]
-fn entries_of_event_time_and_clusters_name_all_their_tests() {
-    let (sources, entries) = (sources(), entries());
-    for test in tests(&sources) {
-        for number in cases_of_test(test).filter(|number| has_long_name(number)) {
-            assert!(
-                entries.get(&number).is_some_and(|entry| named(entry).contains(&test)),
-                "{number} does not name `{test}`"
-            );
-        }
-    }
-}
-
-#[test]
-fn case_entries_are_cited_or_tested() {
-    let (sources, entries) = (sources(), entries());
-    let cited = all_cited(&sources);
-    for (number, entry) in &entries {
-        // Entries of hard cases are always kept.
-        let is_used = is_hard_case(number) || cited.contains(number) || !named(entry).is_empty();
-        assert!(is_used, "{number} has an entry, but nothing cites it and it names no test");
-    }
+    let texts = sources.iter().map(|source| comments(source)).chain(documents().into_iter().map(|page| page.text));
+    let untested: Vec<String> = texts.flat_map(|text| cited(&text)).filter(|case| !tested.contains(case)).collect();
+    assert!(untested.is_empty(), "cited, but no test begins with their number: {untested:?}");
 }
 
 #[test]

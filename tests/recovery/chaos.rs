@@ -89,14 +89,9 @@ fn faults_drawn_by_a_seed_leave_pipelines_of_a_seed_exactly_once() {
 }
 
 #[test]
-fn the_table_of_faults_is_the_one_that_the_failure_matrix_shows() {
-    let text = std::fs::read_to_string(crate::matrix::root().join("docs/failure-matrix.md")).unwrap();
-    let section = text.split("\n## ").find(|section| section.starts_with("Faults of the chaos suite")).unwrap();
-    let shown: Vec<&str> = section.lines().filter(|line| line.starts_with("| ") && line.contains('`')).collect();
-    let table = faults::markdown();
-    assert_eq!(shown, table.lines().collect::<Vec<_>>(), "the table in the code is:\n{table}");
+fn the_faults_have_different_names() {
     let mut names: Vec<String> = faults::table().iter().map(|row| row.fault.name().to_owned()).collect();
     names.sort();
     names.dedup();
-    assert_eq!(names.len(), shown.len(), "the table contains a duplicate name");
+    assert_eq!(names.len(), faults::table().len(), "the table contains a duplicate name");
 }

@@ -1,4 +1,4 @@
-//! Simulated applications and clusters (docs/design.md, "How we know"): short runs on one thread, with faults derived
+//! Simulated applications and clusters (docs/testing.md): short runs on one thread, with faults derived
 //! from seeds.
 //!
 //! They arm every failpoint, so each test runs in a separate process: this program, started again for a single test.
