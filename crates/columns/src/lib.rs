@@ -14,6 +14,7 @@
 //! | `i128`, `u128`, a decimal | text |
 
 mod column;
+mod declared;
 mod encoder;
 mod flat;
 mod gaps;
@@ -31,6 +32,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use column::ColumnBuilder;
+pub use declared::{Declared, FieldType};
 pub use encoder::Encoder;
 use flat::FlatBuilder;
 

@@ -22,6 +22,8 @@ mod parquet;
 #[cfg(feature = "s3")]
 mod profile;
 mod requests;
+#[cfg(feature = "parquet")]
+mod shape;
 mod shipper;
 mod sink;
 #[cfg(feature = "tables")]
@@ -32,8 +34,8 @@ pub use delta::{Delta, DeltaSink};
 pub use files::ObjectFiles;
 #[cfg(feature = "iceberg")]
 pub use iceberg::{Iceberg, IcebergSink};
-#[cfg(feature = "parquet")]
-pub use parquet::Parquet;
 pub use sink::ObjectSink;
 #[cfg(feature = "tables")]
-pub use table::{shape::ColumnType, sink::TableSink};
+pub use table::sink::TableSink;
+#[cfg(feature = "parquet")]
+pub use {self::parquet::Parquet, millpond_columns::FieldType, shape::ColumnType};

@@ -6,17 +6,22 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
+use arrow_schema::Schema;
 use bytes::Bytes;
-use millpond_columns::{Columns, Encoder};
+use millpond_columns::{Columns, Declared, Encoder};
 use millpond_connector::files::{FileReader, FileWriter};
 use millpond_connector::sink::{Encode, Records, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result, codec};
-use parquet::arrow::ArrowWriter;
-use parquet::basic::Compression;
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
+use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
+use parquet::basic::{Compression, LogicalType};
 use parquet::file::metadata::ParquetMetaDataReader;
 use parquet::file::properties::WriterProperties;
+use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use crate::shape::{ColumnTypes, Rows, Shape, uuid_mark};
 
 /// Records become columns when they have about this size.
 pub(crate) const COLUMNS_BYTES: usize = 8 << 20;
@@ -24,17 +29,46 @@ pub(crate) const COLUMNS_BYTES: usize = 8 << 20;
 const USUAL_RECORD_BYTES: usize = 512;
 
 /// Encodes records for [`ObjectSink::parquet`](crate::ObjectSink::parquet), and for tables.
-pub struct Parquet<T>(OnceLock<Encoder<T>>);
+pub struct Parquet<T> {
+    encoder: OnceLock<Encoder<T>>,
+    /// Replaces the fields of `T`.
+    pub(crate) declared: Option<Declared>,
+    pub(crate) names: Vec<String>,
+    pub(crate) types: ColumnTypes,
+}
 
 impl<T> Parquet<T> {
     pub(crate) fn new() -> Self {
-        Parquet(OnceLock::new())
+        Parquet { encoder: OnceLock::new(), declared: None, names: Vec::new(), types: ColumnTypes::new() }
+    }
+}
+
+impl<T: DeserializeOwned> Parquet<T> {
+    fn columns(&self) -> Result<Columns> {
+        self.declared.as_ref().map_or_else(|| Columns::of::<T>(&self.names), Declared::columns)
+    }
+
+    pub(crate) fn shape(&self) -> Result<Shape> {
+        Shape::new(self.columns()?, &self.types)
+    }
+
+    /// Returns the description of the columns. Fails if a Parquet file cannot have them.
+    pub(crate) fn describe(&self) -> Result<Arc<[u8]>> {
+        let columns = self.columns()?;
+        let empty = columns.builder()?.finish()?;
+        ArrowWriter::try_new(io::sink(), empty.schema(), None).map_err(failed)?;
+        Ok(if self.types.is_empty() { columns.description().into() } else { self.shape()?.description() })
     }
 }
 
 impl<T> Clone for Parquet<T> {
     fn clone(&self) -> Self {
-        Parquet::new()
+        Parquet {
+            declared: self.declared.clone(),
+            names: self.names.clone(),
+            types: self.types.clone(),
+            ..Parquet::new()
+        }
     }
 }
 
@@ -47,7 +81,10 @@ impl<T> fmt::Debug for Parquet<T> {
 impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet<T> {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
         let mut encoded = Vec::with_capacity(USUAL_RECORD_BYTES);
-        self.0.get_or_init(Encoder::default).encode(record, &mut encoded)?;
+        match &self.declared {
+            Some(declared) => declared.encode(record, &mut encoded)?,
+            None => self.encoder.get_or_init(Encoder::default).encode(record, &mut encoded)?,
+        }
         out.push(None, Some(&encoded));
         Ok(())
     }
@@ -63,20 +100,17 @@ pub(crate) fn frames(mut file: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Returns the description of the columns of `T`.
-///
-/// # Errors
-/// If a Parquet file cannot have them.
-pub(crate) fn describe<T: DeserializeOwned>(names: &[String]) -> Result<Arc<[u8]>> {
-    let columns = Columns::of::<T>(names)?;
-    let empty = columns.builder()?.finish()?;
-    ArrowWriter::try_new(io::sink(), empty.schema(), None).map_err(failed)?;
-    Ok(columns.description().into())
+/// Returns `None` if the description has no column types.
+fn shape_of(description: &[u8]) -> Result<Option<Shape>> {
+    description.starts_with(b"[").then(|| Shape::from_description(description)).transpose()
 }
 
 /// Refuses a record in the second codec that does not have the structure of its type. It becomes columns after its batch is
 /// committed, when it is too late for that.
 pub(crate) fn check(description: &[u8], records: &Records) -> Result<()> {
+    if let Some(shape) = shape_of(description)? {
+        return shape.check(records, &shape.fields, &[]);
+    }
     if named(records).next().is_none() {
         return Ok(());
     }
@@ -115,12 +149,18 @@ pub(crate) fn rows_of(mut object: Box<dyn FileReader>) -> Result<u64> {
 pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &mut dyn FileWriter) -> Result<u64> {
     let files = files.collect::<Result<Vec<_>>>()?;
     let Some(first) = files.first() else { return Ok(0) };
-    let mut columns = Columns::from_description(frames(first).next().unwrap_or_default())?;
-    if files.iter().flat_map(|file| frames(file).skip(1)).any(|value| columns.lacks_fields(value)) {
-        columns = columns.nullable();
-    }
-    let mut writer = ArrowWriter::try_new(Output(object), columns.schema(), Some(properties())).map_err(failed)?;
-    let (mut columns, mut total) = (columns.builder()?, 0);
+    let description = frames(first).next().unwrap_or_default();
+    let mut columns = match shape_of(description)? {
+        Some(shape) => shape.rows(&shape.fields)?,
+        None => {
+            let columns = Columns::from_description(description)?;
+            let has_gaps = files.iter().flat_map(|file| frames(file).skip(1)).any(|value| columns.lacks_fields(value));
+            Rows::unconverted(&if has_gaps { columns.nullable() } else { columns })?
+        }
+    };
+    let (schema, mut total) = (columns.finish()?.schema(), 0);
+    let mut writer =
+        ArrowWriter::try_new_with_options(Output(object), schema.clone(), options(&schema)?).map_err(failed)?;
     for file in files {
         let mut bytes = 0;
         for value in frames(&file).skip(1) {
@@ -138,9 +178,37 @@ pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &m
     Ok(total)
 }
 
-pub(crate) fn properties() -> WriterProperties {
+pub(crate) fn options(schema: &Schema) -> Result<ArrowWriterOptions> {
     // Lists and maps get the names that other programs expect.
-    WriterProperties::builder().set_compression(Compression::SNAPPY).set_coerce_types(true).build()
+    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).set_coerce_types(true).build();
+    let (options, mut are_uuids) = (ArrowWriterOptions::new().with_properties(properties), Vec::new());
+    schema.fields().filter_leaves(|_, leaf| {
+        are_uuids.push(leaf.metadata().contains_key(&uuid_mark().0));
+        true
+    });
+    if !are_uuids.contains(&true) {
+        return Ok(options);
+    }
+    let plain = ArrowSchemaConverter::new().with_coerce_types(true).convert(schema).map_err(failed)?;
+    let root = with_uuids(&plain.root_schema_ptr(), &mut are_uuids.into_iter())?;
+    Ok(options.with_parquet_schema(SchemaDescriptor::new(root)))
+}
+
+/// Gives leaves the logical type UUID, which Iceberg requires.
+fn with_uuids(of: &TypePtr, are_uuids: &mut dyn Iterator<Item = bool>) -> Result<TypePtr> {
+    let info = of.get_basic_info();
+    if of.is_group() {
+        let fields = of.get_fields().iter().map(|field| with_uuids(field, are_uuids)).collect::<Result<_>>()?;
+        return Ok(Arc::new(Type::GroupType { basic_info: info.clone(), fields }));
+    }
+    if are_uuids.next() != Some(true) {
+        return Ok(of.clone());
+    }
+    let leaf = Type::primitive_type_builder(info.name(), of.get_physical_type())
+        .with_length(16)
+        .with_repetition(info.repetition())
+        .with_id(info.has_id().then(|| info.id()));
+    leaf.with_logical_type(Some(LogicalType::Uuid)).build().map(Arc::new).map_err(failed)
 }
 
 fn failed(error: parquet::errors::ParquetError) -> Error {

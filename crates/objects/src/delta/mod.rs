@@ -22,8 +22,8 @@ use serde_json::{Value, json};
 
 use self::snapshot::Snapshot;
 use self::upkeep::Upkeep;
+use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::shape::Shape;
 use crate::table::{Commit, Definition, Layout, Log, Marks, now_ms, schema};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
@@ -116,7 +116,8 @@ impl DeltaLog {
         if stored.is_empty() {
             return Err(Error::configuration("the records need a column that is no partition column"));
         }
-        let mut changes = Vec::from_iter(is_new.then(|| json!({"protocol": protocol})));
+        let protocol = protocol::upgraded(&protocol, &fields).or(is_new.then_some(protocol));
+        let mut changes = Vec::from_iter(protocol.map(|protocol| json!({"protocol": protocol})));
         if after != before {
             metadata["schemaString"] = after.to_string().into();
             changes.push(json!({"metaData": metadata}));

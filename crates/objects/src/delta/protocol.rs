@@ -1,6 +1,6 @@
 //! Which tables this sink can write, and what their properties mean.
 
-use arrow_schema::DataType;
+use arrow_schema::{DataType, Fields};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
@@ -12,20 +12,33 @@ pub(super) const FILE_RETENTION: (&str, i64) = ("delta.deletedFileRetentionDurat
 pub(super) const LOG_RETENTION: (&str, i64) = ("delta.logRetentionDuration", 30 * DAY_MS);
 
 /// Features that ask nothing of a writer that appends, unless a property or a column uses them.
-const HARMLESS: [&str; 8] = [
+const HARMLESS: [&str; 10] = [
     "appendOnly",
     "changeDataFeed",
     "checkConstraints",
+    "columnMapping",
     "generatedColumns",
     "identityColumns",
     "invariants",
     "timestampNtz",
     "vacuumProtocolCheck",
+    "variantType",
+];
+/// Features that let a writer append, but add to what checkpoints and compactions must keep.
+const WITHOUT_UPKEEP: [&str; 2] = ["deletionVectors", "domainMetadata"];
+/// The features that writer versions below 7 imply, each with its first version.
+const IMPLIED: [(u64, &str); 7] = [
+    (2, "appendOnly"),
+    (2, "invariants"),
+    (3, "checkConstraints"),
+    (4, "changeDataFeed"),
+    (4, "generatedColumns"),
+    (5, "columnMapping"),
+    (6, "identityColumns"),
 ];
 /// Beginnings of keys, in the properties of a table or a column, and the features that they turn on.
-const REFUSED: [(&str, &str); 7] = [
+const REFUSED: [(&str, &str); 6] = [
     ("delta.columnMapping.mode", "columnMapping"),
-    ("delta.enableDeletionVectors", "deletionVectors"),
     ("delta.constraints.", "checkConstraints"),
     ("delta.generationExpression", "generatedColumns"),
     ("delta.identity.", "identityColumns"),
@@ -71,8 +84,8 @@ pub(super) fn check(protocol: &Value, metadata: &Value) -> Result<Value> {
     }
     let schema: Value = serde_json::from_str(metadata["schemaString"].as_str().unwrap_or_default())
         .map_err(|error| Error::configuration("the schema of the table is malformed").with_source(error))?;
-    let listed = ["readerFeatures", "writerFeatures"].into_iter().flat_map(|list| elements(&protocol[list]));
-    let mut refused: Vec<&str> = listed.filter_map(Value::as_str).filter(|name| !HARMLESS.contains(name)).collect();
+    let mut refused: Vec<&str> =
+        features(protocol).filter(|name| !HARMLESS.contains(name) && !WITHOUT_UPKEEP.contains(name)).collect();
     find_refused(&metadata["configuration"], &mut refused);
     find_refused(&schema, &mut refused);
     refused.sort_unstable();
@@ -83,6 +96,37 @@ pub(super) fn check(protocol: &Value, metadata: &Value) -> Result<Value> {
     retention_ms(metadata, FILE_RETENTION)?;
     retention_ms(metadata, LOG_RETENTION)?;
     Ok(schema)
+}
+
+fn features(protocol: &Value) -> impl Iterator<Item = &str> {
+    ["readerFeatures", "writerFeatures"]
+        .into_iter()
+        .flat_map(|list| elements(&protocol[list]))
+        .filter_map(Value::as_str)
+}
+
+/// Returns a feature because of which other programs must maintain the table.
+pub(super) fn prevents_upkeep(protocol: &Value) -> Option<&str> {
+    features(protocol).find(|name| WITHOUT_UPKEEP.contains(name))
+}
+
+/// Returns the protocol that a table needs for these columns, if its own is not enough.
+pub(super) fn upgraded(protocol: &Value, fields: &Fields) -> Option<Value> {
+    const FEATURE: &str = "timestampNtz";
+    let local = fields.filter_leaves(|_, leaf| matches!(leaf.data_type(), DataType::Timestamp(_, None)));
+    if local.is_empty() || features(protocol).any(|name| name == FEATURE) {
+        return None;
+    }
+    let [mut readers, mut writers] =
+        ["readerFeatures", "writerFeatures"].map(|list| elements(&protocol[list]).to_vec());
+    let version = protocol["minWriterVersion"].as_u64().unwrap_or(0);
+    writers.extend(IMPLIED.iter().filter(|(first, _)| (*first..7).contains(&version)).map(|(_, name)| json!(name)));
+    if protocol["minReaderVersion"] != 3 {
+        readers.extend(writers.iter().find(|name| *name == "columnMapping").cloned());
+    }
+    readers.push(FEATURE.into());
+    writers.push(FEATURE.into());
+    Some(json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers}))
 }
 
 fn find_refused(value: &Value, found: &mut Vec<&str>) {
@@ -137,6 +181,7 @@ impl Dialect for Words {
             DataType::Int32 => "integer",
             DataType::Timestamp(_, None) => "timestamp_ntz",
             DataType::Timestamp(..) => "timestamp",
+            DataType::FixedSizeBinary(16) | DataType::Time64(_) => "string",
             DataType::List(_) => "array",
             _ => return None,
         })

@@ -101,6 +101,12 @@ impl Work {
         if self.snapshot.marks(&self.writer).fence != self.fence {
             return Err(Error::new(ErrorKind::Stopped, "another process owns the task"));
         }
+        if let Some(feature) = protocol::prevents_upkeep(&self.snapshot.protocol) {
+            let what =
+                "the sink only appends to this table: let another program compact it, vacuum it and write checkpoints";
+            tracing::warn!(feature, table = %self.snapshot.files.root().display(), "{what}");
+            return Err(Error::new(ErrorKind::Stopped, what));
+        }
         protocol::check(&self.snapshot.protocol, &self.snapshot.metadata).map(drop)
     }
 

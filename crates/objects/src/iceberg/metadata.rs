@@ -4,8 +4,8 @@ use arrow_schema::{DataType, Field};
 use millpond_connector::Result;
 use serde_json::{Value, json};
 
+use crate::shape::Shape;
 use crate::table::schema::{self, Dialect, Slot, elements};
-use crate::table::shape::Shape;
 use crate::table::{Definition, Layout, unsupported};
 
 pub(super) struct Metadata(pub(super) Value);

@@ -25,8 +25,8 @@ use self::catalog::Catalog;
 pub use self::catalog::Iceberg;
 use self::manifests::NewSnapshot;
 use self::metadata::Metadata;
+use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::shape::Shape;
 use crate::table::{Commit, Definition, Layout, Log, Marks, random};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 

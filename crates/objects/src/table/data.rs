@@ -9,13 +9,12 @@ use millpond_connector::error::BoxError;
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, ErrorKind, Result};
 use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_writer::ArrowWriterOptions;
 
 use super::scalar::{Partition, Statistics, split};
-use super::shape::Shape;
 use super::{Layout, Log};
 use crate::files::ObjectFiles;
-use crate::parquet::{COLUMNS_BYTES, frames, properties};
+use crate::parquet::{COLUMNS_BYTES, frames, options};
+use crate::shape::Shape;
 
 /// Size of the columns in memory at which they become files, although their commit has more rows.
 const BUFFER_LIMIT_BYTES: usize = 256 << 20;
@@ -43,7 +42,7 @@ impl NewFile {
     pub(crate) fn new(schema: SchemaRef) -> Result<Self> {
         let statistics = schema.fields().iter().take(STATISTICS_LIMIT).map(Statistics::new).collect();
         // Readers take the types from the table.
-        let options = ArrowWriterOptions::new().with_properties(properties()).with_skip_arrow_metadata(true);
+        let options = options(&schema)?.with_skip_arrow_metadata(true);
         let writer = ArrowWriter::try_new_with_options(Vec::new(), schema, options).map_err(failed)?;
         Ok(NewFile { writer, rows: 0, statistics })
     }

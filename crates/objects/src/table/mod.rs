@@ -5,15 +5,12 @@
 //!
 //! - `sink` is what programs configure
 //! - `writer` fences, and appends each shipment once
-//! - `shape` turns staged records into columns
-//! - `schema` matches these columns with those of a table
+//! - `schema` matches the columns of staged records with those of a table
 //! - `data` writes Parquet files, and `scalar` finds their partitions and statistics
 
-mod convert;
 pub(crate) mod data;
 pub(crate) mod scalar;
 pub(crate) mod schema;
-pub(crate) mod shape;
 pub(crate) mod sink;
 pub(crate) mod writer;
 
@@ -25,8 +22,8 @@ use millpond_connector::{Error, ErrorKind, Result};
 
 use self::data::DataFile;
 use self::scalar::Partition;
-use self::shape::Shape;
 use crate::files::ObjectFiles;
+use crate::shape::Shape;
 
 /// Maximum number of attempts to commit while other writers win the race.
 const ATTEMPTS: u32 = 100;

@@ -3,14 +3,13 @@
 //! Delta and Iceberg both write schemas as JSON, with other words. The JSON is changed in place, which keeps comments and
 //! whatever else other programs have put there.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Fields, TimeUnit};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
-const UUID: DataType = DataType::FixedSizeBinary(16);
+use crate::shape::{UUID, uuid_mark};
 
 /// Where a schema has a type.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,7 +93,7 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
     let found_name = found["type"].as_str().or(found.as_str()).unwrap_or_default().replace(' ', "");
     let differs = || {
         Error::configuration(format!(
-            "column `{name}` is {found_name} in the table, and {own_name} in the records: change the field, or give it a new name"
+            "column `{name}` is {found_name} in the table, and {own_name} in the records: change the field or its `column_type`, or give it a new name"
         ))
     };
     let data = match own {
@@ -102,7 +101,16 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
             .into_iter()
             .find(|wide| wide.primitive_width() >= own.primitive_width() && type_name(dialect, wide) == found_name)
             .ok_or_else(differs)?,
-        DataType::Binary if dialect.name(&UUID) == Some(&found_name) => UUID,
+        DataType::Binary | DataType::Utf8 if found_name == "uuid" => UUID,
+        DataType::Binary if found_name.starts_with("fixed[") => fixed(&found_name).ok_or_else(differs)?,
+        DataType::FixedSizeBinary(_) | DataType::Time64(_) if found_name == "string" => DataType::Utf8,
+        DataType::Float32 if found_name == "double" => DataType::Float64,
+        // Another program has widened the column.
+        DataType::Decimal128(precision, scale) => parsed(dialect, &found_name)
+            .filter(
+                |wide| matches!(wide, DataType::Decimal128(digits, places) if digits >= precision && places == scale),
+            )
+            .ok_or_else(differs)?,
         DataType::Utf8 if found_name != own_name => parsed(dialect, &found_name).ok_or_else(differs)?,
         _ if found_name != own_name || own.is_nested() != found.is_object() => return Err(differs()),
         DataType::Struct(fields) => DataType::Struct(merge(dialect, found, fields, &path)?),
@@ -115,7 +123,14 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
         }
         _ => own.clone(),
     };
-    Ok(Field::new(wanted.name(), data, !is_required).with_metadata(HashMap::from_iter(id)))
+    let uuid = (found_name == "uuid").then(uuid_mark);
+    Ok(Field::new(wanted.name(), data, !is_required).with_metadata(id.into_iter().chain(uuid).collect()))
+}
+
+/// Returns Iceberg's type `fixed[LENGTH]`.
+fn fixed(name: &str) -> Option<DataType> {
+    let length: std::num::NonZeroU16 = name.strip_prefix("fixed[")?.strip_suffix(']')?.parse().ok()?;
+    Some(DataType::FixedSizeBinary(length.get().into()))
 }
 
 /// Returns the type with this name, if texts can be converted to it.

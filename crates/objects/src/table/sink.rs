@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_columns::Columns;
+use millpond_columns::{Declared, FieldType};
 use serde::de::DeserializeOwned;
 
 use super::Definition;
-use super::shape::{ColumnType, ColumnTypes, Shape};
 use super::writer::{Open, Writer};
+use crate::shape::ColumnType;
 use crate::{ObjectSink, Parquet};
 
 /// Appends records of type `T` to a table, exactly once. You create it as a `DeltaSink` or an `IcebergSink`.
@@ -38,8 +38,6 @@ pub struct TableSink<T, F> {
     pub(crate) definition: Definition,
     pub(crate) commit_interval: Duration,
     commit_limit_bytes: u64,
-    names: Vec<String>,
-    types: ColumnTypes,
     encoder: Parquet<T>,
 }
 
@@ -50,23 +48,33 @@ impl<T, F> TableSink<T, F> {
             definition: Definition::default(),
             commit_interval: Duration::from_secs(60),
             commit_limit_bytes: 128 << 20,
-            names: Vec::new(),
-            types: ColumnTypes::new(),
             encoder: Parquet::new(),
         }
     }
 
     /// Names the columns of records that are tuples or single values. Default: `_1`, `_2` ..., or `value`.
     pub fn columns<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
-        self.names = names.into_iter().map(Into::into).collect();
+        self.encoder.names = names.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Stores a column as a timestamp, a date or a decimal. A value that cannot be converted fails its batch.
+    /// Declares the columns of records whose type does not show them, as [`ObjectSink::schema`] does.
+    ///
+    /// ```
+    /// use millpond::objects::{DeltaSink, FieldType};
+    ///
+    /// let sink = DeltaSink::<serde_json::Value>::to("s3://shop/orders").schema([("cents", FieldType::I64)]);
+    /// ```
+    pub fn schema<N: Into<String>>(mut self, fields: impl IntoIterator<Item = (N, FieldType)>) -> Self {
+        self.encoder.declared = Some(Declared::new(fields));
+        self
+    }
+
+    /// Stores a column as a timestamp, a date, a decimal or a UUID. A value that cannot be converted fails its batch.
     ///
     /// For a list or a map, this is the type of its values. `lines.price` names a field of the structs in column `lines`.
     pub fn column_type(mut self, name: impl Into<String>, to: ColumnType) -> Self {
-        self.types.insert(name.into(), to);
+        self.encoder.types.insert(name.into(), to);
         self
     }
 
@@ -103,7 +111,7 @@ impl<T, F> TableSink<T, F> {
     where
         T: DeserializeOwned,
     {
-        let shape = Columns::of::<T>(&self.names).and_then(|columns| Shape::new(columns, &self.types));
+        let shape = self.encoder.shape();
         let sink = ObjectSink::table(Arc::new(Writer::new(name, shape, open)));
         (sink.object_interval(self.commit_interval).object_limit_bytes(self.commit_limit_bytes), self.encoder)
     }

@@ -8,10 +8,11 @@ use millpond_connector::sink::{Records, SinkStart};
 use millpond_connector::{Error, ErrorKind, Result};
 
 use super::data::{self, DataFile};
-use super::shape::Shape;
 use super::{Commit, Layout, Log, Marks, UNCOMMITTED_LIMIT_MS, now_ms, race};
 use crate::files::ObjectFiles;
 use crate::format::{Stage, Table};
+use crate::parquet::frames;
+use crate::shape::Shape;
 
 /// Connects to a table, with a client of its own.
 pub(crate) type Open = Box<dyn Fn(&Shape) -> Result<Box<dyn Log>> + Send + Sync>;
@@ -116,7 +117,10 @@ impl Table for Writer {
     }
 
     fn check(&self, records: &Records) -> Result<()> {
-        self.shape()?.check(records, lock(&self.layout).as_ref()).map_err(|error| error.context(&self.name))
+        let (shape, layout) = (self.shape()?, lock(&self.layout));
+        let (fields, non_empty) =
+            layout.as_ref().map_or((&shape.fields, &[][..]), |layout| (&layout.fields, &layout.non_empty));
+        shape.check(records, fields, non_empty).map_err(|error| error.context(&self.name))
     }
 
     fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()> {
@@ -155,7 +159,7 @@ impl Fenced {
             Some(written) if written.last_ms == last_ms && self.accepts(&written)? => written,
             _ => {
                 let Some(first) = staged.next().transpose()? else { return Ok(()) };
-                let (shape, began_ms) = (Shape::of_staged(&first)?, now_ms());
+                let (shape, began_ms) = (Shape::from_description(frames(&first).next().unwrap_or_default())?, now_ms());
                 let layout = self.layout(&shape)?;
                 let files = data::write(&*self.log, &shape, &layout, &mut std::iter::once(Ok(first)).chain(staged))?;
                 Written { last_ms, began_ms, shape, layout, files }

@@ -8,7 +8,6 @@ use crate::support::{Machine, Order, Table, assert_says, ids_in, order, sink};
 #[test]
 fn a_delta_table_with_an_unsupported_feature_is_refused_by_name() {
     for (create, name) in [
-        ("create(properties={'delta.enableDeletionVectors': 'true'})", "`deletionVectors`"),
         ("create(properties={'delta.columnMapping.mode': 'name'})", "`columnMapping`"),
         ("create().alter.add_constraint({'positive': 'id > 0'})", "`checkConstraints`"),
     ] {
@@ -19,10 +18,24 @@ fn a_delta_table_with_an_unsupported_feature_is_refused_by_name() {
     }
     let (table, machine) = (Table::delta(), Machine::new());
     let mut started = machine.start(sink!(table)).unwrap();
-    table.python("table().alter.add_feature(deltalake.TableFeatures.DeletionVectors, True)");
+    table.python("table().alter.add_constraint({'positive': 'id > 0'})");
     let error = started.commit(&[order(0)]).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Restore);
-    assert_says(error, "`deletionVectors`");
+    assert_says(error, "`checkConstraints`");
+}
+
+#[test]
+fn a_table_with_deletion_vectors_takes_rows_and_is_left_to_the_upkeep_of_others() {
+    let (table, machine) = (Table::delta(), Machine::new());
+    table.python("create(properties={'delta.enableDeletionVectors': 'true', 'delta.checkpointInterval': '1'})");
+    let mut started = machine.start(sink!(table)).unwrap();
+    started.commit_each(0..5);
+    assert_eq!(ids_in(&table.python("orders(duck)")), [0, 1, 2, 3, 4]);
+    assert_eq!(table.python("print(actions('remove'), glob.glob(DELTA + '/_delta_log/*[1-9].checkpoint*'))"), "[] []");
+    drop(started);
+    table.python("table().delete('id = 1'); table().create_checkpoint()");
+    machine.start(sink!(table)).unwrap().commit_each(5..6);
+    assert_eq!(table.ids(), [0, 2, 3, 4, 5]);
 }
 
 #[test]

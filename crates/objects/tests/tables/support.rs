@@ -151,7 +151,7 @@ impl Machine {
         Machine { task: Some(Task { application: "shop".into(), number, count }), epoch, ..self }
     }
 
-    pub(crate) fn start<T>(&self, (mut sink, encoder): (ObjectSink, Parquet<T>)) -> Result<Started<T>> {
+    pub(crate) fn start<T>(&self, (mut sink, encoder): (impl Sink, Parquet<T>)) -> Result<Started<T>> {
         self.task.iter().for_each(|task| sink.join(task));
         let start = SinkStart {
             name: "out".into(),
@@ -166,7 +166,7 @@ impl Machine {
         };
         sink.read_cursor(&start)?;
         let batch_ms = sink.fence(&start)?.map_or(0, |cursor| cursor.batch.as_ms());
-        Ok(Started { sink, encoder, batch_ms })
+        Ok(Started { sink: Box::new(sink), encoder, batch_ms })
     }
 
     /// Returns why a start is refused.
@@ -177,7 +177,7 @@ impl Machine {
 
 /// Dropping it commits nothing more, like a crash.
 pub(crate) struct Started<T> {
-    pub(crate) sink: ObjectSink,
+    pub(crate) sink: Box<dyn Sink>,
     encoder: Parquet<T>,
     batch_ms: u64,
 }

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Utc};
-use millpond::objects::ColumnType;
-use millpond::sink::{Encode, Records};
+use millpond::objects::{ColumnType, FieldType, ObjectSink, Parquet};
+use millpond::sink::{Encode, EncodedSink, Records};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -126,4 +126,92 @@ fn an_empty_text_is_no_decimal() {
     let (table, machine) = (Table::delta(), Machine::new());
     let mut started = machine.start(sink!(table, column_type("shop", MONEY))).unwrap();
     assert_says(started.commit(&[Order { id: 1, shop: String::new() }]).unwrap_err(), "`` is not a number");
+}
+
+#[test]
+fn new_columns_can_be_local_timestamps_and_uuids() {
+    let Sale { local, uid, .. } = sale();
+    for create in ["pass", "create(properties={'delta.enableChangeDataFeed': 'true'})"] {
+        for table in Table::both() {
+            table.python(create);
+            let machine = Machine::new();
+            let sink = sink!(
+                table,
+                columns(["id", "local", "uid", "texts"]),
+                column_type("local", ColumnType::LocalTimestamp),
+                column_type("uid", ColumnType::Uuid),
+                column_type("texts", ColumnType::Uuid)
+            );
+            let mut started = machine.start(sink).unwrap();
+            started
+                .commit(&[
+                    (1_i64, local, Some(uid), vec![uid.simple().to_string()]),
+                    (2, NaiveDateTime::default(), None, vec![]),
+                ])
+                .unwrap();
+            assert_says(started.commit(&[(3, local, None, vec!["7".into()])]).unwrap_err(), "`7` is not a UUID");
+            let is_delta = matches!(table, Table::Delta { .. });
+            for reader in ["read"].into_iter().chain(is_delta.then_some("duck")) {
+                let code = format!(
+                    r#"[r] = {reader}("local > '1970-01-01T00:01:30'").to_pylist(); print(r['local'], r['uid'], *r['texts'])"#
+                );
+                assert_eq!(table.python(&code), format!("1970-01-01 00:01:30.500000 {uid} {uid}"));
+            }
+            if is_delta {
+                let features = table.python("print(table().protocol().writer_features)");
+                assert_says(&features, "timestampNtz");
+                assert_eq!(features.contains("changeDataFeed"), create != "pass");
+            }
+        }
+    }
+}
+
+#[test]
+fn dynamic_records_fill_a_declared_schema_or_fail_their_batch() {
+    use FieldType::{F64, I32, I64, Json, List, Map, Optional, Struct, Text};
+    let line = Struct(vec![("unit:price".into(), F64), ("at".into(), Optional(Text.into()))]);
+    let fields = [
+        ("id", I64),
+        ("lines", List(line.into())),
+        ("counts", Optional(Map(Text.into(), I32.into()).into())),
+        ("extra", Json),
+    ];
+    for table in Table::both() {
+        let machine = Machine::new();
+        let sink = sink!(table, schema(fields.clone()), column_type("lines.at", ColumnType::Timestamp));
+        let mut started = machine.start(sink).unwrap();
+        let lines = json!([{"unit:price": 2, "at": "1970-01-01T01:00:09+01:00[Europe/Zurich]"}]);
+        started.commit(&[json!({"lines": lines, "id": 1, "extra": [1]}), json!([2, [], {"a": -3}, "x"])]).unwrap();
+        for (record, says) in [
+            (json!({"id": 1, "lnies": []}), r#""lnies" is not a declared field"#),
+            (json!({"id": 1.5}), "field `id`: 1.5 is not of type I64"),
+            (json!({"id": 1}), "field `lines`: null is not allowed"),
+            (json!([1, [], {"a": u32::MAX}, 0]), "not of type I32"),
+            (json!([1, [[i64::MAX, null]], null, 0]), "not of type F64"),
+            (json!([1, []]), "not a record of 4 fields"),
+        ] {
+            assert_says(started.commit(&[record]).unwrap_err(), says);
+        }
+        let rows = json!([
+            {"id": 1, "lines": [{"unit:price": 2.0, "at": 9.0}], "counts": null, "extra": "[1]"},
+            {"id": 2, "lines": [], "counts": [["a", -3]], "extra": "\"x\""},
+        ]);
+        assert_eq!(shown(&table, "read()"), rows);
+    }
+}
+
+#[test]
+fn plain_parquet_files_take_a_schema_and_column_types() {
+    let (place, machine) = (Table::delta(), Machine::new());
+    let sink: ObjectSink<Parquet<Value>> = ObjectSink::parquet(place.files())
+        .column_type("price", MONEY)
+        .column_type("uid", ColumnType::Uuid)
+        .column_type("clock", ColumnType::Time)
+        .schema(["price", "uid", "clock"].map(|name| (name, FieldType::Text)))
+        .object_interval(std::time::Duration::ZERO);
+    let (mut started, uid) = (machine.start(sink.into_parts()).unwrap(), sale().uid);
+    started.commit(&[json!(["1.5", uid, "13:00:14"])]).unwrap();
+    assert_says(started.commit(&[json!(["", uid, "13:00:14"])]).unwrap_err(), "`` is not a number");
+    let row = place.python(r#"import duckdb; print(*duckdb.sql(f"from '{DELTA}/*.parquet'").fetchall())"#);
+    assert_eq!(row, format!("(Decimal('1.50'), UUID('{uid}'), datetime.time(13, 0, 14))"));
 }

@@ -3,7 +3,6 @@
 use std::process::Command;
 
 use millpond::ErrorKind;
-use millpond::sink::Sink;
 
 use crate::support::{Machine, NEVER, Table, assert_says, order, sink};
 

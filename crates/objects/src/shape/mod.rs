@@ -1,5 +1,7 @@
 //! [`Shape`]: the columns of staged records, in types that tables have.
 
+mod convert;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,12 +13,21 @@ use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 
-use super::Layout;
-use super::convert::{Conversion, collected};
-use super::data::failed;
-use crate::parquet::{frames, named};
+use self::convert::{Conversion, collected};
+use crate::parquet::named;
 
-/// A type of column that the type of a field does not show. Pass it to [`column_type`](crate::TableSink::column_type).
+pub(crate) const UUID: DataType = DataType::FixedSizeBinary(16);
+
+/// Returns the metadata that tells a field of UUIDs from one of other bytes.
+pub(crate) fn uuid_mark() -> (String, String) {
+    (arrow_schema::extension::EXTENSION_TYPE_NAME_KEY.into(), "arrow.uuid".into())
+}
+
+fn failed(error: impl Into<millpond_connector::BoxError>) -> Error {
+    Error::new(ErrorKind::Program, "cannot convert a column").with_source(error)
+}
+
+/// A type of column that the type of a field does not show. Pass it to `column_type` of a sink for Parquet files or a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ColumnType {
@@ -31,6 +42,14 @@ pub enum ColumnType {
         /// Number of digits after the point; at most the precision.
         scale: u8,
     },
+    /// A timestamp without a zone, from a `NaiveDateTime`, text such as `2026-05-06T13:00:14`, or milliseconds since 1970.
+    ///
+    /// It turns on the feature `timestampNtz` of a Delta table, which readers must support.
+    LocalTimestamp,
+    /// A UUID, from a `Uuid`, 16 bytes or text. Delta has no such type, and gets text with hyphens.
+    Uuid,
+    /// A time of day, from text such as `13:00:14`. Delta has no such type, and gets the text.
+    Time,
 }
 
 pub(crate) type ColumnTypes = BTreeMap<String, ColumnType>;
@@ -54,10 +73,9 @@ impl Shape {
         Ok(Shape { columns, description: description.as_bytes().into(), fields })
     }
 
-    pub(crate) fn of_staged(file: &[u8]) -> Result<Self> {
-        let (columns, types): (String, ColumnTypes) =
-            serde_json::from_slice(frames(file).next().unwrap_or_default())
-                .map_err(|error| Error::new(ErrorKind::Restore, "staged rows are damaged").with_source(error))?;
+    pub(crate) fn from_description(description: &[u8]) -> Result<Self> {
+        let (columns, types): (String, ColumnTypes) = serde_json::from_slice(description)
+            .map_err(|error| Error::new(ErrorKind::Restore, "staged rows are damaged").with_source(error))?;
         Shape::new(Columns::from_description(columns.as_bytes())?, &types)
     }
 
@@ -66,10 +84,11 @@ impl Shape {
     }
 
     /// Refuses a value that does not fit its column. After its batch is committed, it would block all later rows.
-    pub(crate) fn check(&self, records: &Records, layout: Option<&Layout>) -> Result<()> {
-        let (fields, non_empty) = layout.map_or((&self.fields, &[][..]), |layout| (&layout.fields, &layout.non_empty));
+    /// `non_empty` has the positions of the fields that cannot hold an empty text.
+    pub(crate) fn check(&self, records: &Records, fields: &Fields, non_empty: &[usize]) -> Result<()> {
         let is_same = |(own, field): (&FieldRef, &FieldRef)| own.data_type() == field.data_type();
         if self.columns.schema().fields().iter().zip(fields).all(is_same)
+            && self.fields.iter().zip(fields).all(is_same)
             && non_empty.is_empty()
             && named(records).next().is_none()
         {
@@ -106,12 +125,20 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
+    /// Returns a builder that keeps the types of the columns.
+    pub(crate) fn unconverted(columns: &Columns) -> Result<Self> {
+        Ok(Rows { builder: columns.builder()?, declared: Fields::empty(), fields: Fields::empty(), is_committed: true })
+    }
+
     pub(crate) fn push(&mut self, encoded: &[u8]) -> Result<()> {
         self.builder.push(encoded)
     }
 
     /// Returns the rows, and begins anew.
     pub(crate) fn finish(&mut self) -> Result<RecordBatch> {
+        if self.declared.is_empty() {
+            return self.builder.finish();
+        }
         let mut columns = Vec::new();
         for ((declared, to), column) in self.declared.iter().zip(&self.fields).zip(self.builder.finish()?.columns()) {
             let conversion = Conversion { declared, to, is_committed: self.is_committed, is_present: &|_| true };
@@ -159,6 +186,13 @@ fn declared(field: &Field, path: &str, to: ColumnType) -> Result<FieldRef> {
         (ColumnType::Timestamp, DataType::Utf8 | DataType::Int64 | DataType::UInt64) => {
             DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
         }
+        (ColumnType::LocalTimestamp, DataType::Utf8 | DataType::Int64 | DataType::UInt64) => {
+            DataType::Timestamp(TimeUnit::Microsecond, None)
+        }
+        (ColumnType::Uuid, DataType::Utf8 | DataType::Binary) => {
+            return Ok(Arc::new(field.clone().with_data_type(UUID).with_metadata([uuid_mark()].into())));
+        }
+        (ColumnType::Time, DataType::Utf8) => DataType::Time64(TimeUnit::Microsecond),
         (ColumnType::Date, DataType::Utf8) => DataType::Date32,
         (ColumnType::Decimal { precision: precision @ 1..=38, scale }, DataType::Utf8) if scale <= precision => {
             DataType::Decimal128(precision, scale as i8)

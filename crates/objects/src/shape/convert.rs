@@ -1,20 +1,25 @@
-//! Converts texts and milliseconds into the decimals, dates and times of a table, also inside lists, maps and structs.
+//! Converts texts and milliseconds into the decimals, dates, times and UUIDs of a table, also inside lists, maps and structs.
 
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Date32Type, Decimal128Type, Int64Type, Time64MicrosecondType, TimestampMicrosecondType};
-use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, ListArray, MapArray, PrimitiveArray, StructArray};
+use arrow_array::{
+    Array, ArrayRef, ArrowPrimitiveType, FixedSizeBinaryArray, ListArray, MapArray, PrimitiveArray, StringArray,
+    StructArray,
+};
 use arrow_schema::{DataType, Field, FieldRef};
 use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
 use millpond_connector::{Error, ErrorKind, Result};
+use uuid::Uuid;
 
-use super::data::failed;
+use super::{UUID, failed};
 
 /// Returns the field in which values of `own` are collected until they are converted for `to`.
 pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
     let data = match (own.data_type(), to.data_type()) {
         (DataType::Utf8, _) => DataType::Utf8,
+        (DataType::Binary, DataType::Utf8) => UUID,
         (_, DataType::Timestamp(..)) => DataType::Int64,
         (DataType::List(own), DataType::List(to)) => DataType::List(collected(own, to)),
         (DataType::Map(own, _), DataType::Map(to, is_sorted)) => DataType::Map(collected(own, to), *is_sorted),
@@ -39,7 +44,9 @@ pub(super) struct Conversion<'a> {
 
 impl Conversion<'_> {
     pub(super) fn apply(self, column: &ArrayRef) -> Result<ArrayRef> {
-        if column.data_type() == self.to.data_type() {
+        // Text that is declared as a UUID keeps its type in Delta, but is checked too.
+        let may_have_uuids = *self.declared.data_type() == UUID || column.data_type().is_nested();
+        if column.data_type() == self.to.data_type() && !may_have_uuids {
             return Ok(Arc::clone(column));
         }
         let elements = |declared, to, values| Conversion { declared, to, is_present: &|_| true, ..self }.apply(values);
@@ -64,6 +71,7 @@ impl Conversion<'_> {
                     parts.map(|((declared, to), part)| Conversion { declared, to, is_present, ..self }.apply(part));
                 Ok(Arc::new(StructArray::try_new(to.clone(), parts.collect::<Result<_>>()?, nulls).map_err(failed)?))
             }
+            (_, DataType::FixedSizeBinary(_) | DataType::Utf8) => self.uuids(column),
             (declared, &DataType::Decimal128(precision, scale)) => {
                 let may_cut = *declared != DataType::Utf8;
                 let expected = format!("a number of at most {precision} digits, {scale} of them after the point");
@@ -86,7 +94,10 @@ impl Conversion<'_> {
                 })
             }
             (_, DataType::Timestamp(_, None)) => {
-                let parse = |row| Some(text(row).parse::<NaiveDateTime>().ok()?.and_utc().timestamp_micros());
+                let parse = |row| {
+                    let time = text(row).parse::<NaiveDateTime>().or_else(|_| text(row).replacen(' ', "T", 1).parse());
+                    Some(time.ok()?.and_utc().timestamp_micros())
+                };
                 self.each::<TimestampMicrosecondType>(
                     column,
                     "a time without an offset, such as 2026-05-06T13:00:14",
@@ -94,14 +105,34 @@ impl Conversion<'_> {
                 )
             }
             _ => {
-                let parse = |row| Some(text(row).parse::<DateTime<Utc>>().ok()?.timestamp_micros());
+                // The name of a zone may follow in brackets.
+                let instant = |row| {
+                    text(row).strip_suffix(']').and_then(|text| text.split_once('[')).map_or(text(row), |parts| parts.0)
+                };
+                let parse = |row| Some(instant(row).parse::<DateTime<Utc>>().ok()?.timestamp_micros());
                 self.each::<TimestampMicrosecondType>(
                     column,
-                    "a time with an offset, such as 2026-05-06T13:00:14Z",
+                    "a time with an offset, such as 2026-05-06T13:00:14Z. Add one, or make the column a local timestamp",
                     &parse,
                 )
             }
         }
+    }
+
+    fn uuids(self, column: &ArrayRef) -> Result<ArrayRef> {
+        let read = |row| match column.as_string_opt::<i32>().map(|texts| texts.value(row)) {
+            _ if !(self.is_present)(row) => Ok(Uuid::nil()),
+            Some(text) => {
+                text.parse().map_err(|_| Error::new(ErrorKind::Program, format!("`{text:.60}` is not a UUID")))
+            }
+            None => Uuid::from_slice(column.as_fixed_size_binary().value(row)).map_err(failed),
+        };
+        let ids = (0..column.len()).map(|row| column.is_valid(row).then(|| read(row)).transpose());
+        let ids = ids.collect::<Result<Vec<_>>>()?.into_iter();
+        Ok(match self.to.data_type() {
+            DataType::Utf8 => Arc::new(StringArray::from_iter(ids.map(|id| id.map(|id| id.to_string())))),
+            _ => Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(ids, 16).map_err(failed)?),
+        })
     }
 
     fn each<A: ArrowPrimitiveType>(
@@ -146,8 +177,6 @@ fn decimal(text: &str, precision: u8, scale: i8, may_cut: bool) -> Option<i128> 
 
 #[cfg(test)]
 mod tests {
-    use arrow_array::StringArray;
-
     use super::*;
 
     fn cents(text: &str, is_committed: bool) -> Option<i128> {
