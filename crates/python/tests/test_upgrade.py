@@ -30,7 +30,12 @@ def uninterrupted(name):
     """Returns the lines of each batch of a run that never stops."""
     inputs = iter(PIPELINES[name][1])
     with Pond(lambda app: describe(app, name, mp.Channel()), batch_interval=INTERVAL, start_ms=ZERO_MS) as pond:
-        return [sorted(pond.feed("in", next(inputs, [])).tick().new_output("out")) for _ in range(LAST_BATCH)]
+        batches = []
+        for _ in range(LAST_BATCH):
+            batches.append(sorted(pond.feed("in", next(inputs, [])).tick().new_output("out")))
+            if name == "calls" and len(batches) == 1:
+                pond.stop_gracefully()  # This waits for the outcome of the call.
+        return batches
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: str(path.relative_to(FIXTURES)))

@@ -6,7 +6,7 @@ from typing import Any, final
 __all__ = ["Channel", "Push", "Queue", "Rig", "Running", "State", "__version__", "close", "decode", "encode", "json"]
 __all__ += ["has_first_rules", "note_excluded_field", "note_malformed", "note_new_type"]
 __all__ += ["next_log_record", "set_log_level", "skip_destructors_at_exit", "start", "wake_log_reader"]
-__all__ += ["Attempt", "Commit", "Connection", "Feed", "Subscription", "check", "order"]
+__all__ += ["Attempt", "Commit", "Connection", "Feed", "Lent", "Subscription", "check", "order"]
 __version__: str
 
 @final

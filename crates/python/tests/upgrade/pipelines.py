@@ -137,11 +137,21 @@ def calls(pairs):
     async def double(number):
         return 2 * number
 
-    yield pairs.map_recorded("recorded", lambda pair: pair[0], str.upper)
-    yield pairs.map_async("looked_up", lambda pair: pair[1], double)
-    # An outcome can come in any batch, so only a wrong one is put out.
-    outcomes = pairs.call_after_commit("called", lambda call: double(call.request))
-    yield outcomes.filter(lambda outcome: outcome[1] != 2 * outcome[0].request)
+    def at_the_end(name, results):
+        """An outcome can come in any batch, so results wait in state for the last record."""
+
+        def collect(_, result, seen):
+            if result == "z":
+                return sorted(seen.get() or [])
+            seen.update([*(seen.get() or []), result])
+
+        end = pairs.map(lambda pair: pair[0]).filter("z".__eq__)
+        return results.map(repr).union(end).key_by(lambda _: "all").map_with_state(name, collect)
+
+    yield at_the_end("all-recorded", pairs.map_recorded("recorded", lambda pair: pair[0], str.upper))
+    yield at_the_end("all-looked-up", pairs.map_async("looked_up", lambda pair: pair[1], double))
+    outcomes = pairs.filter(lambda pair: pair[0] == "c").call_after_commit("called", lambda call: double(call.request))
+    yield at_the_end("all-called", outcomes.map(lambda outcome: (outcome[0].request, outcome[1])))
 
 
 def values(records):
