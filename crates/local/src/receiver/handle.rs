@@ -190,6 +190,18 @@ impl<T> ReceiverHandle<T> {
         self.report(message);
     }
 
+    /// Reports lost records to listeners, and adds them to `millpond_lost_records_total`. The receiver keeps running.
+    ///
+    /// ```
+    /// # fn f(handle: millpond::source::ReceiverHandle<String>) {
+    /// handle.report_loss(3, "the server has dropped the messages 7 to 9");
+    /// # }
+    /// ```
+    pub fn report_loss(&self, records: u64, message: impl fmt::Display) {
+        self.lifecycle.add_lost(records);
+        self.report(message);
+    }
+
     /// Reports the reason, stops the receiver, and starts it again after the source's restart delay. Returns
     /// immediately.
     pub fn restart(&self, reason: impl fmt::Display) {

@@ -21,6 +21,7 @@ pub(crate) struct Lifecycle {
     changed: Condvar,
     /// How far the receiver is behind the other system.
     behind_ms: AtomicU64,
+    lost_records: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +43,14 @@ impl Lifecycle {
 
     pub(crate) fn behind_ms(&self) -> u64 {
         self.behind_ms.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_lost(&self, records: u64) {
+        self.lost_records.fetch_add(records, Ordering::Relaxed);
+    }
+
+    pub(crate) fn lost_records(&self) -> u64 {
+        self.lost_records.load(Ordering::Relaxed)
     }
 
     /// Requests a restart after a delay. Has no effect if the incarnation has ended.

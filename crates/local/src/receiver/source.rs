@@ -86,7 +86,12 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
 
     fn status(&self) -> SourceStatus {
         let (waiting_records, waiting_ms) = (self.intake.waiting_records(), self.lifecycle.behind_ms());
-        SourceStatus { waiting_records, waiting_ms, ..SourceStatus::default() }
+        SourceStatus {
+            waiting_records,
+            waiting_ms,
+            lost_records: self.lifecycle.lost_records(),
+            ..SourceStatus::default()
+        }
     }
 
     fn stop(&mut self) {

@@ -301,8 +301,9 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn status(&self) -> SourceStatus {
-        let waiting_ms = self.receiver().as_ref().map_or(0, |receiver| receiver.status().waiting_ms);
-        SourceStatus { waiting_ms, ..self.reader().status() }
+        let own = self.receiver().as_ref().map(|receiver| receiver.status()).unwrap_or_default();
+        let topic = self.reader().status();
+        SourceStatus { waiting_ms: own.waiting_ms, lost_records: own.lost_records + topic.lost_records, ..topic }
     }
 
     fn passed_over(&self) -> PassedOver {
