@@ -1,24 +1,14 @@
 //! Events of a real Flume agent, over an encrypted connection too, and one that loses acknowledgements.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
-use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
 
-use millpond::listen::{ReceiverInfo, StreamingListener};
 use millpond::receivers::FlumeSource;
 use millpond_chaos::{FlumeAgent, LIMIT, Link, wait_until};
 
 use crate::Copy;
-
-/// Sends the errors of a source.
-struct Errors(Sender<String>);
-
-impl StreamingListener for Errors {
-    fn on_receiver_error(&mut self, receiver: &ReceiverInfo) {
-        let _ = self.0.send(receiver.error.clone().unwrap_or_default());
-    }
-}
 
 fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
@@ -95,10 +85,9 @@ fn an_encrypted_connection_needs_the_certificate_and_its_key() {
         ("missing.crt", "server.key", "cannot read the certificate"),
         ("server.crt", "other.key", "is not the key of the certificate"),
     ] {
-        let (sender, errors) = channel();
-        let _running = Copy::new().start_with(source(certificate, key), |builder| builder.listener(Errors(sender)));
-        let reason = errors.recv_timeout(LIMIT).unwrap();
-        assert!(reason.contains(expected), "{reason}");
+        let copy = Copy::new();
+        let _running = copy.start(source(certificate, key));
+        copy.wait_for_report(expected);
     }
     let copy = Copy::new();
     let running = copy.start(source("server.crt", "server.key"));
@@ -106,4 +95,33 @@ fn an_encrypted_connection_needs_the_certificate_and_its_key() {
     send(&agent, 0..500);
     wait_for(&copy, 500);
     running.stop_gracefully().unwrap();
+}
+
+#[test]
+fn an_agent_can_compress_its_events() {
+    let (port, copy) = (free_port(), Copy::new());
+    let running = copy.start(FlumeSource::listen(format!("127.0.0.1:{port}")).utf8());
+    let agent = FlumeAgent::start_with(port, "a.sinks.k.compression-type=deflate").unwrap();
+    send(&agent, 0..500);
+    assert_eq!(wait_for(&copy, 500), 0);
+    running.stop_gracefully().unwrap();
+}
+
+#[test]
+fn silent_connections_and_those_over_the_limit_are_closed_and_reported() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let source = FlumeSource::listen(&address);
+    let connect = || wait_until(LIMIT, "the port", || Ok(TcpStream::connect(&address).ok())).unwrap();
+    for (source, report) in [
+        (source.clone().connections_limit(1), "raise connections_limit above 1"),
+        (source.idle_limit(Duration::from_millis(1)), "disconnected after the idle_limit"),
+    ] {
+        let copy = Copy::new();
+        let running = copy.start(source.utf8());
+        let (_first, mut second) = (connect(), connect());
+        copy.wait_for_report(report);
+        second.set_read_timeout(Some(LIMIT)).unwrap();
+        assert_eq!(second.read(&mut [0]).unwrap(), 0);
+        running.stop_gracefully().unwrap();
+    }
 }

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use millpond::receivers::HttpSource;
+use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, wait_until};
 
 use crate::Copy;
@@ -78,4 +79,85 @@ fn a_stream_without_ids_tells_when_it_was_away_and_a_server_can_ask_for_a_pause(
     let text = running.prometheus();
     assert!(text.contains("millpond_source_errors_total"), "{text}");
     running.stop_gracefully().unwrap();
+}
+
+/// Returns a source whose server gives these answers and then ends the stream, and the ids that it was asked for.
+fn scripted(answers: &[String]) -> (HttpSource, Receiver<String>) {
+    let ((url, requests), (sender, ids), answers) = (server(), channel(), answers.to_vec());
+    thread::spawn(move || {
+        for (answer, (request, mut stream)) in answers.into_iter().chain(["204 -\r\n\r\n".into()]).zip(requests) {
+            let _ = sender.send(request.lines().filter_map(|line| line.strip_prefix("last-event-id: ")).collect());
+            let _ = write!(stream, "HTTP/1.1 {answer}");
+        }
+    });
+    (HttpSource::get(url), ids)
+}
+
+fn ok(kind: &str, text: &str) -> String {
+    format!("200 OK\r\ncontent-type: {kind}\r\n\r\n{text}")
+}
+
+fn events(text: &str) -> String {
+    ok("text/event-stream", text)
+}
+
+fn read_to_end(source: HttpSource, expected: &[&str]) {
+    let copy = Copy::new();
+    let running = copy.start(source.utf8());
+    copy.wait_for_report("ends the stream; it is stopped");
+    copy.finish(running, expected);
+}
+
+#[test]
+fn the_page_of_a_gateway_is_no_event_and_keeps_the_id() {
+    let (html, plain) = (ok("text/html", " \n<h1>Back soon</h1>\n"), ok("text/plain", "Back soon\n"));
+    let (source, ids) = scripted(&[html.clone(), events("id: 1\ndata: a\n\n"), html.clone(), plain.clone()]);
+    read_to_end(source, &["a"]);
+    assert_eq!(Vec::from_iter(ids), ["", "", "1", "1", "1"]);
+    read_to_end(scripted(&[events("data: a\n\n"), plain.clone()]).0, &["a"]);
+    read_to_end(scripted(&[ok("application/jsonl", "{}\n"), html, plain]).0, &["{}"]);
+    read_to_end(scripted(&[ok("text/html", "{}\n")]).0, &["{}"]);
+}
+
+#[test]
+fn server_sent_events_resume_as_the_standard_says() {
+    let (source, ids) = scripted(&[
+        ok("Text/Event-Stream ; charset=utf-8", "\u{feff}data: a\rid: zürich-1\r\r"),
+        events("data: b\nid: 2\n\nid: 7\n\nid: 8\ndata: cut\n"),
+        events("id\n\n"),
+    ]);
+    read_to_end(source.header("Last-Event-ID", "0"), &["a", "b"]);
+    assert_eq!(Vec::from_iter(ids), ["0", "zürich-1", "7", ""]);
+}
+
+#[test]
+fn a_last_line_without_an_end_counts_if_it_is_whole() {
+    let (source, _) = scripted(&[
+        ok("application/jsonl", "[1]\n[2]"),
+        ok("application/jsonl", "[3]\n[4"),
+        ok("application/jsonl", "5\n6"),
+        ok("application/jsonl\r\ncontent-length: 1", "7"),
+        ok("application/jsonl\r\ncontent-length: 4", "8\n9"),
+        ok("application/jsonl\r\ntransfer-encoding: chunked", "2\r\n10\r\n0\r\n\r\n"),
+        ok("application/jsonl\r\ntransfer-encoding: chunked", "5\r\n11\n12\r\n"),
+        ok("application/jsonl\r\ncontent-encoding: zstd", "13\n"),
+    ]);
+    read_to_end(source, &["[1]", "[2]", "[3]", "5", "7", "8", "10", "11"]);
+}
+
+#[test]
+fn wrong_credentials_stop_the_start_and_are_retried_later() {
+    let denied = || "401 Unauthorized\r\n\r\n".to_owned();
+    Copy::new().fails(scripted(&[denied()]).0.utf8(), "status 401");
+    Copy::new().fails(scripted(&[]).0.header("authorization", "a\nb").utf8(), "Check the URL and the headers");
+    read_to_end(scripted(&[events("data: a\n\n"), denied(), events("data: b\n\n")]).0, &["a", "b"]);
+}
+
+#[test]
+fn a_large_event_is_skipped_once_or_stops_the_pipeline() {
+    let answers = [events(&format!("data: {}\nid: 1\n\n", "x".repeat(4 << 20)))];
+    Copy::new().fails(scripted(&answers).0.on_large_record(DataLoss::Stop).utf8(), "larger than 3 MiB");
+    let (source, ids) = scripted(&answers);
+    read_to_end(source, &[]);
+    assert_eq!(Vec::from_iter(ids), ["", "1"]);
 }

@@ -6,12 +6,14 @@ use millpond::receivers::{KinesisReceiver, KinesisSource};
 use millpond::source::ReceiverSource;
 use millpond_chaos::{KinesisServer, LIMIT, Link, wait_until};
 
-use crate::Copy;
+use crate::{Copy, hours_ago};
+
+fn stream(server: &KinesisServer, name: &str) -> KinesisSource {
+    server.settings().into_iter().fold(KinesisSource::stream(name), |source, (key, value)| source.setting(key, value))
+}
 
 fn source(server: &KinesisServer, port: u16) -> ReceiverSource<KinesisReceiver, String> {
-    let settings = server.settings().into_iter();
-    let source = settings.fold(KinesisSource::stream("orders"), |source, (key, value)| source.setting(key, value));
-    source.setting("aws_endpoint", format!("http://127.0.0.1:{port}")).utf8()
+    stream(server, "orders").setting("aws_endpoint", format!("http://127.0.0.1:{port}")).utf8()
 }
 
 /// Each customer numbers their orders.
@@ -79,5 +81,40 @@ fn a_lost_answer_and_a_throttled_read_delay_records_only() {
     }
     let errors = running.prometheus();
     assert!(errors.contains("millpond_source_errors_total"), "{errors}");
+    running.stop_gracefully().unwrap();
+}
+
+#[test]
+fn the_first_start_decides_where_all_shards_begin() {
+    let server = KinesisServer::start().unwrap();
+    let (latest, timed) = (Copy::new(), Copy::new());
+    Copy::new().fails(stream(&server, "orders").utf8(), "ResourceNotFoundException");
+    server.create_stream("orders", 1).unwrap();
+    server.put("orders", &orders(100..101)).unwrap();
+    server.split("orders").unwrap();
+    server.put("orders", &orders(101..102)).unwrap();
+    let time = hours_ago(0);
+    // It stops before any shard has a record for it.
+    let link = Link::to(server.port()).unwrap();
+    let source = stream(&server, "orders")
+        .start_at_latest()
+        .setting("aws_endpoint", format!("http://127.0.0.1:{}", link.port()));
+    let running = latest.start(source.clone().utf8());
+    wait_until(LIMIT, "a call", || Ok((link.connections() > 0).then_some(()))).unwrap();
+    running.stop_gracefully().unwrap();
+    server.put("orders", &orders(0..2)).unwrap();
+    server.merge("orders").unwrap();
+    server.put("orders", &orders(2..4)).unwrap();
+    let by_arn = stream(&server, "arn:aws:kinesis:us-east-1:000000000000:stream/orders");
+    for (copy, source) in [(&latest, source), (&timed, by_arn.start_at_timestamp(time))] {
+        let running = copy.start(source.utf8());
+        wait_for(copy, 4);
+        running.stop_gracefully().unwrap();
+    }
+    // To leave a stream for another one is no loss.
+    server.create_stream("others", 1).unwrap();
+    server.put("others", &orders(4..5)).unwrap();
+    let running = timed.start(stream(&server, "others").utf8());
+    wait_for(&timed, 5);
     running.stop_gracefully().unwrap();
 }

@@ -12,6 +12,8 @@ mod http;
 mod kinesis;
 #[cfg(feature = "mqtt")]
 mod mqtt;
+#[cfg(any(feature = "flume", feature = "http", feature = "kinesis", feature = "mqtt"))]
+mod policy;
 
 #[cfg(feature = "flume")]
 pub use flume::{FlumeReceiver, FlumeSource};
@@ -21,43 +23,6 @@ pub use http::{HttpReceiver, HttpSource};
 pub use kinesis::{KinesisReceiver, KinesisSource};
 #[cfg(feature = "mqtt")]
 pub use mqtt::{MqttReceiver, MqttSource};
-
-/// Maximum size of a record. The log takes groups of up to 8 MiB.
-#[cfg(any(feature = "flume", feature = "http", feature = "kinesis", feature = "mqtt"))]
-const RECORD_LIMIT_BYTES: usize = 3 << 20;
-/// Records are stored together until they have this size.
-#[cfg(any(feature = "flume", feature = "http", feature = "kinesis", feature = "mqtt"))]
-const GROUP_BYTES: usize = 4 << 20;
-
-/// More than the log needs for a record or a header besides its content.
-#[cfg(any(feature = "flume", feature = "kinesis", feature = "mqtt"))]
-const OVERHEAD_BYTES: usize = 32;
-
-/// Stores records durably, in groups that the log takes. Skips those that are too large, and reports them.
-#[cfg(any(feature = "flume", feature = "mqtt"))]
-fn store_all(
-    handle: &millpond_local::ReceiverHandle<millpond_connector::source::OwnedRecord>,
-    records: Vec<millpond_connector::source::OwnedRecord>,
-) -> millpond_connector::Result<()> {
-    let (mut group, mut bytes) = (Vec::new(), 0);
-    for record in records {
-        let headers =
-            record.headers.iter().map(|(name, value)| OVERHEAD_BYTES + name.len() + value.as_ref().map_or(0, Vec::len));
-        let size =
-            OVERHEAD_BYTES + record.topic.len() + record.value.as_ref().map_or(0, Vec::len) + headers.sum::<usize>();
-        if size > RECORD_LIMIT_BYTES {
-            handle.report_error(format_args!("skipped a record of {size} bytes: the limit is {RECORD_LIMIT_BYTES}"));
-            continue;
-        }
-        bytes += size;
-        group.push(record);
-        if bytes >= GROUP_BYTES {
-            handle.store_group(&std::mem::take(&mut group))?;
-            bytes = 0;
-        }
-    }
-    if group.is_empty() { Ok(()) } else { handle.store_group(&group) }
-}
 
 /// Adds the ways to choose a decoder, which create the source.
 macro_rules! decoders {

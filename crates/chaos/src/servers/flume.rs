@@ -54,7 +54,17 @@ impl FlumeAgent {
         FlumeAgent::start_with(port, "a.sinks.k.ssl=true\na.sinks.k.trust-all-certs=true\n")
     }
 
-    fn start_with(port: u16, more: &str) -> Result<Self> {
+    /// Like [`start`](FlumeAgent::start), with more lines of configuration. The sink is `a.sinks.k`.
+    ///
+    /// ```no_run
+    /// let agent = millpond_chaos::FlumeAgent::start_with(4141, "a.sinks.k.compression-type=deflate")?;
+    /// # Ok::<(), millpond_chaos::broker::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Like [`start`](FlumeAgent::start).
+    pub fn start_with(port: u16, more: &str) -> Result<Self> {
         let home = cache_directory().join("flume").join(VERSION);
         let pom = include_str!("flume.xml").replace("@FLUME_VERSION@", VERSION);
         let jars = Jars::fetch(home, &format!("Flume {VERSION}"), &pom)?;

@@ -34,9 +34,23 @@ impl MosquittoBroker {
     /// [`ErrorKind::Failed`](crate::broker::ErrorKind::Failed) if Mosquitto is missing, and
     /// [`ErrorKind::Retry`](crate::broker::ErrorKind::Retry) if it is not ready in time.
     pub fn start() -> Result<Self> {
+        MosquittoBroker::start_with("")
+    }
+
+    /// Like [`start`](Self::start), with more lines of `mosquitto.conf`.
+    ///
+    /// ```no_run
+    /// let broker = millpond_chaos::MosquittoBroker::start_with("max_queued_messages 10")?;
+    /// # Ok::<(), millpond_chaos::broker::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Like [`start`](Self::start).
+    pub fn start_with(more: &str) -> Result<Self> {
         let (server, port) = (Server::new("Mosquitto")?, Ports::free()?.clients);
         // No limits, because tests publish faster than a pipeline takes the messages.
-        let settings = format!("listener {port} 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\n");
+        let settings = format!("listener {port} 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\n{more}\n");
         // Debian puts it where only root's path leads.
         let program =
             if fs::exists("/usr/sbin/mosquitto").unwrap_or(false) { "/usr/sbin/mosquitto" } else { "mosquitto" };

@@ -1,27 +1,33 @@
 //! [`FlumeSource`]: the receiving side of Flume's Avro sink.
 //!
-//! `protocol` reads its messages, and `tls` encrypts its connections.
+//! `protocol` reads its messages, `transport` decompresses them, and `tls` encrypts its connections.
 
 mod protocol;
 mod tls;
+mod transport;
 
 use std::io::{self, ErrorKind};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use millpond_connector::source::OwnedRecord;
+use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_local::{Receiver, ReceiverHandle, ReceiverSource};
+use socket2::{SockRef, TcpKeepalive};
 
-use self::protocol::{Frames, Input};
+use self::protocol::{Input, framed, read_message};
 use self::tls::Encryption;
+use self::transport::{Transport, Waiting};
+use crate::policy::{self, Handle};
 
 /// How often an idle connection looks whether it should stop.
 const LOOK: Duration = Duration::from_millis(100);
-/// Maximum number of connections.
-const CONNECTIONS_LIMIT: usize = 100;
+/// Silence after which the system probes whether an agent still exists, and the time between two probes.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+/// Minimum time between two reports of refused connections.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Receives the events of Flume agents, whose Avro sink connects to this source.
 ///
@@ -43,6 +49,9 @@ const CONNECTIONS_LIMIT: usize = 100;
 pub struct FlumeSource {
     address: String,
     certificate: Option<Certificate>,
+    idle_limit: Duration,
+    connections_limit: usize,
+    on_large: DataLoss,
 }
 
 /// PEM files.
@@ -58,7 +67,13 @@ crate::decoders!(FlumeSource, FlumeReceiver);
 impl FlumeSource {
     /// Creates a source that listens at `address`, given as `HOST:PORT`.
     pub fn listen(address: impl Into<String>) -> Self {
-        FlumeSource { address: address.into(), certificate: None }
+        FlumeSource {
+            address: address.into(),
+            certificate: None,
+            idle_limit: Duration::from_secs(10 * 60),
+            connections_limit: 100,
+            on_large: DataLoss::Skip,
+        }
     }
 
     /// Encrypts connections with the certificates and the private key in these PEM files. Needs the feature `tls`.
@@ -72,6 +87,43 @@ impl FlumeSource {
     /// ```
     pub fn certificate(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.certificate = Some(Certificate { chain: chain.into(), key: key.into() });
+        self
+    }
+
+    /// Maximum time without a byte, after which an agent is disconnected. Default: 10 minutes.
+    ///
+    /// The agent connects again when it has events.
+    ///
+    /// ```
+    /// # use millpond::receivers::FlumeSource;
+    /// # use std::time::Duration;
+    /// let source = FlumeSource::listen("0.0.0.0:4141").idle_limit(Duration::from_secs(3600)).utf8();
+    /// ```
+    pub fn idle_limit(mut self, limit: Duration) -> Self {
+        self.idle_limit = limit;
+        self
+    }
+
+    /// Maximum number of connections, each with a thread. Further ones are refused and reported. Default: 100.
+    ///
+    /// ```
+    /// # use millpond::receivers::FlumeSource;
+    /// let source = FlumeSource::listen("0.0.0.0:4141").connections_limit(500).utf8();
+    /// ```
+    pub fn connections_limit(mut self, connections: usize) -> Self {
+        self.connections_limit = connections;
+        self
+    }
+
+    /// Sets what happens to an event over 3 MiB. Default: [`DataLoss::Skip`].
+    ///
+    /// ```
+    /// # use millpond::receivers::FlumeSource;
+    /// # use millpond::source::DataLoss;
+    /// let source = FlumeSource::listen("0.0.0.0:4141").on_large_record(DataLoss::Stop).utf8();
+    /// ```
+    pub fn on_large_record(mut self, policy: DataLoss) -> Self {
+        self.on_large = policy;
         self
     }
 
@@ -95,10 +147,10 @@ impl Receiver for FlumeReceiver {
             Ok(encryption) => encryption,
             Err(error) => return handle.stop(error),
         };
-        let address = self.options.address.clone();
+        let options = self.options.clone();
         self.thread = handle.spawn("flume", move |handle| {
-            accept(&address, encryption.as_ref(), handle)
-                .map_err(|error| format!("cannot listen at {address}: {error}"))
+            accept(&options, encryption.as_ref(), handle)
+                .map_err(|error| format!("cannot listen at {}: {error}", options.address))
         });
     }
 
@@ -110,16 +162,26 @@ impl Receiver for FlumeReceiver {
 }
 
 /// Serves agents until the source stops.
-fn accept(address: &str, encryption: Option<&Encryption>, handle: &ReceiverHandle<OwnedRecord>) -> io::Result<()> {
-    let listener = TcpListener::bind(address)?;
+fn accept(options: &FlumeSource, encryption: Option<&Encryption>, handle: &Handle) -> io::Result<()> {
+    let listener = TcpListener::bind(&options.address)?;
     listener.set_nonblocking(true)?;
     // Each connection has a clone.
     let connected = Arc::new(());
     let connections = || Arc::strong_count(&connected) - 1;
+    let mut next_report = Instant::now();
     while !handle.is_stopped() {
-        let stream = match listener.accept() {
-            Ok((stream, _)) if connections() < CONNECTIONS_LIMIT => stream,
-            Ok(_) => continue,
+        let (stream, peer) = match listener.accept() {
+            Ok(accepted) if connections() < options.connections_limit => accepted,
+            Ok((_, peer)) => {
+                if next_report <= Instant::now() {
+                    next_report = Instant::now() + REPORT_INTERVAL;
+                    let limit = options.connections_limit;
+                    handle.report_error(format_args!(
+                        "refused the agent at {peer}: raise connections_limit above {limit}"
+                    ));
+                }
+                continue;
+            }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 thread::sleep(LOOK / 10);
                 continue;
@@ -130,16 +192,19 @@ fn accept(address: &str, encryption: Option<&Encryption>, handle: &ReceiverHandl
                 continue;
             }
         };
-        let (connected, encryption, handle) = (Arc::clone(&connected), encryption.cloned(), handle.clone());
-        // Without a thread, the connection is closed, and the agent connects again.
-        let _ = thread::Builder::new().name("flume-agent".into()).spawn(move || {
+        let (connected, options, encryption, own) =
+            (Arc::clone(&connected), options.clone(), encryption.cloned(), handle.clone());
+        let spawned = thread::Builder::new().name("flume-agent".into()).spawn(move || {
             let _connected = connected;
-            if let Err(error) = serve(stream, encryption.as_ref(), &handle)
+            if let Err(error) = serve(stream, &options, encryption.as_ref(), &own)
                 && error.kind() != ErrorKind::UnexpectedEof
             {
-                handle.report_error(format_args!("an agent: {error}"));
+                own.report_error(format_args!("the agent at {peer}: {error}"));
             }
         });
+        if let Err(error) = spawned {
+            handle.report_error(format_args!("refused the agent at {peer}: cannot start a thread: {error}"));
+        }
     }
     // Agents send again what is not acknowledged, so nothing has to be waited for but the threads.
     while connections() > 0 {
@@ -149,18 +214,19 @@ fn accept(address: &str, encryption: Option<&Encryption>, handle: &ReceiverHandl
 }
 
 /// Answers the calls of an agent until it or the source stops.
-fn serve(stream: TcpStream, encryption: Option<&Encryption>, handle: &ReceiverHandle<OwnedRecord>) -> io::Result<()> {
+fn serve(stream: TcpStream, options: &FlumeSource, encryption: Option<&Encryption>, handle: &Handle) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(LOOK))?;
     stream.set_write_timeout(Some(Duration::from_secs(10)))?;
-    let mut frames = match encryption {
-        Some(encryption) => Frames::new(encryption.accept(stream, || handle.is_stopped())?, handle),
-        None => Frames::new(Box::new(stream), handle),
+    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
+    let connection = match encryption {
+        Some(encryption) => encryption.accept(stream, || handle.is_stopped())?,
+        None => Box::new(stream),
     };
+    let mut transport = Transport::open(Waiting { connection, idle_limit: options.idle_limit, handle })?;
     let mut is_known = false;
     while !handle.is_stopped() {
-        let serial = frames.number()?;
-        let message = frames.message()?;
+        let (serial, message) = read_message(&mut transport)?;
         let mut input = Input(&message);
         let mut answer = Vec::new();
         if !is_known {
@@ -173,12 +239,18 @@ fn serve(stream: TcpStream, encryption: Option<&Encryption>, handle: &ReceiverHa
             // A ping, which ends with the handshake.
             None => answer.extend([0, 0]),
             Some(events) => {
-                crate::store_all(handle, events).map_err(io::Error::other)?;
+                match policy::store_all(handle, events, options.on_large) {
+                    Err(error) if policy::is_fatal(&error) => {
+                        handle.fail(error);
+                        break;
+                    }
+                    outcome => outcome.map_err(io::Error::other)?,
+                }
                 // No metadata, no error, and the status OK.
                 answer.extend([0, 0, 0]);
             }
         }
-        frames.answer(serial, &answer)?;
+        transport.send(framed(serial, &answer))?;
     }
     Ok(())
 }

@@ -3,81 +3,46 @@
 //! A message consists of frames. It begins with a handshake on a new connection, then come metadata, the name of the call and
 //! its argument: one event, or an array of them. An event has headers and a body.
 
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 
 use millpond_connector::source::OwnedRecord;
-use millpond_local::ReceiverHandle;
 
 /// Maximum size of a message. Larger ones end the connection.
-const MESSAGE_LIMIT_BYTES: usize = 64 << 20;
-/// Memory is taken in steps of this size, as the bytes arrive.
-const STEP_BYTES: usize = 64 << 10;
+const MESSAGE_LIMIT_BYTES: u64 = 64 << 20;
+/// Maximum number of frames, and of events and headers, in a message. An empty event takes far more memory than input.
+const ITEMS_LIMIT: usize = 2_000_000;
 
-/// A connection, encrypted or not. Reading has a time limit.
-pub(super) trait Connection: Read + Write + Send {}
-
-impl<C: Read + Write + Send> Connection for C {}
-
-/// Reads the frames of a connection.
-pub(super) struct Frames<'h> {
-    stream: BufReader<Box<dyn Connection>>,
-    handle: &'h ReceiverHandle<OwnedRecord>,
+/// Returns the number of the next call, and the content of its frames. Memory is taken as the bytes arrive.
+pub(super) fn read_message(input: &mut impl Read) -> io::Result<(u32, Vec<u8>)> {
+    let (serial, frames, mut message) = (number(input)?, number(input)?, Vec::new());
+    if frames as usize > ITEMS_LIMIT {
+        return Err(invalid("too many frames. Source and agent must agree on `ssl`"));
+    }
+    for _ in 0..frames {
+        let length = u64::from(number(input)?);
+        if message.len() as u64 + length > MESSAGE_LIMIT_BYTES {
+            return Err(too_large("64 MiB"));
+        }
+        if input.by_ref().take(length).read_to_end(&mut message)? as u64 != length {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok((serial, message))
 }
 
-impl<'h> Frames<'h> {
-    pub(super) fn new(stream: Box<dyn Connection>, handle: &'h ReceiverHandle<OwnedRecord>) -> Self {
-        Frames { stream: BufReader::new(stream), handle }
-    }
+/// Returns the message that answers the call with this number.
+pub(super) fn framed(serial: u32, answer: &[u8]) -> Vec<u8> {
+    [[serial, 1, answer.len() as u32].map(u32::to_be_bytes).as_flattened(), answer].concat()
+}
 
-    /// Answers the call with this number.
-    pub(super) fn answer(&mut self, serial: u32, answer: &[u8]) -> io::Result<()> {
-        let header = [serial, 1, answer.len() as u32].map(u32::to_be_bytes).concat();
-        let connection = self.stream.get_mut();
-        connection.write_all(&[&header, answer].concat())?;
-        connection.flush()
-    }
+fn number(input: &mut impl Read) -> io::Result<u32> {
+    let mut bytes = [0; 4];
+    input.read_exact(&mut bytes)?;
+    Ok(u32::from_be_bytes(bytes))
+}
 
-    /// Fills the buffer, however long it takes, unless the source stops.
-    fn fill(&mut self, buffer: &mut [u8]) -> io::Result<()> {
-        let mut filled = 0;
-        while filled < buffer.len() {
-            if self.handle.is_stopped() {
-                return Err(ErrorKind::UnexpectedEof.into());
-            }
-            match self.stream.read(&mut buffer[filled..]) {
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(count) => filled += count,
-                Err(error)
-                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) => {
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn number(&mut self) -> io::Result<u32> {
-        let mut bytes = [0; 4];
-        self.fill(&mut bytes)?;
-        Ok(u32::from_be_bytes(bytes))
-    }
-
-    /// Returns the content of all frames of a message.
-    pub(super) fn message(&mut self) -> io::Result<Vec<u8>> {
-        let mut message = Vec::new();
-        for _ in 0..self.number()? {
-            let end = message.len() + self.number()? as usize;
-            if end > MESSAGE_LIMIT_BYTES {
-                return Err(invalid("a message is larger than 64 MiB"));
-            }
-            while message.len() < end {
-                let start = message.len();
-                message.resize(end.min(start + STEP_BYTES), 0);
-                self.fill(&mut message[start..])?;
-            }
-        }
-        Ok(message)
-    }
+fn too_large(limit: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("a batch has more than {limit}: lower the agent's `batch-size`"))
 }
 
 fn invalid(what: &str) -> io::Error {
@@ -126,11 +91,8 @@ impl<'m> Input<'m> {
         }
     }
 
-    fn pairs(&mut self, mut pair: impl FnMut(&'m [u8], &'m [u8])) -> io::Result<()> {
-        self.items(|input| {
-            pair(input.bytes()?, input.bytes()?);
-            Ok(())
-        })
+    fn skip_metadata(&mut self) -> io::Result<()> {
+        self.items(|input| input.bytes().and_then(|_| input.bytes()).map(drop))
     }
 
     /// The client's hash and protocol, the hash of ours that it knows, and metadata.
@@ -141,30 +103,56 @@ impl<'m> Input<'m> {
         }
         self.take(16)?;
         if self.long()? == 1 {
-            self.pairs(|_, _| ())?;
+            self.skip_metadata()?;
         }
         Ok(())
     }
 
     /// Returns the events of a call; `None` for a ping.
     pub(super) fn call(&mut self) -> io::Result<Option<Vec<OwnedRecord>>> {
-        self.pairs(|_, _| ())?;
-        let mut events = Vec::new();
+        self.skip_metadata()?;
+        let (mut events, mut items) = (Vec::new(), 0);
         match self.bytes()? {
             b"" => return Ok(None),
-            b"append" => events.push(self.event()?),
+            b"append" => events.push(self.event(&mut items)?),
             b"appendBatch" => self.items(|input| {
-                events.push(input.event()?);
+                events.push(input.event(&mut items)?);
                 Ok(())
             })?,
-            name => return Err(invalid(&format!("the call {:?}", String::from_utf8_lossy(name)))),
+            name => {
+                return Err(invalid(&format!("the call {:?}", String::from_utf8_lossy(&name[..name.len().min(100)]))));
+            }
         }
         Ok(Some(events))
     }
 
-    fn event(&mut self) -> io::Result<OwnedRecord> {
+    fn event(&mut self, items: &mut usize) -> io::Result<OwnedRecord> {
+        let mut count = || {
+            *items += 1;
+            if *items > ITEMS_LIMIT { Err(too_large("2,000,000 events and headers")) } else { Ok(()) }
+        };
+        count()?;
         let mut headers = Vec::new();
-        self.pairs(|name, value| headers.push((String::from_utf8_lossy(name).into_owned(), Some(value.to_vec()))))?;
+        self.items(|input| {
+            headers.push((String::from_utf8_lossy(input.bytes()?).into_owned(), Some(input.bytes()?.to_vec())));
+            count()
+        })?;
         Ok(OwnedRecord { headers, value: Some(self.bytes()?.to_vec()), ..OwnedRecord::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_over_a_limit_is_refused() {
+        for (head, expected) in [([1, u32::MAX, 0], "too many frames"), ([1, 1, u32::MAX], "64 MiB")] {
+            let error = read_message(&mut head.map(u32::to_be_bytes).as_flattened()).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+        let with_one_header = |mut items| Input(&[2, 0, 0, 0, 0]).event(&mut items);
+        assert!(with_one_header(ITEMS_LIMIT - 2).is_ok());
+        assert!(with_one_header(ITEMS_LIMIT - 1).unwrap_err().to_string().contains("batch-size"));
     }
 }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use millpond_connector::{Error, ErrorKind, Result};
 
 use super::Certificate;
-use super::protocol::Connection;
+use super::transport::Connection;
 
 #[cfg(feature = "tls")]
 mod with_openssl {
