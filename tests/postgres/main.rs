@@ -3,6 +3,7 @@
 mod broken_servers;
 mod refusals;
 mod rows;
+mod targets;
 mod tls;
 mod transactions;
 mod values;

@@ -147,6 +147,12 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
     let refusal = database.after(joined(), unmatched());
     assert!(refusal.contains("may stand for one column of table t or for several"), "{refusal}");
 
+    // With one field, the record would fill the table.
+    let narrow = || database.create("id int, item text, name text");
+    assert_eq!(database.after(narrow(), unmatched()), refusal);
+    assert_eq!(database.after(narrow().columns(["id", "item"]), unmatched()), "1|tea|");
+    assert_eq!(database.after(database.create("id int, age int, item text"), unmatched()), "1||tea");
+
     // Python's `None` has no type.
     let none = Datum::default;
     assert_eq!(database.after(joined(), encoded(&[(1, (json!({"item": "tea"}), none()))])), "1|tea||");

@@ -14,8 +14,10 @@ use crate::waiting::Waiting;
 const CHUNK_BYTES: usize = 1 << 20;
 /// Column of a temporary table with the number of a row.
 const NUMBER: &str = "millpond_number";
-/// Lists the columns of a table. `types` has the type of a column, and those within its domains and arrays.
-const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> '' OR a.attidentity = 'a', a.attnotnull, a.atthasdef \
+/// Lists the columns of a table. `types` has the type of a column, and those within its domains and arrays. Records bring the key
+/// of an upsert, `$2`, even if it is an identity.
+const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> '' OR a.attidentity = 'a' AND a.attname::text <> ALL ($2), \
+                       a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = a.attrelid AND \
                        adnum = a.attnum AND pg_get_expr(adbin, adrelid) ~ '^[^'']*([(]|CURRENT_|LOCALTIME)') \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
@@ -23,11 +25,23 @@ const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> 
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
                        types, bool_or(is_element) AS is_array FROM nested) b WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 \
                        AND NOT a.attisdropped ORDER BY a.attnum";
+/// Describes a table. `COPY` works neither under row security, nor for a view without a trigger `INSTEAD OF INSERT`.
+const TABLE: &str = "SELECT format('%I.%I', nspname, relname), row_security_active(c.oid) OR relkind = 'v' AND NOT EXISTS (SELECT FROM \
+                     pg_trigger WHERE tgrelid = c.oid AND tgtype & 68 = 68) AS refuses_copy, \
+                     row_security_active(c.oid) AND NOT EXISTS (SELECT FROM pg_policy, unnest(polroles) r WHERE polrelid = c.oid AND \
+                     polpermissive AND polcmd IN ('a', '*') AND (r = 0 OR pg_has_role(r, 'USAGE'))) AS lacks_policy, \
+                     NOT has_database_privilege(current_database(), 'TEMPORARY') AS lacks_temporary, \
+                     NOT has_any_column_privilege(c.oid, 'UPDATE') AS lacks_update, \
+                     EXISTS (SELECT FROM pg_constraint, LATERAL (SELECT array_agg(attname::text) AS names FROM pg_attribute WHERE \
+                     attrelid = conrelid AND attnum = ANY (conkey)) k WHERE conrelid = c.oid AND contype IN ('p', 'u') AND \
+                     condeferrable AND names @> $2 AND names <@ $2) AS is_deferrable \
+                     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 
 pub(crate) struct Table {
     options: Options,
     /// Schema and name, quoted.
     sql_name: String,
+    is_staged: bool,
     columns: Vec<Column>,
     inserts: Vec<Insert>,
     waiting: Waiting,
@@ -53,11 +67,11 @@ pub(crate) struct Column {
 struct Insert {
     target: Target,
     copy: Statement,
-    upsert: Option<Upsert>,
+    staged: Option<Staged>,
 }
 
-/// Rows to upsert are copied to a temporary table first.
-struct Upsert {
+/// Rows to upsert, and those for a table that refuses `COPY`, are copied to a temporary table first.
+struct Staged {
     staging: String,
     /// Moves the rows from there.
     merge: Statement,
@@ -68,20 +82,19 @@ struct Upsert {
 }
 
 impl Table {
-    /// Looks up the table, and checks that an upsert is possible.
+    /// Looks up the table, and checks that it can take rows.
     pub(crate) fn find(session: &Session, options: &Options) -> Result<Table> {
         let name = &options.table;
         let what = format!("cannot look up table {name}");
-        let sql = "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-                   WHERE c.oid = to_regclass($1)";
-        let found = session.run(&what, session.client().query_opt(sql, &[name]))?;
+        let keys = options.upsert.as_deref().unwrap_or_default();
+        let found = session.run(&what, session.client().query_opt(TABLE, &[name, &keys]))?;
         let Some(found) = found else {
             return Err(Error::new(
                 ErrorKind::Configuration,
                 format!("table {name} does not exist, or not in the search path: create it, or name its schema"),
             ));
         };
-        let rows = session.run(&what, session.client().query(COLUMNS, &[name]))?;
+        let rows = session.run(&what, session.client().query(COLUMNS, &[name, &keys]))?;
         let column = |row: &tokio_postgres::Row| Column {
             name: row.get(0),
             form: row.get::<_, Vec<u32>>(1).into_iter().find_map(Form::of).unwrap_or(Form::Plain),
@@ -96,6 +109,7 @@ impl Table {
         let table = Table {
             options: options.clone(),
             sql_name: found.get(0),
+            is_staged: options.upsert.is_some() || found.get("refuses_copy"),
             columns: rows.iter().map(column).collect(),
             inserts: Vec::new(),
             waiting: Waiting::default(),
@@ -118,8 +132,37 @@ impl Table {
                 list(keys.iter().map(String::as_str))
             );
             session.execute(&format!("cannot upsert into table {name}"), &sql)?;
+        } else {
+            let sql = format!("EXPLAIN INSERT INTO {} DEFAULT VALUES", table.sql_name);
+            session.execute(&format!("cannot write to table {name}"), &sql)?;
         }
-        Ok(table)
+        match table.obstacle(&found, keys) {
+            Some(why) => Err(table.refuse(format!("cannot write to table {name}: {why}"))),
+            None => Ok(table),
+        }
+    }
+
+    /// Returns why the first row would fail although its statement can be planned. `found` is the row of [`TABLE`].
+    fn obstacle(&self, found: &tokio_postgres::Row, keys: &[String]) -> Option<&'static str> {
+        let (of_key, others): (Vec<_>, Vec<_>) = self.columns.iter().partition(|column| keys.contains(&column.name));
+        let updates = !keys.is_empty() && others.iter().any(|column| !column.has_default);
+        let obstacles = [
+            (found.get("lacks_policy"), "it has row security, and no policy lets this role insert. Create one"),
+            (
+                self.is_staged && found.get("lacks_temporary"),
+                "the role needs a temporary table for the rows. Grant it TEMPORARY on the database",
+            ),
+            (updates && found.get("lacks_update"), "the role may not replace rows. Grant it UPDATE on the table"),
+            (
+                found.get("is_deferrable"),
+                "the key of the upsert is deferrable. Create its constraint as NOT DEFERRABLE",
+            ),
+            (
+                of_key.iter().any(|column| column.is_generated),
+                "Postgres computes a column of the upsert's key. Choose a key that the records have",
+            ),
+        ];
+        obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why))
     }
 
     fn column(&self, name: &str) -> Result<&Column> {
@@ -153,14 +196,14 @@ impl Table {
             };
             let insert = &mut self.inserts[at];
             let what = format!("cannot write to table {}", self.options.table);
-            if let Some(upsert) = &mut insert.upsert
-                && std::mem::replace(&mut upsert.is_used, true)
+            if let Some(staged) = &mut insert.staged
+                && std::mem::replace(&mut staged.is_used, true)
             {
-                session.execute(&what, &format!("TRUNCATE {}", upsert.staging))?;
+                session.execute(&what, &format!("TRUNCATE {}", staged.staging))?;
             }
             session.copy(&what, &insert.copy, rows)?;
-            if let Some(upsert) = &insert.upsert {
-                if let Some(doubt) = &upsert.doubt
+            if let Some(staged) = &insert.staged {
+                if let Some(doubt) = &staged.doubt
                     && session.run(&what, session.client().query_opt(doubt, &[]))?.is_some()
                 {
                     let names = list(insert.target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
@@ -170,7 +213,7 @@ impl Table {
                          all values without a name with `columns`"
                     )));
                 }
-                session.run(&what, session.client().execute(&upsert.merge, &[]))?;
+                session.run(&what, session.client().execute(&staged.merge, &[]))?;
             }
         }
         Ok(())
@@ -178,7 +221,7 @@ impl Table {
 
     /// The transaction was committed.
     pub(crate) fn committed(&mut self) {
-        self.inserts.iter_mut().filter_map(|insert| insert.upsert.as_mut()).for_each(|upsert| upsert.is_used = false);
+        self.inserts.iter_mut().filter_map(|insert| insert.staged.as_mut()).for_each(|staged| staged.is_used = false);
     }
 
     /// Returns how many statements are prepared.
@@ -198,17 +241,23 @@ impl Table {
         let what = format!("cannot write to table {}", self.options.table);
         let all = list(columns.iter().map(|column| column.name.as_str()));
         let prepare = |sql: String| session.run(&what, async move { session.client().prepare(&sql).await });
-        let (copy, upsert) = match &self.options.upsert {
-            None => (prepare(format!("COPY {} ({all}) FROM STDIN", self.sql_name))?, None),
+        let table = &self.sql_name;
+        if !self.is_staged {
+            return Ok(Insert { target, copy: prepare(format!("COPY {table} ({all}) FROM STDIN"))?, staged: None });
+        }
+        let staging = format!("pg_temp.millpond_{}", session.next_number());
+        // Without the constraints of the target, which are checked when the rows are moved. The number keeps the order:
+        // Postgres may put a later row into a gap before earlier ones.
+        let create = format!(
+            "CREATE TEMPORARY TABLE {staging} ON COMMIT DELETE ROWS AS SELECT {all} FROM {table} WITH NO DATA; \
+             ALTER TABLE {staging} ADD COLUMN {NUMBER} bigint GENERATED ALWAYS AS IDENTITY"
+        );
+        session.execute(&what, &create)?;
+        // An identity takes the record's value, as with `COPY`.
+        let insert = format!("INSERT INTO {table} ({all}) OVERRIDING SYSTEM VALUE");
+        let (merge, doubt) = match &self.options.upsert {
+            None => (format!("{insert} SELECT {all} FROM {staging} ORDER BY {NUMBER}"), None),
             Some(keys) => {
-                let (staging, table) = (format!("pg_temp.millpond_{}", session.next_number()), &self.sql_name);
-                // Without the constraints of the target, which are checked when the rows are moved. The number keeps the order:
-                // Postgres may put a later row into a gap before earlier ones.
-                let create = format!(
-                    "CREATE TEMPORARY TABLE {staging} ON COMMIT DELETE ROWS AS SELECT {all} FROM {table} WITH NO DATA; \
-                     ALTER TABLE {staging} ADD COLUMN {NUMBER} bigint GENERATED ALWAYS AS IDENTITY"
-                );
-                session.execute(&what, &create)?;
                 // `excluded` has the default of an optional column that is not filled.
                 let changed = self
                     .columns
@@ -225,19 +274,18 @@ impl Table {
                 let keys = list(keys.iter().map(String::as_str));
                 // In the order of the keys, so that two writers do not wait for each other.
                 let merge = format!(
-                    "INSERT INTO {table} ({all}) SELECT DISTINCT ON ({keys}) {all} FROM {staging} ORDER BY {keys}, {NUMBER} DESC ON \
+                    "{insert} SELECT DISTINCT ON ({keys}) {all} FROM {staging} ORDER BY {keys}, {NUMBER} DESC ON \
                      CONFLICT ({keys}) DO {action}"
                 );
-                let copy = prepare(format!("COPY {staging} ({all}) FROM STDIN"))?;
                 let doubtful = list(target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
                 let doubt = format!(
                     "SELECT FROM {table} JOIN {staging} USING ({keys}) WHERE num_nonnulls({doubtful}) > 0 LIMIT 1"
                 );
-                let doubt = (!doubtful.is_empty()).then(|| prepare(doubt)).transpose()?;
-                (copy, Some(Upsert { merge: prepare(merge)?, doubt, staging, is_used: false }))
+                (merge, (!doubtful.is_empty()).then(|| prepare(doubt)).transpose()?)
             }
         };
-        Ok(Insert { target, copy, upsert })
+        let copy = prepare(format!("COPY {staging} ({all}) FROM STDIN"))?;
+        Ok(Insert { target, copy, staged: Some(Staged { merge: prepare(merge)?, doubt, staging, is_used: false }) })
     }
 }
 
