@@ -46,7 +46,8 @@ fn a_sink_that_cannot_work_is_refused_at_the_start() {
     );
     refused(at(format!("postgres://nobody:secret@127.0.0.1:{port}/shop")), &["role \"nobody\" does not exist"]);
     refused(at("sekret".into()), &["connection string of table counts is invalid", "postgres://user@host/database"]);
-    refused(at("host=localhost sslrootcert=x".into()), &["root_certificate()"]);
+    refused(at(database.connection() + " gssencmode=require"), &["gssencmode", "not supported"]);
+    refused(at(database.connection() + " sslmode=require"), &["server does not support TLS"]);
     // A password never appears in an error.
     let error = write(at("postgres://a:secret@:x/y".into()), vec![1]).unwrap_err().to_string();
     assert!(!error.contains("secret"), "{error}");

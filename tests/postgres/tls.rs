@@ -10,6 +10,9 @@ use millpond_chaos::PostgresServer;
 
 use crate::write;
 
+/// Has the connection string in a process that the test starts with another environment.
+const CHILD: &str = "TLS_CHILD_CONNECTION";
+
 fn openssl(arguments: &str) {
     let output = Command::new("openssl").args(arguments.split_whitespace()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -17,6 +20,9 @@ fn openssl(arguments: &str) {
 
 #[test]
 fn the_server_is_verified_if_a_root_certificate_is_given() {
+    if let Ok(connection) = std::env::var(CHILD) {
+        return write(PostgresSink::to(connection, "out"), vec![1_u64]).unwrap();
+    }
     let place = tempfile::tempdir().unwrap();
     let at = |name: &str| place.path().join(name).display().to_string();
     for (name, host) in [("right", "localhost"), ("other", "elsewhere")] {
@@ -57,4 +63,26 @@ fn the_server_is_verified_if_a_root_certificate_is_given() {
     server.query("postgres", "DELETE FROM millpond_cursors").unwrap();
     write(sink("127.0.0.1", "require"), vec![2_u64]).unwrap();
     assert_eq!(server.query("postgres", "SELECT sum(value) FROM out").unwrap(), "3\n");
+
+    let accepted = |sink: PostgresSink| {
+        server.query("postgres", "DELETE FROM millpond_cursors").unwrap();
+        write(sink, vec![1_u64]).unwrap();
+    };
+    let (right, other) = (at("right.crt"), at("other.crt"));
+    accepted(sink("localhost", &format!("verify-full sslrootcert={right} client_encoding=UTF8")));
+    accepted(sink("127.0.0.1", &format!("verify-ca sslrootcert={right}")));
+    for (mode, root) in [("verify-full", &right[..]), ("verify-ca", &other), ("require", &other)] {
+        refused(sink("127.0.0.1", &format!("{mode} sslrootcert={root}")), "certificate verify failed");
+    }
+
+    // The system trusts the server, which counts only if it is asked to.
+    for (root, is_accepted) in [(&other[..], false), ("system", true)] {
+        server.query("postgres", "DELETE FROM millpond_cursors").unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", "tls::the_server_is_verified_if_a_root_certificate_is_given"]);
+        child.env(CHILD, format!("host=localhost port={}", server.port())).env("SSL_CERT_FILE", &right);
+        child.envs([("PGUSER", "postgres"), ("PGSSLMODE", "verify-full"), ("PGSSLROOTCERT", root)]);
+        let said = String::from_utf8(child.output().unwrap().stdout).unwrap();
+        assert!(said.contains(if is_accepted { "1 passed" } else { "certificate verify failed" }), "{said}");
+    }
 }

@@ -45,12 +45,16 @@ mod cluster;
 mod deprecated;
 mod exit;
 pub mod inspect;
+#[cfg(feature = "postgres")]
+mod postgres_tables;
 mod text;
 
 #[cfg(feature = "kafka")]
 pub use cluster::Cluster;
 pub use deprecated::in_root::*;
 pub use exit::exit_code;
+#[cfg(feature = "postgres")]
+pub use postgres_tables::PostgresTables;
 pub use text::TextFile;
 
 /// The console's requests and answers, for pages of your own and for services that have their own HTTP server.
@@ -113,6 +117,8 @@ pub mod files {
 
 /// The items that most programs need.
 pub mod prelude {
+    #[cfg(feature = "postgres")]
+    pub use crate::PostgresTables;
     pub use crate::deprecated::in_prelude::*;
     pub use crate::sink::{FileSink, at_least_once};
     pub use crate::source::{FileSource, MalformedRecord};

@@ -4,6 +4,7 @@
 //! Use the `millpond` crate with the feature `postgres`, which re-exports this one as `millpond::postgres`. No type of
 //! the client library appears in a public signature.
 
+mod connection;
 mod cursors;
 mod error;
 mod failpoint;
@@ -22,4 +23,4 @@ mod waiting;
 
 pub use rows::Rows;
 pub use sink::PostgresSink;
-pub use source::{Change, ChangeKind, Columns, PostgresReceiver, PostgresSource};
+pub use source::{AnyChange, Change, ChangeKind, Columns, PostgresReceiver, PostgresSource};

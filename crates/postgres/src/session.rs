@@ -11,8 +11,9 @@ use futures_util::SinkExt;
 use millpond_connector::{Error, ErrorKind, Result};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use tokio_postgres::{Client, Config, Statement};
+use tokio_postgres::{Client, Statement};
 
+use crate::connection::Connection;
 use crate::error::{failed, kind_of};
 use crate::options::{Options, place};
 
@@ -32,12 +33,13 @@ pub(crate) struct Session {
 impl Session {
     /// Connects. Waits for a server that is unavailable or cannot write yet.
     pub(crate) fn open(options: &Options, application: &str) -> Result<Session> {
-        let config = options.config(application)?;
+        let connection = options.resolve(application)?;
+        let config = &connection.config;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Error::new(ErrorKind::Retry, "cannot start the runtime of the Postgres client").with_source(error)
         })?;
-        let place = place(&config);
+        let place = place(config);
         let began = Instant::now();
         // Postgres counts in milliseconds, up to 24 days. Zero would be no limit.
         let statement_timeout =
@@ -48,9 +50,7 @@ impl Session {
                 let hosts = config.get_hosts().len().max(config.get_hostaddrs().len()) as u32;
                 let limit = config.get_connect_timeout().copied().unwrap_or_default().saturating_mul(hosts) + GRACE;
                 let silent = |_| Error::new(ErrorKind::Retry, format!("the server has not answered for {limit:?}"));
-                timeout(limit, connect(&config, options, statement_timeout))
-                    .await
-                    .unwrap_or_else(|late| Err(silent(late)))
+                timeout(limit, connect(&connection, statement_timeout)).await.unwrap_or_else(|late| Err(silent(late)))
             };
             let error = match runtime.block_on(attempt) {
                 Ok(client) => return Ok(Session { client, runtime, limit: statement_timeout, numbers: Cell::new(0) }),
@@ -107,13 +107,13 @@ impl Session {
 }
 
 /// Connects, and sets what the transactions need.
-async fn connect(config: &Config, options: &Options, statement_timeout: Duration) -> Result<Client> {
+async fn connect(Connection { config, tls }: &Connection, statement_timeout: Duration) -> Result<Client> {
     #[cfg(feature = "tls")]
-    let (client, connection) = config.connect(crate::tls::connector(options)?).await.map_err(no_connection)?;
+    let (client, connection) = config.connect(crate::tls::connector(tls)?).await.map_err(no_connection)?;
     #[cfg(not(feature = "tls"))]
     let (client, connection) = {
-        if options.root_certificate.is_some() || config.get_ssl_mode() == tokio_postgres::config::SslMode::Require {
-            let what = "the connection string asks for TLS: build with the feature `tls`";
+        if tls.roots.is_some() || config.get_ssl_mode() == tokio_postgres::config::SslMode::Require {
+            let what = "the connection string or a PGSSL variable asks for TLS: build with the feature `tls`";
             return Err(Error::new(ErrorKind::Configuration, what));
         }
         config.connect(tokio_postgres::NoTls).await.map_err(no_connection)?
@@ -146,7 +146,14 @@ fn no_connection(error: tokio_postgres::Error) -> Error {
     let error = Error::new(ErrorKind::Retry, "no connection").with_source(error);
     let text = error.to_string();
     // The client does not tell the kinds of these errors apart.
-    let is_permanent = ["invalid configuration", "authentication error", "certificate verify failed"];
+    let is_permanent = [
+        "invalid configuration",
+        "authentication error",
+        "certificate verify failed",
+        "server does not support TLS",
+        "alert unknown ca",
+        "weak sslmode",
+    ];
     match is_permanent.iter().any(|permanent| text.contains(permanent)) {
         true => Error::new(ErrorKind::Configuration, text),
         false => error,

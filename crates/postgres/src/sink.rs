@@ -45,8 +45,8 @@ impl PostgresSink {
     /// Creates a sink that appends rows to `table`, which can have a schema: `sales.orders`.
     ///
     /// `connection` is a connection string of libpq: a URL (`postgres://user@host/database`) or a list (`host=localhost
-    /// dbname=shop user=pond`). With several hosts, the sink uses the one that can write. Without a password, the sink
-    /// uses the environment variable `PGPASSWORD`.
+    /// dbname=shop user=pond`). With several hosts, the sink uses the one that can write. Missing options come from the
+    /// environment variables and files of libpq, such as `PGPASSWORD` and `~/.pgpass`.
     pub fn to(connection: impl Into<String>, table: impl Into<String>) -> Self {
         PostgresSink { options: Options::new(connection, table), joined: None }
     }
@@ -113,7 +113,7 @@ impl PostgresSink {
     /// Verifies the certificate and the name of the server against the certificates in this PEM file, like `sslrootcert` with
     /// `sslmode=verify-full` in libpq. Needs the feature `tls`.
     ///
-    /// Without it, the connection may be encrypted (`sslmode` in the connection string), but the server is not verified.
+    /// Without it, `sslmode` and `sslrootcert` of the connection string decide.
     pub fn root_certificate(mut self, path: impl Into<PathBuf>) -> Self {
         self.options.root_certificate = Some(path.into());
         self
@@ -149,7 +149,7 @@ impl Sink for PostgresSink {
     }
 
     fn describe(&self) -> String {
-        let place = self.options.config("").map(|config| format!(", {}", place(&config))).unwrap_or_default();
+        let place = self.options.resolve("").map(|found| format!(", {}", place(&found.config))).unwrap_or_default();
         format!("Postgres table {}{place}", self.options.table)
     }
 

@@ -1,15 +1,17 @@
-//! What the source asks the server about its table: whether it can be captured, its columns and its rows.
+//! What the source asks the server about its tables: whether they can be captured, their columns and their rows.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
+use millpond_connector::source::OwnedRecord;
 use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio_postgres::{Row, SimpleQueryMessage};
 
-use super::record::{Column, Layout, Value};
-use super::{Handle, PostgresSource, login, retry};
+use super::publication::Version;
+use super::record::{Column, Layout, Value, table_field};
+use super::{Handle, PostgresSource, login, retry, without_only};
 use crate::session::Session;
 
 /// The rows of one query end at this size, unless there is only one.
@@ -27,10 +29,23 @@ pub(super) struct Server<'a> {
     pub(super) can_publish_generated: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Table {
     pub(super) id: u32,
     /// Quoted for SQL.
     pub(super) name: String,
+    /// The name that the program has given.
+    pub(super) label: String,
+    /// What follows `FROM` in a query of its rows.
+    pub(super) rows: String,
+    pub(super) is_partitioned: bool,
+    pub(super) follows_rewrites: bool,
+    /// Begins the key of each record.
+    pub(super) key_prefix: Vec<u8>,
+    pub(super) publication: Version,
+    skipped: Vec<String>,
+    /// The columns of a partitioned table. Each partition can have them in another order.
+    order: Vec<Column>,
     /// The columns of the primary key, each with the SQL that gives a text its type and collation.
     pub(super) key: Vec<(String, String)>,
     /// Changes with the table, its key, its publication and the skipped columns. The log does not show these.
@@ -43,6 +58,14 @@ pub(super) struct Read {
     pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether further rows may match.
     pub(super) has_more: bool,
+}
+
+/// Begins a query with `tree`: a table and all its partitions, each with the transaction that has attached it. Takes no locks.
+pub(super) fn tree(id: u32) -> String {
+    format!(
+        "WITH RECURSIVE tree (id, link) AS (SELECT {id}::oid, '0'::xid UNION ALL SELECT inhrelid, i.xmin FROM tree JOIN pg_inherits i \
+         ON inhparent = id JOIN pg_class ON oid = inhrelid WHERE relispartition AND NOT inhdetachpending)"
+    )
 }
 
 impl<'a> Server<'a> {
@@ -62,7 +85,7 @@ impl<'a> Server<'a> {
                 .take(63)
                 .collect()
         };
-        let default = || valid(&format!("millpond_{}_{}", row.get::<_, &str>(0), source.options.table));
+        let default = || valid(&format!("millpond_{}_{}", row.get::<_, &str>(0), source.identity()));
         let slot = source.slot.clone().unwrap_or_else(default);
         if slot.is_empty() || slot != valid(&slot) {
             let what =
@@ -96,7 +119,24 @@ impl<'a> Server<'a> {
     /// Blocks until queries see these transactions. A commit is in the log before it is visible: much earlier, if it waits for
     /// a synchronous standby.
     pub(super) fn wait_until_visible(&self, xids: &[u32]) -> Result<()> {
-        self.wait_for("a committed transaction to become visible. Is a synchronous standby down?", || {
+        self.wait_for_all("a committed transaction to become visible. Is a synchronous standby down?", xids)
+    }
+
+    /// Blocks until queries see all that has been written to a table. The log lacks what was written before it was published.
+    pub(super) fn wait_for_writers(&self, table: &Table) -> Result<()> {
+        let sql = format!(
+            "{}, locks AS (TABLE pg_locks) SELECT DISTINCT x.transactionid::text::oid FROM tree JOIN locks l ON relation = id JOIN \
+             pg_database d ON d.oid = l.database JOIN locks x USING (virtualtransaction) WHERE datname = current_database() AND \
+             l.mode = 'RowExclusiveLock' AND x.locktype = 'transactionid' AND x.granted",
+            tree(table.id)
+        );
+        let xids: Vec<u32> = self.query("cannot read the locks", &sql)?.iter().map(|row| row.get(0)).collect();
+        let what = format!("a writer of table {} to end, or a committed transaction to become visible", table.label);
+        self.wait_for_all(&what, &xids)
+    }
+
+    fn wait_for_all(&self, what: &str, xids: &[u32]) -> Result<()> {
+        self.wait_for(what, || {
             let sql = "SELECT pg_snapshot_xmax(s)::text::int8, array(SELECT pg_snapshot_xip(s)::text::int8) FROM \
                        pg_current_snapshot() s";
             let row = self.query_one("cannot take a snapshot", sql)?;
@@ -108,22 +148,50 @@ impl<'a> Server<'a> {
         })
     }
 
-    pub(super) fn refusal(&self, why: &str) -> Error {
-        Error::configuration(format!("table {} {why}", self.source.options.table))
+    /// Describes the tables, and publishes them if all are usable. Reports a publication that blocks writes.
+    pub(super) fn tables(&self, handle: &Handle) -> Result<Vec<Table>> {
+        // Each table is unblocked even if an earlier one is refused.
+        let tables: Vec<_> = self.source.tables.iter().map(|label| self.table(label, handle)).collect();
+        let mut tables = tables.into_iter().collect::<Result<Vec<_>>>()?;
+        for (at, table) in tables.iter().enumerate().filter(|_| self.source.is_list) {
+            let ancestors = self.ancestors(table.id)?;
+            if let Some(other) = (0..tables.len()).find(|other| *other != at && ancestors.contains(&tables[*other].id))
+            {
+                return Err(table.refusal(&format!("is part of table {}. Name only one of them", tables[other].label)));
+            }
+        }
+        for table in &mut tables {
+            table.publication = self.publish(table)?;
+            table.identity =
+                format!("{},{},{},{}", table.id, table.publication.ids, table.identity, table.skipped.join(" "));
+        }
+        Ok(tables)
     }
 
-    /// Describes the table, and creates its publication if that is missing. Reports a publication that blocks writes.
-    pub(super) fn table(&self, handle: &Handle) -> Result<Table> {
-        let what = format!("cannot describe table {}", self.source.options.table);
+    fn table(&self, label: &str, handle: &Handle) -> Result<Table> {
+        let (what, plain) = (format!("cannot describe table {label}"), without_only(label));
+        let mut table = Table { label: label.into(), skipped: self.source.skipped_of(label), ..Table::default() };
         let sql = format!(
-            "SELECT c.oid, c.oid::regclass::text, relkind = 'r' AND relpersistence = 'p', indimmediate, relreplident IN ('d', 'f') OR \
-             indisreplident FROM pg_class c LEFT JOIN pg_index ON indrelid = c.oid AND indisprimary WHERE c.oid = to_regclass({})",
-            escape_literal(&self.source.options.table)
+            "SELECT oid, oid::regclass::text, relkind = 'p', EXISTS (SELECT FROM pg_inherits WHERE inhparent = oid) FROM pg_class \
+             WHERE oid = to_regclass({})",
+            escape_literal(plain)
         );
-        let row = self.query(&what, &sql)?.pop().ok_or_else(|| self.refusal("does not exist"))?;
-        let warning = self.unblock_writes(row.get(0))?;
+        let row = self.query(&what, &sql)?.pop().ok_or_else(|| table.refusal("does not exist"))?;
+        (table.id, table.name, table.is_partitioned) = (row.get(0), row.get(1), row.get(2));
+        table.rows = format!("{}{}", if table.is_partitioned { "" } else { "ONLY " }, table.name);
+        table.follows_rewrites = self.source.follows_rewrites.unwrap_or(self.source.is_list || table.is_partitioned);
+        table.key_prefix = if self.source.is_list { table_field(label) } else { Vec::new() };
+        let warning = self.unblock_writes(&table)?;
         warning.iter().for_each(|warning| handle.report_error(warning));
-        self.usable_table(&what, &row).map_err(|error| match warning {
+        let table = match (table.is_partitioned, plain != label) {
+            (true, true) => Err(table.refusal("is partitioned, and has no rows of its own. Leave out ONLY")),
+            (false, false) if row.get(3) => Err(table.refusal(&format!(
+                "has child tables, whose rows its primary key does not cover. To capture its own rows, name it `ONLY {label}`. \
+                 Capture each child as a table of its own"
+            ))),
+            _ => self.usable_table(&what, table),
+        };
+        table.map_err(|error| match warning {
             Some(warning) if error.kind() == ErrorKind::Configuration => {
                 Error::configuration(format!("{error}. As it is, {warning}"))
             }
@@ -131,18 +199,26 @@ impl<'a> Server<'a> {
         })
     }
 
-    /// Checks and publishes the table that [`table`](Self::table) has found.
-    fn usable_table(&self, what: &str, row: &Row) -> Result<Table> {
-        // Before the publication exists: it would make the server refuse updates of a table without a usable key.
-        match (row.get(2), row.get(3), row.get(4)) {
-            (false, _, _) => Err("is partitioned, unlogged or a view. Capture ordinary tables, such as each partition"),
-            (_, None, _) => Err("has no primary key, which the copy and deletes need. Add one"),
-            (_, Some(false), _) => Err("has a deferrable primary key, which cannot identify a row in the log"),
-            (_, _, Some(false)) => Err("does not log its primary key. Set its REPLICA IDENTITY to DEFAULT or FULL"),
-            _ => Ok(()),
+    /// Checks the table, and adds its key. A publication would make the server refuse updates of a table without a usable one.
+    fn usable_table(&self, what: &str, mut table: Table) -> Result<Table> {
+        let id = table.id;
+        let sql = format!(
+            "{} SELECT id, id::regclass::text, relkind = 'p' OR relkind = 'r' AND relpersistence = 'p', indimmediate, relkind = 'p' OR \
+             relreplident IN ('d', 'f') OR indisreplident FROM tree JOIN pg_class c ON c.oid = id LEFT JOIN pg_index ON indrelid = id \
+             AND indisprimary ORDER BY id <> {id}",
+            tree(id)
+        );
+        for row in self.query(what, &sql)? {
+            let why = match (row.get(2), row.get(3), row.get(4)) {
+                (false, _, _) => "is unlogged, foreign or a view, so the log has none of its changes",
+                (_, None, _) => "has no primary key, which the copy and deletes need. Add one",
+                (_, Some(false), _) => "has a deferrable primary key, which cannot identify a row in the log",
+                (_, _, Some(false)) => "does not log its primary key. Set its REPLICA IDENTITY to DEFAULT or FULL",
+                _ => continue,
+            };
+            let partition = format!("has the partition {}, which {why}", row.get::<_, &str>(1));
+            return Err(table.refusal(if row.get::<_, u32>(0) == id { why } else { &partition }));
         }
-        .map_err(|why| self.refusal(why))?;
-        let (id, name): (u32, String) = (row.get(0), row.get(1));
         let sql = format!(
             "SELECT attname::text, '::' || format_type(atttypid, -1) || coalesce(' COLLATE ' || nullif(attcollation, \
              0)::regcollation::text, ''), concat_ws(' ', attname, atttypid, attcollation) FROM pg_constraint, unnest(conkey) WITH \
@@ -150,11 +226,11 @@ impl<'a> Server<'a> {
              ORDER BY place"
         );
         let key = self.query(what, &sql)?;
-        let identity = key.iter().map(|row| row.get(2)).collect::<Vec<&str>>().join(",");
-        let table = Table { id, name, key: key.iter().map(|row| (row.get(0), row.get(1))).collect(), identity };
-        self.present_layout(&table)?;
-        let skipped = self.source.skipped_columns.join(" ");
-        Ok(Table { identity: format!("{id},{},{},{skipped}", self.publish(&table)?, table.identity), ..table })
+        table.identity = key.iter().map(|row| row.get(2)).collect::<Vec<&str>>().join(",");
+        table.key = key.iter().map(|row| (row.get(0), row.get(1))).collect();
+        let columns = self.present_layout(&table)?.columns;
+        table.order = if table.is_partitioned { columns } else { Vec::new() };
+        self.check_publishable(&table).map(|()| table)
     }
 
     /// Returns the names of the generated columns that the log can have.
@@ -165,14 +241,6 @@ impl<'a> Server<'a> {
         let sql =
             format!("SELECT attname::text FROM pg_attribute WHERE attrelid = {} AND attgenerated = 's'", table.id);
         Ok(self.query("cannot read the columns of the table", &sql)?.iter().map(|row| row.get(0)).collect())
-    }
-
-    /// Returns `None` if a column of the key is missing or skipped.
-    pub(super) fn layout(&self, table: &Table, columns: Vec<Column>) -> Option<Layout> {
-        let kept: Vec<usize> =
-            (0..columns.len()).filter(|at| !self.source.skipped_columns.contains(&columns[*at].name)).collect();
-        let key = table.key.iter().map(|(name, _)| kept.iter().copied().find(|at| columns[*at].name == *name));
-        Some(Layout { key: key.collect::<Option<_>>()?, kept, columns })
     }
 
     /// Returns the columns that the log has of a row that is written now, except generated ones.
@@ -186,24 +254,22 @@ impl<'a> Server<'a> {
         let columns: Vec<Column> =
             rows.iter().map(|row| Column { name: row.get(0), type_id: row.get(1), modifier: row.get(2) }).collect();
         // A misspelt name would let personal data through.
-        if let Some(name) =
-            self.source.skipped_columns.iter().find(|name| columns.iter().all(|column| column.name != **name))
-        {
-            return Err(self.refusal(&format!("has no column {name}, which skip_columns() names")));
+        if let Some(name) = table.skipped.iter().find(|name| columns.iter().all(|column| column.name != **name)) {
+            return Err(table.refusal(&format!("has no column {name}, which skip_columns() names")));
         }
-        self.layout(table, columns).ok_or_else(|| self.refusal("has a generated or skipped column in its primary key"))
+        table.layout(columns).ok_or_else(|| table.refusal("has a generated or skipped column in its primary key"))
     }
 
     /// Reads the first rows that fulfil a condition.
     pub(super) fn read(&self, table: &Table, condition: &str, limit_rows: usize) -> Result<Read> {
-        let (what, name) = (format!("cannot read table {}", table.name), &table.name);
+        let (what, name) = (format!("cannot read table {}", table.name), &table.rows);
         // The lock keeps the columns as they are between the two queries.
-        self.session.execute(&what, &format!("BEGIN; LOCK ONLY {name} IN ACCESS SHARE MODE"))?;
+        self.session.execute(&what, &format!("BEGIN; LOCK {name} IN ACCESS SHARE MODE"))?;
         let layout = self.present_layout(table)?;
         let mut list = vec!["NULL".to_owned(); layout.columns.len()];
         layout.kept.iter().for_each(|at| list[*at] = escape_identifier(&layout.columns[*at].name));
         let (list, key) = (list.join(", "), table.key_list());
-        let sql = format!("SELECT {list} FROM ONLY {name} WHERE {condition} ORDER BY {key} LIMIT {limit_rows}; COMMIT");
+        let sql = format!("SELECT {list} FROM {name} WHERE {condition} ORDER BY {key} LIMIT {limit_rows}; COMMIT");
         let (mut rows, mut bytes) = (Vec::new(), 0);
         self.session.run(&what, async {
             let mut messages = pin!(self.session.client().simple_query_raw(&sql).await?);
@@ -223,7 +289,7 @@ impl<'a> Server<'a> {
     }
 
     /// Describes the difference between two lists of columns.
-    pub(super) fn schema_change(&self, old: &[Column], new: &[Column]) -> Result<String> {
+    pub(super) fn schema_change(&self, table: &Table, old: &[Column], new: &[Column]) -> Result<String> {
         let mut parts = Vec::new();
         for (verb, these, others) in [("lost", old, new), ("gained", new, old)] {
             for Column { name, type_id, modifier } in these.iter().filter(|column| !others.contains(column)) {
@@ -233,11 +299,42 @@ impl<'a> Server<'a> {
             }
         }
         let parts = if parts.is_empty() { "another order of columns".to_owned() } else { parts.join(", ") };
-        Ok(format!("the schema of table {} has changed: it has {parts}", self.source.options.table))
+        Ok(format!("the schema of table {} has changed: it has {parts}", table.label))
     }
 }
 
 impl Table {
+    pub(super) fn refusal(&self, why: &str) -> Error {
+        Error::configuration(format!("table {} {why}", self.label))
+    }
+
+    /// Returns `None` if a column of the key is missing or skipped.
+    pub(super) fn layout(&self, columns: Vec<Column>) -> Option<Layout> {
+        let mut kept: Vec<usize> = (0..columns.len()).filter(|at| !self.skipped.contains(&columns[*at].name)).collect();
+        kept.sort_by_cached_key(|at| self.order.iter().take_while(|other| other.name != columns[*at].name).count());
+        let key = self.key.iter().map(|(name, _)| kept.iter().copied().find(|at| columns[*at].name == *name));
+        Some(Layout { key: key.collect::<Option<_>>()?, kept, columns })
+    }
+
+    /// Returns whether rows with these columns have the same schema.
+    pub(super) fn are_alike(&self, one: &[Column], two: &[Column]) -> bool {
+        one == two || self.is_partitioned && one.len() == two.len() && one.iter().all(|column| two.contains(column))
+    }
+
+    /// Returns the SQL condition that the name of a column is not skipped.
+    pub(super) fn is_kept(&self, name: &str) -> String {
+        let skipped: Vec<String> = self.skipped.iter().map(|column| escape_literal(column)).collect();
+        format!("{name} <> ALL (ARRAY[{}]::name[])", skipped.join(", "))
+    }
+
+    /// Adds the name of the table to a record, if the source has a list of tables.
+    pub(super) fn named(&self, mut record: OwnedRecord) -> OwnedRecord {
+        if !self.key_prefix.is_empty() {
+            record.key.get_or_insert_default().splice(..0, self.key_prefix.iter().copied());
+        }
+        record
+    }
+
     pub(super) fn key_list(&self) -> String {
         self.key.iter().map(|(name, _)| escape_identifier(name)).collect::<Vec<_>>().join(", ")
     }

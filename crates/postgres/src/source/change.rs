@@ -59,11 +59,11 @@ pub enum ChangeKind<R> {
     Delete,
     /// All rows were deleted.
     Truncate,
-    /// The following rows have other columns. The text names them.
+    /// The following rows have other columns, or earlier rows have changed outside the log. The text says how.
     SchemaChanged(String),
     /// A copy of the table begins.
     CopyStarted {
-        /// Which changes were lost, and why. `None` for the first copy.
+        /// Which changes were lost or never logged, and why. `None` for the first copy.
         gap: Option<String>,
     },
     /// The copy is complete. A row that has not appeared since its start does not exist.
@@ -95,8 +95,15 @@ impl fmt::Debug for Columns {
 }
 
 pub(super) fn decode<R: DeserializeOwned>(record: &RecordRef<'_>) -> Result<Change<R>, BoxError> {
-    let (key, value) = (record.key().unwrap_or_default(), record.value().unwrap_or_default());
-    if value.starts_with(b"{") || value == b"null" {
+    decode_parts(record.key().unwrap_or_default(), record.value().unwrap_or_default())
+}
+
+pub(super) fn is_fed(value: &[u8]) -> bool {
+    value.starts_with(b"{") || value == b"null"
+}
+
+pub(super) fn decode_parts<R: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Change<R>, BoxError> {
+    if is_fed(value) {
         return fed(key, value);
     }
     let (header, body) = Header::split(value)?;

@@ -11,9 +11,10 @@
 //! range also covers all keys above the highest one. Changes above that ceiling are passed on from then on.
 //!
 //! So each row enters the stream once. The server compares the keys, because only it knows their types and collations.
+//!
+//! A refresh is a copy after rows have changed outside the log. It passes all changes on, so none is lost.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 
 use millpond_connector::Result;
 use millpond_connector::source::OwnedRecord;
@@ -41,20 +42,21 @@ pub(super) struct Range {
     /// Keys above it are copied, or belong to this range.
     pub(super) ceiling: Option<Vec<String>>,
     bytes: usize,
+    row_overhead_bytes: usize,
 }
 
 impl Range {
     fn put(&mut self, key: Vec<u8>, row: Vec<u8>) {
-        self.bytes += ROW_OVERHEAD_BYTES + key.len() + row.len();
+        self.bytes += self.row_overhead_bytes + key.len() + row.len();
         self.rows.insert(key, row);
     }
 
     /// Applies a change, even if the query has seen it already. All later changes of the row follow, so the result is the same.
-    fn apply(&mut self, record: OwnedRecord) -> Result<()> {
+    fn apply(&mut self, record: &OwnedRecord) -> Result<()> {
         let (header, row) = Header::split(record.value.as_deref().unwrap_or_default())?;
-        let key = record.key.unwrap_or_default();
+        let key = record.key.clone().unwrap_or_default();
         let before = self.rows.remove(&key);
-        self.bytes -= before.as_ref().map_or(0, |row| ROW_OVERHEAD_BYTES + key.len() + row.len());
+        self.bytes -= before.as_ref().map_or(0, |row| self.row_overhead_bytes + key.len() + row.len());
         match (header.kind, before) {
             (Kind::Delete, _) => {}
             (Kind::Update, Some(before)) => self.put(key, complete(row, &before)?),
@@ -67,8 +69,6 @@ impl Range {
 pub(super) struct Copy<'a> {
     server: &'a Server<'a>,
     table: &'a Table,
-    /// The content of the newest mark. Other sources and earlier connections write marks too.
-    mark: Option<String>,
     /// `None` before the first mark, and if the range has to be read again.
     pub(super) range: Option<Range>,
     range_rows: usize,
@@ -78,21 +78,14 @@ pub(super) struct Copy<'a> {
 
 impl<'a> Copy<'a> {
     pub(super) fn new(server: &'a Server<'a>, table: &'a Table) -> Self {
-        Copy { server, table, mark: None, range: None, range_rows: FIRST_RANGE_ROWS, goal: None }
+        Copy { server, table, range: None, range_rows: FIRST_RANGE_ROWS, goal: None }
     }
 
-    pub(super) fn write_mark(&mut self) -> Result<()> {
-        let mark = format!("{} {:016x}", self.server.slot, RandomState::new().hash_one(std::process::id()));
-        let sql = format!("SELECT pg_logical_emit_message(true, 'millpond', '{}'::text)", self.mark.insert(mark));
-        self.server.session.execute("cannot write a mark into the log", &sql)
-    }
-
-    pub(super) fn is_mark(&self, content: &[u8]) -> bool {
-        self.mark.as_ref().is_some_and(|mark| mark.as_bytes() == content)
-    }
-
-    /// Reads the range above the `copied` key, and writes its second mark.
+    /// Reads the range above the `copied` key.
     pub(super) fn read_range(&mut self, copied: &[String], ceiling: Option<&[String]>) -> Result<()> {
+        if copied.is_empty() {
+            self.server.wait_for_writers(self.table)?;
+        }
         let limit_rows = self.range_rows.min(self.server.source.range_rows);
         let ceiling = ceiling.map_or_else(|| self.new_ceiling(copied), |ceiling| Ok(Some(ceiling.to_vec())))?;
         let condition = format!("{} AND {}", self.table.compare(">", copied), self.up_to(ceiling.as_deref()));
@@ -100,9 +93,17 @@ impl<'a> Copy<'a> {
         let is_cut = read.has_more && read.rows.len() < limit_rows;
         self.range_rows = if is_cut { read.rows.len() } else { limit_rows * 2 };
         let end = read.rows.last().filter(|_| read.has_more).map(|(key, _)| key_texts(key)).transpose()?;
-        let range = self.range.insert(Range { columns: read.columns, rows: BTreeMap::new(), end, ceiling, bytes: 0 });
+        let row_overhead_bytes = ROW_OVERHEAD_BYTES + self.table.key_prefix.len();
+        let range = self.range.insert(Range {
+            columns: read.columns,
+            rows: BTreeMap::new(),
+            end,
+            ceiling,
+            bytes: 0,
+            row_overhead_bytes,
+        });
         read.rows.into_iter().for_each(|(key, row)| range.put(key, row));
-        self.write_mark()
+        Ok(())
     }
 
     fn up_to(&self, key: Option<&[String]>) -> String {
@@ -121,9 +122,9 @@ impl<'a> Copy<'a> {
     }
 
     fn highest(&self, condition: &str) -> Result<Option<Vec<String>>> {
-        let (name, key) = (&self.table.name, self.table.key_list());
+        let (name, rows, key) = (&self.table.name, &self.table.rows, self.table.key_list());
         let order: Vec<String> = (1..=self.table.key.len()).map(|column| format!("{column} DESC")).collect();
-        let sql = format!("SELECT {key} FROM ONLY {name} WHERE {condition} ORDER BY {} LIMIT 1", order.join(", "));
+        let sql = format!("SELECT {key} FROM {rows} WHERE {condition} ORDER BY {} LIMIT 1", order.join(", "));
         let session = &self.server.session;
         let answer = session.run(&format!("cannot read table {name}"), session.client().simple_query(&sql))?;
         Ok(answer.iter().find_map(|message| match message {
@@ -132,17 +133,18 @@ impl<'a> Copy<'a> {
         }))
     }
 
-    /// Sorts changes of rows by the rule above, and returns those that are passed on. `xids` are their transactions.
+    /// Applies the changes of the current range. Returns for each change whether its key is copied.
     pub(super) fn sort(
         &mut self,
-        changes: Vec<OwnedRecord>,
-        xids: &[u32],
+        changes: &[&OwnedRecord],
         copied: &[String],
         ceiling: Option<&[String]>,
-    ) -> Result<Vec<OwnedRecord>> {
-        self.server.wait_until_visible(xids)?;
+    ) -> Result<Vec<bool>> {
+        if changes.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut keys = vec![Vec::new(); self.table.key.len()];
-        for change in &changes {
+        for change in changes {
             let texts = key_texts(change.key.as_deref().unwrap_or_default())?;
             keys.iter_mut().zip(texts).for_each(|(column, text)| column.push(text));
         }
@@ -161,15 +163,12 @@ impl<'a> Copy<'a> {
         let parameters: Vec<_> = keys.iter().map(|column| (column as &(dyn ToSql + Sync), Type::TEXT_ARRAY)).collect();
         let session = &self.server.session;
         let places = session.run("cannot compare keys", session.client().query_typed(&sql, &parameters))?;
-        let mut passed = Vec::new();
-        for (change, place) in changes.into_iter().zip(places) {
-            match (place.get(0), place.get(1), &mut self.range) {
-                (true, _, _) => passed.push(change),
-                (false, true, Some(range)) => range.apply(change)?,
-                _ => {}
+        for (change, place) in changes.iter().zip(&places) {
+            if let (false, true, Some(range)) = (place.get(0), place.get(1), &mut self.range) {
+                range.apply(change)?;
             }
         }
         self.range.take_if(|range| range.bytes > RANGE_LIMIT_BYTES);
-        Ok(passed)
+        Ok(places.iter().map(|place| place.get(0)).collect())
     }
 }

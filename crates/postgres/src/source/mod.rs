@@ -2,11 +2,12 @@
 //!
 //! - `wire` is a replication connection, `login` opens it, and `pgoutput` parses its messages
 //! - `catalog` describes and checks the table, `publication` publishes it, and `slot` decides where reading continues
-//! - `membership` notices that the table was out of its publication
+//! - `survey` notices what the log does not show
 //! - `capture` turns messages into records, and `group` stores them with their `position`
 //! - `copy` reads the rows that existed before the slot
-//! - `record` is the stored form of a change, `change` the decoded one, and `text` converts its values
+//! - `record` is the stored form of a change, `any_change` and `change` the decoded ones, and `text` converts its values
 
+mod any_change;
 mod capture;
 mod catalog;
 mod change;
@@ -14,12 +15,12 @@ mod copy;
 mod group;
 mod interval;
 mod login;
-mod membership;
 mod pgoutput;
 mod position;
 mod publication;
 mod record;
 mod slot;
+mod survey;
 mod text;
 mod wire;
 
@@ -29,11 +30,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_connector::{Error, ErrorKind, guard};
+use millpond_connector::source::{DataLoss, OwnedRecord, RecordRef};
+use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
 use millpond_local::{Receiver, ReceiverHandle, ReceiverSource};
 use serde::de::DeserializeOwned;
 
+pub use self::any_change::AnyChange;
 pub use self::change::{Change, ChangeKind, Columns};
 use self::position::Position;
 use crate::options::Options;
@@ -72,6 +74,7 @@ type Handle = ReceiverHandle<OwnedRecord>;
 ///     .publication("sales")
 ///     .skip_columns(["scan"])
 ///     .on_data_loss(DataLoss::Stop)
+///     .follow_rewrites(true)
 ///     .copy_range_rows(1_000)
 ///     .transaction_limit_bytes(gibibytes(1))
 ///     .statement_timeout(minutes(5))
@@ -80,6 +83,10 @@ type Handle = ReceiverHandle<OwnedRecord>;
 #[derive(Clone)]
 pub struct PostgresSource {
     options: Options,
+    tables: Arc<[String]>,
+    /// Whether records and the position name their tables.
+    is_list: bool,
+    follows_rewrites: Option<bool>,
     slot: Option<String>,
     publication: Option<String>,
     skipped_columns: Vec<String>,
@@ -91,8 +98,14 @@ pub struct PostgresSource {
 impl PostgresSource {
     /// Creates a source for a table, whose name is written as in SQL. `connection` is a URL or a list of options, as for `psql`.
     /// Does not connect.
+    ///
+    /// The table can be partitioned. One with inheriting children needs `ONLY` before its name.
     pub fn table(connection: impl Into<String>, table: impl Into<String>) -> Self {
+        let table = table.into();
         PostgresSource {
+            tables: [table.clone()].into(),
+            is_list: false,
+            follows_rewrites: None,
             // The receiver repeats attempts to connect, and reports each.
             options: Options { server_timeout: Duration::ZERO, ..Options::new(connection, table) },
             slot: None,
@@ -104,8 +117,29 @@ impl PostgresSource {
         }
     }
 
+    /// Creates a source that reads several tables from one slot, so that a transaction stays in one batch. Read it with
+    /// [`all_changes`](Self::all_changes).
+    ///
+    /// The tables are copied in this order. One that you add to the list later is copied at the next start.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// # struct Order { id: i64 }
+    /// # fn pipeline(graph: &Graph<'_>) {
+    /// let source = PostgresSource::tables("postgres://localhost/shop", ["customers", "sales.orders"]);
+    /// let shop = graph.source("shop", source.all_changes());
+    /// let orders = shop.of_table::<Order>("orders", "sales.orders").as_table(|row| row.id);
+    /// # }
+    /// ```
+    pub fn tables<T: Into<String>>(connection: impl Into<String>, tables: impl IntoIterator<Item = T>) -> Self {
+        let tables: Arc<[String]> = tables.into_iter().map(Into::into).collect();
+        let single = Self::table(connection, tables.join(", "));
+        PostgresSource { tables, is_list: true, on_data_loss: DataLoss::Stop, ..single }
+    }
+
     /// Names the replication slot: up to 63 lowercase letters, digits and underscores. Each source needs its own. Default:
-    /// `millpond_DATABASE_TABLE`.
+    /// `millpond_DATABASE_TABLE`, or `millpond_DATABASE_tables` for a list of tables.
     pub fn slot(mut self, name: impl Into<String>) -> Self {
         self.slot = Some(name.into());
         self
@@ -122,7 +156,7 @@ impl PostgresSource {
 
     /// Drops these columns before anything is stored, for example large or personal ones. Default: none.
     ///
-    /// Another list counts as a gap, so the table is copied again.
+    /// Another list counts as a gap, so the table is copied again. After [`tables`](Self::tables), write `TABLE.COLUMN`.
     pub fn skip_columns<C: Into<String>>(mut self, names: impl IntoIterator<Item = C>) -> Self {
         self.skipped_columns = names.into_iter().map(Into::into).collect();
         self.skipped_columns.sort();
@@ -130,9 +164,17 @@ impl PostgresSource {
     }
 
     /// What to do if changes are gone, for example with a lost slot. Default: [`DataLoss::Skip`], which reports the gap as an
-    /// error and copies the table again.
+    /// error and copies the table again. After [`tables`](Self::tables), the default is [`DataLoss::Stop`].
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
         self.on_data_loss = policy;
+        self
+    }
+
+    /// Whether to copy a table again when its rows change outside the log: by a new column with a default, a new type, a renamed
+    /// value of an enum, or an attached, removed or truncated partition. No change is lost meanwhile. With `false`, the source
+    /// only reports it. Default: `true` for partitioned tables and after [`tables`](Self::tables), otherwise `false`.
+    pub fn follow_rewrites(mut self, follows: bool) -> Self {
+        self.follows_rewrites = Some(follows);
         self
     }
 
@@ -156,7 +198,8 @@ impl PostgresSource {
         self
     }
 
-    /// Verifies the server's certificate and name against this PEM file. Needs the feature `tls`. Default: no verification.
+    /// Verifies the server's certificate and name against this PEM file. Needs the feature `tls`. Default: what `sslmode`
+    /// and `sslrootcert` of the connection string say.
     pub fn root_certificate(mut self, path: impl Into<PathBuf>) -> Self {
         self.options.root_certificate = Some(path.into());
         self
@@ -165,14 +208,64 @@ impl PostgresSource {
     /// Decodes rows as `R`: a struct whose fields are named after columns, or a map. A row that does not fit is a malformed
     /// record.
     pub fn changes<R: DeserializeOwned + Send + 'static>(self) -> ReceiverSource<PostgresReceiver, Change<R>> {
-        let (table, is_loaded) = (self.options.table.clone(), Arc::default());
-        ReceiverSource::raw(PostgresReceiver { source: self, is_loaded: Arc::clone(&is_loaded), closed: None })
-            .loaded_when(is_loaded)
-            .of_kind("postgres")
-            .identity(table)
-            .whole_transactions(Position::is_unfinished)
-            .decode(change::decode)
+        self.decoded(true, change::decode)
     }
+
+    /// Returns the changes of all tables in commit order. Their rows are decoded later, by `of_table` or [`AnyChange::of`].
+    pub fn all_changes(self) -> ReceiverSource<PostgresReceiver, AnyChange> {
+        let (tables, is_list) = (self.tables.clone(), self.is_list);
+        self.decoded(false, move |record| any_change::decode(record, &tables, is_list))
+    }
+
+    fn decoded<T: Send + 'static>(
+        self,
+        has_one_type: bool,
+        decode: impl Fn(&RecordRef<'_>) -> Result<T, BoxError> + Send + Sync + 'static,
+    ) -> ReceiverSource<PostgresReceiver, T> {
+        let (identity, is_loaded) = (self.identity().to_owned(), Arc::default());
+        ReceiverSource::raw(PostgresReceiver {
+            source: self,
+            has_one_type,
+            is_loaded: Arc::clone(&is_loaded),
+            closed: None,
+        })
+        .loaded_when(is_loaded)
+        .of_kind("postgres")
+        .identity(identity)
+        .whole_transactions(Position::is_unfinished)
+        .decode(decode)
+    }
+
+    /// Stays the same when a list of tables changes.
+    fn identity(&self) -> &str {
+        if self.is_list { "tables" } else { without_only(&self.options.table) }
+    }
+
+    /// Returns the column that a name of `skip_columns` means in this table.
+    fn column_of<'n>(&self, table: &str, name: &'n str) -> Option<&'n str> {
+        if self.is_list { name.strip_prefix(without_only(table))?.strip_prefix('.') } else { Some(name) }
+    }
+
+    fn skipped_of(&self, table: &str) -> Vec<String> {
+        self.skipped_columns.iter().filter_map(|name| self.column_of(table, name)).map(String::from).collect()
+    }
+
+    fn check(&self, has_one_type: bool) -> Result<()> {
+        let has_no_table = |name: &&String| self.tables.iter().all(|table| self.column_of(table, name).is_none());
+        Err(Error::configuration(match self.skipped_columns.iter().find(has_no_table) {
+            _ if self.tables.is_empty() => "the list of tables is empty: name at least one".into(),
+            _ if self.is_list && has_one_type => {
+                "a source with a list of tables needs all_changes(), not changes()".into()
+            }
+            Some(name) => format!("skip_columns names {name}: write TABLE.COLUMN, with one of {}", self.options.table),
+            None => return Ok(()),
+        }))
+    }
+}
+
+/// Removes the `ONLY` of SQL from the name of a table.
+fn without_only(table: &str) -> &str {
+    table.split_once(' ').filter(|(word, _)| word.eq_ignore_ascii_case("only")).map_or(table, |(_, name)| name.trim())
 }
 
 impl fmt::Debug for PostgresSource {
@@ -186,6 +279,7 @@ impl fmt::Debug for PostgresSource {
 #[derive(Debug)]
 pub struct PostgresReceiver {
     source: PostgresSource,
+    has_one_type: bool,
     is_loaded: Arc<AtomicBool>,
     /// Disconnects when the thread has closed its connections.
     closed: Option<mpsc::Receiver<()>>,
@@ -197,10 +291,12 @@ impl Receiver for PostgresReceiver {
     fn on_start(&mut self, handle: Handle) {
         let (source, is_loaded, (open, closed)) = (self.source.clone(), self.is_loaded.clone(), mpsc::channel());
         self.closed = Some(closed);
+        let has_one_type = self.has_one_type;
         handle.spawn("postgres changes", move |handle| {
             let _open = open;
             let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its receiver panicked: {text}")));
-            let outcome = guard::caught(|| capture::run(&source, handle, &is_loaded)).unwrap_or_else(panicked);
+            let run = || source.check(has_one_type).and_then(|()| capture::run(&source, handle, &is_loaded));
+            let outcome = guard::caught(run).unwrap_or_else(panicked);
             match outcome {
                 Err(error) if error.kind() == ErrorKind::Retry => return Err(error),
                 Err(error) if error.kind() != ErrorKind::Stopped => handle.fail(error),

@@ -1,4 +1,6 @@
 //! Parses the messages of logical replication: the plugin `pgoutput`, protocol version 1. It sends only committed transactions.
+//!
+//! A message has at most 1 GiB and a row at most 1,600 columns, as in the server. Nothing nests, and values are borrowed.
 
 use millpond_connector::{Error, Result};
 
@@ -8,6 +10,7 @@ use super::retry;
 
 /// Postgres counts time from the year 2000.
 const EPOCH_MS: u64 = 946_684_800_000;
+const COLUMNS_LIMIT: usize = 1600;
 
 pub(super) enum Message<'a> {
     /// The server has sent all transactions that committed before this position.
@@ -58,7 +61,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Message<'_>> {
         }
         b'R' => {
             let (table, _schema, _name, _identity) = (input.u32()?, input.name()?, input.name()?, input.u8()?);
-            let columns = (0..input.u16()?).map(|_| {
+            let columns = (0..input.columns()?).map(|_| {
                 let (flags, name) = (input.u8()?, input.name()?);
                 Ok((Column { name, type_id: input.u32()?, modifier: input.u32()? as i32 }, flags & 1 != 0))
             });
@@ -123,13 +126,18 @@ impl<'a> Input<'a> {
         self.fixed().map(u64::from_be_bytes)
     }
 
+    /// Reads a number of columns. Each takes at least one byte.
+    fn columns(&mut self) -> Result<usize> {
+        Some(self.u16()?.into()).filter(|count| *count <= COLUMNS_LIMIT.min(self.0.len())).ok_or_else(malformed)
+    }
+
     fn name(&mut self) -> Result<String> {
         let length = self.0.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
         Ok(String::from_utf8_lossy(&self.bytes(length + 1)?[..length]).into_owned())
     }
 
     fn tuple(&mut self) -> Result<Vec<Value<'a>>> {
-        let count = self.u16()?.into();
+        let count = self.columns()?;
         let mut values = Vec::with_capacity(count);
         for _ in 0..count {
             values.push(match self.u8()? {
@@ -149,6 +157,14 @@ impl<'a> Input<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_row_has_at_most_1600_columns() {
+        let insert = |count: u16| {
+            [&b"w"[..], &[0; 24], b"I\0\0\0\x07N", &count.to_be_bytes(), &vec![b'n'; count.into()]].concat()
+        };
+        assert_eq!([1600, 1601].map(|count| parse(&insert(count)).is_ok()), [true, false]);
+    }
 
     #[test]
     fn an_update_that_is_cut_anywhere_is_an_error() {

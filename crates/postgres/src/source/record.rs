@@ -72,6 +72,22 @@ pub(super) fn fields(bytes: &[u8]) -> Result<Vec<Field<'_>>> {
     Ok(fields)
 }
 
+/// Returns the field that begins each key of a source with several tables. No column has an empty name.
+pub(super) fn table_field(table: &str) -> Vec<u8> {
+    let mut out = Vec::new();
+    Field { name: "", type_id: 0, value: Value::Text(table) }.write(&mut out);
+    out
+}
+
+/// Divides such a key into the table and the primary key.
+pub(super) fn split_table(key: &[u8]) -> Result<(&str, &[u8])> {
+    let mut bytes = Reader::new("a key from Postgres", key);
+    match (bytes.str()?, bytes.u32()?, bytes.u8()?) {
+        ("", 0, 2) => Ok((bytes.str()?, bytes.rest())),
+        _ => Err(bytes.broken("no name of a table")),
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
     Copied = 0,

@@ -2,21 +2,26 @@
 //!
 //! The source acknowledges only stored positions. A slot that is ahead of the stored position therefore has another reader.
 
-use millpond_connector::source::DataLoss;
+use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_identifier;
 
 use super::catalog::{Server, Table};
 use super::pgoutput::malformed;
-use super::position::{Lsn, Position};
+use super::position::{Lsn, Position, TableState};
 use super::record::{Header, Kind};
 use super::wire::Wire;
 use super::{Handle, retry};
+
+const REPLACED: &str = "the table, its primary key, its skipped columns, its replica identity or its publication was replaced, or \
+                        the table may have been out of the publication for a while";
 
 pub(super) struct Slot {
     confirmed: Lsn,
     /// The column `wal_status`.
     pub(super) status: String,
+    /// The column `invalidation_reason` of version 17 and later.
+    invalidation: String,
 }
 
 /// The answer to `IDENTIFY_SYSTEM`.
@@ -26,8 +31,8 @@ struct System {
     end: Lsn,
 }
 
-/// Starts replication, and returns the position from which it runs. The position is stored.
-pub(super) fn resume(server: &Server<'_>, table: &Table, wire: &mut Wire, handle: &Handle) -> Result<Position> {
+/// Starts replication, and returns the position from which it runs, with a state for each table.
+pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, handle: &Handle) -> Result<Position> {
     let mut position = Position::default();
     if let Some(stored) = handle.last_position() {
         // In a cluster, this write fails if another process has taken over. That one's slot must not be touched.
@@ -45,28 +50,41 @@ pub(super) fn resume(server: &Server<'_>, table: &Table, wire: &mut Wire, handle
              is unused: SELECT pg_drop_replication_slot('{name}')"
         )));
     }
-    let mut gap = String::new();
-    if position.lsn != Lsn(0)
-        && let Some(cause) = cause_of_gap(server, table, wire, &position, &system, slot.as_ref())?
-    {
-        let (table, from, to) = (&server.source.options.table, position.lsn, system.end);
-        gap = format!(
-            "{cause}. The changes of table {table} from log position {from} to the server's position {to} are lost"
-        );
-        if let Some((commit, changes)) = position.partial {
-            gap += &format!(", except the first {changes} of the transaction at {commit}");
+    let is_new = position.lsn == Lsn(0);
+    let of_slot = if is_new { None } else { cause_of_gap(server, wire, &position, &system, slot.as_ref())? };
+    let (mut earlier, mut announcements, mut keeps_slot) = (std::mem::take(&mut position.tables), Vec::new(), false);
+    for table in tables {
+        let name = if server.source.is_list { table.label.clone() } else { String::new() };
+        let found = earlier.extract_if(.., |state| state.name == name).next();
+        let mut state = found.unwrap_or(TableState { name, ..TableState::default() });
+        if is_new || state.generation == 0 {
+            announcements.extend(begin_copy(server, table, &mut state, position.lsn, "")?);
+        } else if let Some(cause) = of_slot.as_deref().or((state.identity != table.identity).then_some(REPLACED)) {
+            let (label, from, to) = (&table.label, position.lsn, system.end);
+            let mut gap = format!(
+                "{cause}. The changes of table {label} from log position {from} to the server's position {to} are lost"
+            );
+            if let Some((commit, changes)) = position.partial {
+                gap += &format!(", except the first {changes} of the transaction at {commit}");
+            }
+            report_gap(server, handle, &gap)?;
+            announcements.extend(begin_copy(server, table, &mut state, position.lsn, &gap)?);
+        } else {
+            check_publication(server, table, &mut state, handle)?;
+            keeps_slot = true;
         }
-        if server.source.on_data_loss == DataLoss::Stop {
-            let what = format!("{gap}. To copy the table again, start with on_data_loss(DataLoss::Skip)");
-            return Err(Error::new(ErrorKind::Restore, what));
-        }
-        tracing::error!("{gap}");
-        handle.report_error(format_args!("{gap}. The table is copied again"));
+        position.tables.push(state);
     }
     (position.system, position.timeline, position.slot) = (system.id, system.timeline, name.clone());
     server.release_slot()?;
-    if position.lsn == Lsn(0) || !gap.is_empty() {
-        begin_copy(server, table, handle, &mut position, &gap)?;
+    if !keeps_slot {
+        // A process that is killed before it has the new slot leaves a position of zero.
+        (position.lsn, position.partial) = (Lsn(0), None);
+        handle.store_batch_with_position(&announcements, &position.encode(false)?)?;
+        position.lsn = server.replace_slot()?;
+        handle.store_batch_with_position(&[], &position.encode(false)?)?;
+    } else if !announcements.is_empty() {
+        handle.store_batch_with_position(&announcements, &position.encode(position.partial.is_some())?)?;
     }
     let publication = escape_identifier(&server.publication).replace('\'', "''");
     let options = format!("proto_version '1', publication_names '{publication}', messages 'true'");
@@ -78,10 +96,39 @@ pub(super) fn resume(server: &Server<'_>, table: &Table, wire: &mut Wire, handle
     }
 }
 
+/// Fails unless the program accepts gaps.
+fn report_gap(server: &Server<'_>, handle: &Handle, gap: &str) -> Result<()> {
+    if server.source.on_data_loss == DataLoss::Stop {
+        let what = format!("{gap}. To copy the table again, start with on_data_loss(DataLoss::Skip)");
+        return Err(Error::new(ErrorKind::Restore, what));
+    }
+    tracing::error!("{gap}");
+    handle.report_error(format_args!("{gap}. The table is copied again"));
+    Ok(())
+}
+
+/// Asks for a refresh if the publication may have withheld changes. Those that the slot has are still read.
+pub(super) fn check_publication(
+    server: &Server<'_>,
+    table: &Table,
+    state: &mut TableState,
+    handle: &Handle,
+) -> Result<()> {
+    if !table.publication.continues(&state.publication) {
+        let gap = format!(
+            "publication {} was altered, and may have withheld changes of table {}",
+            server.publication, table.label
+        );
+        report_gap(server, handle, &gap)?;
+        state.stale = Some(gap);
+    }
+    state.publication.clone_from(&table.publication.edition);
+    Ok(())
+}
+
 /// Returns why the slot cannot continue at the position, if it cannot.
 fn cause_of_gap(
     server: &Server<'_>,
-    table: &Table,
     wire: &mut Wire,
     position: &Position,
     system: &System,
@@ -117,15 +164,13 @@ fn cause_of_gap(
             );
             return Err(Error::new(ErrorKind::Restore, what));
         }
+        Some(slot) if slot.invalidation == "idle_timeout" => {
+            Some(format!("replication slot {name} was unused for longer than idle_replication_slot_timeout"))
+        }
         Some(slot) if slot.status == "lost" => Some(format!(
             "replication slot {name} fell behind, and the server has removed its log (max_slot_wal_keep_size)"
         )),
         Some(_) if system.end < newest => Some("the server was restored to an earlier state".into()),
-        Some(_) if position.table != table.identity => Some(
-            "the table, its primary key, its skipped columns, its replica identity or its publication was replaced, or the \
-             table may have been out of the publication for a while"
-                .into(),
-        ),
         Some(_) => None,
     })
 }
@@ -140,27 +185,31 @@ fn end_of_timeline(wire: &mut Wire, timeline: u32, current: u32) -> Result<Optio
     end.map(Lsn::parse).transpose()
 }
 
-/// Announces a copy, and replaces the slot. A process that is killed in between leaves a position of zero.
-fn begin_copy(server: &Server<'_>, table: &Table, handle: &Handle, position: &mut Position, gap: &str) -> Result<()> {
+/// Prepares a copy, and returns its announcement unless that is stored already.
+fn begin_copy(
+    server: &Server<'_>,
+    table: &Table,
+    state: &mut TableState,
+    lsn: Lsn,
+    gap: &str,
+) -> Result<Option<OwnedRecord>> {
     let mut announcement = None;
-    if position.generation == 0 || !gap.is_empty() {
+    if state.generation == 0 || !gap.is_empty() {
         let now = server.query_one("cannot read the time", "SELECT (extract(epoch FROM now()) * 1000)::int8")?;
         let time_ms = now.get::<_, i64>(0) as u64;
         // The time keeps generations rising even if the state of a table outlives the position of its source.
-        position.generation = time_ms.max(position.generation + 1);
-        let header = Header { kind: Kind::CopyStarted, lsn: position.lsn, time_ms, generation: position.generation };
-        announcement = Some(header.record(Vec::new(), gap.as_bytes()));
+        state.generation = time_ms.max(state.generation + 1);
+        let header = Header { kind: Kind::CopyStarted, lsn, time_ms, generation: state.generation };
+        announcement = Some(table.named(header.record(Vec::new(), gap.as_bytes())));
     }
-    if position.columns.is_empty() {
-        position.columns = server.present_layout(table)?.columns;
+    if state.columns.is_empty() {
+        state.columns = server.present_layout(table)?.columns;
     }
-    (position.lsn, position.partial, position.copied) = (Lsn(0), None, Some(Vec::new()));
-    position.ceiling = None;
-    position.table.clone_from(&table.identity);
-    position.membership = server.membership(table)?;
-    handle.store_batch_with_position(announcement.as_slice(), &position.encode(false)?)?;
-    position.lsn = server.replace_slot()?;
-    handle.store_batch_with_position(&[], &position.encode(false)?)
+    (state.copied, state.ceiling, state.is_refresh, state.stale) = (Some(Vec::new()), None, false, None);
+    state.identity.clone_from(&table.identity);
+    state.publication.clone_from(&table.publication.edition);
+    state.survey = server.survey(table)?.survey;
+    Ok(announcement)
 }
 
 impl Server<'_> {
@@ -170,9 +219,11 @@ impl Server<'_> {
     }
 
     pub(super) fn find_slot(&self) -> Result<Option<Slot>> {
-        let row =
-            self.select_of_slot("read", "coalesce(confirmed_flush_lsn, '0/0')::text, coalesce(wal_status, '')")?;
-        row.map(|row| Ok(Slot { confirmed: Lsn::parse(row.get(0))?, status: row.get(1) })).transpose()
+        let list = "coalesce(confirmed_flush_lsn, '0/0')::text, coalesce(wal_status, ''), \
+                    coalesce(to_jsonb(pg_replication_slots) ->> 'invalidation_reason', '')";
+        let row = self.select_of_slot("read", list)?;
+        row.map(|row| Ok(Slot { confirmed: Lsn::parse(row.get(0))?, status: row.get(1), invalidation: row.get(2) }))
+            .transpose()
     }
 
     fn is_slot_streaming(&self) -> Result<bool> {

@@ -54,6 +54,8 @@ pub(super) struct Wire {
     /// Time spent in reads since the last byte. Backpressure does not count.
     silence: Duration,
     silence_limit: Duration,
+    /// Whether the server has answered that the slot or the publication does not exist.
+    pub(super) lacks_object: bool,
 }
 
 pub(super) fn lost(error: io::Error) -> Error {
@@ -72,6 +74,7 @@ impl Wire {
             has_local_backlog: false,
             silence: Duration::ZERO,
             silence_limit,
+            lacks_object: false,
         }
     }
 
@@ -125,7 +128,13 @@ impl Wire {
         }
         self.received.advance(5);
         let body = self.received.split_to(length - 4).freeze();
-        if tag == b'E' { Err(server_error(&body)) } else { Ok(Some((tag, body))) }
+        if tag != b'E' {
+            return Ok(Some((tag, body)));
+        }
+        let missing = SqlState::UNDEFINED_OBJECT;
+        self.lacks_object =
+            body.split(|byte| *byte == 0).any(|field| field.strip_prefix(b"C") == Some(missing.code().as_bytes()));
+        Err(server_error(&body))
     }
 
     /// Blocks until the next message.

@@ -8,13 +8,13 @@ use crate::support::{Shop, assert_says};
 fn tables_without_a_usable_primary_key_are_refused_and_left_alone() {
     let shop = Shop::with(
         "CREATE TABLE keyless (id int); CREATE TABLE deferred (id int PRIMARY KEY DEFERRABLE);
-         CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY HASH (id);
+         CREATE VIEW seen AS TABLE orders;
          CREATE TABLE silent (id int PRIMARY KEY); ALTER TABLE silent REPLICA IDENTITY NOTHING",
     );
     let refusals = [
         ("keyless", "table keyless has no primary key"),
         ("deferred", "has a deferrable primary key"),
-        ("parted", "is partitioned"),
+        ("seen", "is unlogged, foreign or a view"),
         ("silent", "does not log its primary key"),
         ("missing", "table missing does not exist"),
     ];
@@ -38,23 +38,24 @@ fn a_role_with_few_privileges_logs_in_with_each_method() {
     let shop = Shop::on(
         crate::support::own_server(),
         "CREATE ROLE reader LOGIN REPLICATION PASSWORD 'secret'; SET password_encryption = md5;
-         CREATE ROLE old LOGIN REPLICATION PASSWORD 'secret'; GRANT SELECT ON orders TO reader, old",
+         CREATE ROLE old LOGIN REPLICATION PASSWORD 'secret'; GRANT SELECT ON orders TO reader, old;
+         CREATE ROLE holder LOGIN REPLICATION IN ROLE reader",
     );
     let data = shop.server.directory().join("data");
-    let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key -out server.crt";
-    assert!(
-        std::process::Command::new("openssl")
-            .args(request.split(' '))
-            .current_dir(&data)
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    for request in [
+        "-nodes -subj /CN=localhost -keyout server.key -out server.crt",
+        "-passout pass:sesame -subj /CN=holder -keyout client.key -out client.crt",
+    ] {
+        let mut openssl = std::process::Command::new("openssl");
+        openssl.args(["req", "-x509", "-newkey", "rsa:2048"]).args(request.split(' ')).current_dir(&data);
+        assert!(openssl.output().unwrap().status.success());
+    }
     chown(data.join("server.key"), Some(data.metadata().unwrap().uid()), None).unwrap();
-    let rules = "host all postgres all trust\nhostssl all reader all scram-sha-256\nhost all old all md5\nlocal all all password\n";
+    let rules = "host all postgres all trust\nhostssl all reader all scram-sha-256\nhost all old all md5\n\
+                 hostssl all holder all cert\nlocal all all password\n";
     std::fs::write(data.join("pg_hba.conf"), rules).unwrap();
     shop.sql("ALTER SYSTEM SET ssl = on");
+    shop.sql("ALTER SYSTEM SET ssl_ca_file = 'client.crt'");
     shop.server.restart().unwrap();
     let source = |options: &str| {
         // Hashing the password in a debug build can exceed the default timeout on a busy machine.
@@ -70,6 +71,11 @@ fn a_role_with_few_privileges_logs_in_with_each_method() {
     shop.stop(shop.copied(source("user=reader channel_binding=disable")));
     let sources = [
         source("user=reader sslmode=require channel_binding=require").root_certificate(data.join("server.crt")),
+        source(&format!(
+            "user=holder hostaddr=127.0.0.1 sslmode=verify-ca sslrootcert={0}/server.crt sslcert={0}/client.crt \
+             sslkey={0}/client.key sslpassword=sesame",
+            data.display()
+        )),
         source("user=old sslmode=disable"),
         source(&format!("user=reader host={}", shop.server.directory().display())),
     ];

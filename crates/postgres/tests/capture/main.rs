@@ -2,6 +2,7 @@
 //!
 //! - `support` has the database and the pipeline that most tests share
 //! - `changes`, `copy` and `types` check the records, and `gaps` and `access` what can go wrong
+//! - `partitions` and `several` check more than one relation, and `unlogged` what the log does not show
 //! - `writable` checks that the application can still write its table
 //! - `tables` checks joins, also in a cluster
 //! - `killed` runs the chaos suite
@@ -11,8 +12,11 @@ mod changes;
 mod copy;
 mod gaps;
 mod killed;
+mod partitions;
 mod round_trip;
+mod several;
 mod support;
 mod tables;
 mod types;
+mod unlogged;
 mod writable;

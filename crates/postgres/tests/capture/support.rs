@@ -28,7 +28,7 @@ pub(crate) const CREATE: &str = "CREATE TABLE orders (id bigint PRIMARY KEY, ver
                                  TABLE orders ALTER note SET STORAGE EXTERNAL";
 
 pub(crate) const SETTINGS: [&str; 5] =
-    ["wal_level=logical", "max_replication_slots=40", "max_wal_senders=40", "max_connections=100", "fsync=off"];
+    ["wal_level=logical", "max_replication_slots=80", "max_wal_senders=40", "max_connections=100", "fsync=off"];
 
 pub(crate) fn own_server() -> Arc<PostgresServer> {
     Arc::new(PostgresServer::start(&SETTINGS).unwrap())
@@ -120,6 +120,16 @@ impl Shop {
         let running = self.start(source);
         self.await_change(&running, "finished");
         running
+    }
+
+    /// Runs the pipeline until it has a new row, which follows all that the source checks at its start.
+    pub(crate) fn catch_up(&self, source: PostgresSource, id: i64) {
+        let (end, running) = (self.sql("SELECT pg_logical_emit_message(true, '', ''::text)"), self.start(source));
+        let has_read = || self.of_slot(&format!("confirmed_flush_lsn >= '{end}'")) == "t";
+        until("the backlog", || !running.await_termination_for(Duration::ZERO).unwrap() && has_read());
+        self.sql(&format!("INSERT INTO orders (id) VALUES ({id})"));
+        self.await_change(&running, &format!("insert {id}"));
+        self.stop(running);
     }
 
     /// Returns the error with which the pipeline stops.

@@ -56,7 +56,7 @@ fn tables_with_generated_columns_parents_or_children_are_captured_and_stay_writa
     ];
     for statements in tables {
         let shop = shop(statements);
-        let running = shop.copied(shop.source());
+        let running = shop.copied(PostgresSource::table(shop.connection(), "ONLY orders").slot(&shop.database));
         shop.sql(WRITE);
         shop.await_change(&running, "delete 2");
         shop.stop(running);
@@ -115,7 +115,7 @@ fn the_publication_of_an_earlier_release_is_corrected_without_a_gap() {
     assert_eq!(shop.changes()[4..], ["insert 3", "update 1", "delete 2"]);
 
     shop.sql(&format!("ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')", shop.database));
-    assert_says(&shop.refusal(source), "or its publication was replaced");
+    assert_says(&shop.refusal(source), "was altered");
 }
 
 #[test]

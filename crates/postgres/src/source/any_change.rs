@@ -1,0 +1,82 @@
+//! [`AnyChange`]: a record of a source with several tables, before its row is decoded.
+
+use std::fmt;
+use std::sync::Arc;
+
+use millpond_connector::source::RecordRef;
+use millpond_connector::{BoxError, Error, ErrorKind, Result};
+use serde::de::DeserializeOwned;
+
+use super::change::{self, Change};
+use super::record::split_table;
+
+/// A change of one of several tables. On a stream, `of_table` picks and decodes those of one table.
+///
+/// ```
+/// use millpond::postgres::{AnyChange, Change};
+///
+/// fn audit(change: &AnyChange) -> millpond::Result<Option<Change<serde_json::Value>>> {
+///     change.of(change.table())
+/// }
+/// ```
+#[derive(Clone)]
+pub struct AnyChange(Arc<Encoded>);
+
+struct Encoded {
+    tables: Arc<[String]>,
+    table: String,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl AnyChange {
+    /// Returns the name of the table, as the source was given it.
+    pub fn table(&self) -> &str {
+        &self.0.table
+    }
+
+    /// Decodes a change of this table. Returns `None` for a change of another one.
+    ///
+    /// # Errors
+    /// [`Configuration`](ErrorKind::Configuration) if the source has no such table, and [`Program`](ErrorKind::Program) if the
+    /// row is not an `R`.
+    pub fn of<R: DeserializeOwned>(&self, table: &str) -> Result<Option<Change<R>>> {
+        let Encoded { tables, table: own, key, value } = &*self.0;
+        if own == table {
+            let unfit = |error| Error::new(ErrorKind::Program, format!("a row of table {table} does not fit: {error}"));
+            return change::decode_parts(key, value).map(Some).map_err(unfit);
+        }
+        match tables.iter().any(|other| other == table) {
+            true => Ok(None),
+            false => {
+                Err(Error::configuration(format!("the source has no table {table}: it has {}", tables.join(", "))))
+            }
+        }
+    }
+}
+
+impl fmt::Debug for AnyChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AnyChange").field("table", &self.table()).finish_non_exhaustive()
+    }
+}
+
+/// `is_list` says whether keys name their table.
+pub(super) fn decode(record: &RecordRef<'_>, tables: &Arc<[String]>, is_list: bool) -> Result<AnyChange, BoxError> {
+    let (key, value) = (record.key().unwrap_or_default(), record.value().unwrap_or_default());
+    let (table, key) = if !is_list {
+        (tables[0].as_str(), key)
+    } else if change::is_fed(value) {
+        let rest = |table: &String| key.strip_prefix(table.as_bytes())?.strip_prefix(b":");
+        let found = tables.iter().find_map(|table| Some((table.as_str(), rest(table)?)));
+        found.ok_or("its key must begin with a table of the source, as in `orders:id=7`")?
+    } else {
+        split_table(key)?
+    };
+    Ok(AnyChange(Arc::new(Encoded {
+        tables: tables.clone(),
+        table: table.into(),
+        key: key.into(),
+        value: value.into(),
+    })))
+}

@@ -1,0 +1,306 @@
+//! One connection of the source: turns the messages of the log into records, and acknowledges what is stored.
+
+mod checks;
+mod relations;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use millpond_connector::Result;
+use millpond_connector::source::OwnedRecord;
+
+use self::relations::{Relation, remove_at};
+use super::catalog::{Server, Table};
+use super::group::Group;
+use super::pgoutput::{self, Message, malformed};
+use super::position::{Lsn, Position};
+use super::record::{Column, Header, Kind, Layout, Value, complete, key_texts, size_bytes};
+use super::survey::Findings;
+use super::{Handle, PostgresSource, login, retry, slot};
+
+/// Time between two acknowledgements. The position of an idle table is stored as often, so that the slot follows the log.
+const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Changes that arrive later than this are a backlog.
+const BACKLOG_AGE: Duration = Duration::from_secs(2);
+/// Time between two looks at table and slot.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Connects, and captures changes until the source stops. Sets `is_loaded` when the copy and the backlog are stored.
+pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
+    let server = &Server::open(source)?;
+    let mut wire = login::replication(&source.options, &server.session)?;
+    let tables = &server.tables(handle)?;
+    let position = slot::resume(server, tables, &mut wire, handle)?;
+    let mut capture = Capture {
+        server,
+        tables,
+        handle,
+        group: Group::new(handle, server, tables, position)?,
+        transaction: Transaction::default(),
+        relations: BTreeMap::new(),
+        findings: tables.iter().map(|_| None).collect(),
+        counts_all: source.is_list || tables[0].is_partitioned,
+    };
+    (0..tables.len()).try_for_each(|at| capture.survey(at))?;
+    let mut backlog_end = match capture.group.position.is_copying() {
+        _ if is_loaded.load(Ordering::Acquire) => None,
+        // The marks of the copy follow the backlog.
+        true => Some(Lsn(0)),
+        false => Some(server.end_of_log()?),
+    };
+    let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
+    while !handle.is_stopped() {
+        wire.fill()?;
+        while let Some(message) = wire.take().transpose() {
+            if wire.lacks_object {
+                // The publication did not exist at this point of the log, so the slot can never pass it.
+                capture.group.store_gap(0..tables.len())?;
+            }
+            let (tag, body) = message?;
+            match tag {
+                b'd' => capture.receive(pgoutput::parse(&body)?)?,
+                b'c' | b'C' => return Err(retry("the server has ended the replication")),
+                _ => {}
+            }
+        }
+        let Transaction { is_open, commit, time_ms, .. } = capture.transaction;
+        let is_time = acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;
+        let ends_load = |at: &Position| !at.is_copying() && backlog_end.is_some_and(|end| at.lsn >= end);
+        if !is_open && (is_time || capture.group.is_due() || ends_load(&capture.group.position)) {
+            capture.group.store(false)?;
+        }
+        if ends_load(&capture.group.stored) {
+            is_loaded.store(true, Ordering::Release);
+            backlog_end = None;
+        }
+        if is_time {
+            wire.acknowledge(capture.group.stored.lsn)?;
+            let age = (SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms)).elapsed().unwrap_or_default();
+            let behind = if is_open || commit != newest_commit { age } else { Duration::ZERO };
+            handle.report_behind(behind);
+            // The copy waits for each of its marks.
+            wire.set_backlog(behind > BACKLOG_AGE && !capture.group.position.is_copying());
+            (acknowledged, newest_commit) = (Instant::now(), commit);
+        }
+        if checked.elapsed() >= CHECK_INTERVAL {
+            capture.check()?;
+            checked = Instant::now();
+        }
+    }
+    wire.acknowledge(capture.group.stored.lsn)
+}
+
+/// The transaction that is being received, or the last one.
+#[derive(Default)]
+struct Transaction {
+    is_open: bool,
+    commit: Lsn,
+    time_ms: u64,
+    xid: u32,
+    /// Number of its changes so far, and of those that an earlier connection has stored.
+    changes: u64,
+    stored_changes: u64,
+    bytes: u64,
+    is_divided: bool,
+    is_mark: bool,
+}
+
+struct Capture<'a> {
+    server: &'a Server<'a>,
+    tables: &'a [Table],
+    handle: &'a Handle,
+    group: Group<'a>,
+    transaction: Transaction,
+    relations: BTreeMap<u32, Relation>,
+    /// For each table, a survey that waits until the log reaches its position.
+    findings: Vec<Option<(Lsn, Findings)>>,
+    /// Whether the changes of other relations count too, because the next connection may capture another set of them.
+    counts_all: bool,
+}
+
+impl Capture<'_> {
+    fn receive(&mut self, message: Message<'_>) -> Result<()> {
+        let position = &mut self.group.position;
+        match message {
+            Message::Keepalive(sent) if !self.transaction.is_open && position.partial.is_none() => {
+                position.lsn = position.lsn.max(sent);
+            }
+            Message::Begin { commit, time_ms, xid } => {
+                let stored_changes = position.partial.filter(|(of, _)| *of == commit).map_or(0, |(_, changes)| changes);
+                self.transaction =
+                    Transaction { is_open: true, commit, time_ms, xid, stored_changes, ..Transaction::default() };
+            }
+            Message::Commit { end } => {
+                (position.lsn, self.transaction.is_open) = (end, false);
+                position.partial.take_if(|(commit, _)| *commit < end);
+                self.settle()?;
+                if self.transaction.is_mark {
+                    self.reach_mark()?;
+                } else if self.group.is_due() {
+                    self.group.store(false)?;
+                }
+            }
+            Message::Relation { table, columns } => self.describe(table, columns)?,
+            Message::Row { table, is_update, old, new } if self.relations.contains_key(&table) => {
+                self.change(|capture| capture.row(table, is_update, old, new))?;
+            }
+            Message::Truncate(ids) if ids.iter().any(|id| self.relations.contains_key(id)) => {
+                self.change(|capture| capture.truncate(&ids))?;
+            }
+            Message::Row { .. } | Message::Truncate(_) => self.transaction.changes += u64::from(self.counts_all),
+            Message::Mark(content) => self.transaction.is_mark |= self.group.is_mark(content),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn header(&self, at: usize, kind: Kind) -> Header {
+        let Transaction { commit, time_ms, .. } = self.transaction;
+        Header { kind, lsn: commit, time_ms, generation: self.group.position.tables[at].generation }
+    }
+
+    /// Adds a change unless it is stored already. The server repeats a transaction in the same order.
+    fn change(&mut self, add: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        self.transaction.changes += 1;
+        if self.transaction.changes > self.transaction.stored_changes {
+            add(self)?;
+            self.group.position.partial = Some((self.transaction.commit, self.transaction.changes));
+        }
+        Ok(())
+    }
+
+    /// Reports a change of the schema before the first record with these columns.
+    fn note_columns(&mut self, at: usize, columns: Vec<Column>) -> Result<()> {
+        let table = &self.tables[at];
+        self.group.copies[at].range.take_if(|range| !table.are_alike(&range.columns, &columns));
+        if !table.are_alike(&columns, &self.group.position.tables[at].columns) {
+            self.check()?;
+            let text = self.server.schema_change(table, &self.group.position.tables[at].columns, &columns)?;
+            self.handle.report_error(&text);
+            self.group.add(at, self.header(at, Kind::SchemaChanged).record(Vec::new(), text.as_bytes()))?;
+            self.group.position.tables[at].columns = columns;
+        }
+        Ok(())
+    }
+
+    fn row<'m>(
+        &mut self,
+        id: u32,
+        is_update: bool,
+        mut old: Option<Vec<Value<'m>>>,
+        mut new: Option<Vec<Value<'m>>>,
+    ) -> Result<()> {
+        let relation = self.relations.get_mut(&id).ok_or_else(malformed)?;
+        let at = relation.table;
+        if self.group.is_waiting(at) {
+            return Ok(());
+        }
+        old.iter_mut().chain(&mut new).for_each(|values| remove_at(values, &relation.generated));
+        if !std::mem::replace(&mut relation.is_noted, true) {
+            match relation.layout.as_ref().map(|layout| layout.columns.clone()) {
+                Some(columns) => self.note_columns(at, columns)?,
+                None => return self.gap(at, "has a change without its primary key in the log"),
+            }
+        }
+        let records = self.records(&self.relations[&id], is_update, old, new)?;
+        self.make_room(records.iter().flatten().map(size_bytes).sum())?;
+        records.into_iter().flatten().try_for_each(|record| self.group.add_change(at, record, self.transaction.xid))
+    }
+
+    /// Returns the delete and the write of a row. An update of the primary key has both.
+    fn records<'m>(
+        &self,
+        relation: &Relation,
+        is_update: bool,
+        old: Option<Vec<Value<'m>>>,
+        new: Option<Vec<Value<'m>>>,
+    ) -> Result<[Option<OwnedRecord>; 2]> {
+        let fits = |layout: &&Layout| old.iter().chain(&new).all(|values| values.len() == layout.columns.len());
+        let layout = relation.layout.as_ref().filter(fits).ok_or_else(malformed)?;
+        let old_key = old.as_ref().map(|old| layout.encode(&layout.key, old));
+        let delete = |key| self.header(relation.table, Kind::Delete).record(key, &[]);
+        let Some(mut new) = new else { return Ok([old_key.map(delete), None]) };
+        for (new, old) in new.iter_mut().zip(old.iter().flatten()) {
+            // The old row has NULL for each column that it does not carry, and an omitted value is never NULL.
+            if let (Value::Omitted, Value::Text(_)) = (*new, old) {
+                *new = *old;
+            }
+        }
+        let (key, mut row) = (layout.encode(&layout.key, &new), layout.encode(&layout.kept, &new));
+        let moved_from = old_key.filter(|old| *old != key);
+        if moved_from.is_some() && layout.kept.iter().any(|at| new[*at] == Value::Omitted) {
+            // The omitted values are in the state of another key, perhaps on another machine, so they come from the table. If
+            // they have changed since, or the row is gone, that change is still to come in the log.
+            self.server.wait_until_visible(&[self.transaction.xid])?;
+            let table = &self.tables[relation.table];
+            let present = self.server.read(table, &table.compare("=", &key_texts(&key)?), 1)?;
+            if let Some((_, present)) = present.rows.first() {
+                row = complete(&row, present)?;
+            }
+        }
+        let kind = if is_update && moved_from.is_none() { Kind::Update } else { Kind::Insert };
+        Ok([moved_from.map(delete), Some(self.header(relation.table, kind).record(key, &row))])
+    }
+
+    fn truncate(&mut self, ids: &[u32]) -> Result<()> {
+        self.make_room(0)?;
+        for at in 0..self.tables.len() {
+            if !ids.iter().any(|id| self.relations.get(id).is_some_and(|relation| relation.table == at)) {
+                continue;
+            }
+            let (state, mut is_whole) = (&mut self.group.position.tables[at], true);
+            for part in state.survey.parts.iter_mut().filter(|part| part.file != 0) {
+                match ids.contains(&part.id) {
+                    true => part.truncated = self.transaction.xid,
+                    false => is_whole = false,
+                }
+            }
+            if is_whole {
+                state.generation += 1;
+                self.group.copies[at].range = None;
+                self.group.add(at, self.header(at, Kind::Truncate).record(Vec::new(), &[]))?;
+            } else {
+                self.rewritten(at, "a partition was truncated", false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a part of the transaction if the group is full.
+    fn make_room(&mut self, bytes: usize) -> Result<()> {
+        let (transaction, limit) = (&mut self.transaction, self.server.source.transaction_limit_bytes);
+        transaction.bytes += bytes as u64;
+        if self.group.has_room_for(bytes) {
+            return Ok(());
+        }
+        if transaction.bytes > limit && !std::mem::replace(&mut transaction.is_divided, true) {
+            self.handle.report_error(format_args!(
+                "the transaction at {} exceeds transaction_limit_bytes({limit}), and is divided among batches",
+                transaction.commit
+            ));
+        }
+        self.group.store(transaction.is_divided)
+    }
+
+    /// Stores the range that ends at this mark, in one group with the progress of the copy, and reads the next one.
+    fn reach_mark(&mut self) -> Result<()> {
+        self.group.store(false)?;
+        for at in 0..self.tables.len() {
+            let Some(range) = self.group.copies[at].range.take() else { continue };
+            self.note_columns(at, range.columns)?;
+            let header = self.header(at, Kind::Copied);
+            range.rows.into_iter().try_for_each(|(key, row)| self.group.add(at, header.record(key, &row)))?;
+            if range.end.is_none() {
+                self.group.add(at, self.header(at, Kind::CopyFinished).record(Vec::new(), &[]))?;
+                tracing::info!(table = self.tables[at].label, "the copy is complete");
+            }
+            let state = &mut self.group.position.tables[at];
+            state.ceiling = range.ceiling.filter(|_| range.end.is_some());
+            state.copied = range.end;
+            self.group.store(false)?;
+        }
+        self.relations.values_mut().for_each(|relation| relation.is_noted = false);
+        self.group.read_range()
+    }
+}
