@@ -7,7 +7,7 @@ use millpond_connector::source::RecordRef;
 use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 
-use super::change::{self, Change};
+use super::change::{self, Change, Columns};
 use super::record::split_table;
 
 /// A change of one of several tables. On a stream, `of_table` picks and decodes those of one table.
@@ -33,6 +33,13 @@ impl AnyChange {
     /// Returns the name of the table, as the source was given it.
     pub fn table(&self) -> &str {
         &self.0.table
+    }
+
+    /// Returns the change with unconverted values, for bindings. A row with an omitted value is a partial one.
+    #[doc(hidden)]
+    pub fn raw(&self) -> Result<Change<Columns>> {
+        let unreadable = |error| Error::new(ErrorKind::Program, format!("a change of table {}: {error}", self.table()));
+        change::decode_raw(&self.0.key, &self.0.value).map_err(unreadable)
     }
 
     /// Decodes a change of this table. Returns `None` for a change of another one.
@@ -79,4 +86,26 @@ pub(super) fn decode(record: &RecordRef<'_>, tables: &Arc<[String]>, is_list: bo
         key: key.into(),
         value: value.into(),
     })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ChangeKind;
+    use crate::source::record::{Field, Header, Kind, Value, table_field};
+
+    #[test]
+    fn a_raw_change_tells_null_from_an_omitted_value() {
+        let mut row = Vec::new();
+        for value in [Value::Text("7"), Value::Null, Value::Omitted] {
+            Field { name: "c", type_id: 20, value }.write(&mut row);
+        }
+        let header = Header { kind: Kind::Update, lsn: Default::default(), time_ms: 0, generation: 3 };
+        let record = header.record(table_field("t"), &row);
+        let record = RecordRef::new("", 0, 0, record.value.as_deref()).with_key(record.key.as_deref());
+        let change = decode(&record, &Arc::default(), true).unwrap().raw().unwrap();
+        let ChangeKind::PartialUpdate(row) = &change.kind else { panic!("{change:?}") };
+        assert_eq!(row.texts().unwrap(), [Some(Some("7")), Some(None), None].map(|text| ("c", 20, text)));
+        assert_eq!(change.generation(), 3);
+    }
 }

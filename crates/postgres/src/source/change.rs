@@ -39,6 +39,14 @@ pub struct Change<R> {
     generation: u64,
 }
 
+impl<R> Change<R> {
+    /// Returns the generation of its [`TableEdit`], for bindings.
+    #[doc(hidden)]
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+}
+
 /// What has happened to a table. An update of the primary key is a `Delete` and an `Insert`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -74,7 +82,21 @@ pub enum ChangeKind<R> {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Columns(Vec<u8>);
 
+/// The name of a column, the id of its type, and its text: `None` if it is omitted, `Some(None)` for NULL.
+type ColumnText<'a> = (&'a str, u32, Option<Option<&'a str>>);
+
 impl Columns {
+    /// Returns all columns as Postgres has written them, for bindings.
+    #[doc(hidden)]
+    pub fn texts(&self) -> Result<Vec<ColumnText<'_>>> {
+        let text = |value| match value {
+            Value::Omitted => None,
+            Value::Null => Some(None),
+            Value::Text(text) => Some(Some(text)),
+        };
+        Ok(fields(&self.0)?.into_iter().map(|field| (field.name, field.type_id, text(field.value))).collect())
+    }
+
     /// Returns the value of a column, or `None` if the change does not carry it. For a column that can be NULL, `T` is an `Option`.
     ///
     /// # Errors
@@ -106,9 +128,24 @@ pub(super) fn decode_parts<R: DeserializeOwned>(key: &[u8], value: &[u8]) -> Res
     if is_fed(value) {
         return fed(key, value);
     }
+    decode_with(key, value, |body| Ok(text::row(fields(body)?, &Json::Null)?))
+}
+
+pub(super) fn decode_raw(key: &[u8], value: &[u8]) -> Result<Change<Columns>, BoxError> {
+    decode_with(key, value, |body| {
+        Ok(fields(body)?.iter().all(|field| field.value != Value::Omitted).then(|| Columns(body.to_vec())))
+    })
+}
+
+/// `convert` returns `None` for a row that lacks a value.
+fn decode_with<R>(
+    key: &[u8],
+    value: &[u8],
+    convert: impl Fn(&[u8]) -> Result<Option<R>, BoxError>,
+) -> Result<Change<R>, BoxError> {
     let (header, body) = Header::split(value)?;
     let row = |whole: fn(R) -> ChangeKind<R>, partial: fn(Columns) -> ChangeKind<R>| -> Result<_, BoxError> {
-        Ok(text::row(fields(body)?, &Json::Null)?.map_or_else(|| partial(Columns(body.to_vec())), whole))
+        Ok(convert(body)?.map_or_else(|| partial(Columns(body.to_vec())), whole))
     };
     let text = || String::from_utf8_lossy(body).into_owned();
     let kind = match header.kind {

@@ -103,7 +103,8 @@ fn report_gap(server: &Server<'_>, handle: &Handle, gap: &str) -> Result<()> {
         return Err(Error::new(ErrorKind::Restore, what));
     }
     tracing::error!("{gap}");
-    handle.report_error(format_args!("{gap}. The table is copied again"));
+    // The number of lost changes is unknown.
+    handle.report_loss(1, format_args!("{gap}. The table is copied again"));
     Ok(())
 }
 
