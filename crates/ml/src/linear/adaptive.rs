@@ -1,5 +1,8 @@
 //! A regression that needs no scaling: AdaGrad on features that it standardizes itself.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use millpond::Result;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +16,9 @@ const MAX_DEVIATIONS: f64 = 8.0;
 const USUAL_AFTER: f64 = 30.0;
 /// An outlier is this many times further from the mean than any value before it.
 const OUTLIER: f64 = 4.0;
+/// A scale is spoiled if at most this many values make up its variance, and ordinary values differ `DWARFED` times less.
+const FEW: f64 = 16.0;
+const DWARFED: f64 = 1000.0;
 
 /// Trains a [`LinearModel`] with one step per record. Features and labels can have any unit and offset.
 ///
@@ -43,6 +49,7 @@ pub struct Regression {
     memory_records: u64,
     initial: Option<LinearModel>,
     skips_outliers: bool,
+    has_warned: Arc<AtomicBool>,
 }
 
 impl Regression {
@@ -55,6 +62,7 @@ impl Regression {
             memory_records: 1_000_000,
             initial: None,
             skips_outliers: false,
+            has_warned: Arc::default(),
         }
     }
 
@@ -69,7 +77,8 @@ impl Regression {
     }
 
     /// Does not learn from a record with a value four times as far from the mean as any before, once 30 records are known. Each such
-    /// value widens that range by a tenth, so a lasting change is learned.
+    /// value widens that range by a tenth, so a lasting change is learned. If an earlier value has spoiled a scale, learning begins
+    /// again after a batch of at least 30 records shows it.
     ///
     /// ```
     /// use millpond_ml::{Labeled, Learner, Regression, conformance};
@@ -141,6 +150,12 @@ impl Column {
         is_outlier
     }
 
+    /// Returns whether a few of `steps` values have set a scale on which those of a batch, which span `range`, look equal.
+    fn is_spoiled(&self, steps: f64, range: f64) -> bool {
+        let is_set_by_few = steps >= FEW * FEW && self.variance * steps < FEW * self.max_deviation.powi(2);
+        is_set_by_few && range > 0.0 && range * DWARFED < self.max_deviation
+    }
+
     /// Adds a value with this share of all, and returns it standardized.
     #[inline]
     fn observe(&mut self, value: f64, share: f64) -> f64 {
@@ -171,11 +186,12 @@ impl Column {
 
 impl<X: Features> Learner<Labeled<X>> for Regression {
     type Model = LinearModel;
-    /// The partition's own weights, its number of records, and a buffer for standardized features.
+    /// The partition's own weights, its number of records, and a buffer: the standardized features, and then for each feature
+    /// and the label the maximum of the values and that of their negations.
     type Partial = (AdaptiveWeights, f64, Vec<f64>);
 
     fn describe(&self) -> String {
-        let Regression { link, features, step_size, memory_records, initial, skips_outliers } = self;
+        let Regression { link, features, step_size, memory_records, initial, skips_outliers, has_warned: _ } = self;
         let outliers = if *skips_outliers { ", without outliers" } else { "" };
         let weights = initial.as_ref().map_or_else(|| "0".to_owned(), |model| hash(&model.weights));
         format!(
@@ -199,17 +215,24 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
     fn begin(&self, model: &LinearModel, _: Random) -> Self::Partial {
         let mut own = model.adaptive.clone().unwrap_or_default();
         own.features.resize(model.weights.len(), Column::default());
-        (own, 0.0, vec![0.0; model.weights.len()])
+        (own, 0.0, vec![f64::NEG_INFINITY; 3 * model.weights.len() + 2])
     }
 
     #[inline]
-    fn add(&self, model: &LinearModel, (own, records, standardized): &mut Self::Partial, record: &Labeled<X>) {
+    fn add(&self, model: &LinearModel, (own, records, buffer): &mut Self::Partial, record: &Labeled<X>) {
         let memory = self.memory_records as f64;
         *records += 1.0;
         if self.skips_outliers && own.steps >= USUAL_AFTER.min(memory) {
             let mut values = own.features.iter_mut().zip(record.features()).chain([(&mut own.label, &record.label)]);
             if values.any(|(column, value)| column.rejects(*value)) {
                 return;
+            }
+        }
+        let (standardized, maxima) = buffer.split_at_mut(own.features.len());
+        // A sample is enough, and keeps large batches fast.
+        if *records <= USUAL_AFTER {
+            for (pair, value) in maxima.chunks_exact_mut(2).zip(record.features().iter().chain([&record.label])) {
+                (pair[0], pair[1]) = (pair[0].max(*value), pair[1].max(-value));
             }
         }
         own.steps = (own.steps + 1.0).min(memory);
@@ -227,20 +250,33 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         }
     }
 
-    fn merge(&self, (first, records, _): &mut Self::Partial, (second, more, _): Self::Partial) {
+    fn merge(&self, (first, records, maxima): &mut Self::Partial, (second, more, others): Self::Partial) {
         *records += more;
+        maxima.iter_mut().zip(others).for_each(|(maximum, other)| *maximum = maximum.max(other));
         let share = more / *records;
         first.features.iter_mut().zip(&second.features).for_each(|(first, second)| first.mix(second, share));
         first.label.mix(&second.label, share);
         first.steps += share * (second.steps - first.steps);
     }
 
-    fn apply(&self, model: &mut LinearModel, (learned, ..): Self::Partial, _: Pass) -> Next {
+    fn apply(&self, model: &mut LinearModel, (mut learned, records, buffer): Self::Partial, _: Pass) -> Next {
         let label = &learned.label;
         model.intercept = label.mean + label.scale() * label.weight;
         for (weight, column) in model.weights.iter_mut().zip(&learned.features) {
             *weight = label.scale() * column.weight / column.scale();
             model.intercept -= *weight * column.mean;
+        }
+        let ranges = buffer[learned.features.len()..].chunks_exact(2).map(|pair| pair[0] + pair[1]);
+        let mut columns = learned.features.iter().chain(std::iter::once(label)).zip(ranges);
+        if records >= USUAL_AFTER && columns.any(|(column, range)| column.is_spoiled(learned.steps, range)) {
+            if self.skips_outliers {
+                tracing::warn!("an extreme value has spoiled the scale of a Regression, which begins to learn again");
+                learned = AdaptiveWeights::default();
+            } else if !self.has_warned.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    "an extreme value has spoiled the scale of a Regression, and its predictions: call skip_outliers()"
+                );
+            }
         }
         model.adaptive = Some(learned);
         Next::Done

@@ -242,3 +242,27 @@ fn killed_learners_equal_a_rerun_of_their_plans() {
         assert!(mean < 0.48, "{name}: nothing was learned");
     }
 }
+
+fn flats() -> Vec<Labeled<[f64; 1]>> {
+    let areas = (0..12_000).map(|n| f64::from(30 + n * 37 % 100));
+    areas.map(|area| Labeled { features: [area], label: 200.0 + 12.0 * area }).collect()
+}
+
+#[test]
+fn a_regression_recovers_from_outliers_that_came_too_early_to_be_skipped() {
+    for (places, area, label) in [(&[0][..], 1e12, 800.0), (&[0], 50.0, -1e15), (&[3, 7, 105], 1e9, 1e9)] {
+        let mut flats = flats();
+        places.iter().for_each(|place| flats[*place] = Labeled { features: [area], label });
+        let rents = trained(&Regression::linear(1).skip_outliers(), flats.chunks(300));
+        assert_eq!(rents.predict(&[50.0]).map(f64::round), Some(800.0), "{places:?}");
+    }
+}
+
+#[test]
+fn a_batch_of_similar_records_does_not_make_a_regression_begin_again() {
+    let mut flats = flats();
+    let areas = (0..300).map(|n| 100.0 + f64::from(n) * 1e-6);
+    flats.extend(areas.cycle().take(600).map(|area| Labeled { features: [area], label: 200.0 + 12.0 * area }));
+    let [plain, skipping] = [Regression::linear(1), Regression::linear(1).skip_outliers()];
+    assert_eq!(trained(&skipping, flats.chunks(300)).weights(), trained(&plain, flats.chunks(300)).weights());
+}
