@@ -10,6 +10,7 @@ use millpond::postgres::{Change, ChangeKind};
 use millpond::prelude::*;
 use millpond_chaos::{Dice, LIMIT, Lineage, Point, Result, World, kill_at};
 
+use crate::several;
 use crate::support::{Errors, Order, Shop, open, paced, until};
 
 const RECEIVER: [&str; 3] = ["block-appended", "block-synced", "source-acknowledged"];
@@ -47,8 +48,14 @@ fn victim() {
         return;
     };
     millpond::failpoints::arm_from_env().unwrap();
-    let source = PostgresSource::table(connection, "orders").copy_range_rows(rows.parse().unwrap());
-    open(Path::new(&place), source, Errors::default()).run_until_signal_with(|_| eprintln!("ready")).unwrap();
+    let (place, rows) = (Path::new(&place), rows.parse().unwrap());
+    let context = if env::var_os("VICTIM_TWINS").is_some() {
+        let source = PostgresSource::tables(connection, ["twins", "orders"]);
+        several::open(place, source.copy_range_rows(rows), Errors::default(), true)
+    } else {
+        open(place, PostgresSource::table(connection, "orders").copy_range_rows(rows), Errors::default())
+    };
+    context.run_until_signal_with(|_| eprintln!("ready")).unwrap();
 }
 
 fn lineage(shop: &Shop) -> Lineage {
@@ -138,13 +145,48 @@ fn kill(number: u64, lineage: &mut Lineage, shop: &mut Shop, dice: &mut Dice) ->
 
 #[test]
 fn after_kills_in_and_after_the_copy_the_state_equals_the_table() {
+    let (shop, times_ms) = killed_while_written(false);
+    let kills = times_ms.len() as u64;
+    let changes = shop.batches::<Change<Order>>("changes").into_iter().flatten();
+    let copied: BTreeSet<u64> =
+        changes.filter(|change| matches!(change.kind, ChangeKind::Copied(_))).map(|change| change.time_ms).collect();
+    let in_copy = times_ms.iter().filter(|time| (copied.first()..copied.last()).contains(&Some(time))).count() as u64;
+    println!("{kills} kills, {in_copy} of them between the first and the last range of the copy");
+    // On a slow machine, the small table of a short run is copied before the engine reaches its failpoints.
+    assert!(in_copy >= if kills < 100 { 1 } else { kills / 3 });
+}
+
+#[test]
+fn after_kills_two_tables_of_one_slot_agree_at_the_end_of_every_batch() {
+    let (shop, _) = killed_while_written(true);
+    let source = PostgresSource::tables(shop.connection(), ["twins", "orders"]);
+    let running = several::open(shop.place.path(), source, Errors::default(), true).start().unwrap();
+    let twins: Vec<Order> = serde_json::from_str(&shop.sql("SELECT json_agg(twins) FROM twins")).unwrap();
+    until("the rewritten rows", || {
+        let newest = BTreeMap::from_iter(shop.pairs().into_iter().map(|(order, twin)| (order.id, twin)));
+        twins.iter().all(|twin| newest[&twin.id].as_ref() == Some(twin))
+    });
+    running.stop_gracefully().unwrap();
+    let pairs = shop.pairs();
+    assert!(pairs.len() >= shop.select().len());
+    // A row that has moved can get a newer note, or none: see `PartialInsert`.
+    for (order, twin) in pairs {
+        assert_eq!(twin.map(|twin| (twin.id, twin.version)), Some((order.id, order.version)));
+    }
+}
+
+/// Kills and judges a pipeline. Returns the times of the kills.
+fn killed_while_written(has_twins: bool) -> (Shop, Vec<u64>) {
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let (kills, seed) =
         (number("MILLPOND_KILLS").unwrap_or(8), number("MILLPOND_SEED").unwrap_or_else(Dice::seed_of_now));
     println!("MILLPOND_SEED={seed}");
-    let mut shop = Shop::with(WRITER);
+    let mut shop = Shop::with(&format!("{WRITER}; {}", if has_twins { several::TWINS } else { "" }));
     shop.sql(&format!("INSERT INTO orders SELECT new_id(), 0, new_note() FROM generate_series(1, {})", kills * 100));
     let (mut lineage, mut dice) = (lineage(&shop), Dice::new(seed));
+    if has_twins {
+        lineage.launch_mut().set_env("VICTIM_TWINS", "1");
+    }
     let writers = [(); 2].map(|()| {
         let (server, database, seed) = (shop.server.clone(), shop.database.clone(), dice.below(1000));
         let mut psql = Command::new("psql");
@@ -160,6 +202,11 @@ fn after_kills_in_and_after_the_copy_the_state_equals_the_table() {
             let mut process = lineage.start("").unwrap();
             until("the end of the copy", || shop.has_output("CopyFinished"));
             process.kill().unwrap();
+            if has_twins {
+                // The next kills meet a second copy.
+                shop.sql("ALTER TABLE twins ALTER note TYPE text USING 'rewritten'");
+                lineage.launch_mut().set_env("VICTIM_RANGE_ROWS", "10");
+            }
         }
         kill(number, &mut lineage, &mut shop, &mut dice).unwrap();
         times_ms.push(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
@@ -167,14 +214,7 @@ fn after_kills_in_and_after_the_copy_the_state_equals_the_table() {
     shop.sql("INSERT INTO stop DEFAULT VALUES");
     assert!(writers.into_iter().all(|writer| writer.join().unwrap().success()));
     shop.finish(lineage);
-
-    let changes = shop.batches::<Change<Order>>("changes").into_iter().flatten();
-    let copied: BTreeSet<u64> =
-        changes.filter(|change| matches!(change.kind, ChangeKind::Copied(_))).map(|change| change.time_ms).collect();
-    let in_copy = times_ms.iter().filter(|time| (copied.first()..copied.last()).contains(&Some(time))).count() as u64;
-    println!("{kills} kills, {in_copy} of them between the first and the last range of the copy");
-    // On a slow machine, the small table of a short run is copied before the engine reaches its failpoints.
-    assert!(in_copy >= if kills < 100 { 1 } else { kills / 3 });
+    (shop, times_ms)
 }
 
 #[test]
@@ -187,7 +227,7 @@ fn a_transaction_of_many_groups_is_in_one_batch_despite_kills_inside_it() {
         kill_at(&mut lineage, &mut shop, Point::new(point, 3), "").unwrap();
     }
     // Batches and a checkpoint pass while the rest cannot arrive.
-    let running = shop.start(PostgresSource::table("host=127.0.0.1 port=1", "orders"));
+    let running = shop.start(PostgresSource::table(format!("host={}", shop.place.path().display()), "orders"));
     shop.await_error("cannot connect");
     running.stop_gracefully().unwrap();
     assert_eq!(shop.changes(), ["started", "finished"]);
