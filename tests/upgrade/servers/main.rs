@@ -5,7 +5,7 @@
 //! - `program`: what the child processes have in common
 //! - `pipeline`: their input, the expected output, and the steps that write and continue a fixture
 //! - `bucket`, `database`: what S3 and Postgres held, on a new server
-//! - `kafka` with `cluster`, `postgres`, `objects`, `receivers`, `schemas`: the scenarios
+//! - `kafka` with `cluster`, `postgres` with `postgres_list`, `objects`, `receivers`, `schemas`: the scenarios
 //! - `newer`: tests of today's build that `scripts/fixtures` leaves out
 
 mod bucket;
@@ -16,6 +16,7 @@ mod newer;
 mod objects;
 mod pipeline;
 mod postgres;
+mod postgres_list;
 mod program;
 mod receivers;
 mod schemas;

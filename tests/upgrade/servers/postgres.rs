@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use millpond::postgres::ChangeKind;
+use millpond::postgres::{Change, ChangeKind};
 use millpond::prelude::*;
 use millpond::source::DataLoss;
 use millpond_upgrade::{Child, Ending, Fixture, Scenario};
@@ -12,7 +12,7 @@ use crate::database::Database;
 use crate::pipeline::{self, Pipeline, Step};
 use crate::program::{Program, Row, sums};
 
-const POSTGRES: Scenario = Scenario {
+pub(crate) const POSTGRES: Scenario = Scenario {
     name: "postgres",
     covers: &["PostgresReceiver", "PostgresSink"],
     program: &program,
@@ -31,7 +31,7 @@ fn a_stopped_pipeline_on_postgres_continues() {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Input {
+pub(crate) struct Input {
     number: i64,
 }
 
@@ -39,13 +39,15 @@ fn program(child: &Child) {
     let program = Program::of(child);
     let connection = &program.servers[0];
     let source = PostgresSource::table(connection, "input").on_data_loss(DataLoss::Stop).changes::<Input>();
-    program.run(|graph| {
-        let lines = graph.source("in", source).flat_map(|change| match change.kind {
-            ChangeKind::Copied(row) | ChangeKind::Insert(row) => Some(row.number.to_string()),
-            _ => None,
-        });
-        sums(program.keyed(lines)).map(|line| Row { line }).sink("out", PostgresSink::to(connection, "output"));
+    program.run(|graph| sum_up(&program, graph.source("in", source)));
+}
+
+pub(crate) fn sum_up(program: &Program, changes: DStream<'_, Change<Input>>) {
+    let lines = changes.flat_map(|change| match change.kind {
+        ChangeKind::Copied(row) | ChangeKind::Insert(row) => Some(row.number.to_string()),
+        _ => None,
     });
+    sums(program.keyed(lines)).map(|line| Row { line }).sink("out", PostgresSink::to(&program.servers[0], "output"));
 }
 
 /// All stored positions are in the second segment of the server's log.
