@@ -103,3 +103,35 @@ fn bad_settings_are_named() {
     assert_eq!(refused(files.clone().setting("aws_secret_access_key", "wrong"), &bucket), ErrorKind::Configuration);
     assert_eq!(refused(ObjectFiles::at("orders/2026"), "this is no URL"), ErrorKind::Configuration);
 }
+
+#[test]
+fn an_object_that_is_deleted_before_its_end_stops_the_source_unless_the_loss_is_accepted() {
+    use millpond::source::DataLoss;
+
+    let ((_, _, files), directory) = (s3(), TempDir::new().unwrap());
+    let put = |name: &str, text: &str| drop(files.write_once(name.as_ref(), text.as_bytes()).unwrap());
+    let (seen, lines) = std::sync::mpsc::channel();
+    let start = |policy: DataLoss| {
+        let source =
+            FileSource::store(files.clone()).existing_files(true).batch_limit_bytes(100).quiet_time(Duration::ZERO);
+        let (seen, builder) =
+            (seen.clone(), StreamingContext::builder("loss").directory(directory.path().join("pond")));
+        let context = builder.batch_interval(Duration::from_millis(100)).open(|graph| {
+            let lines =
+                graph.source("lines", source.on_lost_file(policy)).filter(move |line| seen.send(line.clone()).is_ok());
+            lines.sink("out", FileSink::text(directory.path().join("out")));
+            Ok(())
+        });
+        context.unwrap().start().unwrap()
+    };
+    put("a", &"first\n".repeat(100_000));
+    let running = start(DataLoss::default());
+    lines.recv_timeout(LIMIT).unwrap();
+    files.delete("a".as_ref()).unwrap();
+    let error = running.await_termination().unwrap_err().to_string();
+    assert!(error.contains("prefix/a") && error.contains("on_lost_file(DataLoss::Skip)"), "{error}");
+    put("b", "second\n");
+    let running = start(DataLoss::Skip);
+    while lines.recv_timeout(LIMIT).unwrap() != "second" {}
+    running.stop_gracefully().unwrap();
+}

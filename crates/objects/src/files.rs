@@ -68,7 +68,7 @@ impl ObjectFiles {
         }
     }
 
-    /// Sets an option of the client, such as `aws_region`, `aws_endpoint` or `aws_allow_http`; on HDFS, a property of Hadoop.
+    /// Sets an option of the client, such as `aws_region`, `aws_profile`, `aws_endpoint` or `aws_allow_http`; on HDFS, a property of Hadoop.
     /// It overrides the environment. An unknown option is an error at the start, except on HDFS.
     ///
     /// ```

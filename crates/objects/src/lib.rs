@@ -19,9 +19,9 @@ mod location;
 mod outbox;
 #[cfg(feature = "parquet")]
 mod parquet;
-#[cfg(feature = "s3")]
-mod profile;
 mod requests;
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+mod settings;
 #[cfg(feature = "parquet")]
 mod shape;
 mod shipper;

@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use millpond_connector::{Error, ErrorKind, Result};
 use object_store::ObjectStore;
-#[cfg(feature = "s3")]
-use object_store::aws::AmazonS3ConfigKey;
 use object_store::path::Path;
 
-#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
-use crate::requests::LIMIT;
 use crate::requests::failed;
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+use crate::settings::environment;
 
 /// A bucket or a file system, and a prefix in it.
 pub(crate) struct Location {
@@ -89,23 +87,29 @@ impl Location {
         let store: Arc<dyn ObjectStore> = match scheme {
             #[cfg(feature = "s3")]
             "s3" | "s3a" => {
-                let builder = s3_builder(settings).map_err(invalid)?;
-                Arc::new(builder.with_bucket_name(place).build().map_err(invalid)?)
+                let config = crate::aws::Config::new(settings, environment());
+                Arc::new(
+                    config
+                        .and_then(|config| config.s3(place))
+                        .map_err(|error| error.context(url))?
+                        .build()
+                        .map_err(invalid)?,
+                )
             }
             #[cfg(feature = "gcs")]
             "gs" => {
-                let mut builder = object_store::gcp::GoogleCloudStorageBuilder::from_env().with_bucket_name(place);
-                for (key, value) in with_limits(settings) {
-                    builder = builder.with_config(key.parse().map_err(invalid)?, value);
+                let mut builder = object_store::gcp::GoogleCloudStorageBuilder::new();
+                for (key, value) in crate::settings::GOOGLE.merge(settings, &environment()).map_err(invalid)? {
+                    builder = builder.with_config(key, value);
                 }
-                Arc::new(builder.build().map_err(invalid)?)
+                Arc::new(builder.with_bucket_name(place).build().map_err(invalid)?)
             }
             #[cfg(feature = "azure")]
             "az" | "abfs" | "abfss" => {
-                let builder = object_store::azure::MicrosoftAzureBuilder::from_env();
+                let builder = object_store::azure::MicrosoftAzureBuilder::new();
                 let mut builder = builder.with_url(format!("{scheme}://{place}"));
-                for (key, value) in with_limits(settings) {
-                    builder = builder.with_config(key.parse().map_err(invalid)?, value);
+                for (key, value) in crate::settings::AZURE.merge(settings, &environment()).map_err(invalid)? {
+                    builder = builder.with_config(key, value);
                 }
                 Arc::new(builder.build().map_err(invalid)?)
             }
@@ -127,32 +131,6 @@ impl Location {
         };
         Ok(Location { store, prefix })
     }
-}
-
-/// Returns the settings of a client for S3, from the program, the environment and the profile.
-#[cfg(feature = "s3")]
-pub(crate) fn s3_builder(settings: &[(String, String)]) -> object_store::Result<object_store::aws::AmazonS3Builder> {
-    let mut builder = object_store::aws::AmazonS3Builder::from_env();
-    for (key, value) in with_limits(settings) {
-        builder = builder.with_config(key.parse()?, value);
-    }
-    // The profile is for what neither the environment nor the program sets. Credentials are never mixed.
-    let is_set = |key: &AmazonS3ConfigKey| builder.get_config_value(key).is_some();
-    let (has_region, has_credentials) = (is_set(&AmazonS3ConfigKey::Region), is_set(&AmazonS3ConfigKey::AccessKeyId));
-    for (key, value) in crate::profile::settings(|name| std::env::var(name).ok()) {
-        let key = key.parse()?;
-        if !(if key == AmazonS3ConfigKey::Region { has_region } else { has_credentials }) {
-            builder = builder.with_config(key, value);
-        }
-    }
-    Ok(builder)
-}
-
-/// The settings, with a time limit for requests that lets large objects pass.
-#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
-fn with_limits(settings: &[(String, String)]) -> impl Iterator<Item = (&str, String)> {
-    let limit = [("timeout", format!("{} seconds", LIMIT.as_secs()))];
-    limit.into_iter().chain(settings.iter().map(|(key, value)| (key.as_str(), value.clone())))
 }
 
 #[cfg(test)]

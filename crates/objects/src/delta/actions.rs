@@ -1,6 +1,6 @@
 //! The actions that this sink commits, as JSON.
 
-use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_ms_to_datetime};
+use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_ms_to_datetime, timestamp_us_to_datetime};
 use serde_json::{Value, json};
 
 use super::paths;
@@ -58,9 +58,11 @@ fn bound(value: &Scalar<'_>, round_us: i64) -> Option<Value> {
         Scalar::Long(value) => return Some(json!(value)),
         Scalar::Text(text) => return Some(json!(text)),
         Scalar::Date(days) => date32_to_datetime(*days)?.date().to_string(),
-        Scalar::Timestamp(us) => {
+        Scalar::Decimal(_) | Scalar::Bytes(_) => return None,
+        Scalar::Timestamp(us) | Scalar::LocalTimestamp(us) => {
             let time = timestamp_ms_to_datetime(us.checked_add(round_us)?.div_euclid(1000))?;
-            time.format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
+            let zone = if matches!(value, Scalar::Timestamp(_)) { "Z" } else { "" };
+            format!("{}{zone}", time.format("%Y-%m-%dT%H:%M:%S%.3f"))
         }
     };
     // Readers do not parse years with a sign.
@@ -75,11 +77,14 @@ pub(super) fn partition_values<'a>(
     let text = |value: &Scalar<'_>| match value {
         Scalar::Bool(value) => Some(value.to_string()),
         Scalar::Int(value) => Some(value.to_string()),
-        Scalar::Long(value) | Scalar::Timestamp(value) => Some(value.to_string()),
+        Scalar::Long(value) => Some(value.to_string()),
+        Scalar::Timestamp(us) => Some(timestamp_us_to_datetime(*us)?.format("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()),
+        Scalar::LocalTimestamp(us) => Some(timestamp_us_to_datetime(*us)?.format("%Y-%m-%d %H:%M:%S%.6f").to_string()),
+        Scalar::Decimal(_) | Scalar::Bytes(_) => unreachable!("the start refuses such partition columns"),
         Scalar::Date(days) => date32_to_datetime(*days).map(|time| time.date().to_string()),
         // The protocol defines an empty value as null.
         Scalar::Text(text) => (!text.is_empty()).then(|| text.to_string()),
     };
-    let names = layout.partition_by.iter().map(|at| layout.fields[*at].name().as_str());
+    let names = layout.partition_by.iter().map(|(at, _)| layout.fields[*at].name().as_str());
     names.zip(partition.iter().map(move |value| value.as_ref().and_then(text)))
 }

@@ -7,6 +7,7 @@
 
 mod actions;
 mod checkpoint;
+mod interval;
 mod paths;
 mod protocol;
 mod snapshot;
@@ -14,6 +15,7 @@ mod upkeep;
 
 use std::time::Duration;
 
+use arrow_schema::DataType;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
 use millpond_connector::{Error, Result};
 use serde::Serialize;
@@ -112,7 +114,15 @@ impl DeltaLog {
         let names = schema::elements(&metadata["partitionColumns"]).iter().filter_map(Value::as_str);
         let names: Vec<String> = names.map(str::to_owned).collect();
         let partition_by = schema::partition_columns(&fields, &names, &self.definition.partition_by)?;
-        let stored: Vec<usize> = (0..fields.len()).filter(|at| !partition_by.contains(at)).collect();
+        for ((at, _), name) in partition_by.iter().zip(&names) {
+            let field = &fields[*at];
+            if field.name() != name || matches!(field.data_type(), DataType::Binary | DataType::Decimal128(..)) {
+                let advice = "for Delta, choose a column of text, whole numbers, bools, dates or timestamps, without a transform";
+                return Err(Error::configuration(format!("cannot partition by `{name}`: {advice}")));
+            }
+        }
+        let positions: Vec<usize> = partition_by.iter().map(|(at, _)| *at).collect();
+        let stored: Vec<usize> = (0..fields.len()).filter(|at| !positions.contains(at)).collect();
         if stored.is_empty() {
             return Err(Error::configuration("the records need a column that is no partition column"));
         }
@@ -122,7 +132,7 @@ impl DeltaLog {
             metadata["schemaString"] = after.to_string().into();
             changes.push(json!({"metaData": metadata}));
         }
-        let non_empty = partition_by.iter().copied().filter(|at| !fields[*at].is_nullable()).collect();
+        let non_empty = positions.into_iter().filter(|at| !fields[*at].is_nullable()).collect();
         Ok((Layout { fields, partition_by, stored, non_empty }, changes))
     }
 }

@@ -4,10 +4,10 @@ use arrow_schema::{DataType, Fields};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
+use super::interval::{DAY_MS, interval_ms};
 use crate::table::schema::{self, Dialect, Slot, elements};
 use crate::table::{Definition, now_ms, random, unsupported};
 
-pub(super) const DAY_MS: i64 = 24 * 3600 * 1000;
 pub(super) const FILE_RETENTION: (&str, i64) = ("delta.deletedFileRetentionDuration", 7 * DAY_MS);
 pub(super) const LOG_RETENTION: (&str, i64) = ("delta.logRetentionDuration", 30 * DAY_MS);
 
@@ -143,23 +143,6 @@ pub(super) fn retention_ms(metadata: &Value, (key, default_ms): (&str, i64)) -> 
     let Some(text) = metadata["configuration"][key].as_str() else { return Ok(default_ms) };
     interval_ms(&text.to_lowercase())
         .ok_or_else(|| Error::configuration(format!("`{key}` is `{text}`: set it to a time such as `interval 7 days`")))
-}
-
-fn interval_ms(text: &str) -> Option<i64> {
-    let words: Vec<&str> = text.split_whitespace().skip_while(|word| *word == "interval").collect();
-    let part_ms = |part: &[&str]| {
-        let unit_ms = match part.get(1)?.trim_end_matches('s') {
-            "millisecond" => 1,
-            "second" => 1000,
-            "minute" => 60_000,
-            "hour" => 3_600_000,
-            "day" => DAY_MS,
-            "week" => 7 * DAY_MS,
-            _ => return None,
-        };
-        Some(i64::from(part[0].parse::<u32>().ok()?) * unit_ms)
-    };
-    words.chunks(2).map(part_ms).reduce(|sum, part| sum?.checked_add(part?))?
 }
 
 /// How Delta writes schemas.

@@ -13,7 +13,8 @@ use millpond_connector::{Error, ErrorKind, Result};
 use serde_json::Value;
 
 use super::checkpoint::{self, unreadable};
-use super::protocol::{self, DAY_MS, FILE_RETENTION, LOG_RETENTION, retention_ms};
+use super::interval::DAY_MS;
+use super::protocol::{self, FILE_RETENTION, LOG_RETENTION, retention_ms};
 use super::snapshot::Snapshot;
 use super::{actions, paths};
 use crate::files::ObjectFiles;

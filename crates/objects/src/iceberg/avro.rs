@@ -1,207 +1,155 @@
-//! Avro container files, as far as manifests need them. Fields are known by Iceberg's ids, because their names vary.
+//! Manifests as records whose fields are known by Iceberg's ids, because their names vary. `apache-avro` handles the bytes, and
+//! limits each block and each array to 512 MiB.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
 
-use flate2::Compression;
-use flate2::read::DeflateDecoder;
-use flate2::write::DeflateEncoder;
-use serde_json::Value;
+use apache_avro::schema::RecordField;
+use apache_avro::types::Value;
+use apache_avro::{Codec, Reader, Schema, Writer};
+use serde_json::Value as Json;
 
-use crate::table::schema::elements;
-
-const MAGIC: &[u8] = b"Obj\x01";
-/// Maximum size of the content of a file, after decompression.
-const CONTENT_LIMIT_BYTES: usize = 64 << 20;
+/// Maximum number of records in a file.
+const RECORDS_LIMIT: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Datum {
+pub(crate) enum Datum {
     Null,
     Bool(bool),
     /// An int or a long.
     Number(i64),
-    /// Bytes or a string.
+    /// In units of its last place.
+    Decimal(i128),
+    /// Bytes, a string or a UUID.
     Bytes(Vec<u8>),
     Array(Vec<Datum>),
     Record(Record),
 }
 
 /// A missing field is null.
-pub(super) type Record = BTreeMap<i64, Datum>;
-
-fn kind(schema: &Value) -> Option<&str> {
-    schema.as_str().or(schema["type"].as_str())
-}
+pub(crate) type Record = BTreeMap<i64, Datum>;
 
 /// Returns a file; `None` if a record does not match the schema. Unions must be `["null", TYPE]`.
-pub(super) fn write(schema: &Value, header: &[(&str, String)], records: &[Record], sync: u128) -> Option<Vec<u8>> {
-    let mut file = MAGIC.to_vec();
-    let own = [("avro.schema", schema.to_string()), ("avro.codec", "deflate".to_owned())];
-    put_number((own.len() + header.len()) as i64, &mut file);
-    for (key, value) in own.iter().chain(header) {
-        put_bytes(key.as_bytes(), &mut file);
-        put_bytes(value.as_bytes(), &mut file);
+pub(crate) fn write(schema: &Json, header: &[(&str, String)], records: &[Record], sync: u128) -> Option<Vec<u8>> {
+    // The library's own text of the schema lacks attributes that Iceberg needs, such as the logical type `map`.
+    let header = header.iter().cloned().chain([("avro.schema", schema.to_string())]);
+    let schema = Schema::parse(schema).ok()?;
+    let mut writer = Writer::builder()
+        .schema(&schema)
+        .writer(Vec::new())
+        .codec(Codec::Deflate(Default::default()))
+        .marker(sync.to_le_bytes())
+        .user_metadata(header.map(|(key, value)| (key.to_owned(), Value::Bytes(value.into()))).collect())
+        .build()
+        .ok()?;
+    for record in records {
+        writer.unvalidated_append_value(value(&schema, &Datum::Record(record.clone()))?).ok()?;
     }
-    file.push(0);
-    file.extend(sync.to_le_bytes());
-    if !records.is_empty() {
-        let (mut block, mut deflated) = (Vec::new(), DeflateEncoder::new(Vec::new(), Compression::fast()));
-        records.iter().try_for_each(|record| put_record(schema, record, &mut block))?;
-        deflated.write_all(&block).ok()?;
-        put_number(records.len() as i64, &mut file);
-        put_bytes(&deflated.finish().ok()?, &mut file);
-        file.extend(sync.to_le_bytes());
-    }
-    Some(file)
+    writer.into_inner().ok()
 }
 
-fn put_number(number: i64, out: &mut Vec<u8>) {
-    let mut rest = ((number << 1) ^ (number >> 63)) as u64;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+fn id_of(field: &RecordField) -> Option<i64> {
+    field.custom_attributes.get("field-id")?.as_i64()
 }
 
-fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    put_number(bytes.len() as i64, out);
-    out.extend_from_slice(bytes);
-}
-
-fn put_record(schema: &Value, record: &Record, out: &mut Vec<u8>) -> Option<()> {
-    for field in elements(&schema["fields"]) {
-        put(&field["type"], record.get(&field["field-id"].as_i64()?).unwrap_or(&Datum::Null), out)?;
-    }
-    Some(())
-}
-
-fn put(schema: &Value, datum: &Datum, out: &mut Vec<u8>) -> Option<()> {
-    if schema.is_array() {
-        let branch = *datum != Datum::Null;
-        put_number(branch.into(), out);
-        return put(&schema[usize::from(branch)], datum, out);
-    }
-    match (kind(schema)?, datum) {
-        ("null", Datum::Null) => {}
-        ("boolean", Datum::Bool(value)) => out.push(u8::from(*value)),
-        ("int" | "long", Datum::Number(number)) => put_number(*number, out),
-        ("bytes" | "string", Datum::Bytes(bytes)) => put_bytes(bytes, out),
-        ("record", Datum::Record(record)) => put_record(schema, record, out)?,
-        ("array", Datum::Array(items)) => {
-            if !items.is_empty() {
-                put_number(items.len() as i64, out);
-                items.iter().try_for_each(|item| put(&schema["items"], item, out))?;
-            }
-            out.push(0);
+fn value(schema: &Schema, datum: &Datum) -> Option<Value> {
+    Some(match (schema, datum) {
+        (Schema::Union(_), Datum::Null) => Value::Union(0, Value::Null.into()),
+        (Schema::Union(union), _) => Value::Union(1, value(union.variants().get(1)?, datum)?.into()),
+        (Schema::Boolean, Datum::Bool(value)) => Value::Boolean(*value),
+        (Schema::Int | Schema::Date, Datum::Number(number)) => Value::Int((*number).try_into().ok()?),
+        (Schema::Long | Schema::TimeMicros | Schema::TimestampMicros, Datum::Number(number)) => Value::Long(*number),
+        (Schema::Decimal(_), Datum::Decimal(units)) => Value::Decimal(units.to_be_bytes().into()),
+        (Schema::String, Datum::Bytes(bytes)) => Value::String(String::from_utf8(bytes.clone()).ok()?),
+        (Schema::Bytes, Datum::Bytes(bytes)) => Value::Bytes(bytes.clone()),
+        (Schema::Fixed(_) | Schema::Uuid(_), Datum::Bytes(bytes)) => Value::Fixed(bytes.len(), bytes.clone()),
+        (Schema::Array(array), Datum::Array(items)) => {
+            Value::Array(items.iter().map(|item| value(&array.items, item)).collect::<Option<_>>()?)
+        }
+        (Schema::Record(schema), Datum::Record(record)) => {
+            let field = |field: &RecordField| {
+                Some((field.name.clone(), value(&field.schema, record.get(&id_of(field)?).unwrap_or(&Datum::Null))?))
+            };
+            Value::Record(schema.fields.iter().map(field).collect::<Option<_>>()?)
         }
         _ => return None,
-    }
-    Some(())
+    })
 }
 
 /// Returns the records of a file; `None` if it is malformed, or has a type or a codec that is unknown here.
-pub(super) fn read(file: &[u8]) -> Option<Vec<Record>> {
-    let mut file = Input(file.strip_prefix(MAGIC)?);
-    let header = BTreeMap::from_iter(file.blocks(|input| Some((input.bytes()?, input.bytes()?)))?);
-    let schema: Value = serde_json::from_slice(header.get(&b"avro.schema"[..])?).ok()?;
-    let codec = header.get(&b"avro.codec"[..]).copied().unwrap_or(b"null");
-    let (sync, mut records, mut room) = (file.take(16)?, Vec::new(), CONTENT_LIMIT_BYTES);
-    while !file.0.is_empty() {
-        let (count, block) = (file.number()?, decompress(codec, file.bytes()?, room)?);
-        room = room.checked_sub(block.len())?;
-        let mut block = Input(&block);
-        block.repeat(count.try_into().ok()?, &mut records, &|input| input.record(&schema))?;
-        if !block.0.is_empty() || file.take(16)? != sync {
-            return None;
-        }
+pub(crate) fn read(file: &[u8]) -> Option<Vec<Record>> {
+    let (mut blocks, mut rest) = (file, file);
+    let schema = Reader::new(&mut blocks).ok()?.writer_schema().clone();
+    // The library takes a block that is cut off in its count for the end of the file.
+    let sync = file[..file.len() - blocks.len()].last_chunk::<16>()?;
+    if !file.ends_with(sync) || !is_bounded(&schema) || !takes_bytes(&schema) {
+        return None;
     }
-    Some(records)
-}
-
-fn decompress(codec: &[u8], block: &[u8], limit_bytes: usize) -> Option<Vec<u8>> {
-    match codec {
-        b"null" => Some(block.to_vec()),
-        b"deflate" => {
-            let mut content = Vec::new();
-            DeflateDecoder::new(block).take(limit_bytes as u64 + 1).read_to_end(&mut content).ok()?;
-            Some(content)
-        }
-        b"snappy" => {
-            let (block, _checksum) = block.split_last_chunk::<4>()?;
-            snap::raw::decompress_len(block).ok().filter(|bytes| *bytes <= limit_bytes)?;
-            snap::raw::Decoder::new().decompress_vec(block).ok()
-        }
-        _ => None,
-    }
-}
-
-struct Input<'a>(&'a [u8]);
-
-impl<'a> Input<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..count)
-    }
-
-    fn number(&mut self) -> Option<i64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take(1)?[0];
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some((value >> 1) as i64 ^ -((value & 1) as i64));
-            }
-        }
-        None
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let count = self.number()?.try_into().ok()?;
-        self.take(count)
-    }
-
-    /// Each item must take a byte, so that a damaged count cannot exhaust the memory.
-    fn repeat<T>(&mut self, count: u64, items: &mut Vec<T>, item: &dyn Fn(&mut Self) -> Option<T>) -> Option<()> {
-        for _ in 0..count {
-            let before = self.0.len();
-            items.push(item(self).filter(|_| self.0.len() < before)?);
-        }
-        Some(())
-    }
-
-    /// Reads the items of an array or a map.
-    fn blocks<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let mut items = Vec::new();
-        loop {
-            let count = self.number()?;
-            if count == 0 {
-                return Some(items);
-            }
-            if count < 0 {
-                self.number()?; // the size of the block
-            }
-            self.repeat(count.unsigned_abs(), &mut items, &item)?;
-        }
-    }
-
-    fn record(&mut self, schema: &Value) -> Option<Record> {
-        let fields = elements(&schema["fields"]).iter();
-        fields.map(|field| Some((field["field-id"].as_i64()?, self.datum(&field["type"])?))).collect()
-    }
-
-    fn datum(&mut self, schema: &Value) -> Option<Datum> {
-        if schema.is_array() {
-            let branch = usize::try_from(self.number()?).ok()?;
-            return self.datum(&schema[branch]);
-        }
-        Some(match kind(schema)? {
-            "null" => Datum::Null,
-            "boolean" => Datum::Bool(self.take(1)? != [0]),
-            "int" | "long" => Datum::Number(self.number()?),
-            "bytes" | "string" => Datum::Bytes(self.bytes()?.to_vec()),
-            "array" => Datum::Array(self.blocks(|input| input.datum(&schema["items"]))?),
-            "record" => Datum::Record(self.record(schema)?),
+    let mut records = Vec::new();
+    for value in Reader::new(&mut rest).ok()? {
+        match datum(&schema, value.ok()?)? {
+            Datum::Record(record) if records.len() < RECORDS_LIMIT => records.push(record),
             _ => return None,
-        })
+        }
     }
+    rest.is_empty().then_some(records)
+}
+
+/// Returns false if a type could be recursive, or claims a large size. The library has no limit for either.
+fn is_bounded(schema: &Schema) -> bool {
+    use apache_avro::schema::{DecimalSchema, InnerDecimalSchema};
+    match schema {
+        Schema::Ref { .. } | Schema::Map(_) => false,
+        Schema::Fixed(fixed) | Schema::Decimal(DecimalSchema { inner: InnerDecimalSchema::Fixed(fixed), .. }) => {
+            (1..1 << 16).contains(&fixed.size)
+        }
+        Schema::Array(array) => is_bounded(&array.items) && takes_bytes(&array.items),
+        Schema::Union(union) => union.variants().iter().all(is_bounded),
+        Schema::Record(record) => record.fields.iter().all(|field| is_bounded(&field.schema)),
+        _ => true,
+    }
+}
+
+/// A damaged count of values that take no bytes would fill the memory.
+fn takes_bytes(schema: &Schema) -> bool {
+    match schema {
+        Schema::Record(record) => record.fields.iter().any(|field| takes_bytes(&field.schema)),
+        _ => !matches!(schema, Schema::Null),
+    }
+}
+
+fn datum(schema: &Schema, value: Value) -> Option<Datum> {
+    Some(match (schema, value) {
+        (Schema::Union(union), Value::Union(branch, value)) => datum(union.variants().get(branch as usize)?, *value)?,
+        (Schema::Null, _) => Datum::Null,
+        (_, Value::Boolean(value)) => Datum::Bool(value),
+        (_, Value::Int(number) | Value::Date(number)) => Datum::Number(number.into()),
+        (_, Value::Long(number) | Value::TimeMicros(number) | Value::TimestampMicros(number)) => Datum::Number(number),
+        (_, Value::Decimal(decimal)) => {
+            let bytes = Vec::<u8>::try_from(decimal).ok()?;
+            let sign = i128::from(*bytes.first()? as i8 >> 7);
+            Datum::Decimal(bytes.iter().fold(sign, |units, byte| (units << 8) | i128::from(*byte)))
+        }
+        (_, Value::String(text)) => Datum::Bytes(text.into()),
+        (_, Value::Bytes(bytes) | Value::Fixed(_, bytes)) => Datum::Bytes(bytes),
+        (_, Value::Uuid(id)) => Datum::Bytes(id.as_bytes().into()),
+        (Schema::Array(array), Value::Array(items)) => {
+            Datum::Array(items.into_iter().map(|item| datum(&array.items, item)).collect::<Option<_>>()?)
+        }
+        (Schema::Record(schema), Value::Record(values)) => {
+            let fields = schema.fields.iter().zip(values);
+            let fields = fields.map(|(field, (_, value))| Some((id_of(field)?, datum(&field.schema, value)?)));
+            Datum::Record(fields.collect::<Option<_>>()?)
+        }
+        _ => return None,
+    })
+}
+
+/// Escapes a name as Iceberg's Java library does. Avro allows only letters, digits and underscores.
+pub(crate) fn escaped(name: &str) -> String {
+    let escape = |(at, unit): (usize, u16)| match char::from_u32(unit.into()) {
+        Some(digit @ '0'..='9') if at == 0 => format!("_{digit}"),
+        Some(letter) if letter == '_' || letter.is_ascii_alphanumeric() => letter.into(),
+        _ => format!("_x{unit:X}"),
+    };
+    name.encode_utf16().enumerate().map(escape).collect()
 }

@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use millpond_connector::{Error, ErrorKind, Result};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::{Value, json};
-use ureq::http::{Request, Response};
+use ureq::http::{Request, Response, Uri};
 use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Body};
 
@@ -44,6 +44,8 @@ pub(super) struct Catalog {
     /// What all URLs begin with.
     base: String,
     namespace: Vec<String>,
+    /// What URLs have between the levels of a namespace.
+    separator: String,
     name: String,
 }
 
@@ -101,18 +103,40 @@ impl Catalog {
         // A redirect would turn a commit into a GET, whose success means nothing.
         let agent = config.max_redirects(0).tls_config(tls.build()).build().into();
         let base = format!("{}/v1", settings.url.trim_end_matches('/'));
-        let mut catalog = Catalog { settings: settings.clone(), agent, token: None, base, namespace, name };
+        let mut catalog = Catalog {
+            settings: settings.clone(),
+            agent,
+            token: None,
+            base,
+            namespace,
+            separator: "\u{1f}".into(),
+            name,
+        };
         let query = settings.warehouse.iter().map(|name| format!("?warehouse={}", utf8_percent_encode(name, IN_URL)));
         let config = catalog.send(&format!("config{}", String::from_iter(query)), None)?.json("send its settings")?;
-        let prefix = config["overrides"]["prefix"].as_str().or(config["defaults"]["prefix"].as_str());
-        if let Some(prefix) = prefix.filter(|prefix| !prefix.is_empty()) {
+        let setting = |key| {
+            config["overrides"][key].as_str().or(config["defaults"][key].as_str()).filter(|text| !text.is_empty())
+        };
+        // A catalog behind a proxy for TLS may name its plain address, which must not get the credentials.
+        let is_tls = |url: &str| url.parse::<Uri>().is_ok_and(|url| url.scheme_str() == Some("https"));
+        if let Some(url) = config["overrides"]["uri"].as_str().filter(|url| is_tls(url) || !is_tls(&settings.url)) {
+            catalog.base = format!("{}/v1", url.trim_end_matches('/'));
+        }
+        if let Some(separator) = setting("namespace-separator") {
+            catalog.separator = percent_decode_str(separator).decode_utf8_lossy().into();
+        }
+        if let Some(prefix) = setting("prefix") {
             catalog.base += &format!("/{prefix}");
         }
         Ok(catalog)
     }
 
     fn tables(&self) -> String {
-        format!("namespaces/{}/tables", utf8_percent_encode(&self.namespace.join("\u{1f}"), IN_URL))
+        let levels = Vec::from_iter(self.namespace.iter().map(|level| utf8_percent_encode(level, IN_URL).to_string()));
+        format!(
+            "namespaces/{}/tables",
+            levels.join(&utf8_percent_encode(&self.separator, NON_ALPHANUMERIC).to_string())
+        )
     }
 
     fn table(&self) -> String {

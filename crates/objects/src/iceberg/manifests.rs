@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use arrow_schema::DataType;
+use arrow_schema::{DataType, Field};
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
@@ -16,14 +16,19 @@ use crate::files::ObjectFiles;
 use crate::table::data::DataFile;
 use crate::table::scalar::{Scalar, Statistics};
 use crate::table::schema::elements;
+use crate::table::transform::{decimal_bytes, shortest_bytes};
 use crate::table::{now_ms, random, unsupported};
 
 /// Default of `commit.manifest.min-count-to-merge`.
 const MERGE_MANIFESTS: u64 = 100;
 /// Manifests of fewer files are merged.
 const SMALL_FILES: i64 = 500;
-/// How the paths of this sink's manifests begin. Those of other programs can have fields that a merge would drop.
-const OWN: &str = "metadata/millpond-";
+/// How the names of this sink's manifests begin. Those of other programs can have fields that a merge would drop.
+const OWN: &str = "millpond-";
+/// How they end. Without the `m0`, a manifest has other names for its partition fields, which some readers take for null.
+const CURRENT: &str = "-m0.avro";
+/// Maximum number of such outdated manifests that a commit replaces.
+const REPLACED_LIMIT: usize = 20;
 
 const STATUS: i64 = 0;
 const EXISTING: i64 = 0;
@@ -45,6 +50,7 @@ pub(super) struct NewSnapshot<'a> {
     plan: &'a Plan,
     id: i64,
     sequence: i64,
+    folder: String,
     written: Vec<String>,
 }
 
@@ -58,7 +64,15 @@ impl<'a> NewSnapshot<'a> {
     ) -> Result<(Value, Vec<String>)> {
         let (id, parent) = ((random()? >> 65) as i64, metadata.snapshot());
         let sequence = metadata.0["last-sequence-number"].as_i64().unwrap_or(0).saturating_add(1);
-        let mut new = NewSnapshot { files, metadata, plan, id, sequence, written: Vec::new() };
+        let mut new = NewSnapshot {
+            files,
+            metadata,
+            plan,
+            id,
+            sequence,
+            folder: metadata.folder("metadata")?,
+            written: Vec::new(),
+        };
         let mut manifests = match parent {
             Value::Null => Vec::new(),
             _ => new.read(parent["manifest-list"].as_str().unwrap_or_default())?,
@@ -80,7 +94,7 @@ impl<'a> NewSnapshot<'a> {
             ("sequence-number", sequence.to_string()),
             ("format-version", "2".into()),
         ];
-        let (list, _) = new.put(format!("metadata/snap-{id}-millpond.avro"), &list_schema(), &header, &manifests)?;
+        let (list, _) = new.put(format!("snap-{id}-millpond.avro"), &list_schema(), &header, &manifests)?;
         let mut snapshot = json!({
             "snapshot-id": id,
             "sequence-number": sequence,
@@ -115,11 +129,12 @@ impl<'a> NewSnapshot<'a> {
     /// Returns location and size of the new file.
     fn put(
         &mut self,
-        path: String,
+        name: String,
         schema: &Value,
         header: &[(&str, String)],
         records: &[Record],
     ) -> Result<(String, i64)> {
+        let path = format!("{}{name}", self.folder);
         let content = avro::write(schema, header, records, random()?);
         let content = content.ok_or_else(|| unsupported("manifests without the fields of format version 2"))?;
         // If it exists, the client has repeated this request.
@@ -129,11 +144,14 @@ impl<'a> NewSnapshot<'a> {
         Ok((location, content.len() as i64))
     }
 
-    /// Returns the ids and types of the partition fields.
-    fn partition_fields(&self) -> impl Iterator<Item = (i64, &'a DataType)> + use<'a> {
+    fn partition_fields(&self) -> impl Iterator<Item = (i64, Field)> + use<'a> {
         let (fields, layout) = (elements(&self.metadata.partition_spec()["fields"]), &self.plan.layout);
-        let types = layout.partition_by.iter().map(|at| layout.fields[*at].data_type());
-        fields.iter().map(|field| field["field-id"].as_i64().unwrap_or(0)).zip(types)
+        fields.iter().zip(&layout.partition_by).map(|(field, (at, transform))| {
+            let source = Field::clone(&layout.fields[*at]);
+            let data = transform.result(source.data_type()).expect("the layout has checked it");
+            let name = field["name"].as_str().unwrap_or_default();
+            (field["field-id"].as_i64().unwrap_or(0), source.with_name(name).with_data_type(data))
+        })
     }
 
     fn entry(&self, file: &DataFile) -> Record {
@@ -166,22 +184,27 @@ impl<'a> NewSnapshot<'a> {
     }
 
     /// Removes this sink's small manifests if there are many, and returns their entries. Otherwise each commit adds one for ever.
+    /// Outdated ones are removed at once.
     fn take_small(&self, manifests: &mut Vec<Record>) -> Result<Vec<Record>> {
-        let own = self.location_of(OWN);
-        let small = |manifest: &Record| {
+        let prefix = self.location_of(&format!("{}{OWN}", self.folder));
+        let own = |manifest: &Record| {
             let Some(Bytes(path)) = manifest.get(&MANIFEST_PATH) else { return None };
-            let is_small = path.starts_with(own.as_bytes())
-                && self.metadata.partition_spec()["spec-id"] == number(manifest, SPEC_ID)
-                && number(manifest, ADDED_FILES).saturating_add(number(manifest, EXISTING_FILES)) < SMALL_FILES;
-            is_small.then(|| String::from_utf8_lossy(path).into_owned())
+            let is_own = path.starts_with(prefix.as_bytes())
+                && self.metadata.partition_spec()["spec-id"] == number(manifest, SPEC_ID);
+            is_own.then(|| String::from_utf8_lossy(path).into_owned())
         };
-        let (paths, mut entries) = (Vec::from_iter(manifests.iter().filter_map(small)), Vec::new());
+        let is_small = |manifest: &&Record| {
+            number(manifest, ADDED_FILES).saturating_add(number(manifest, EXISTING_FILES)) < SMALL_FILES
+        };
+        let (mut paths, mut entries) = (Vec::from_iter(manifests.iter().filter(is_small).filter_map(own)), Vec::new());
         let due = self.metadata.number("commit.manifest.min-count-to-merge").unwrap_or(MERGE_MANIFESTS);
-        if paths.len() as u64 >= due && self.metadata.0["properties"]["commit.manifest-merge.enabled"] != "false" {
-            manifests.retain(|manifest| small(manifest).is_none());
-            for path in paths {
-                entries.extend(self.read(&path)?);
-            }
+        if (paths.len() as u64) < due || self.metadata.0["properties"]["commit.manifest-merge.enabled"] == "false" {
+            let is_outdated = |path: &String| !path.ends_with(CURRENT) && !self.plan.layout.partition_by.is_empty();
+            paths = manifests.iter().filter_map(own).filter(is_outdated).take(REPLACED_LIMIT).collect();
+        }
+        manifests.retain(|manifest| own(manifest).is_none_or(|path| !paths.contains(&path)));
+        for path in paths {
+            entries.extend(self.read(&path)?);
         }
         entries.iter_mut().for_each(|entry| drop(entry.insert(STATUS, Number(EXISTING))));
         Ok(entries)
@@ -199,7 +222,7 @@ impl<'a> NewSnapshot<'a> {
             ("content", "data".into()),
         ];
         let schema = manifest_schema(self.partition_fields());
-        let (location, bytes) = self.put(format!("{OWN}{:032x}.avro", random()?), &schema, &header, entries)?;
+        let (location, bytes) = self.put(format!("{OWN}{:032x}{CURRENT}", random()?), &schema, &header, entries)?;
         let with = |status| entries.iter().filter(move |entry| number(entry, STATUS) == status);
         let rows =
             |status| with(status).map(|entry| number(inner(entry, DATA_FILE), ROWS)).fold(0, i64::saturating_add);
@@ -217,11 +240,11 @@ impl<'a> NewSnapshot<'a> {
             (513, rows(EXISTING)),
             (514, 0),
         ];
-        let partitions = self.partition_fields().map(|(id, data)| {
+        let partitions = self.partition_fields().map(|(id, field)| {
             let values = entries.iter().filter_map(|entry| inner(inner(entry, DATA_FILE), PARTITION).get(&id));
             let (nulls, values): (Vec<&Datum>, _) = values.partition(|value| **value == Null);
-            let [min, max] =
-                [values.iter().min(), values.iter().max()].map(|end| end.map_or(Null, |end| binary(end, data)));
+            let [min, max] = [values.iter().min(), values.iter().max()]
+                .map(|end| end.map_or(Null, |end| binary(end, field.data_type())));
             Datum::Record([(509, Bool(!nulls.is_empty())), (518, Bool(false)), (510, min), (511, max)].into())
         });
         let others = [(MANIFEST_PATH, Bytes(location.into())), (507, Array(partitions.collect()))];
@@ -242,7 +265,9 @@ fn datum(value: &Scalar<'_>) -> Datum {
     match value {
         Scalar::Bool(value) => Bool(*value),
         Scalar::Int(value) | Scalar::Date(value) => Number((*value).into()),
-        Scalar::Long(value) | Scalar::Timestamp(value) => Number(*value),
+        Scalar::Long(value) | Scalar::Timestamp(value) | Scalar::LocalTimestamp(value) => Number(*value),
+        Scalar::Decimal(units) => Datum::Decimal(i128::from_be_bytes(*units)),
+        Scalar::Bytes(bytes) => Bytes(bytes.to_vec()),
         Scalar::Text(text) => Bytes(text.as_bytes().to_vec()),
     }
 }
@@ -252,6 +277,7 @@ fn binary(value: &Datum, data: &DataType) -> Datum {
     match value {
         Bool(value) => Bytes(vec![u8::from(*value)]),
         Number(number) => Bytes(number.to_le_bytes().into_iter().take(data.primitive_width().unwrap_or(8)).collect()),
+        Datum::Decimal(units) => Bytes(shortest_bytes(*units)),
         other => other.clone(),
     }
 }
@@ -288,22 +314,42 @@ fn record(name: &str, fields: &[Value]) -> Value {
     json!({"type": "record", "name": name, "fields": fields})
 }
 
-fn manifest_schema<'a>(partition: impl Iterator<Item = (i64, &'a DataType)>) -> Value {
+/// Some readers match partition fields by their names, not by their ids.
+fn partition_field((id, field): (i64, Field)) -> Value {
+    let name = format!("fixed_{id}");
+    let of = match field.data_type() {
+        DataType::Boolean => json!("boolean"),
+        DataType::Int32 => json!("int"),
+        DataType::Int64 => json!("long"),
+        DataType::Binary => json!("bytes"),
+        DataType::Date32 => json!({"type": "int", "logicalType": "date"}),
+        DataType::Time64(_) => json!({"type": "long", "logicalType": "time-micros"}),
+        DataType::Timestamp(_, zone) => {
+            json!({"type": "long", "logicalType": "timestamp-micros", "adjust-to-utc": zone.is_some()})
+        }
+        DataType::Decimal128(precision, scale) => json!({
+            "type": "fixed", "name": name, "size": decimal_bytes(*precision),
+            "logicalType": "decimal", "precision": precision, "scale": scale,
+        }),
+        DataType::FixedSizeBinary(16) if field.extension_type_name().is_some() => {
+            json!({"type": "fixed", "name": name, "size": 16, "logicalType": "uuid"})
+        }
+        DataType::FixedSizeBinary(size) => json!({"type": "fixed", "name": name, "size": size}),
+        _ => json!("string"),
+    };
+    let mut written = optional(id, &avro::escaped(field.name()), of);
+    if written["name"] != *field.name() {
+        written["iceberg-field-name"] = field.name().as_str().into();
+    }
+    written
+}
+
+fn manifest_schema(partition: impl Iterator<Item = (i64, Field)>) -> Value {
     let map = |id, name, key: i64, of: &str| {
         let pair = record(&format!("k{key}_v{}", key + 1), &[field(key, "key", "int"), field(key + 1, "value", of)]);
         optional(id, name, json!({"type": "array", "logicalType": "map", "items": pair}))
     };
-    let partition = partition.map(|(id, data)| {
-        let of = match data {
-            DataType::Boolean => json!("boolean"),
-            DataType::Int32 => json!("int"),
-            DataType::Int64 => json!("long"),
-            DataType::Date32 => json!({"type": "int", "logicalType": "date"}),
-            _ => json!("string"),
-        };
-        // Avro does not allow all names of columns.
-        optional(id, &format!("partition_{id}"), of)
-    });
+    let partition = partition.map(partition_field);
     let data_file = [
         field(134, "content", "int"),
         field(100, "file_path", "string"),

@@ -1,11 +1,12 @@
 //! [`Metadata`]: what the catalog says about a table, and whether this sink can write it.
 
-use arrow_schema::{DataType, Field};
-use millpond_connector::Result;
+use arrow_schema::{DataType, Field, Fields};
+use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
 use crate::shape::Shape;
 use crate::table::schema::{self, Dialect, Slot, elements};
+use crate::table::transform::Transform;
 use crate::table::{Definition, Layout, unsupported};
 
 pub(super) struct Metadata(pub(super) Value);
@@ -37,18 +38,29 @@ impl Metadata {
         find(&self.0["partition-specs"], "spec-id", &self.0["default-spec-id"])
     }
 
+    /// Returns the folder for new `data` or `metadata` files, relative to the table. Unless it is empty, it ends with a slash.
+    pub(super) fn folder(&self, kind: &str) -> Result<String> {
+        let key = format!("write.{kind}.path");
+        let Some(path) = self.0["properties"][&key].as_str() else { return Ok(format!("{kind}/")) };
+        let [folder, table] = [path, self.location()].map(|path| url_of(path.trim_end_matches('/')) + "/");
+        folder
+            .strip_prefix(&table)
+            .map(str::to_owned)
+            .ok_or_else(|| unsupported(&format!("a `{key}` outside of its location")))
+    }
+
     pub(super) fn plan(&self, definition: &Definition, shape: &Shape) -> Result<Plan> {
         let table = &self.0;
         if table["format-version"] != 2 {
             return Err(unsupported(&format!("format version {} instead of 2", table["format-version"])));
         }
-        for key in ["encryption.key-id", "write.data.path", "write.metadata.path"] {
-            if !table["properties"][key].is_null() {
-                return Err(unsupported(&format!("`{key}`")));
-            }
+        if !table["properties"]["encryption.key-id"].is_null() {
+            return Err(unsupported("`encryption.key-id`"));
         }
+        self.folder("data").and(self.folder("metadata"))?;
         let mut schema = find(&table["schemas"], "schema-id", &table["current-schema-id"]).clone();
-        let mut words = Words { last_id: table["last-column-id"].as_i64().unwrap_or(0) };
+        let mut words =
+            Words { last_id: table["last-column-id"].as_i64().unwrap_or(0), schemas: elements(&table["schemas"]) };
         let fields = schema::merge(&mut words, &mut schema, &shape.fields, "")?;
         if table["last-column-id"] != words.last_id {
             let ids = elements(&table["schemas"]).iter().filter_map(|schema| schema["schema-id"].as_i64());
@@ -56,16 +68,31 @@ impl Metadata {
         }
         let mut names = Vec::new();
         for field in elements(&self.partition_spec()["fields"]) {
-            if field["transform"] != "identity" {
-                return Err(unsupported(&format!("the partition transform {}", field["transform"])));
-            }
-            let name = find(&schema["fields"], "id", &field["source-id"])["name"].as_str();
-            names.push(name.ok_or_else(|| unsupported("a nested partition column"))?.to_owned());
+            let transform = field["transform"].as_str().and_then(Transform::parse);
+            let transform =
+                transform.ok_or_else(|| unsupported(&format!("the partition transform {}", field["transform"])))?;
+            // The records may still have an earlier name of the column.
+            let own = fields.iter().find(|own| field["source-id"] == id_of(own)).map(|own| own.name().as_str());
+            let name = own.or(find(&schema["fields"], "id", &field["source-id"])["name"].as_str());
+            names.push(transform.call(name.ok_or_else(|| unsupported("a nested partition column"))?));
         }
         let partition_by = schema::partition_columns(&fields, &names, &definition.partition_by)?;
+        check_partitions(&fields, &partition_by)?;
         let layout = Layout { stored: (0..fields.len()).collect(), fields, partition_by, non_empty: Vec::new() };
         Ok(Plan { layout, schema, last_id: words.last_id })
     }
+}
+
+/// Refuses the identity of a UUID. PyIceberg's filters skip matching files of such partitions.
+fn check_partitions(fields: &Fields, columns: &[(usize, Transform)]) -> Result<()> {
+    let mut plain =
+        columns.iter().filter(|(_, transform)| *transform == Transform::Identity).map(|(at, _)| &fields[*at]);
+    let Some(name) = plain.find(|field| field.extension_type_name().is_some()).map(|field| field.name()) else {
+        return Ok(());
+    };
+    Err(Error::configuration(format!(
+        "cannot partition by `{name}`: readers compare UUIDs differently. Use `bucket(16, {name})`"
+    )))
 }
 
 fn find<'a>(list: &'a Value, key: &str, id: &Value) -> &'a Value {
@@ -75,11 +102,19 @@ fn find<'a>(list: &'a Value, key: &str, id: &Value) -> &'a Value {
 /// Returns the request that creates a table, without its name.
 pub(super) fn new_table(definition: &Definition, shape: &Shape) -> Result<Value> {
     let mut schema = schema::empty();
-    let fields = schema::merge(&mut Words { last_id: 0 }, &mut schema, &shape.fields, "")?;
+    let fields = schema::merge(&mut Words { last_id: 0, schemas: &[] }, &mut schema, &shape.fields, "")?;
     let columns = schema::partition_columns(&fields, &definition.partition_by, &[])?;
-    let spec = columns.into_iter().map(|at| &fields[at]).zip(1000..).map(
-        |(field, id)| json!({"name": field.name(), "transform": "identity", "source-id": id_of(field), "field-id": id}),
-    );
+    check_partitions(&fields, &columns)?;
+    let spec = columns.into_iter().zip(1000..).map(|((at, transform), id)| {
+        let column = fields[at].name();
+        let name = match transform {
+            Transform::Identity => column.clone(),
+            Transform::Bucket(count) => format!("{column}_bucket_{count}"),
+            Transform::Truncate(width) => format!("{column}_trunc_{width}"),
+            _ => format!("{column}_{transform}"),
+        };
+        json!({"name": name, "transform": transform.to_string(), "source-id": id_of(&fields[at]), "field-id": id})
+    });
     // Otherwise each commit leaves a file that lists all snapshots.
     let mut properties = json!({"format-version": "2", "write.metadata.delete-after-commit.enabled": "true"});
     definition.properties.iter().for_each(|(key, value)| properties[key] = value.as_str().into());
@@ -100,18 +135,20 @@ pub(super) fn url_of(location: &str) -> String {
 }
 
 /// How Iceberg writes schemas.
-struct Words {
+struct Words<'a> {
+    /// All schemas that the table has had, oldest first.
+    schemas: &'a [Value],
     last_id: i64,
 }
 
-impl Words {
+impl Words<'_> {
     /// Returns the key of a slot's `id` or `required`.
     fn attribute(&self, slot: Slot, name: &str) -> String {
         if slot == Slot::Field { name.to_owned() } else { format!("{}-{name}", self.key(slot)) }
     }
 }
 
-impl Dialect for Words {
+impl Dialect for Words<'_> {
     fn name(&self, data: &DataType) -> Option<&'static str> {
         Some(match data {
             DataType::Int8 | DataType::Int16 | DataType::Int32 => "int",
@@ -149,4 +186,18 @@ impl Dialect for Words {
     fn id(&self, holder: &Value, slot: Slot) -> Option<i64> {
         holder[self.attribute(slot, "id")].as_i64()
     }
+
+    fn renamed(&self, fields: &[Value], name: &str) -> Option<usize> {
+        self.schemas
+            .iter()
+            .rev()
+            .find_map(|schema| fields.iter().position(|field| has_field(schema, &field["id"], name)))
+    }
+}
+
+/// Searches a type, and all types in it.
+fn has_field(of: &Value, id: &Value, name: &str) -> bool {
+    let mut parts =
+        ["type", "element", "key", "value"].iter().filter_map(|key| of.get(key)).chain(elements(&of["fields"]));
+    (of["id"] == *id && of["name"] == name) || parts.any(|part| has_field(part, id, name))
 }

@@ -135,7 +135,7 @@ impl Log for IcebergLog {
     }
 
     fn new_path(&self, _: &Layout, _: &Partition) -> Result<String> {
-        Ok(format!("data/millpond-{:032x}.parquet", random()?))
+        Ok(format!("{}millpond-{:032x}.parquet", self.metadata.folder("data")?, random()?))
     }
 
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
@@ -150,6 +150,12 @@ impl Log for IcebergLog {
         ]);
         let mut updates = Vec::new();
         if table["last-column-id"] != plan.last_id {
+            if !commit.files.is_empty() {
+                tracing::warn!(
+                    table = self.metadata.location(),
+                    "a column was dropped, and is added again: remove its field"
+                );
+            }
             updates.push(json!({"action": "add-schema", "schema": plan.schema, "last-column-id": plan.last_id}));
             updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
         }

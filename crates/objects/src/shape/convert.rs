@@ -13,7 +13,12 @@ use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
 use millpond_connector::{Error, ErrorKind, Result};
 use uuid::Uuid;
 
+use super::decimal::decimal;
 use super::{UUID, failed};
+
+/// The times that have a date, which a partition needs.
+const DATES_MS: std::ops::RangeInclusive<i64> =
+    DateTime::<Utc>::MIN_UTC.timestamp_millis()..=DateTime::<Utc>::MAX_UTC.timestamp_millis();
 
 /// Returns the field in which values of `own` are collected until they are converted for `to`.
 pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
@@ -90,7 +95,8 @@ impl Conversion<'_> {
             }),
             _ if column.data_type().is_integer() => {
                 self.each::<TimestampMicrosecondType>(column, "a time in ms", &|row| {
-                    column.as_primitive::<Int64Type>().value(row).checked_mul(1000)
+                    let ms = column.as_primitive::<Int64Type>().value(row);
+                    ms.checked_mul(1000).filter(|_| self.is_committed || DATES_MS.contains(&ms))
                 })
             }
             (_, DataType::Timestamp(_, None)) => {
@@ -152,27 +158,6 @@ impl Conversion<'_> {
         let values = PrimitiveArray::<A>::new(values.into(), column.nulls().cloned());
         Ok(Arc::new(values.with_data_type(self.to.data_type().clone())))
     }
-}
-
-/// Returns a number such as `-12.5` or `1E+3` in units of its last place. Arrow's parsers take `.` for zero, and do not report
-/// that they have dropped digits.
-fn decimal(text: &str, precision: u8, scale: i8, may_cut: bool) -> Option<i128> {
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let (digits, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let [whole, fraction] = [whole, fraction].map(|part| part.chars().filter(|letter| *letter != '_'));
-    let mut places = whole.clone().count() as i64 + i64::from(exponent.parse::<i16>().ok()?) + i64::from(scale);
-    let mut units = None;
-    for letter in whole.chain(fraction) {
-        let (digit, before) = (i128::from(letter.to_digit(10)?), units.unwrap_or(0_i128));
-        units = Some(match places {
-            1.. => before.checked_mul(10)?.checked_add(digit)?,
-            _ => (digit == 0 || may_cut).then_some(before)?,
-        });
-        places -= 1;
-    }
-    let units = (0..places).try_fold(units?, |units, _| units.checked_mul(10))?;
-    (units < 10_i128.pow(precision.into())).then_some(if text.starts_with('-') { -units } else { units })
 }
 
 #[cfg(test)]

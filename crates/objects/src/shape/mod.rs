@@ -1,6 +1,7 @@
 //! [`Shape`]: the columns of staged records, in types that tables have.
 
 mod convert;
+mod decimal;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,12 +6,13 @@
 //! - `sink` is what programs configure
 //! - `writer` fences, and appends each shipment once
 //! - `schema` matches the columns of staged records with those of a table
-//! - `data` writes Parquet files, and `scalar` finds their partitions and statistics
+//! - `data` writes Parquet files, and `scalar` finds their statistics and, with `transform`, their partitions
 
 pub(crate) mod data;
 pub(crate) mod scalar;
 pub(crate) mod schema;
 pub(crate) mod sink;
+pub(crate) mod transform;
 pub(crate) mod writer;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use millpond_connector::{Error, ErrorKind, Result};
 
 use self::data::DataFile;
 use self::scalar::Partition;
+use self::transform::Transform;
 use crate::files::ObjectFiles;
 use crate::shape::Shape;
 
@@ -65,8 +67,8 @@ pub(crate) struct Definition {
 pub(crate) struct Layout {
     /// The columns of the records, with the types of the table.
     pub(crate) fields: Fields,
-    /// Positions of the partition columns.
-    pub(crate) partition_by: Vec<usize>,
+    /// Positions of the partition columns, each with its transform.
+    pub(crate) partition_by: Vec<(usize, Transform)>,
     /// Positions of the columns that files contain.
     pub(crate) stored: Vec<usize>,
     /// Positions of the required columns in which an empty text would become null.

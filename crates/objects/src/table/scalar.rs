@@ -4,13 +4,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Date32Type, Int8Type, Int16Type, Int32Type, Int64Type, TimestampMicrosecondType};
+use arrow_array::types::{
+    Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, Time64MicrosecondType,
+    TimestampMicrosecondType,
+};
 use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::{DataType, FieldRef};
 use millpond_connector::Result;
 
 use super::Layout;
 use super::data::failed;
+use super::transform::Transform;
 
 /// Longer texts are not recorded as bounds, because every reader loads all bounds.
 const BOUND_LIMIT_BYTES: usize = 64;
@@ -24,7 +28,11 @@ pub(crate) enum Scalar<'a> {
     Date(i32),
     /// Microseconds since 1970.
     Timestamp(i64),
+    LocalTimestamp(i64),
     Text(Cow<'a, str>),
+    /// Units of the last place, big-endian. Only partitions have it: it does not sort by value.
+    Decimal([u8; 16]),
+    Bytes(Box<[u8]>),
 }
 
 /// The values of the partition columns.
@@ -38,6 +46,9 @@ impl Scalar<'_> {
             Scalar::Long(value) => Scalar::Long(value),
             Scalar::Date(value) => Scalar::Date(value),
             Scalar::Timestamp(value) => Scalar::Timestamp(value),
+            Scalar::LocalTimestamp(value) => Scalar::LocalTimestamp(value),
+            Scalar::Decimal(units) => Scalar::Decimal(units),
+            Scalar::Bytes(bytes) => Scalar::Bytes(bytes),
             Scalar::Text(text) => Scalar::Text(text.into_owned().into()),
         }
     }
@@ -60,6 +71,13 @@ fn scalars<'a>(column: &'a dyn Array) -> Vec<Option<Scalar<'a>>> {
         DataType::Date32 => all(column.as_primitive::<Date32Type>(), Scalar::Date),
         DataType::Timestamp(_, Some(_)) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::Timestamp),
         DataType::Utf8 => all(column.as_string::<i32>(), |text: &'a str| Scalar::Text(text.into())),
+        DataType::Timestamp(..) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::LocalTimestamp),
+        DataType::Time64(_) => all(column.as_primitive::<Time64MicrosecondType>(), Scalar::Long),
+        DataType::Decimal128(..) => {
+            all(column.as_primitive::<Decimal128Type>(), |units| Scalar::Decimal(units.to_be_bytes()))
+        }
+        DataType::Binary => all(column.as_binary::<i32>(), |bytes: &[u8]| Scalar::Bytes(bytes.into())),
+        DataType::FixedSizeBinary(_) => all(column.as_fixed_size_binary(), |bytes| Scalar::Bytes(bytes.into())),
         _ => Vec::new(),
     }
 }
@@ -70,7 +88,11 @@ pub(super) fn split(rows: &RecordBatch, layout: &Layout) -> Result<Vec<(Partitio
     if layout.partition_by.is_empty() && rows.num_rows() > 0 {
         return Ok(vec![(Vec::new(), stored)]);
     }
-    let columns: Vec<_> = layout.partition_by.iter().map(|at| scalars(rows.column(*at))).collect();
+    let values = |&(at, transform): &(usize, Transform)| match transform {
+        Transform::Identity => scalars(rows.column(at)),
+        _ => scalars(rows.column(at)).into_iter().map(|value| transform.apply(value?)).collect(),
+    };
+    let columns: Vec<_> = layout.partition_by.iter().map(values).collect();
     let (mut groups, mut key) = (BTreeMap::<Vec<_>, Vec<u32>>::new(), Vec::new());
     for row in 0..rows.num_rows() {
         key.clear();
@@ -103,6 +125,9 @@ impl Statistics {
 
     pub(super) fn add(&mut self, column: &dyn Array) {
         self.nulls += column.null_count() as i64;
+        if matches!(column.data_type(), DataType::Decimal128(..) | DataType::Binary | DataType::FixedSizeBinary(_)) {
+            return;
+        }
         let values = scalars(column);
         let all = || values.iter().flatten().chain(self.bounds.iter().flatten());
         self.bounds = all().min().zip(all().max()).map(|(min, max)| [min, max].map(|bound| bound.clone().into_owned()));

@@ -9,6 +9,7 @@ use arrow_schema::{DataType, Field, Fields, TimeUnit};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
+use super::transform::Transform;
 use crate::shape::{UUID, uuid_mark};
 
 /// Where a schema has a type.
@@ -35,6 +36,11 @@ pub(crate) trait Dialect {
 
     /// Returns the number by which Parquet files name the slot.
     fn id(&self, holder: &Value, slot: Slot) -> Option<i64>;
+
+    /// Returns the position of the field that had this name before another program renamed it.
+    fn renamed(&self, _fields: &[Value], _name: &str) -> Option<usize> {
+        None
+    }
 }
 
 pub(crate) fn empty() -> Value {
@@ -51,23 +57,27 @@ pub(crate) fn merge(dialect: &mut dyn Dialect, schema: &mut Value, wanted: &Fiel
     let fields = schema.get_mut("fields").and_then(Value::as_array_mut);
     let fields = fields.ok_or_else(|| Error::configuration("the schema of the table is malformed"))?;
     let name_of = |field: &Value| field["name"].as_str().unwrap_or_default().to_owned();
-    let mut written = Vec::new();
+    let (mut written, mut filled) = (Vec::new(), Vec::new());
     for field in wanted {
         let name = field.name();
         let found = fields.iter().position(|other| name_of(other).to_lowercase() == name.to_lowercase());
-        let at = found.unwrap_or_else(|| {
+        let is_free = |at: &usize| wanted.find(&name_of(&fields[*at])).is_none() && !filled.contains(at);
+        let is_exact = found.is_some_and(|at| name_of(&fields[at]) == *name);
+        let renamed = if is_exact { None } else { dialect.renamed(fields, name).filter(is_free) };
+        let at = renamed.or(found).unwrap_or_else(|| {
             fields.push(json!({"name": name}));
             fields.len() - 1
         });
         let other = name_of(&fields[at]);
-        if other != *name || name.is_empty() {
+        if (other != *name && renamed.is_none()) || name.is_empty() {
             let what = format!("columns `{path}{name}` and `{path}{other}` differ only in case: rename the field");
             return Err(Error::configuration(what));
         }
+        filled.push(at);
         written.push(merge_slot(dialect, &mut fields[at], Slot::Field, field, path)?);
     }
-    let required = fields.iter().filter(|field| dialect.is_required(field, Slot::Field));
-    match required.map(name_of).find(|name| wanted.find(name).is_none()) {
+    let mut unfilled = (0..fields.len()).filter(|at| !filled.contains(at)).map(|at| &fields[at]);
+    match unfilled.find(|field| dialect.is_required(field, Slot::Field)).map(name_of) {
         Some(name) => Err(Error::configuration(format!("the table requires column `{path}{name}`: add the field"))),
         None => Ok(written.into()),
     }
@@ -167,24 +177,37 @@ fn type_name(dialect: &dyn Dialect, data: &DataType) -> String {
     name.to_owned()
 }
 
-/// Returns the positions of a table's partition columns. `wanted` are those of the program, if it names any.
-pub(crate) fn partition_columns(fields: &Fields, of_table: &[String], wanted: &[String]) -> Result<Vec<usize>> {
-    if !wanted.is_empty() && wanted != of_table {
+/// Returns positions and transforms of a table's partition columns. `wanted` are those of the program, if it names any.
+pub(crate) fn partition_columns(
+    fields: &Fields,
+    of_table: &[String],
+    wanted: &[String],
+) -> Result<Vec<(usize, Transform)>> {
+    let parse = |text: &String| {
+        let call = Transform::parse_call(text).filter(|_| fields.find(text).is_none());
+        call.map_or((Transform::Identity, text.clone()), |(transform, name)| (transform, name.to_owned()))
+    };
+    if !wanted.is_empty() && !wanted.iter().map(parse).eq(of_table.iter().map(parse)) {
         let what = format!("the table is partitioned by {of_table:?}, not by {wanted:?}: change `partition_by`");
         return Err(Error::configuration(what));
     }
-    let mut positions = Vec::new();
-    for name in of_table {
-        let refused = |why| Error::configuration(format!("cannot partition by `{name}`: {why}"));
-        let (at, field) = fields.find(name).ok_or_else(|| refused("the records have no such column"))?;
-        let data = field.data_type();
-        if !data.is_integer() && !matches!(data, DataType::Utf8 | DataType::Boolean | DataType::Date32) {
-            return Err(refused("choose text, a whole number, a bool or a date"));
+    let mut columns = Vec::new();
+    for text in of_table {
+        let refused = |why: &str| Error::configuration(format!("cannot partition by `{text}`: {why}"));
+        let (transform, name) = parse(text);
+        let unknown =
+            || refused("the records have no such column. Iceberg's transforms look like `day(at)` or `bucket(16, id)`");
+        let (at, field) = fields.find(&name).ok_or_else(unknown)?;
+        if transform.result(field.data_type()).is_none() {
+            return Err(refused(&format!(
+                "the column is {}. Choose another one, or set its `column_type`",
+                field.data_type()
+            )));
         }
-        if positions.contains(&at) {
+        if columns.contains(&(at, transform)) {
             return Err(refused("it is named twice"));
         }
-        positions.push(at);
+        columns.push((at, transform));
     }
-    Ok(positions)
+    Ok(columns)
 }

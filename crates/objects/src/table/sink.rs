@@ -78,8 +78,11 @@ impl<T, F> TableSink<T, F> {
         self
     }
 
-    /// Partitions a new table by these columns: text, whole numbers, bools or dates. An existing table must have the same ones.
-    /// Default: those of the existing table, or none.
+    /// Partitions a new table by these columns: text, whole numbers, bools, dates or timestamps. An existing table must have the same
+    /// ones. Default: those of the existing table, or none.
+    ///
+    /// Iceberg also takes decimals and bytes, and the transforms `year(at)`, `month(at)`, `day(at)`, `hour(at)`,
+    /// `bucket(16, id)` and `truncate(4, name)`.
     pub fn partition_by<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
         self.definition.partition_by = names.into_iter().map(Into::into).collect();
         self

@@ -4,14 +4,16 @@ use millpond::ErrorKind;
 use millpond::prelude::*;
 use millpond::sink::EncodedSink;
 use millpond_chaos::{IcebergCatalog, Link, S3Server};
+use serde_json::json;
 
+use crate::columns::shown;
 use crate::support::{Machine, Table, assert_says, order, sink};
 
 #[test]
 fn an_iceberg_table_with_an_unsupported_feature_is_refused_by_name() {
     for (create, name) in [
         ("create(properties={'format-version': '1'})", "format version 1"),
-        ("create().update_spec().add_field('id', 'bucket[4]').commit()", "bucket[4]"),
+        ("create(properties={'write.data.path': 'file:///elsewhere'})", "`write.data.path` outside of its location"),
     ] {
         let table = Table::iceberg();
         table.python(create);
@@ -86,4 +88,48 @@ fn a_wrong_catalog_and_a_damaged_manifest_list_are_errors() {
     machine.start(sink!(table)).unwrap().commit_each(0..1);
     table.python("path = table().current_snapshot().manifest_list[7:]; os.truncate(path, os.path.getsize(path) - 20)");
     assert_says(machine.refusal(sink!(table)), "millpond.avro is damaged");
+}
+
+#[test]
+fn files_go_to_the_folders_that_the_table_names() {
+    let (table, machine) = (Table::iceberg(), Machine::new());
+    let mut started = machine.start(sink!(table)).unwrap();
+    for (id, folder) in [(0, "data"), (1, "other/")] {
+        table.python(&format!(
+            "t = table(); paths = dict.fromkeys(['write.data.path', 'write.metadata.path'], t.location() + '/{folder}')
+t.transaction().set_properties(paths).commit_transaction()"
+        ));
+        started.commit_each(id..id + 1);
+    }
+    let folders = "print(*sorted(task.file.file_path.split('/')[-2] for task in table().scan().plan_files()))";
+    assert_eq!((table.python(folders), table.ids()), ("data other".into(), vec![0, 1]));
+}
+
+#[test]
+fn a_renamed_column_keeps_getting_its_field_also_after_a_restart() {
+    let (table, machine) = (Table::iceberg(), Machine::new());
+    let start = || machine.start(sink!(table, columns(["lines"]), partition_by(["truncate(6, shop)"]))).unwrap();
+    let mut started = start();
+    table.python("table().update_schema().rename_column('shop', 'store').rename_column('lines.id', 'ID').commit()");
+    started.commit(&[(order(0), vec![order(0)])]).unwrap();
+    drop(started);
+    start().commit(&[(order(1), vec![order(1)])]).unwrap();
+    let row = |id| json!({"id": id, "store": order(id).shop, "lines": [{"ID": id, "shop": order(id).shop}]});
+    assert_eq!(shown(&table, "read()"), json!([row(0), row(1)]));
+}
+
+#[test]
+fn the_catalog_can_name_another_address_and_separator() {
+    let [front, back] = [(); 2].map(|()| Link::to(IcebergCatalog::shared().port()).unwrap());
+    let url = |link: &Link| format!("http://127.0.0.1:{}", link.port());
+    let body = json!({"overrides": {"uri": url(&back), "namespace-separator": "%2E"}}).to_string();
+    front.answer(
+        b"/v1/config",
+        format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()),
+    );
+    back.answer(
+        b"namespaces/eu%2Eshop/tables/orders",
+        "HTTP/1.1 403 No\r\nconnection: close\r\ncontent-length: 7\r\n\r\narrived",
+    );
+    assert_says(Machine::new().refusal(IcebergSink::to(url(&front), "eu.shop.orders").into_parts()), "arrived");
 }

@@ -68,3 +68,23 @@ def append(id):
     rows = pyarrow.Table.from_pylist([{"id": id, "shop": f"shop-{id % 2}"}], pyarrow.schema(
         table().schema().to_arrow() if DELTA else table().schema().as_arrow()))
     deltalake.write_deltalake(DELTA, rows, mode="append") if DELTA else table().append(rows)
+
+
+def check_partitions():
+    """Computes the partition values of files with one row, and searches for each. Prints their number."""
+    from pyarrow import parquet
+    from pyiceberg.expressions import EqualTo, IsNull
+    from pyiceberg.partitioning import partition_record_value
+
+    t, count = table(), 0
+    for task in t.scan().plan_files():
+        [row] = parquet.read_table(task.file.file_path[7:]).to_pylist()
+        for at, field in enumerate(t.spec().fields):
+            source = t.schema().find_field(field.source_id)
+            value, found = row[source.name], task.file.partition[at]
+            expected = field.transform.transform(source.field_type)(partition_record_value(field, value, t.schema()))
+            assert found == expected, (field, value, found, expected)
+            scan = t.scan(IsNull(source.name) if value is None else EqualTo(source.name, value))
+            assert task.file.file_path in [other.file.file_path for other in scan.plan_files()], (field, value)
+            count += 1
+    print(count)

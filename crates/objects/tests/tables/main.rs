@@ -6,6 +6,7 @@ mod columns;
 mod delta;
 mod iceberg;
 mod kills;
+mod partitions;
 mod support;
 mod values;
 mod writers;

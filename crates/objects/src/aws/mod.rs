@@ -1,26 +1,36 @@
 //! Signed requests to services of AWS other than S3, with the credentials that S3 has.
+//!
+//! - `config` merges program, environment and profile
+//! - `login` chooses the source of credentials, and `cache` renews them
+//! - `host` gives `reqsign` files, HTTP and processes, with limits
+
+mod cache;
+mod config;
+mod host;
+mod login;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use millpond_connector::{Error, ErrorKind, Result};
 pub use object_store::aws::AwsCredential;
-use object_store::aws::{AmazonS3, AmazonS3ConfigKey, AwsAuthorizer};
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::HttpRequestBody;
 
-use crate::location::s3_builder;
+pub(crate) use self::config::Config;
 use crate::requests::Requests;
 
-/// Maximum time of a request.
-const LIMIT: Duration = Duration::from_secs(30);
+/// Maximum size of an answer.
+const ANSWER_LIMIT_BYTES: usize = 32 << 20;
 
 /// A client of one service in one region.
 pub struct AwsClient {
     requests: Requests,
     http: reqwest::Client,
     /// Knows where the credentials come from, and renews them.
-    credentials: AmazonS3,
+    credentials: AwsCredentialProvider,
     region: String,
     service: &'static str,
     endpoint: String,
@@ -32,21 +42,19 @@ impl AwsClient {
     /// # Errors
     /// [`ErrorKind::Configuration`] for an unknown setting, or if no region is set.
     pub fn open(service: &'static str, settings: &[(String, String)]) -> Result<Self> {
-        let invalid = |what: &str| Error::new(ErrorKind::Configuration, format!("{service}: {what}"));
-        let builder = s3_builder(settings).map_err(|error| invalid("a setting is invalid").with_source(error))?;
-        let region = builder.get_config_value(&AmazonS3ConfigKey::Region).ok_or_else(|| invalid("set aws_region"))?;
-        let endpoint = builder.get_config_value(&AmazonS3ConfigKey::Endpoint);
-        let endpoint = endpoint.unwrap_or_else(|| format!("https://{service}.{region}.amazonaws.com"));
-        let requests = Requests::start()?;
-        let credentials = builder.with_bucket_name("unused").build();
-        let http = reqwest::Client::builder().timeout(LIMIT).build();
+        let config = Config::new(settings, crate::settings::environment());
+        config.and_then(|config| AwsClient::with(service, &config)).map_err(|error| error.context(service))
+    }
+
+    fn with(service: &'static str, config: &Config) -> Result<Self> {
+        let region = config.region().ok_or_else(|| Error::new(ErrorKind::Configuration, "set aws_region"))?.to_owned();
         Ok(AwsClient {
-            requests,
-            http: http.map_err(|error| invalid("cannot set up TLS").with_source(error))?,
-            credentials: credentials.map_err(|error| invalid("a setting is invalid").with_source(error))?,
+            requests: Requests::start()?,
+            http: host::client(config)?,
+            credentials: login::credentials(config)?,
+            endpoint: config.service_endpoint(service, &region),
             region,
             service,
-            endpoint,
         })
     }
 
@@ -57,7 +65,7 @@ impl AwsClient {
     pub fn call(&self, action: &str, body: String) -> Result<(u16, Bytes)> {
         let generic = |source| object_store::Error::Generic { store: "AWS", source };
         self.requests.run(&format!("{}: {action} failed", self.service), async {
-            let credential = self.credentials.credentials().get_credential().await?;
+            let credential = self.credentials.get_credential().await?;
             let request = http::Request::post(&self.endpoint)
                 .header("content-type", "application/x-amz-json-1.1")
                 .header("x-amz-target", action)
@@ -67,7 +75,7 @@ impl AwsClient {
             let sent = self.http.post(&self.endpoint).headers(request.headers().clone()).body(body).send().await;
             let answer = sent.map_err(|error| generic(error.into()))?;
             let status = answer.status().as_u16();
-            Ok((status, answer.bytes().await.map_err(|error| generic(error.into()))?))
+            Ok((status, host::body(answer, ANSWER_LIMIT_BYTES).await.map_err(generic)?))
         })
     }
 
@@ -77,7 +85,7 @@ impl AwsClient {
     /// Like [`call`](Self::call).
     pub fn credentials(&self) -> Result<(&str, Arc<AwsCredential>)> {
         let what = format!("{}: cannot get credentials of AWS", self.service);
-        Ok((&self.region, self.requests.run(&what, self.credentials.credentials().get_credential())?))
+        Ok((&self.region, self.requests.run(&what, self.credentials.get_credential())?))
     }
 
     /// Ends the request under way, and all later ones, with an error.
