@@ -120,3 +120,16 @@ mod kafka {
         pub(crate) mod content;
     }
 }
+
+// Those of `millpond-schemas`.
+
+#[path = "../../../crates/schemas/src"]
+#[allow(unused_imports, unexpected_cfgs, reason = "the exports and the features are those of its own crate")]
+mod schemas {
+    pub(crate) mod avro;
+    pub(crate) mod schema;
+    pub(crate) mod value;
+    pub(crate) mod zigzag;
+}
+use schemas::schema::{self, Schema};
+use schemas::{value, zigzag};

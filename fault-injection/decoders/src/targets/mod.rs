@@ -1,12 +1,16 @@
 //! The list of targets.
 
+mod avro;
 mod codec;
 mod cursors;
 mod kafka;
 mod log;
 mod manifests;
 mod object_files;
+mod postgres;
+mod protocols;
 mod sources;
+mod tables;
 
 /// A decoder, or several related ones selected by the first byte of the input.
 #[derive(Clone, Copy)]
@@ -31,6 +35,10 @@ pub const TARGETS: &[Target] = &[
     Target { name: "receivers", run: sources::receivers },
     Target { name: "partitioned", run: sources::partitioned },
     Target { name: "kafka", run: kafka::run },
+    Target { name: "avro", run: avro::run },
+    Target { name: "postgres", run: postgres::run },
+    Target { name: "protocols", run: protocols::run },
+    Target { name: "tables", run: tables::run },
 ];
 
 /// Returns the target with this name.
