@@ -109,13 +109,15 @@ fn an_object_that_is_deleted_before_its_end_stops_the_source_unless_the_loss_is_
     use millpond::source::DataLoss;
 
     let ((_, _, files), directory) = (s3(), TempDir::new().unwrap());
-    let put = |name: &str, text: &str| drop(files.write_once(name.as_ref(), text.as_bytes()).unwrap());
+    let put = |name: &str, text: &str| _ = files.write_once(name.as_ref(), text.as_bytes()).unwrap();
     let (seen, lines) = std::sync::mpsc::channel();
     let start = |policy: DataLoss| {
         let source =
             FileSource::store(files.clone()).existing_files(true).batch_limit_bytes(100).quiet_time(Duration::ZERO);
         let (seen, builder) =
             (seen.clone(), StreamingContext::builder("loss").directory(directory.path().join("pond")));
+        // Committed output cannot be computed again without the object.
+        let builder = if policy == DataLoss::Skip { builder.accept_changed_program() } else { builder };
         let context = builder.batch_interval(Duration::from_millis(100)).open(|graph| {
             let lines =
                 graph.source("lines", source.on_lost_file(policy)).filter(move |line| seen.send(line.clone()).is_ok());
@@ -128,10 +130,11 @@ fn an_object_that_is_deleted_before_its_end_stops_the_source_unless_the_loss_is_
     let running = start(DataLoss::default());
     lines.recv_timeout(LIMIT).unwrap();
     files.delete("a".as_ref()).unwrap();
-    let error = running.await_termination().unwrap_err().to_string();
+    let error = running.await_termination_for(LIMIT).unwrap_err().to_string();
     assert!(error.contains("prefix/a") && error.contains("on_lost_file(DataLoss::Skip)"), "{error}");
     put("b", "second\n");
     let running = start(DataLoss::Skip);
+    running.await_ready(LIMIT).unwrap();
     while lines.recv_timeout(LIMIT).unwrap() != "second" {}
     running.stop_gracefully().unwrap();
 }
