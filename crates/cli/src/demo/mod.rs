@@ -27,7 +27,7 @@ use life::Demo;
 use readback::Readback;
 use schedule::Schedule;
 use show::Show;
-pub(crate) use worker::{WorkerOptions, work};
+pub(crate) use worker::{LAUNCHER, WorkerOptions, work};
 
 /// Maximum number of kills per run.
 const KILLS_LIMIT: i64 = 10_000;

@@ -1,9 +1,11 @@
 //! The counting process. It is an ordinary program and contains no code for being killed.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitCode, ExitStatus, Stdio};
+use std::sync::OnceLock;
 
 use clap::Args;
 use millpond::prelude::*;
@@ -79,13 +81,20 @@ pub(crate) struct Worker {
     _lifeline: Option<ChildStdin>,
 }
 
+/// The words that start this program again. Without any, the current executable does.
+pub(crate) static LAUNCHER: OnceLock<Vec<OsString>> = OnceLock::new();
+
 impl Worker {
     /// Starts this program again as a worker.
     pub(crate) fn start(folders: &Folders, batch_bytes: u64) -> Result<Worker> {
-        let program = std::env::current_exe().map_err(|error| failed("find this program", error))?;
+        let (program, words) = match LAUNCHER.get().and_then(|words| words.split_first()) {
+            Some((program, words)) => (program.into(), words),
+            None => (std::env::current_exe().map_err(|error| failed("find this program", error))?, &[][..]),
+        };
         let log = File::options().create(true).append(true).open(&folders.log);
         let log = log.map_err(|error| failed(&format!("open {}", folders.log.display()), error))?;
         let mut child = Command::new(program)
+            .args(words)
             .arg("demo-worker")
             .arg("--input")
             .arg(&folders.input)
