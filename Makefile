@@ -85,9 +85,12 @@ wheel: setup-prebuilt ## the Python package, into target/wheels
 	scripts/wheel --release
 
 # The programs are there when `make test` has run.
-python: setup-prebuilt+postgres+objects+files ## the tests of the Python package, installed from a wheel; ARGS go to pytest
+python: setup-prebuilt+postgres+objects+files+mqtt ## the tests of the Python package, installed from a wheel; ARGS go to pytest
 	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --bin priced_orders --example word_count
 	$(LINT) scripts/test-python $(ARGS)
+
+test-pip-install: setup-prebuilt ## `pip install` from the git URL of this commit; ARGS="--config-settings profile=dev"
+	scripts/test-pip-install $(ARGS)
 
 compare-table-joins: setup-prebuilt+kafka ## the joins of two tables against those of Kafka Streams; SEED=1
 	scripts/test-python tests/test_collections.py -k tables
@@ -134,6 +137,9 @@ chaos-schemas: ## the gallery's service with Avro, Debezium and Protobuf is kill
 
 chaos-calls: ## a pipeline that looks up and charges over HTTP is killed, and loses its disk; KILLS=300
 	MILLPOND_KILLS=$(or $(KILLS),300) $(MAKE) python ARGS="tests/test_service.py -k kills --timeout=3600"
+
+chaos-python: ## Python's join of two Postgres tables into Delta is killed, and so are connectors in Python; KILLS=50
+	MILLPOND_KILLS=$(or $(KILLS),50) $(MAKE) python ARGS="tests/test_changes.py tests/test_own_connectors.py -k kills --timeout=3600"
 
 chaos-tables: setup-prebuilt+objects ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
 	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \

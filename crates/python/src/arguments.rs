@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use millpond::source::DataLoss;
 use millpond::{Error, Result};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -64,9 +65,20 @@ impl<'py> Arguments<'py> {
         Ok(if self.flag(name)? { set(builder) } else { builder })
     }
 
+    pub(crate) fn set_data_loss<B>(&self, builder: B, set: impl FnOnce(B, DataLoss) -> B) -> Result<B> {
+        self.set(builder, "on_data_loss", |builder, policy: String| {
+            set(builder, if policy == "skip" { DataLoss::Skip } else { DataLoss::Stop })
+        })
+    }
+
     /// Passes each entry of the argument `settings` to a builder.
     pub(crate) fn set_settings<B>(&self, builder: B, set: impl Fn(B, String, String) -> B) -> Result<B> {
-        let settings: BTreeMap<String, String> = self.optional("settings")?.unwrap_or_default();
+        self.set_each(builder, "settings", set)
+    }
+
+    /// Passes each entry of a dictionary of texts to a builder.
+    pub(crate) fn set_each<B>(&self, builder: B, name: &str, set: impl Fn(B, String, String) -> B) -> Result<B> {
+        let settings: BTreeMap<String, String> = self.optional(name)?.unwrap_or_default();
         Ok(settings.into_iter().fold(builder, |builder, (key, value)| set(builder, key, value)))
     }
 }

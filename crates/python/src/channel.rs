@@ -2,7 +2,6 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use millpond::kafka::KafkaTopic;
 use millpond::source::{self, ChannelSource, Pusher};
 use millpond::{Datum, Error, Graph, Result};
 use pyo3::prelude::*;
@@ -10,13 +9,12 @@ use pyo3::prelude::*;
 use crate::arguments::{Arguments, unknown};
 use crate::convert::Encoder;
 use crate::function::{detached, raised};
-use crate::gil::parked_at_exit;
+use crate::gil::DroppedDetached;
 use crate::graph::Records;
 
 /// Takes records from the program itself. Each start connects it anew.
 #[pyclass(frozen, module = "millpond._millpond")]
-#[derive(Default)]
-pub(crate) struct Channel(Mutex<Option<Connection>>);
+pub(crate) struct Channel(DroppedDetached<Mutex<Option<Connection>>>);
 
 struct Connection {
     pusher: Pusher<Datum>,
@@ -34,7 +32,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Option<
         *lock(&channel.get().0) = Some(Connection { pusher, through: None });
         return Ok(Some(graph.source(&name, source)));
     };
-    let topic = topic.set_settings(crate::connection::of(&topic)?.topic(topic.text("topic")?), KafkaTopic::setting)?;
+    let topic = crate::connection::topic(&topic)?;
     let connect = || Connection { pusher, through: Some(source.through(topic)) };
     let through = lock(&channel.get().0).get_or_insert_with(connect).through.clone();
     Ok(Some(graph.source(&name, through.ok_or_else(|| unknown("through"))?)))
@@ -54,7 +52,7 @@ impl Channel {
 impl Channel {
     #[new]
     fn new() -> Self {
-        Channel::default()
+        Channel(DroppedDetached::new(Mutex::default()))
     }
 
     /// Forgets the previous run.
@@ -65,8 +63,7 @@ impl Channel {
 
     /// Begins a push, and does not wait. `number` is a producer and its sequence number.
     fn push(&self, record: &Bound<'_, PyAny>, number: Option<(String, u64)>, id: Option<&str>) -> PyResult<Push> {
-        // Encoding can run Python code, on a daemon thread too.
-        let (py, record) = (record.py(), parked_at_exit(|| Encoder::default().datum(record))?);
+        let (py, record) = (record.py(), Encoder::default().datum(record)?);
         let not_started =
             || Error::configuration("nothing reads this channel: pass it to source(), and call start() first");
         let pusher = self.pusher().ok_or_else(|| raised(py, &not_started()))?;

@@ -1,4 +1,4 @@
-//! Records as Arrow columns and back, for vectorised functions.
+//! Records as Arrow columns and back, for vectorised functions. Columns cross to Python as a stream of Arrow IPC.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -10,12 +10,14 @@ use arrow_array::{
     RecordBatch, TimestampMicrosecondArray,
 };
 use arrow_cast::{CastOptions, cast_with_options};
-use arrow_schema::{DataType, TimeUnit};
+use arrow_ipc::reader::StreamReader;
+use arrow_ipc::writer::StreamWriter;
+use arrow_schema::{ArrowError, DataType, TimeUnit};
 use chrono::{DateTime, NaiveDateTime};
 use millpond::datum::{Reader, Token, Writer};
 use millpond::{Datum, Error, ErrorKind, Result};
 use pyo3::prelude::*;
-use pyo3_arrow::PyRecordBatch;
+use pyo3::pybacked::PyBackedBytes;
 
 use crate::arguments::Arguments;
 use crate::details;
@@ -40,20 +42,24 @@ pub(crate) fn map_batches<'g>(records: Records<'g>, node: &Arguments<'_>) -> Res
                 Token::Record(names) => names.split('\0').next(),
                 _ => None,
             };
-            let input = PyRecordBatch::new(to_columns(&rows)?);
-            let output: Vec<PyRecordBatch> = attach(|py| {
+            let input = to_stream(&to_columns(&rows)?).map_err(program)?;
+            let output: PyBackedBytes = attach(|py| {
                 function
                     .bind(py)
                     .call1((input, class))
-                    .and_then(|output| output.extract())
+                    .and_then(|output| Ok(output.extract()?))
                     .map_err(|error| failed(py, error, &[]))
             })?;
-            for batch in output {
-                Rows::new(&batch.into_inner(), &shape)?.append_to(&mut results);
-            }
+            Rows::of_stream(&output, &shape)?.iter().for_each(|rows| rows.append_to(&mut results));
         }
         Ok::<_, Error>(results)
     }))
+}
+
+fn to_stream(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
+    let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref())?;
+    writer.write(batch)?;
+    writer.into_inner()
 }
 
 fn program(message: impl ToString) -> Error {
@@ -200,7 +206,12 @@ enum Column {
 
 impl Rows {
     /// `shape` is `value`, `tuple`, `dict`, or the names of a record whose fields are the columns.
-    pub(crate) fn new(batch: &RecordBatch, shape: &str) -> Result<Rows> {
+    pub(crate) fn of_stream(stream: &[u8], shape: &str) -> Result<Vec<Rows>> {
+        let batches = StreamReader::try_new(stream, None).map_err(program)?;
+        batches.map(|batch| Rows::new(&batch.map_err(program)?, shape)).collect()
+    }
+
+    fn new(batch: &RecordBatch, shape: &str) -> Result<Rows> {
         let names = batch.schema_ref().fields().iter().map(|field| field.name());
         let column = |(name, array)| Column::of(array).map_err(|error| error.context(format!("the column `{name}`")));
         let columns: Vec<_> = names.clone().zip(batch.columns()).map(column).collect::<Result<_>>()?;

@@ -3,25 +3,25 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use millpond::kafka::{KafkaConnection, Token};
+use millpond::kafka::{KafkaConnection, KafkaTopic, Token};
 use millpond::{Error, ErrorKind, Result};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::arguments::Arguments;
 use crate::function::raised;
-use crate::gil::attach;
+use crate::gil::{DroppedDetached, attach};
 
 pyo3::import_exception!(millpond.errors, RetryError);
 
 #[pyclass(frozen, module = "millpond._millpond")]
-pub(crate) struct Connection(KafkaConnection);
+pub(crate) struct Connection(DroppedDetached<KafkaConnection>);
 
 #[pymethods]
 impl Connection {
     #[new]
     fn new(py: Python<'_>, arguments: Bound<'_, PyDict>) -> PyResult<Self> {
-        build(&Arguments(arguments)).map(Connection).map_err(|error| raised(py, &error))
+        build(&Arguments(arguments)).map(DroppedDetached::new).map(Connection).map_err(|error| raised(py, &error))
     }
 
     fn property(&self, key: &str) -> Option<&str> {
@@ -53,4 +53,10 @@ pub(crate) fn of(arguments: &Arguments<'_>) -> Result<KafkaConnection> {
         Some(native) => Ok(native.get().0.clone()),
         None => arguments.text("brokers").map(KafkaConnection::to),
     }
+}
+
+/// Returns the topic through which a source reaches the tasks of a cluster.
+pub(crate) fn topic(arguments: &Arguments<'_>) -> Result<KafkaTopic> {
+    let topic = arguments.set_settings(of(arguments)?.topic(arguments.text("topic")?), KafkaTopic::setting)?;
+    arguments.set_duration(topic, "broker_timeout", KafkaTopic::broker_timeout)
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use millpond::{Builder, Cluster, Error, ErrorKind, Graph, Result, StateBackend, StreamingContext};
+use millpond::objects::ObjectFiles;
+use millpond::{Builder, Cluster, Error, ErrorKind, Graph, InCluster, Result, StateBackend, StreamingContext};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::arguments::Arguments;
 use crate::function::{detached, failed, raised};
-use crate::gil::attach;
+use crate::gil::{attach, busy};
 use crate::graph;
 use crate::running::Running;
 use crate::testing::Rig;
@@ -29,14 +30,12 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
         Ok(())
     };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
-        let builder = builder(&settings).map_err(raise)?.cluster(self::cluster(&cluster).map_err(raise)?);
-        let builder =
-            cluster.set(builder, "upload_bytes_per_second", Builder::upload_bytes_per_second).map_err(raise)?;
+        let builder = in_cluster(&settings, &cluster).map_err(raise)?;
         return detached(py, || builder.open(describe)?.start()).map(Running::of_cluster);
     }
     let open = |builder: Builder| {
         let builder = rig.into_iter().fold(builder, |builder, rig| rig.attach(builder));
-        py.detach(|| builder.open(&describe))
+        py.detach(|| busy(|| builder.open(&describe)))
     };
     let context = match open(builder(&settings).map_err(raise)?) {
         // A Rust program without the feature `rocksdb` has created the directory.
@@ -55,12 +54,12 @@ type Need = (String, String, Option<bool>);
 #[pyfunction]
 pub(crate) fn check(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>) -> PyResult<(Vec<Need>, String)> {
     let (py, settings) = (settings.py(), Arguments(settings));
-    let (builder, cluster) =
-        (builder(&settings), settings.part("cluster").and_then(|part| part.as_ref().map(cluster).transpose()));
+    let shared = settings.part("cluster").and_then(|part| part.map(|part| in_cluster(&settings, &part)).transpose());
+    let alone = builder(&settings);
     let describe = |graph: &Graph<'_>| graph::describe(graph, &nodes, false);
-    let needs = detached(py, || match cluster? {
-        Some(cluster) => builder?.cluster(cluster).check(describe),
-        None => builder?.check(describe),
+    let needs = detached(py, || match shared? {
+        Some(builder) => builder.check(describe),
+        None => alone?.check(describe),
     })?;
     Ok((needs.all().iter().cloned().map(|need| (need.what, need.command, need.is_met)).collect(), needs.to_string()))
 }
@@ -108,8 +107,21 @@ fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     Ok(renamed.into_iter().fold(builder, |builder, (old, new)| builder.renamed(old, new)))
 }
 
+fn in_cluster(settings: &Arguments<'_>, own: &Arguments<'_>) -> Result<Builder<InCluster>> {
+    let builder = builder(settings)?.cluster(cluster(own)?);
+    let builder = own.set(builder, "upload_bytes_per_second", Builder::upload_bytes_per_second)?;
+    Ok(match settings.part("rescale_from")? {
+        Some(old) => builder.rescale_from(old.text("application")?, cluster(&old)?),
+        None => builder,
+    })
+}
+
 fn cluster(settings: &Arguments<'_>) -> Result<Cluster> {
     let mut cluster = Cluster::over(&crate::connection::of(settings)?).checkpoints(settings.text("checkpoints")?);
+    if settings.part("checkpoint_settings")?.is_some() {
+        let files = ObjectFiles::at(settings.text("checkpoints")?);
+        cluster = cluster.checkpoints_in(settings.set_each(files, "checkpoint_settings", ObjectFiles::setting)?);
+    }
     cluster = settings.set(cluster, "tasks", Cluster::tasks)?;
     cluster = settings.set(cluster, "only", |cluster, (first, end): (u32, u32)| cluster.only(first..end))?;
     cluster = settings.set(cluster, "followers", Cluster::followers)?;
@@ -118,5 +130,8 @@ fn cluster(settings: &Arguments<'_>) -> Result<Cluster> {
     cluster = settings.set::<_, String>(cluster, "program_version", Cluster::program_version)?;
     cluster = settings.set_duration(cluster, "session_timeout", Cluster::session_timeout)?;
     cluster = settings.set_duration(cluster, "handover_timeout", Cluster::handover_timeout)?;
+    cluster = settings.set_duration(cluster, "heartbeat_timeout", Cluster::heartbeat_timeout)?;
+    cluster = settings.set_duration(cluster, "directory_retention", Cluster::directory_retention)?;
+    cluster = settings.set_duration(cluster, "broker_timeout", Cluster::broker_timeout)?;
     settings.set_settings(cluster, Cluster::setting)
 }

@@ -17,6 +17,9 @@ use crate::sources::object_files;
 
 pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
     let files = with_options(source)?;
+    if let Some(bytes) = source.optional("fixed_length")? {
+        return Ok(files.fixed_length(bytes).decode(decode));
+    }
     let parsed = match node.text("format")?.as_str() {
         "csv" => {
             let rows = Rows { fields: node.get("fields")?, parts: node.get("parts")?, is_list: node.flag("is_list")? };

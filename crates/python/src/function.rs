@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyList;
 
 use crate::convert::{self, Encoder};
-use crate::gil::attach;
+use crate::gil::{attach, busy};
 
 const ERRORS: &str = "millpond.errors";
 
@@ -59,6 +59,28 @@ impl Function {
     }
 }
 
+/// An object of a connector that is written in Python. Dropping it calls its method `close`.
+pub(crate) struct Connector(Py<PyAny>);
+
+impl Connector {
+    pub(crate) fn open(open: &Function) -> Result<Self> {
+        attach(|py| {
+            open.bind(py).call0().map(|object| Connector(object.unbind())).map_err(|error| failed(py, error, &[]))
+        })
+    }
+
+    pub(crate) fn call<R>(&self, call: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R> {
+        attach(|py| call(self.0.bind(py)).map_err(|error| failed(py, error, &[])))
+    }
+}
+
+impl Drop for Connector {
+    fn drop(&mut self) {
+        // The connection may be broken, or the interpreter may have ended.
+        let _ = attach(|py| Ok(self.0.call_method0(py, "close").is_ok()));
+    }
+}
+
 /// Converts what a function has returned.
 #[inline]
 pub(crate) fn result_of(encoder: &mut Encoder, result: &Bound<'_, PyAny>) -> Result<Datum> {
@@ -91,7 +113,7 @@ pub(crate) fn or_fail<T>(outcome: Result<T>) -> T {
 
 /// Runs a call that may wait for the engine, and raises its error.
 pub(crate) fn detached<T: Send>(py: Python<'_>, call: impl FnOnce() -> Result<T> + Send) -> PyResult<T> {
-    py.detach(call).map_err(|error| raised(py, &error))
+    py.detach(|| busy(call)).map_err(|error| raised(py, &error))
 }
 
 /// Turns an error of the engine into the exception of its kind.

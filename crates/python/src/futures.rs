@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::convert;
 use crate::function::raised;
-use crate::gil::attach;
+use crate::gil::{DroppedDetached, attach};
 
 /// Maximum number of records that one poll of a subscription returns.
 const RECORDS: usize = 256;
@@ -66,12 +66,12 @@ impl Feed {
     }
 
     fn subscribe(&self) -> Subscription {
-        Subscription(Mutex::new(self.0.subscribe()))
+        Subscription(DroppedDetached::new(Mutex::new(self.0.subscribe())))
     }
 }
 
 #[pyclass(frozen, module = "millpond._millpond")]
-pub(crate) struct Subscription(Mutex<millpond::Subscription<Datum>>);
+pub(crate) struct Subscription(DroppedDetached<Mutex<millpond::Subscription<Datum>>>);
 
 #[pymethods]
 impl Subscription {

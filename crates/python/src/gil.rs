@@ -5,7 +5,7 @@
 
 use std::ffi::{c_int, c_void};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use millpond::kafka::KafkaConnection;
@@ -17,8 +17,13 @@ use pyo3::prelude::*;
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 /// Read while a thread makes or deletes its state, and written to set `IS_CLOSED`.
 static CLOSING: RwLock<()> = RwLock::new(());
+/// Set in a child that was forked after a start. It has the engine's locks, but not the threads that would release them.
+static IS_FORKED: AtomicBool = AtomicBool::new(false);
+/// Number of calls in progress, of the engine from Python and of Python from the engine.
+static BUSY: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
+    static EXIT_HANDLER: ExitHandler = ExitHandler::new();
     static KEPT: Option<KeptState> = KeptState::new();
 }
 
@@ -64,41 +69,67 @@ pub(crate) fn attach<R>(f: impl FnOnce(Python<'_>) -> Result<R>) -> Result<R> {
         return closed();
     }
     KEPT.with(|_| ());
-    parked_at_exit(|| Python::try_attach(f)).unwrap_or_else(closed)
+    busy(|| Python::try_attach(f)).unwrap_or_else(closed)
+}
+
+/// Runs a call between the two languages that may outlast the interpreter.
+pub(crate) fn busy<R>(f: impl FnOnce() -> R) -> R {
+    struct Counted;
+    impl Drop for Counted {
+        fn drop(&mut self) {
+            BUSY.fetch_sub(1, Ordering::Release);
+        }
+    }
+    park_at_exit();
+    BUSY.fetch_add(1, Ordering::Relaxed);
+    let _counted = Counted;
+    f()
 }
 
 /// Has room for glibc's `struct _pthread_cleanup_buffer`.
 type CleanupBuffer = [usize; 4];
 
-/// Runs Python code that may outlast the interpreter.
+/// Lets this thread outlast the interpreter while it has frames of Rust.
 ///
 /// Before 3.14, an interpreter that is shutting down calls `pthread_exit` in each thread that asks for the GIL. That unwinds the
 /// stack, which aborts the process at a frame of Rust. This thread sleeps until the process ends instead, as in later versions.
-pub(crate) fn parked_at_exit<R>(f: impl FnOnce() -> R) -> R {
-    extern "C" fn park(_: *mut c_void) {
-        loop {
-            std::thread::sleep(std::time::Duration::MAX);
-        }
-    }
-    struct Handler(*mut CleanupBuffer);
-    impl Drop for Handler {
-        fn drop(&mut self) {
-            // SAFETY: this is the newest handler of the thread, and its buffer is from a `Box`.
-            unsafe {
-                _pthread_cleanup_pop(self.0, 0);
-                drop(Box::from_raw(self.0));
-            }
-        }
-    }
-    // glibc runs a handler when unwinding has passed its buffer, and at once if that is not on the stack. So no frame drops a
-    // Python object without the GIL.
-    let handler = Handler(Box::into_raw(Box::default()));
-    // SAFETY: the buffer lives until `handler` removes it, on this thread.
-    unsafe { _pthread_cleanup_push(handler.0, park, std::ptr::null_mut()) };
-    f()
+#[pyfunction]
+pub(crate) fn park_at_exit() {
+    // A thread that is ending calls no more functions.
+    let _ = EXIT_HANDLER.try_with(|_| ());
 }
 
-/// Lets other threads attach while its value is dropped.
+struct ExitHandler(*mut CleanupBuffer);
+
+impl ExitHandler {
+    fn new() -> Self {
+        extern "C" fn park(_: *mut c_void) {
+            // Python 3.10 ends all its threads with `pthread_exit`.
+            // SAFETY: any thread may ask at any time.
+            while IS_CLOSED.load(Ordering::Acquire) || unsafe { ffi::Py_IsInitialized() } == 0 {
+                std::thread::sleep(std::time::Duration::MAX);
+            }
+        }
+        // glibc runs a handler when unwinding has passed its buffer, and at once if that is not on the stack. So no frame drops a
+        // Python object without the GIL.
+        let handler = ExitHandler(Box::into_raw(Box::default()));
+        // SAFETY: the buffer lives until `drop` removes it, on this thread.
+        unsafe { _pthread_cleanup_push(handler.0, park, std::ptr::null_mut()) };
+        handler
+    }
+}
+
+impl Drop for ExitHandler {
+    fn drop(&mut self) {
+        // SAFETY: the thread is ending, so it has no newer handler. The buffer is from a `Box`.
+        unsafe {
+            _pthread_cleanup_pop(self.0, 0);
+            drop(Box::from_raw(self.0));
+        }
+    }
+}
+
+/// Lets other threads attach while its value is dropped. A forked child leaks the value.
 ///
 /// The last handle of a cluster joins the threads that have run its functions, and each of those attaches to delete its state.
 pub(crate) struct DroppedDetached<T: Send>(Option<T>);
@@ -120,23 +151,32 @@ impl<T: Send> Deref for DroppedDetached<T> {
 impl<T: Send> Drop for DroppedDetached<T> {
     fn drop(&mut self) {
         let value = self.0.take();
-        if !IS_CLOSED.load(Ordering::Acquire) {
-            Python::try_attach(|py| py.detach(|| drop(value)));
+        if IS_FORKED.load(Ordering::Relaxed) {
+            std::mem::forget(value);
+        } else if !IS_CLOSED.load(Ordering::Acquire) {
+            busy(|| Python::try_attach(|py| py.detach(|| drop(value))));
         }
     }
 }
 
+/// Called in a child that was forked after a start.
+#[pyfunction]
+pub(crate) fn note_fork() {
+    IS_FORKED.store(true, Ordering::Relaxed);
+}
+
 /// Keeps threads of the engine away from the interpreter from now on.
 ///
-/// If one of them still has a Kafka client when Python has finished, the process ends before the exit handler of OpenSSL.
+/// If one of them is still busy or has a Kafka client when Python has finished, the process ends before the exit handlers of
+/// RocksDB and OpenSSL.
 #[pyfunction]
 pub(crate) fn close(py: Python<'_>) {
-    extern "C" fn end_if_connected(status: c_int, _: *mut c_void) {
-        if KafkaConnection::begin_exit() > 0 {
+    extern "C" fn end_if_used(status: c_int, _: *mut c_void) {
+        if KafkaConnection::begin_exit() > 0 || BUSY.load(Ordering::Acquire) > 0 {
             _exit(status)
         }
     }
-    on_exit(end_if_connected, std::ptr::null_mut());
+    on_exit(end_if_used, std::ptr::null_mut());
     py.detach(|| {
         let _closing = CLOSING.write().unwrap_or_else(PoisonError::into_inner);
         IS_CLOSED.store(true, Ordering::Release);

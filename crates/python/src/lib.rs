@@ -5,8 +5,10 @@
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
 //! - calling Python: `gil`, `function`, `futures`, `reducer`, `rules`
-//! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `sources`, `files`, `channel`, `sinks`, `connection`
-//! - running it: `context`, `running`, `orders`, `state`, `logging`, `testing`
+//! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `tables`
+//! - sources: `sources`, `files`, `channel`, `kafka_input`, `receivers`, `changes`, `own_sources`
+//! - sinks: `sinks`, `kafka_output`, `lake`, `own_sink`; for both, `connection` and `schemas`
+//! - running it: `context`, `running`, `command`, `state`, `logging`, `testing`
 //!
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
 
@@ -14,6 +16,7 @@ mod arguments;
 mod channel;
 mod collections;
 mod columns;
+mod command;
 mod connection;
 mod context;
 mod convert;
@@ -31,9 +34,11 @@ mod keyed;
 mod keys;
 mod logging;
 mod migrations;
-mod orders;
 mod outside;
+mod own_sink;
+mod own_sources;
 mod published;
+mod receivers;
 mod reducer;
 mod rules;
 mod running;
@@ -68,11 +73,13 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(convert::encode, module)?)?;
     module.add_function(wrap_pyfunction!(documents::note_malformed, module)?)?;
     module.add_function(wrap_pyfunction!(gil::close, module)?)?;
+    module.add_function(wrap_pyfunction!(gil::note_fork, module)?)?;
+    module.add_function(wrap_pyfunction!(gil::park_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(gil::skip_destructors_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
     module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;
     module.add_function(wrap_pyfunction!(logging::wake_log_reader, module)?)?;
-    module.add_function(wrap_pyfunction!(orders::order, module)?)?;
+    module.add_function(wrap_pyfunction!(command::command, module)?)?;
     module.add_function(wrap_pyfunction!(published::json, module)?)?;
     module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;

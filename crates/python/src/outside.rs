@@ -13,7 +13,7 @@ use crate::arguments::Arguments;
 use crate::convert::{self, Encoder};
 use crate::function::{Function, or_fail};
 use crate::futures::{Feed, RUNTIME, waker};
-use crate::gil::{attach, parked_at_exit};
+use crate::gil::{attach, busy};
 use crate::graph::{Records, list};
 use crate::keys::{KeyType, Pairs};
 
@@ -41,7 +41,7 @@ pub(crate) struct Attempt(mpsc::Sender<Result<Answer, String>>);
 #[pymethods]
 impl Attempt {
     fn answer(&self, answer: &Bound<'_, PyAny>) {
-        let answer = parked_at_exit(|| Encoder::default().datum(answer).map_err(|error| error.to_string()));
+        let answer = busy(|| Encoder::default().datum(answer).map_err(|error| error.to_string()));
         // A late result has no receiver.
         let _ = self.0.try_send(Ok(Answer(answer)));
     }

@@ -13,6 +13,7 @@ use crate::arguments::{Arguments, unknown};
 use crate::events;
 use crate::graph::Stream;
 use crate::kafka_output::Whole;
+use crate::own_sink::OwnSink;
 use crate::published::{Publisher, to_json};
 use crate::sources::object_files;
 
@@ -23,6 +24,7 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         "json" if node.flag("has_key")? => Format::KeyedJson,
         "json" => Format::Json,
         "csv" => Format::Csv,
+        "datum" => Format::Datum,
         _ => Format::Rows,
     };
     let publisher = Publisher::new(match format {
@@ -70,16 +72,16 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
     Ok(AnySink(match sink.text("kind")?.as_str() {
         "files" => match (object_files(sink)?, format) {
             (None, Format::Text) => {
-                sink.set_flag(FileSink::text(sink.text("path")?), "escape", FileSink::escape)?.into_sink()
+                local(sink.set_flag(FileSink::text(sink.text("path")?), "escape", FileSink::escape)?, sink)?.into_sink()
             }
             (None, Format::Csv) => {
                 let csv =
                     FileSink::csv(sink.text("path")?)
                         .separator(sink.get("separator")?)
                         .columns(sink.get::<Vec<String>>("columns")?);
-                sink.set_flag(csv, "exact", FileSink::exact)?.into_sink()
+                local(sink.set_flag(csv, "exact", FileSink::exact)?, sink)?.into_sink()
             }
-            (None, _) => FileSink::json(sink.text("path")?).into_sink(),
+            (None, _) => local(FileSink::json(sink.text("path")?), sink)?.into_sink(),
             (Some(files), Format::Text) => {
                 objects(sink.set_flag(ObjectSink::text(files), "escape", ObjectSink::escape)?, sink)?.into_sink()
             }
@@ -91,12 +93,15 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             }
             (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
         },
+        "transactional" => OwnSink::new(sink)?.into_sink(),
         "postgres" => {
             let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
             let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
             let table = sink.set::<_, Vec<String>>(table, "columns", PostgresSink::columns)?;
             let table = sink.set::<_, Vec<String>>(table, "optional_columns", PostgresSink::optional_columns)?;
             let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
+            let table = sink.set::<_, String>(table, "cursor_table", PostgresSink::cursor_table)?;
+            let table = sink.set_duration(table, "statement_timeout", PostgresSink::statement_timeout)?;
             sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)?.into_sink()
         }
         other => return Err(unknown(other)),
@@ -118,12 +123,19 @@ fn kafka(sink: &Arguments<'_>) -> Result<KafkaSink> {
         }
     });
     let kafka = sink.set::<_, String>(kafka, "transactional_id", KafkaSink::transactional_id)?;
+    let kafka = sink.set::<_, String>(kafka, "cursor_topic", KafkaSink::cursor_topic)?;
+    let kafka = sink.set::<_, String>(kafka, "offsets_group", KafkaSink::offsets_group)?;
     let kafka = sink.set_duration(kafka, "broker_timeout", KafkaSink::broker_timeout)?;
     let kafka = sink.set_flag(kafka, "at_least_once", KafkaSink::at_least_once)?;
     sink.set_settings(kafka, KafkaSink::setting)
 }
 
+fn local<E: Send + 'static>(files: FileSink<E>, sink: &Arguments<'_>) -> Result<FileSink<E>> {
+    sink.set(files, "part_limit_bytes", FileSink::part_limit_bytes)
+}
+
 fn objects<E>(objects: ObjectSink<E>, sink: &Arguments<'_>) -> Result<ObjectSink<E>> {
+    let objects = sink.set(objects, "object_limit_bytes", ObjectSink::object_limit_bytes)?;
     sink.set_duration(objects, "object_interval", ObjectSink::object_interval)
 }
 
@@ -136,6 +148,8 @@ enum Format {
     KeyedJson,
     Csv,
     Rows,
+    /// For a sink in Python, which gets the records back.
+    Datum,
 }
 
 struct Encoder {
@@ -167,7 +181,10 @@ impl Encoder {
 
     #[inline]
     fn write_formatted(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
-        let record = &*self.publisher.form_of(record)?;
+        let record = &*match self.format {
+            Format::Datum => Cow::Borrowed(record),
+            _ => self.publisher.form_of(record)?,
+        };
         let header = self.batch_header.as_ref().zip(batch).map(|(name, batch)| (name, batch.as_ms().to_string()));
         if let Some(whole) = self.whole.as_ref().filter(|whole| whole.takes(record)) {
             return whole.write(record, !matches!(self.format, Format::Json), header, out);
@@ -179,6 +196,7 @@ impl Encoder {
             (Format::KeyedJson, Some((key, value))) if value.is_null() => (text(key)?, None),
             (Format::KeyedJson, Some((key, value))) => (text(key)?, Some(to_json(value)?.into())),
             (Format::Json | Format::KeyedJson, _) => (None, Some(to_json(record)?.into())),
+            (Format::Datum, _) => (None, Some(record.as_bytes().into())),
             (Format::Csv, _) => return CsvCells.encode(record, out),
             (Format::Rows, _) => return Rows.encode(record, out),
         };

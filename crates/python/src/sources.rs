@@ -3,21 +3,20 @@
 use std::sync::Arc;
 
 use millpond::datum::Token;
-use millpond::kafka::{KafkaSource, KafkaTopic, StartingOffsets};
+use millpond::kafka::{KafkaSource, StartingOffsets};
 use millpond::objects::ObjectFiles;
-use millpond::source::{self, QueueSource, RecordRef, SocketSource};
+use millpond::source::{self, QueueSource, RecordRef};
 use millpond::{Datum, Graph, Result};
 use pyo3::prelude::*;
-use pyo3_arrow::PyRecordBatch;
 
 use crate::arguments::{Arguments, unknown};
 use crate::columns::Rows;
 use crate::convert::Encoder;
 use crate::documents::{self, Decode};
-use crate::files;
 use crate::function::raised;
 use crate::graph::{Stream, compose};
 use crate::keys::{self, KeyType};
+use crate::{files, own_sources, receivers};
 
 const KAFKA_RECORD: Token<'_> =
     Token::Record("millpond.kafka:KafkaRecord\0key\0value\0topic\0partition\0offset\0timestamp_ms\0headers");
@@ -40,18 +39,18 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
         "datum" => |record| Ok(Datum::from_bytes(record.value().unwrap_or_default())),
         _ => |record| Ok(kafka_record(record)),
     };
-    let through = source.part("through")?.map(|topic| relay(&topic)).transpose()?;
     Ok(Stream::Records(match source.text("kind")?.as_str() {
         "files" => graph.source(&name, files::source(node, &source, decode)?),
         "kafka" => return crate::kafka_input::add(graph, node, &source, kafka(&source)?, decode),
-        "socket" => {
-            let socket = SocketSource::connect(source.text("address")?).decode(decode);
-            let socket = source.set_flag(socket, "skip_malformed", SocketSource::skip_malformed)?;
-            match through {
-                Some(topic) => graph.source(&name, socket.through(topic)),
-                None => graph.source(&name, socket),
-            }
+        "partitioned" => graph.source(&name, own_sources::partitioned(&source, own_sources::decoder(node, decode)?)?),
+        "receiver" => {
+            let receiver = own_sources::receiver(&source)?.decode(own_sources::decoder(node, decode)?);
+            receivers::add(graph, &name, &source, receiver)?
         }
+        "socket" => receivers::add(graph, &name, &source, receivers::socket(&source)?.decode(decode))?,
+        "http" => receivers::add(graph, &name, &source, receivers::http(&source)?.raw().decode(decode))?,
+        "kinesis" => receivers::add(graph, &name, &source, receivers::kinesis(&source)?.raw().decode(decode))?,
+        "mqtt" => receivers::add(graph, &name, &source, receivers::mqtt(&source)?.raw().decode(decode))?,
         "queue" => {
             let queue = source.get::<Bound<'_, Queue>>("queue")?;
             let pieces = QueueSource::one_at_a_time(&queue.get().0).partitions(QUEUE_PARTITIONS).replayable();
@@ -85,9 +84,10 @@ pub(crate) fn object_files(connector: &Arguments<'_>) -> Result<Option<ObjectFil
 
 fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
     let brokers = crate::connection::of(source)?;
-    let kafka = match source.optional::<String>("pattern")? {
-        Some(pattern) => brokers.subscribe_pattern(pattern),
-        None => brokers.subscribe(source.get::<Vec<String>>("topics")?),
+    let kafka = match (source.optional::<String>("pattern")?, source.optional::<Vec<(String, i32)>>("assign")?) {
+        (Some(pattern), _) => brokers.subscribe_pattern(pattern),
+        (_, Some(partitions)) => brokers.assign(partitions),
+        _ => brokers.subscribe(source.get::<Vec<String>>("topics")?),
     };
     let kafka = source.set_flag(kafka, "from_latest", |kafka| kafka.starting_offsets(StartingOffsets::Latest))?;
     let kafka = source.set(kafka, "from_ms", |kafka, ms| kafka.starting_offsets(StartingOffsets::ByTimestamp(ms)))?;
@@ -96,13 +96,16 @@ fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
     let kafka = source.set_flag(kafka, "skip_malformed", KafkaSource::skip_malformed)?;
     let kafka = source.set(kafka, "max_rate_per_partition", KafkaSource::max_rate_per_partition)?;
     let kafka = source.set_duration(kafka, "broker_timeout", KafkaSource::broker_timeout)?;
-    let kafka = source.set_flag(kafka, "skips_lost", |kafka| kafka.on_data_loss(source::DataLoss::Skip))?;
+    let kafka = source.set_data_loss(kafka, KafkaSource::on_data_loss)?;
     let kafka = source.set_flag(kafka, "keep_records_in_log", KafkaSource::keep_records_in_log)?;
+    let kafka =
+        source.set(kafka, "from_offsets", |kafka, given| kafka.starting_offsets(StartingOffsets::Given(given)))?;
+    let kafka = source.set_flag(kafka, "read_uncommitted", KafkaSource::read_uncommitted)?;
+    let kafka = source.set(kafka, "max_records_per_partition", KafkaSource::max_records_per_partition)?;
+    let kafka = source.set(kafka, "min_records_per_partition", KafkaSource::min_records_per_partition)?;
+    let kafka = source.set(kafka, "consumers", KafkaSource::consumers)?;
+    let kafka = source.set_duration(kafka, "discovery_interval", KafkaSource::discovery_interval)?;
     source.set_settings(kafka, KafkaSource::setting)
-}
-
-fn relay(topic: &Arguments<'_>) -> Result<KafkaTopic> {
-    topic.set_settings(crate::connection::of(topic)?.topic(topic.text("topic")?), KafkaTopic::setting)
 }
 
 /// Batches in memory.
@@ -156,14 +159,10 @@ impl Queue {
         Ok(())
     }
 
-    /// `shape` is that of [`Rows::new`].
-    fn push_arrow(&self, py: Python<'_>, batches: Vec<PyRecordBatch>, shape: &str) -> PyResult<()> {
-        let mut pieces = Vec::new();
-        for batch in batches {
-            let rows = Rows::new(&batch.into_inner(), shape).map_err(|error| raised(py, &error))?;
-            pieces.extend(rows.pieces(PIECE_RECORDS).map(Piece::Rows));
-        }
-        self.0.push(pieces);
+    /// The arguments are those of [`Rows::of_stream`].
+    fn push_arrow(&self, py: Python<'_>, stream: &[u8], shape: &str) -> PyResult<()> {
+        let batches = Rows::of_stream(stream, shape).map_err(|error| raised(py, &error))?;
+        self.0.push(batches.iter().flat_map(|rows| rows.pieces(PIECE_RECORDS)).map(Piece::Rows).collect());
         Ok(())
     }
 

@@ -87,30 +87,30 @@ def start(tmp_path):
 
 
 @contextmanager
-def _server(name):
+def server_of(name):
     with subprocess.Popen([BUILT / "test_server", name], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
         yield json.loads(server.stdout.readline())
 
 
 @pytest.fixture(scope="session")
 def brokers():
-    with _server("kafka") as server:
+    with server_of("kafka") as server:
         yield server["brokers"]
 
 
 @pytest.fixture(scope="module")
 def secure_kafka():
-    with _server("secure-kafka") as server:
+    with server_of("secure-kafka") as server:
         yield server
 
 
 @pytest.fixture
 def postgres():
-    with _server("postgres") as server:
+    with server_of("postgres") as server:
         yield server["connection"]
 
 
 @pytest.fixture
 def s3():
-    with _server("s3") as server:
+    with server_of("s3") as server:
         yield server

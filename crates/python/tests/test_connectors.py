@@ -14,9 +14,10 @@ import millpond as mp
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BUILT, PACKAGE, lines_in, until
+from conftest import BUILT, PACKAGE, lines_in, put, until
 from ordinary import Line, Visitors
 from test_ordinary import survives_a_kill
+from test_own_connectors import Memory, copied
 
 
 def create(brokers, *topics, partitions=2, settings=None):
@@ -442,3 +443,46 @@ def test_an_upload_rate_in_another_unit_is_refused(brokers, tmp_path):
     app.source("in", mp.KafkaSource(brokers, "rate-in")).sink("out", mp.KafkaSink(brokers, "rate-out"))
     with pytest.raises(mp.ConfigurationError, match="upload_bytes_per_second is 64"):
         app.start()
+
+
+def test_a_rescaled_application_continues_the_counts_from_checkpoints_in_a_store_with_settings(brokers, s3, tmp_path):
+    def cluster(tasks):
+        place = {"checkpoints": f"s3://{s3['bucket']}/{tasks}", "checkpoint_settings": s3["settings"]}
+        return mp.Cluster(brokers, tasks=tasks, only=range(tasks), heartbeat_timeout=60, broker_timeout=100, **place)
+
+    create(brokers, "rescaled")
+    store, words = Memory(), "abcdefgh"
+    for tasks in (1, 2):
+        app = mp.StreamingContext(
+            f"rescaled-{tasks}", directory=tmp_path / str(tasks), batch_interval=0.1, cluster=cluster(tasks)
+        )
+        app.source("in", mp.KafkaSource(brokers, "rescaled")).running_count("counts").sink(
+            "out", mp.TransactionalSink(lambda: store)
+        )
+        if tasks == 2:
+            app.rescale_from("rescaled-1", cluster(1))
+        produce(brokers, "rescaled", words)
+        with app.start():
+            until("the counts", lambda due=tasks * 8: len(store.records) >= due)
+    assert sorted(store.records) == [(word, count) for word in words for count in (1, 2)]
+
+
+def test_assigned_partitions_are_read_from_given_offsets_and_the_sink_uses_the_given_names(brokers, tmp_path):
+    create(brokers, "assigned", "assigned-out")
+    produce(brokers, "assigned", "abcdef")
+    app, reader = mp.StreamingContext("assigned", directory=tmp_path, batch_interval=0.05), Reader(brokers, "assigned-out")
+    source = mp.KafkaSource(brokers, assign=[("assigned", 1)], starting_offsets={("assigned", 1): 1}, max_records_per_partition=1)
+    sink = mp.KafkaSink(brokers, "assigned-out", cursor_topic="assigned-cursors", offsets_group="assigned-offsets")
+    app.source("in", source).reduce(str.__add__).sink("out", sink)
+    with app.start():
+        until("both records", lambda: len(reader.read()) == 2)
+    assert sorted(value for _, value in reader.read()) == [b"d", b"f"]
+    group = Consumer({"bootstrap.servers": brokers, "group.id": "assigned-offsets"})
+    assert group.committed([TopicPartition("assigned", 1)], 60)[0].offset == 3
+    assert "assigned-cursors" in group.list_topics(timeout=60).topics
+
+
+def test_a_file_is_read_in_records_of_a_fixed_length(tmp_path):
+    put(tmp_path / "in", "file", "a\nbc")
+    source = mp.FileSource(tmp_path / "in", existing_files=True, fixed_length=2)
+    assert copied(tmp_path / "pond", source, Memory(), 2, bytes) == [b"a\n", b"bc"]

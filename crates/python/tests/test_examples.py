@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 import urllib.request
+import zipfile
 from pathlib import Path
 
 import millpond as mp
@@ -45,6 +46,27 @@ def test_the_wheel_counts_words_in_a_fresh_environment_with_nothing_else(start, 
     assert sorted(program.until("the counts", lambda: lines_in(tmp_path / "out"))) == ["be\t2", "not\t1", "or\t1", "to\t2"]
     maps = Path(f"/proc/{program.process.pid}/maps").read_text().splitlines()
     assert all(str(tmp_path) in line for line in maps if "rocksdb" in line or "rdkafka" in line)
+    assert program.end() == 0
+
+    command = tmp_path / "fresh/bin/millpond"
+    for arguments, status, text in [
+        (["state", "word-count.pond", "counts"], 0, '"be"'),
+        (["verify", "nowhere"], 1, "nowhere"),
+        (["--nonsense"], 2, "Usage: millpond"),
+        (["demo", "--kills", "1", "--input", "in/hamlet.txt"], 0, ""),
+    ]:
+        run = start(command, *arguments)
+        assert run.wait() == status and text in run.said(), run.said()
+
+
+def test_the_wheel_has_the_licences_of_what_it_contains():
+    with zipfile.ZipFile(os.environ["MILLPOND_WHEEL"]) as wheel:
+        texts = {Path(name).name: wheel.read(name).decode() for name in wheel.namelist() if ".dist-info/licenses/" in name}
+        libraries = set(re.findall(r"\.libs/lib([a-z]+)", " ".join(wheel.namelist())))
+    assert texts.keys() == {"CRATES.txt", "LIBRARIES.txt", "LICENSE-APACHE", "LICENSE-MIT"}
+    for part in "\npyo3 ", "\nparquet ", "\nlibz-sys ", "\nzstd-sys ", "The LevelDB Authors", "Magnus Edenhill", "Yann Collet":
+        assert part in texts["CRATES.txt"]
+    assert libraries <= {"rocksdb", "rdkafka", "ssl", "crypto", "zstd"}, "add it to packaging/LIBRARIES.txt"
 
 
 @pytest.mark.parametrize(

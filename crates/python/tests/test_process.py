@@ -72,6 +72,53 @@ app.start(), is_busy.wait(), sys.exit(7)
     assert start(APP.replace("0.05", "0.05, graceful_stop_timeout=0.1") + busy).wait() == 7
 
 
+@pytest.mark.parametrize("call", ["running.progress()", "counts.get(Key())", "queue.push([Key()])", "counts.items()"])
+def test_the_interpreter_exits_with_its_own_status_although_a_daemon_thread_uses_the_engine(start, call):
+    daemon = f"""
+import contextlib, threading
+class Key: pass
+mp.register(Key, encode=lambda _: time.sleep(0.001) or 1, decode=lambda _: Key())
+class Slow:
+    def __del__(self, sleep=time.sleep): sleep(0.1)
+sys.slow, running, queue = Slow(), app.start(), mp.Queue()
+counts = running.state("counts")
+def use():
+    while True:
+        with contextlib.suppress(mp.Error): {call}
+threading.Thread(target=use, daemon=True).start()
+sys.exit(7)
+"""
+    program = start(APP + COUNT + daemon)
+    assert program.wait() == 7, program.said()
+
+
+def test_no_call_hangs_in_a_forked_child_and_the_parent_can_restart_beside_it(start):
+    fork = """
+import asyncio, threading, warnings
+warnings.simplefilter("ignore", DeprecationWarning)
+feed, channel = mp.Feed(), mp.Channel()
+app.source("pushed", channel).publish(feed)
+running, subscription = app.start(), feed.subscribe()
+counts, (wait, release) = running.state("counts"), os.pipe()
+if (child := os.fork()) == 0:
+    os.close(release)
+    for call in [feed.subscribe, subscription.__next__, running.stop, running.await_termination, running.prometheus, counts.items,
+                 app.start, lambda: channel.push_blocking(1), lambda: asyncio.run(running.processed()), mp.Queue().waiting]:
+        try:
+            print(call, call())
+        except mp.ForkedError:
+            pass
+    os.read(wait, 1)
+    sys.exit(running.is_running())
+running.stop_gracefully()
+app.start().stop_gracefully()
+os.close(release)
+print(os.waitpid(child, 0)[1])
+"""
+    program = start(APP + COUNT + fork)
+    assert (program.wait(), program.said()) == (0, "0\n")
+
+
 def test_a_program_ends_with_the_users_line(start):
     program = start(APP + "def parse(word):\n    return int(word)\nwords.map(parse).print()\n" + RUN)
     assert program.wait() == 1

@@ -26,7 +26,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import SerializationContext
-from conftest import BUILT, _server, until
+from conftest import BUILT, server_of, until
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from test_connectors import Reader, create, produce
 from test_tables import envelope
@@ -36,7 +36,7 @@ BY_TOPIC = {"subject.name.strategy.type": "TOPIC"}
 
 @pytest.fixture(scope="module")
 def url():
-    with _server("registry") as server:
+    with server_of("registry") as server:
         yield server["url"]
 
 
@@ -266,7 +266,7 @@ def test_a_replay_needs_no_registry_and_an_outage_makes_no_record_malformed(name
 
 def test_the_gallery_prices_each_order_once_through_kills_and_outages(url, gateway, start):
     kills, dice, cls = int(os.environ.get("MILLPOND_KILLS", "4")), random.Random(1), invoice_class()
-    with _server("secure-kafka") as kafka:
+    with server_of("secure-kafka") as kafka:
         create(kafka["brokers"], "orders", "shop.public.items", "invoices")
         producer, invoices, wanted = Producer({"bootstrap.servers": kafka["brokers"]}), Reader(kafka["brokers"], "invoices"), []
         for life in range(kills + 1):

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use millpond_chaos::broker::{KafkaBroker, Result, SecureKafka};
-use millpond_chaos::{PostgresServer, S3Server};
+use millpond_chaos::{IcebergCatalog, KinesisServer, MosquittoBroker, PostgresServer, S3Server};
 use serde_json::{Value, json};
 
 /// Runs a real server until standard input ends.
@@ -23,6 +23,9 @@ enum Server {
     Registry,
     Postgres,
     S3,
+    Iceberg,
+    Kinesis,
+    Mqtt,
 }
 
 fn main() -> ExitCode {
@@ -55,8 +58,21 @@ fn run(server: Server) -> Result<()> {
             serve(&json!({ "url": server.url() }));
         }
         Server::Postgres => {
-            let server = PostgresServer::start(&[])?;
+            let server = PostgresServer::start(&["wal_level=logical"])?;
             serve(&json!({ "connection": server.connection("postgres") }));
+        }
+        Server::Iceberg => serve(&json!({ "url": IcebergCatalog::shared().url() })),
+        Server::Kinesis => {
+            let server = KinesisServer::start()?;
+            server.create_stream("numbers", 2)?;
+            server.put("numbers", &["1", "2", "3"])?;
+            serve(&json!({ "stream": "numbers", "settings": BTreeMap::from(server.settings()) }));
+        }
+        Server::Mqtt => {
+            let broker = MosquittoBroker::start()?;
+            broker.subscribe("reader", "numbers/#")?;
+            broker.publish("numbers/small", &["1", "2", "3"])?;
+            serve(&json!({ "url": broker.url(), "client_id": "reader" }));
         }
         Server::S3 => {
             let server = S3Server::start()?;

@@ -19,7 +19,7 @@ from millpond.aggregations import Aggregation, count, max, min, sum
 from millpond.calls import Call, CallFailed, Calls
 from millpond.collections import List, Map, SortedMap
 from millpond.connection import KafkaConnection
-from millpond.connectors import FileSink, FileSource, PostgresSink, Sink, SocketSource, Source
+from millpond.connectors import FileSink, FileSource, Intake, PostgresSink, Sink, SocketSource, Source
 from millpond.context import StreamingContext
 from millpond.errors import (
     ConfigurationError,
@@ -39,6 +39,9 @@ from millpond.feeds import Feed, Subscription
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
 from millpond.needs import Need, Needs
+from millpond.own_sink import Transaction, TransactionalSink, TransactionalStore
+from millpond.own_sources import PartitionedLog, PartitionedSource, ReceiverSource
+from millpond.receivers import HttpSource, KinesisSource, MqttSource
 from millpond.records import KafkaInput, KafkaOutput
 from millpond.running import Batch, Progress, Running
 from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
@@ -64,6 +67,8 @@ __all__ = [
     "FileSink",
     "FileSource",
     "ForkedError",
+    "HttpSource",
+    "Intake",
     "KafkaConnection",
     "KafkaInput",
     "KafkaOutput",
@@ -71,16 +76,21 @@ __all__ = [
     "KafkaSink",
     "KafkaSource",
     "KafkaTopic",
+    "KinesisSource",
     "Lagged",
     "Late",
     "List",
     "LiveState",
     "Map",
+    "MqttSource",
     "Need",
     "Needs",
+    "PartitionedLog",
+    "PartitionedSource",
     "PostgresSink",
     "Progress",
     "Queue",
+    "ReceiverSource",
     "RestartError",
     "RestoreError",
     "RetryError",
@@ -99,6 +109,9 @@ __all__ = [
     "Subscription",
     "Table",
     "TaskFailed",
+    "Transaction",
+    "TransactionalSink",
+    "TransactionalStore",
     "Window",
     "Windowed",
     "__version__",

@@ -1,6 +1,7 @@
 """Hands Arrow batches to vectorised functions in the form that they ask for, and checks what they return."""
 
 import enum
+import io
 import typing
 from collections.abc import Callable
 from datetime import datetime
@@ -31,7 +32,7 @@ def shape_of(schema: Any) -> str:
     raise TypeError(f"rows can be a dataclass, a NamedTuple, dict, tuple or a type such as int, but not {schema!r}")
 
 
-def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[Any, str | None], list[Any]]:
+def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[bytes, str | None], bytes]:
     arrow, wanted = pyarrow(), _types.parameter(function, 0)
     wanted = typing.get_origin(wanted) or wanted
     library = getattr(wanted, "__module__", "").partition(".")[0]
@@ -49,7 +50,7 @@ def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[Any, str 
             return {name: _to_numpy(column) for name, column in zip(rows.schema.names, rows.columns, strict=True)}
         return arrow.table(rows) if wanted is arrow.Table else rows
 
-    return lambda rows, class_name: fitted(function(convert(_as_annotated(arrow.record_batch(rows), class_name))), schema)
+    return lambda rows, cls: fitted(function(convert(_as_annotated(arrow.ipc.open_stream(rows).read_next_batch(), cls))), schema)
 
 
 def _as_annotated(rows: Any, class_name: str | None) -> Any:
@@ -107,8 +108,8 @@ def _table(rows: Any) -> Any:
     raise TypeError(f"rows must be a table of pyarrow, Polars or pandas, a dict of columns or one column, but they are a {name}")
 
 
-def fitted(rows: Any, schema: Any) -> list[Any]:
-    """Returns the rows as Arrow batches with the columns of the schema. Raises TypeError if they do not fit."""
+def fitted(rows: Any, schema: Any) -> bytes:
+    """Returns the rows as a stream of Arrow IPC with the columns of the schema. Raises TypeError if they do not fit."""
     table, shape = _table(rows), shape_of(schema)
     found = ", ".join(f"{column.name}: {column.type}" for column in table.schema)
     refusal = f"the columns ({found}) do not fit the schema {_types.describe(schema)}"
@@ -134,4 +135,7 @@ def fitted(rows: Any, schema: Any) -> list[Any]:
             raise TypeError(f"{refusal}: `{name}` has another type")
         if column.null_count and type(None) not in typing.get_args(annotation):
             raise TypeError(f"{refusal}: `{name}` has missing values")
-    return list(table.to_batches())
+    stream = io.BytesIO()
+    with pyarrow().ipc.new_stream(stream, table.schema) as writer:
+        writer.write_table(table)
+    return stream.getvalue()

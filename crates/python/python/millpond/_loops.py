@@ -27,7 +27,7 @@ async def in_thread(call: Callable[[], T]) -> T:
 
 
 async def awaited(poll: Poll[T]) -> T:
-    _process.check_not_forked()
+    _process.enter()
     loop, woken = asyncio.get_running_loop(), asyncio.Event()
     while (result := poll(lambda: loop.call_soon_threadsafe(woken.set))) is None:
         await woken.wait()
@@ -36,7 +36,7 @@ async def awaited(poll: Poll[T]) -> T:
 
 
 def waited(poll: Poll[T]) -> T:
-    _process.check_not_forked()
+    _process.enter()
     woken = threading.Event()
     while (result := poll(woken.set)) is None:
         woken.wait(_process.SLICE_SECONDS)

@@ -9,7 +9,8 @@ from concurrent.futures import Future, wait
 from typing import TypeVar
 
 from millpond import _millpond
-from millpond.errors import Error, ForkedError, _translated
+from millpond._spelling import translated
+from millpond.errors import Error, ForkedError
 
 T = TypeVar("T")
 
@@ -27,7 +28,9 @@ def is_forked() -> bool:
     return _engine_pid not in (None, os.getpid())
 
 
-def check_not_forked() -> None:
+def enter() -> None:
+    """Called before a thread uses the native module."""
+    _millpond.park_at_exit()
     if is_forked():
         raise ForkedError(
             "this process was forked after Millpond had started, and has none of its threads. Fork first, "
@@ -38,13 +41,14 @@ def check_not_forked() -> None:
 def prepare() -> None:
     """Called before each start."""
     global _engine_pid
-    check_not_forked()
+    enter()
     _millpond.set_log_level(_log_level())
     with _lock:
         if _engine_pid is None:
             _engine_pid = os.getpid()
             forwarder = threading.Thread(target=_forward_log, name="millpond-log", daemon=True)
             forwarder.start()
+            os.register_at_fork(after_in_child=_millpond.note_fork)
             atexit.register(_end, forwarder)
 
 
@@ -55,13 +59,14 @@ def _log_level() -> int:
 
 
 def _forward_log() -> None:
+    enter()
     while (record := _millpond.next_log_record(0 if _is_ending.is_set() else 1000)) or not _is_ending.is_set():
         if record is None:
             _millpond.set_log_level(_log_level())
             continue
         level, module, text = record
         crate = module.partition("::")[0].removeprefix("millpond").removeprefix("_")
-        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", _translated(text))
+        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", translated(text))
 
 
 def _end(forwarder: threading.Thread) -> None:
@@ -72,7 +77,7 @@ def _end(forwarder: threading.Thread) -> None:
     for run in list(runs.values()):
         try:
             run.stop(False)
-        except Error:
+        except (Error, KeyboardInterrupt, SystemExit):
             # A function hangs, and its task still uses the database.
             _millpond.skip_destructors_at_exit()
     _millpond.close()
@@ -88,6 +93,7 @@ def in_background(call: Callable[[], T]) -> Future[T]:
 
     def run() -> None:
         try:
+            enter()
             future.set_result(call())
         except BaseException as error:
             future.set_exception(error)
@@ -108,5 +114,5 @@ def result_of(future: Future[T]) -> T:
 
 
 def interruptibly(call: Callable[[], T]) -> T:
-    check_not_forked()
+    enter()
     return result_of(in_background(call))

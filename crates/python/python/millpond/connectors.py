@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from millpond._types import Duration, milliseconds
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from millpond.kafka import KafkaTopic
 
 Path = str | os.PathLike[str]
@@ -52,7 +54,7 @@ class FileSource(Source):
     seconds. With `on_lost_file="skip"`, a file that is gone when a batch needs it again is reported instead of stopping the application.
 
     `encoding` is that of files without a byte order mark. With `skip_malformed`, lines that are no text or no JSON, and rows that do
-    not fit their type, are counted and dropped; otherwise they are errors.
+    not fit their type, are counted and dropped; otherwise they are errors. With `fixed_length`, a record is that many bytes.
 
     With `format="csv"`, columns fill the fields of their names, in any order and case. The `separator` and the `header_line` are
     recognized unless you set them. `columns` names the columns of files without a header. `decimal_mark` and `date_order` say how to
@@ -83,6 +85,7 @@ class FileSource(Source):
         partition_bytes: int | None = None,
         line_limit_bytes: int | None = None,
         log_content_bytes: int | None = None,
+        fixed_length: int | None = None,
     ) -> None:
         if separator is not None and (len(separator) != 1 or not separator.isascii() or separator in '"\r\n'):
             raise ValueError(f"separator must be one ASCII character other than a quote or a line end, but it is {separator!r}")
@@ -90,11 +93,13 @@ class FileSource(Source):
             raise TypeError(f"filter must be a function of a path, but it is {filter!r}")
         of_csv = {
             "separator": separator,
-            "header_line": _positive("header_line", header_line),
+            "header_line": positive("header_line", header_line),
             "columns": as_list(columns),
-            "decimal_mark": _one_of("decimal_mark", decimal_mark, "point", "comma", None),
-            "date_order": _one_of("date_order", date_order, "day_first", "month_first", None),
+            "decimal_mark": one_of("decimal_mark", decimal_mark, "point", "comma", None),
+            "date_order": one_of("date_order", date_order, "day_first", "month_first", None),
         }
+        if format and fixed_length:
+            raise ValueError("fixed_length does not apply to format='csv'")
         if format is None and (given := [name for name, value in of_csv.items() if value is not None]):
             raise ValueError(f"{given[0]} is a setting of CSV. Pass format='csv' too")
         self._arguments = {
@@ -104,45 +109,85 @@ class FileSource(Source):
             "skip_malformed": skip_malformed,
             "settings": as_texts(settings),
             "encoding": encoding,
-            "format": _one_of("format", format, "csv", None),
+            "format": one_of("format", format, "csv", None),
             **of_csv,
             "filter": None if filter is None else lambda path: bool(filter(path)),
             "future_files": future_files,
             "quiet_time": milliseconds(quiet_time, "quiet_time"),
-            "skip_lost_files": _one_of("on_lost_file", on_lost_file, "stop", "skip") == "skip",
+            "skip_lost_files": one_of("on_lost_file", on_lost_file, "stop", "skip") == "skip",
             "remember_window": milliseconds(remember_window, "remember_window"),
-            "remembered_files_limit": _positive("remembered_files_limit", remembered_files_limit),
-            "batch_limit_bytes": _positive("batch_limit_bytes", batch_limit_bytes),
-            "partition_bytes": _positive("partition_bytes", partition_bytes),
-            "line_limit_bytes": _positive("line_limit_bytes", line_limit_bytes),
+            "remembered_files_limit": positive("remembered_files_limit", remembered_files_limit),
+            "batch_limit_bytes": positive("batch_limit_bytes", batch_limit_bytes),
+            "partition_bytes": positive("partition_bytes", partition_bytes),
+            "line_limit_bytes": positive("line_limit_bytes", line_limit_bytes),
             "log_content_bytes": log_content_bytes,
+            "fixed_length": positive("fixed_length", fixed_length),
         }
 
 
-def _one_of(name: str, value: str | None, *choices: str | None) -> str | None:
+def one_of(name: str, value: str | None, *choices: str | None) -> str | None:
     if value not in choices:
         raise ValueError(f"{name} must be {' or '.join(map(repr, choices))}, but it is {value!r}")
     return value
 
 
-def _positive(name: str, value: int | None) -> int | None:
+def positive(name: str, value: int | None) -> int | None:
     if value is not None and (not isinstance(value, int) or value < 1):
         raise ValueError(f"{name} must be an int of at least 1, but it is {value!r}")
     return value
 
 
+class Intake(TypedDict, total=False):
+    """The options of all sources that write what they receive to the application's log.
+
+    In a cluster, records go `through` a Kafka topic instead. With `skip_malformed`, those that are no text or no JSON are counted and
+    dropped. `max_rate` is in records per second. A receiver that has failed starts again after `restart_delay` (2 s), and a stop waits
+    for it up to `stop_limit`. The book's page of settings explains the limits of blocks and groups.
+    """
+
+    through: KafkaTopic | None
+    skip_malformed: bool
+    max_rate: int | None
+    restart_delay: Duration | None
+    stop_limit: Duration | None
+    block_interval: Duration | None
+    block_limit_bytes: int | None
+    blocks_waiting_limit: int | None
+    group_limit_bytes: int | None
+
+
+def of_intake(given: Mapping[str, Any]) -> dict[str, Any]:
+    if unknown := given.keys() - Intake.__annotations__.keys():
+        raise TypeError(f"the source got an unexpected keyword argument {min(unknown)!r}")
+    durations = ("restart_delay", "stop_limit", "block_interval")
+    counts = ("max_rate", "block_limit_bytes", "blocks_waiting_limit", "group_limit_bytes")
+    return {
+        "through": given.get("through") and given["through"]._arguments,
+        "skip_malformed": given.get("skip_malformed", False),
+        **{name: milliseconds(given.get(name), name) for name in durations},
+        **{name: positive(name, given.get(name)) for name in counts},
+    }
+
+
 class SocketSource(Source):
     """The lines that a TCP server at `host:port` sends. They count once they are in the application's log.
 
-    In a cluster they go `through` a Kafka topic instead.
+    An attempt to connect ends after `connect_limit`. `Intake` has further options.
     """
 
-    def __init__(self, address: str, *, skip_malformed: bool = False, through: KafkaTopic | None = None) -> None:
-        self._arguments = {
+    def __init__(
+        self,
+        address: str,
+        *,
+        line_limit_bytes: int | None = None,
+        connect_limit: Duration | None = None,
+        **intake: Unpack[Intake],
+    ) -> None:
+        self._arguments = of_intake(intake) | {
             "kind": "socket",
             "address": address,
-            "skip_malformed": skip_malformed,
-            "through": through and through._arguments,
+            "line_limit_bytes": positive("line_limit_bytes", line_limit_bytes),
+            "connect_limit": milliseconds(connect_limit, "connect_limit"),
         }
 
 
@@ -150,7 +195,8 @@ class FileSink(Sink):
     """Files of text, JSON or CSV. In the format `text`, a tab separates a key from its value.
 
     In a local directory, each batch with output becomes a directory `batch-TIME`, which appears all at once. At a URL such as
-    `s3://bucket/prefix`, the output of `object_interval` becomes one object; the default is a minute.
+    `s3://bucket/prefix`, the output of `object_interval` becomes one object; the default is a minute. A local file ends at
+    about `part_limit_bytes`, and an object at about `object_limit_bytes`.
 
     With `own_json`, classes of pydantic and msgspec write their own JSON. With `escape`, the format `text` writes line breaks, tabs and
     backslashes as a Python literal does. Otherwise a text with a line break becomes several lines, with a warning.
@@ -171,6 +217,8 @@ class FileSink(Sink):
         separator: str = ",",
         columns: Sequence[str] | None = None,
         exact: bool = False,
+        part_limit_bytes: int | None = None,
+        object_limit_bytes: int | None = None,
     ) -> None:
         if format not in ("text", "json", "csv"):
             raise ValueError(f"format must be 'text', 'json' or 'csv', but it is {format!r}")
@@ -191,6 +239,8 @@ class FileSink(Sink):
             "escape": escape,
             "object_interval": milliseconds(object_interval, "object_interval"),
             "settings": as_texts(settings),
+            "part_limit_bytes": positive("part_limit_bytes", part_limit_bytes),
+            "object_limit_bytes": positive("object_limit_bytes", object_limit_bytes),
         }
 
 
@@ -199,7 +249,8 @@ class PostgresSink(Sink):
 
     Fields of classes and keys of dicts are columns with the same names. The parts of a tuple fill the table's columns from the left, or
     those in `columns`. With `upsert`, a row replaces the one that has the same values in these columns. `root_certificate` is a PEM
-    file for TLS, and `server_timeout` limits the wait for a server that is away.
+    file for TLS, and `server_timeout` limits the wait for a server that is away. `statement_timeout` limits each statement.
+    `cursor_table` names the table for the position.
 
     None in place of a tuple or an object is NULL in each of its columns. None does not show which these are, so name them: those of
     tuples in `columns`, and those of an object that may be missing in `optional_columns`.
@@ -215,6 +266,8 @@ class PostgresSink(Sink):
         optional_columns: Sequence[str] | None = None,
         root_certificate: Path | None = None,
         server_timeout: Duration | None = None,
+        statement_timeout: Duration | None = None,
+        cursor_table: str | None = None,
     ) -> None:
         self._arguments = {
             "kind": "postgres",
@@ -226,4 +279,6 @@ class PostgresSink(Sink):
             "optional_columns": as_list(optional_columns),
             "root_certificate": root_certificate and os.fspath(root_certificate),
             "server_timeout": milliseconds(server_timeout, "server_timeout"),
+            "statement_timeout": milliseconds(statement_timeout, "statement_timeout"),
+            "cursor_table": cursor_table,
         }

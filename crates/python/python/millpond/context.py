@@ -20,6 +20,7 @@ from millpond.errors import ConfigurationError, DeadLetter
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
 from millpond.needs import Need, Needs
+from millpond.own_sources import OwnSource
 from millpond.running import Running
 from millpond.streams import DStream
 from millpond.tables import Table, pair_of
@@ -116,7 +117,7 @@ class StreamingContext:
         }
 
     @overload
-    def source(self, name: str, source: Channel[T] | Queue[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
+    def source(self, name: str, source: Channel[T] | Queue[T] | OwnSource[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
     @overload
     def source(self, name: str, source: CoPartitioned) -> DStream[tuple[str, str]]: ...  # type: ignore[overload-overlap]
     @overload
@@ -139,7 +140,7 @@ class StreamingContext:
         """
         if not isinstance(source, Source):
             raise TypeError(f"source needs a name and a source such as FileSource, but it got {source!r}")
-        is_pushed = isinstance(source, Channel | Queue)
+        is_pushed = isinstance(source, Channel | Queue) or (isinstance(source, OwnSource) and record_type is str)
         if isinstance(source, Channel) and any(node.arguments.get("source") is source._arguments for node in self._plan.nodes):
             raise ConfigurationError(_ONE_SOURCE)
         format = "datum" if is_pushed else source._arguments.get("format") or _FORMATS.get(record_type, "json")
@@ -209,6 +210,17 @@ class StreamingContext:
     def from_savepoint(self, savepoint: Path) -> None:
         """Starts a new directory with the state and the positions of a savepoint."""
         self._settings["savepoint"] = os.fspath(savepoint)
+
+    def rescale_from(self, application: str, cluster: Cluster) -> None:
+        """Continues a stopped application that has another number of tasks, and ends it for good.
+
+        `application` and `cluster` are those of the old program. This one needs a new name, directory and place for checkpoints.
+        """
+        if not self._plan.is_shared or not isinstance(cluster, Cluster):
+            raise TypeError(
+                "rescale_from needs the old Cluster as its argument, and the new one as cluster= of the StreamingContext"
+            )
+        self._settings["rescale_from"] = cluster._arguments | {"application": application}
 
     def check(self) -> Needs:
         """Returns the Kafka topics and rights that the application needs, as commands, and which of them are missing.

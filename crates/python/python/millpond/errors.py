@@ -12,6 +12,8 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
+from millpond._spelling import translated
+
 
 class Error(Exception):
     """The base of all exceptions of the engine."""
@@ -113,23 +115,6 @@ _KINDS: dict[str, type[Error]] = {
     "Stopped": StoppedError,
     "TakenOver": StoppedError,
 }
-# Words of the engine that mean nothing in Python.
-_TRANSLATIONS = [
-    (r"\.try_map\w*", ""),
-    (r"on_data_loss\(DataLoss::Skip\)", 'on_data_loss="skip"'),
-    (r"Read such records with split_malformed\(\), or replace", "Correct the producer, or replace"),
-    (r"\.?keep_records_in_log\(\)", "keep_records_in_log=True"),
-    (r"own_topic_setting\(\)", "own_topic_settings="),
-    (r"\b(own_topic_replicas|tokens)\(\) on", r"\1= on"),
-    (r"partitioner\(\)", "partitioner="),
-    (r"`millpond (skip|accept) ", r"`python -m millpond \1 "),
-    (r"for_each_rdd", "for_each_batch"),
-    (r"update_touched_by_key", "update_active_by_key"),
-    (r"stores .*? declared as ", "stores "),
-    (r"wants .*? declared as ", "wants "),
-    (r"Correct the decoder, skip .*?\(`split_malformed`\)", "To drop such records, pass skip_malformed=True to the source"),
-    (r"on_lost_file\(DataLoss::Skip\)", 'on_lost_file="skip"'),
-]
 # The newest exceptions of functions, each with the text that the engine knows it by.
 _explained: deque[tuple[str, BaseException]] = deque(maxlen=32)
 _short = reprlib.Repr()
@@ -183,20 +168,14 @@ def _failed(record: object, error: Exception, origin: str | None) -> Failed:
     return Failed(record, placed, "\n".join(["Traceback (most recent call last):", *places, headline]))
 
 
-def _translated(message: str) -> str:
-    for pattern, ours in _TRANSLATIONS:
-        message = re.sub(pattern, ours, message)
-    return message
-
-
 def _of_engine(kind: str, message: str) -> Error:
     """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
     text, cause = next(((text, cause) for text, cause in reversed(list(_explained)) if text in message), ("", None))
     # The text of an exception is the user's.
     before, _, after = message.partition(text) if text else (message, "", "")
-    before = _translated(before)
+    before = translated(before)
     if cause is None:
         return _KINDS.get(kind, RestartError)(before)
-    error = TaskFailed(before + text + _translated(after)).with_traceback(_users_frames(cause))
+    error = TaskFailed(before + text + translated(after)).with_traceback(_users_frames(cause))
     error.__cause__ = cause.with_traceback(_users_frames(cause))
     return error

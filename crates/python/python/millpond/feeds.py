@@ -3,7 +3,7 @@
 from collections import deque
 from typing import Generic, TypeVar
 
-from millpond import _loops, _millpond
+from millpond import _loops, _millpond, _process
 from millpond.errors import Lagged
 
 T = TypeVar("T")
@@ -54,4 +54,5 @@ class Feed(Generic[T]):
 
     def subscribe(self) -> Subscription[T]:
         """Returns the records that commit from now on. In a cluster, these are the records of the tasks in this process."""
+        _process.enter()
         return Subscription(self._native.subscribe())

@@ -45,13 +45,13 @@ class Channel(Source, Generic[T]):
 
     def last_sequence(self, producer: str) -> int | None:
         """Returns the last durable number of a producer of `once`, or None if there is none or the application has not started."""
-        _process.check_not_forked()
+        _process.enter()
         return self._native.last_sequence(producer)
 
     def _begin(self, record: T, once: tuple[str, int] | None, id: str | None) -> _millpond.Push:
         if once is not None and id is not None:
             raise TypeError("a push takes either `once` or `id`")
-        _process.check_not_forked()
+        _process.enter()
         return self._native.push(record, once, id)
 
 
@@ -67,12 +67,15 @@ class Queue(Source, Generic[T]):
 
     def push(self, records: Iterable[T]) -> None:
         """Adds a batch."""
+        _process.enter()
         self._native.push(list(records))
 
     def push_rows(self, rows: Any, schema: type[T]) -> None:
         """Adds a table of pyarrow, Polars or pandas as a batch. `schema` is the type of its records, as in `DStream.map_batches`."""
+        _process.enter()
         self._native.push_arrow(_batches.fitted(rows, schema), _batches.shape_of(schema))
 
     def waiting(self) -> int:
         """Returns the number of batches that have not been planned yet."""
+        _process.enter()
         return self._native.waiting()

@@ -5,13 +5,13 @@
 """
 
 import copy
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
 from millpond._types import Duration, epoch_ms, milliseconds
 from millpond.connection import KafkaConnection
-from millpond.connectors import Format, Settings, Sink, Source, as_list, as_texts, checked_format
+from millpond.connectors import Format, Settings, Sink, Source, as_list, as_texts, checked_format, one_of, positive
 from millpond.schemas import Schema, SchemaFormat, SchemaRegistry, arguments_of
 
 
@@ -38,6 +38,10 @@ class KafkaSource(Source):
     `keep_records_in_log` copies records to the local log, so that a replay does not need the broker. Compacted topics need it,
     except in a `Cluster`, where they need the topic setting `min.compaction.lag.ms`.
 
+    `assign` names single partitions as `(topic, partition)`. Such pairs are also the keys of a dict of `starting_offsets`. A batch takes
+    between `min_records_per_partition` and `max_records_per_partition`. `consumers` is the number of clients that fetch, and they look
+    for new partitions every `discovery_interval`. `read_uncommitted` includes the records of open and aborted transactions.
+
     With `continue_group`, the first start begins where that consumer group has stopped.
     With a `registry`, values are Avro, Protobuf or JSON with the id of their schema. Each is first converted to `reader_schema`, if given.
     """
@@ -48,7 +52,8 @@ class KafkaSource(Source):
         topics: str | Sequence[str] | None = None,
         *,
         pattern: str | None = None,
-        starting_offsets: Literal["earliest", "latest"] | datetime = "earliest",
+        assign: Sequence[tuple[str, int]] | None = None,
+        starting_offsets: Literal["earliest", "latest"] | datetime | Mapping[tuple[str, int], int] = "earliest",
         continue_group: str | None = None,
         registry: SchemaRegistry | None = None,
         reader_schema: Schema | None = None,
@@ -58,33 +63,45 @@ class KafkaSource(Source):
         max_rate_per_partition: int | None = None,
         broker_timeout: Duration | None = None,
         settings: Settings | None = None,
+        read_uncommitted: bool = False,
+        max_records_per_partition: int | None = None,
+        min_records_per_partition: int | None = None,
+        consumers: int | None = None,
+        discovery_interval: Duration | None = None,
     ) -> None:
-        if (topics is None) == (pattern is None):
-            raise TypeError("KafkaSource needs either topics or a pattern")
-        if not isinstance(starting_offsets, datetime) and starting_offsets not in ("earliest", "latest"):
-            raise ValueError(f"starting_offsets must be 'earliest', 'latest' or a datetime, but it is {starting_offsets!r}")
+        if [topics, pattern, assign].count(None) != 2:
+            raise TypeError("KafkaSource needs either topics or a pattern, or else partitions to assign")
+        if not isinstance(starting_offsets, datetime | Mapping) and starting_offsets not in ("earliest", "latest"):
+            raise ValueError(
+                f"starting_offsets must be 'earliest', 'latest', a datetime or a dict, but it is {starting_offsets!r}"
+            )
         if reader_schema is not None and registry is None:
             raise TypeError("reader_schema needs a registry")
         if continue_group is not None and starting_offsets != "earliest":
             raise TypeError("KafkaSource takes either continue_group or starting_offsets")
-        if on_data_loss not in ("stop", "skip"):
-            raise ValueError(f"on_data_loss must be 'stop' or 'skip', but it is {on_data_loss!r}")
         self._arguments = {
             "kind": "kafka",
             "brokers": brokers,
             "topics": as_list(topics),
             "pattern": pattern,
+            "assign": assign,
+            "from_offsets": dict(starting_offsets) if isinstance(starting_offsets, Mapping) else None,
             "from_latest": starting_offsets == "latest",
             "from_ms": epoch_ms(starting_offsets) if isinstance(starting_offsets, datetime) else None,
             "continue_group": continue_group,
             "registry": arguments_of(registry, SchemaRegistry, "registry"),
             "reader_schema": arguments_of(reader_schema, Schema, "reader_schema"),
             "skip_malformed": skip_malformed,
-            "skips_lost": on_data_loss == "skip",
+            "on_data_loss": one_of("on_data_loss", on_data_loss, "stop", "skip"),
             "keep_records_in_log": keep_records_in_log,
-            "max_rate_per_partition": max_rate_per_partition,
+            "max_rate_per_partition": positive("max_rate_per_partition", max_rate_per_partition),
             "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
             "settings": as_texts(settings),
+            "read_uncommitted": read_uncommitted,
+            "max_records_per_partition": positive("max_records_per_partition", max_records_per_partition),
+            "min_records_per_partition": min_records_per_partition,
+            "consumers": positive("consumers", consumers),
+            "discovery_interval": milliseconds(discovery_interval, "discovery_interval"),
         }
 
     def co_partitioned(self) -> "CoPartitioned":
@@ -129,6 +146,8 @@ class KafkaSink(Sink):
 
     `key_format` and `value_format` write by a schema. A record that is a `KafkaOutput` sets its own headers, partition and time, and
     can choose among several topics. Other records go to the first one. `partitioner` is that of Java, of librdkafka or of Sarama.
+
+    `cursor_topic` names the topic for the position, and `offsets_group` the consumer group that shows the offsets of the input.
     """
 
     def __init__(
@@ -145,6 +164,8 @@ class KafkaSink(Sink):
         batch_header: str | None = None,
         broker_timeout: Duration | None = None,
         settings: Settings | None = None,
+        cursor_topic: str | None = None,
+        offsets_group: str | None = None,
     ) -> None:
         self._arguments = {
             "kind": "kafka",
@@ -159,6 +180,8 @@ class KafkaSink(Sink):
             "batch_header": batch_header,
             "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
             "settings": as_texts(settings),
+            "cursor_topic": cursor_topic,
+            "offsets_group": offsets_group,
         }
 
     def at_least_once(self) -> "KafkaSink":
@@ -169,10 +192,22 @@ class KafkaSink(Sink):
 
 
 class KafkaTopic:
-    """The topic through which a `Channel` or a `SocketSource` reaches the tasks of a cluster."""
+    """The topic through which a `Channel` or a source that receives, such as `SocketSource`, reaches the tasks of a cluster."""
 
-    def __init__(self, brokers: str | KafkaConnection, topic: str, *, settings: Settings | None = None) -> None:
-        self._arguments = {"brokers": brokers, "topic": topic, "settings": as_texts(settings)}
+    def __init__(
+        self,
+        brokers: str | KafkaConnection,
+        topic: str,
+        *,
+        broker_timeout: Duration | None = None,
+        settings: Settings | None = None,
+    ) -> None:
+        self._arguments = {
+            "brokers": brokers,
+            "topic": topic,
+            "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
+            "settings": as_texts(settings),
+        }
 
 
 class Cluster:
@@ -183,6 +218,9 @@ class Cluster:
     compute along and can take over within a second, and `standbys` that only fetch its checkpoints. Other processes name
     `member_address` as the owner of this one's keys. A graceful stop waits up to `handover_timeout` (15 s) for successors and for its
     last uploads. All other uploads of the process share `upload_bytes_per_second` (64 MiB).
+
+    `checkpoint_settings` are those of the object store. Others take over after `heartbeat_timeout` without a heartbeat. The directory of
+    a task that has moved away stays for `directory_retention`. The start waits up to `broker_timeout` for Kafka.
 
     Only processes of the same `program_version` follow each other, and a parked task waits for another one. By default it is a hash of
     your modules that build the pipeline, and of those that they import. Set it if results depend on anything else, such as a file.
@@ -203,6 +241,10 @@ class Cluster:
         handover_timeout: Duration | None = None,
         upload_bytes_per_second: int | None = None,
         settings: Settings | None = None,
+        checkpoint_settings: Settings | None = None,
+        heartbeat_timeout: Duration | None = None,
+        directory_retention: Duration | None = None,
+        broker_timeout: Duration | None = None,
     ) -> None:
         if only is not None and only.step != 1:
             raise ValueError("only must be a range of neighbouring tasks")
@@ -219,4 +261,8 @@ class Cluster:
             "handover_timeout": milliseconds(handover_timeout, "handover_timeout"),
             "upload_bytes_per_second": upload_bytes_per_second,
             "settings": as_texts(settings),
+            "checkpoint_settings": as_texts(checkpoint_settings) or None,
+            "heartbeat_timeout": milliseconds(heartbeat_timeout, "heartbeat_timeout"),
+            "directory_retention": milliseconds(directory_retention, "directory_retention"),
+            "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
         }

@@ -78,7 +78,8 @@ class Running:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.stop_gracefully_async()
+        if not _process.is_forked():
+            await self.stop_gracefully_async()
 
     async def stop_gracefully_async(self) -> None:
         """Like `stop_gracefully`, without blocking the event loop. Cancelling it does not cancel the stop."""
@@ -86,7 +87,7 @@ class Running:
 
     async def terminated(self) -> None:
         """Like `await_termination`, without blocking the event loop."""
-        _process.check_not_forked()
+        _process.enter()
         await asyncio.wrap_future(self._ended)
 
     async def ready(self, timeout: Duration = 60) -> None:
@@ -95,6 +96,7 @@ class Running:
 
     async def committed(self, time_ms: int, timeout: Duration = 60) -> None:
         """Like `await_committed`, without blocking the event loop."""
+        _process.enter()
         await _loops.awaited(self._native.commit(time_ms, milliseconds(timeout, "timeout") or 0).poll)
 
     async def processed(self, timeout: Duration = 60) -> int:
@@ -102,11 +104,12 @@ class Running:
 
         Raises a `RetryError` after `timeout`. Pushes that go `through` a topic are not covered: wait for their results in a `Feed`.
         """
+        _process.enter()
         return await _loops.awaited(self._native.commit(None, milliseconds(timeout, "timeout") or 0).poll)
 
     def is_running(self) -> bool:
-        """Returns False once the application has stopped, with or without an error."""
-        return not self._ended.done()
+        """Returns False once the application has stopped, with or without an error, and in a forked child."""
+        return not _process.is_forked() and not self._ended.done()
 
     def stop_gracefully(self) -> None:
         """Stops receiving, commits what was received, and writes a checkpoint. Raises the error that has stopped the application."""
@@ -117,6 +120,7 @@ class Running:
         self._stop(gracefully=False)
 
     def _stop(self, gracefully: bool) -> None:
+        _process.enter()
         try:
             _process.interruptibly(lambda: self._native.stop(gracefully))
         finally:
@@ -127,7 +131,7 @@ class Running:
 
     def await_termination(self, timeout: Duration | None = None) -> bool:
         """Waits until the application stops, and raises its error. Returns False after `timeout`. Ctrl-C ends only the wait."""
-        _process.check_not_forked()
+        _process.enter()
         timeout_ms = milliseconds(timeout, "timeout")
         if timeout_ms is not None and not wait([self._ended], timeout_ms / 1000).done:
             return False
@@ -165,13 +169,13 @@ class Running:
 
     def progress(self) -> Progress:
         """Returns how far the application is. In a cluster, times are those of this process's slowest task, and counts are sums."""
-        _process.check_not_forked()
+        _process.enter()
         columns = list(zip(*self._native.progress(), strict=True)) or [(0,)] * len(Progress._fields)
         return Progress(*map(min, columns[:3]), *map(sum, columns[3:-1]), max(columns[-1]))  # type: ignore[call-arg]
 
     def prometheus(self) -> str:
         """Returns all metrics in Prometheus's text format."""
-        _process.check_not_forked()
+        _process.enter()
         return self._native.prometheus()
 
     def batches(self) -> "Batches":
@@ -184,7 +188,7 @@ class Running:
     def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]: ...
     def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]:
         """Returns the committed state of an operator, by its name or by the stream that it has returned."""
-        _process.check_not_forked()
+        _process.enter()
         readable = {node.arguments["name"]: node for node in self._plan.nodes if node.has_state and not node.has_event_time}
         node = readable.get(operator) if isinstance(operator, str) else operator._node
         if node is None or node.input is None or node not in readable.values():
@@ -197,7 +201,7 @@ class Running:
 
 def _next_of(events: SimpleQueue[str]) -> str:
     while True:
-        _process.check_not_forked()
+        _process.enter()
         with contextlib.suppress(Empty):
             return events.get(timeout=_SIGNAL_SECONDS)
 

@@ -39,7 +39,7 @@ class LiveState(Generic[K, S]):
 
     def get_many(self, keys: Iterable[K]) -> list[S | None]:
         """Returns the states of several keys after the same batch."""
-        _process.check_not_forked()
+        _process.enter()
         return self._native.get_many(list(keys))
 
     async def get_async(self, key: K) -> S | None:
@@ -51,7 +51,7 @@ class LiveState(Generic[K, S]):
 
         The function runs between two batches, so the next one waits for it. Its changes are undone.
         """
-        _process.check_not_forked()
+        _process.enter()
         if self._kind is None or self._kind not in KINDS:
             raise TypeError("read() is for the state of map_with_collection. Use get()")
         kind, time_ms = KINDS[self._kind], self._running.progress().committed_ms
