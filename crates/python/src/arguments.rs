@@ -65,8 +65,8 @@ impl<'py> Arguments<'py> {
         Ok(if self.flag(name)? { set(builder) } else { builder })
     }
 
-    pub(crate) fn set_data_loss<B>(&self, builder: B, set: impl FnOnce(B, DataLoss) -> B) -> Result<B> {
-        self.set(builder, "on_data_loss", |builder, policy: String| {
+    pub(crate) fn set_data_loss<B>(&self, builder: B, name: &str, set: impl FnOnce(B, DataLoss) -> B) -> Result<B> {
+        self.set(builder, name, |builder, policy: String| {
             set(builder, if policy == "skip" { DataLoss::Skip } else { DataLoss::Stop })
         })
     }

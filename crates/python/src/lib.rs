@@ -13,6 +13,7 @@
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
 
 mod arguments;
+mod changes;
 mod channel;
 mod collections;
 mod columns;
@@ -32,6 +33,7 @@ mod kafka_input;
 mod kafka_output;
 mod keyed;
 mod keys;
+mod lake;
 mod logging;
 mod migrations;
 mod outside;

@@ -45,7 +45,7 @@ pub(crate) fn partitioned(options: &Arguments<'_>, decode: Decoder) -> Result<im
     source = options.set(source, "min_records_per_partition", PartitionedSource::min_records_per_partition)?;
     source = options.set_duration(source, "broker_timeout", PartitionedSource::broker_timeout)?;
     source = options.set_duration(source, "discovery_interval", PartitionedSource::discovery_interval)?;
-    options.set_data_loss(source, PartitionedSource::on_data_loss)
+    options.set_data_loss(source, "on_data_loss", PartitionedSource::on_data_loss)
 }
 
 struct Log(Connector);

@@ -2,18 +2,17 @@
 
 use millpond::receivers::{HttpSource, KinesisSource, MqttSource};
 use millpond::source::{Receiver, ReceiverSource, SocketSource};
-use millpond::{Datum, Graph, Result};
+use millpond::{DStream, Graph, Result};
 
 use crate::arguments::Arguments;
-use crate::graph::Records;
 
 /// Adds a source with the options of `millpond.Intake`.
-pub(crate) fn add<'g, R: Receiver>(
+pub(crate) fn add<'g, R: Receiver, T: Send + 'static>(
     graph: &Graph<'g>,
     name: &str,
     options: &Arguments<'_>,
-    mut source: ReceiverSource<R, Datum>,
-) -> Result<Records<'g>> {
+    mut source: ReceiverSource<R, T>,
+) -> Result<DStream<'g, T>> {
     source = options.set_flag(source, "skip_malformed", ReceiverSource::skip_malformed)?;
     source = options.set(source, "max_rate", ReceiverSource::max_rate)?;
     source = options.set(source, "block_limit_bytes", ReceiverSource::block_limit_bytes)?;
@@ -36,13 +35,24 @@ pub(crate) fn socket(options: &Arguments<'_>) -> Result<SocketSource> {
 
 pub(crate) fn http(options: &Arguments<'_>) -> Result<HttpSource> {
     let http = options.set_each(HttpSource::get(options.text("url")?), "headers", HttpSource::header)?;
+    let http = options.set_data_loss(http, "on_large_record", HttpSource::on_large_record)?;
     options.set_duration(http, "idle_limit", HttpSource::idle_limit)
 }
 
 pub(crate) fn kinesis(options: &Arguments<'_>) -> Result<KinesisSource> {
-    options.set_settings(KinesisSource::stream(options.text("stream")?), KinesisSource::setting)
+    let mut kinesis = KinesisSource::stream(options.text("stream")?);
+    kinesis = options.set_flag(kinesis, "start_at_latest", KinesisSource::start_at_latest)?;
+    kinesis = options.set(kinesis, "start_at_timestamp", KinesisSource::start_at_timestamp)?;
+    kinesis = options.set(kinesis, "record_limit_bytes", KinesisSource::record_limit_bytes)?;
+    kinesis = options.set(kinesis, "concurrent_reads", KinesisSource::concurrent_reads)?;
+    kinesis = options.set_data_loss(kinesis, "on_data_loss", KinesisSource::on_data_loss)?;
+    kinesis = options.set_data_loss(kinesis, "on_large_record", KinesisSource::on_large_record)?;
+    options.set_settings(kinesis, KinesisSource::setting)
 }
 
 pub(crate) fn mqtt(options: &Arguments<'_>) -> Result<MqttSource> {
-    Ok(MqttSource::subscribe(options.text("url")?, options.text("client_id")?, options.get::<Vec<String>>("topics")?))
+    let topics: Vec<String> = options.get("topics")?;
+    let mqtt = MqttSource::subscribe(options.text("url")?, options.text("client_id")?, topics);
+    let mqtt = options.set_data_loss(mqtt, "on_data_loss", MqttSource::on_data_loss)?;
+    options.set_data_loss(mqtt, "on_large_record", MqttSource::on_large_record)
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use millpond::datum::Token;
 use millpond::kafka::{KafkaSink, Partitioner};
-use millpond::objects::ObjectSink;
+use millpond::objects::{ObjectSink, Parquet};
 use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{CsvCells, Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
 use millpond::{BatchTime, Datum, Error, Result};
@@ -34,11 +34,16 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         _ => "FIELDS",
     });
     let batch_header = sink.optional("batch_header")?;
-    let (sink, whole) = match &*sink.text("kind")? {
-        "kafka" => Whole::of(&sink, kafka(&sink)?).map(|(kafka, whole)| (AnySink(kafka.into_sink()), Some(whole)))?,
-        _ => (connect(&sink, format)?, None),
+    let (sink, whole, columns) = match &*sink.text("kind")? {
+        "kafka" => {
+            Whole::of(&sink, kafka(&sink)?).map(|(kafka, whole)| (AnySink(kafka.into_sink()), Some(whole), None))?
+        }
+        "parquet" | "delta" | "iceberg" => {
+            crate::lake::sink(&sink).map(|(sink, columns)| (sink, None, Some(columns)))?
+        }
+        _ => (connect(&sink, format)?, None, None),
     };
-    let encoder = Encoder { format, whole, publisher, batch_header, is_test };
+    let encoder = Encoder { format, whole, columns, publisher, batch_header, is_test };
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
     let stream = match stream {
@@ -60,7 +65,7 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
     Ok(())
 }
 
-struct AnySink((Box<dyn Sink>, bool));
+pub(crate) struct AnySink(pub(crate) (Box<dyn Sink>, bool));
 
 impl IntoSink for AnySink {
     fn into_sink(self) -> (Box<dyn Sink>, bool) {
@@ -134,7 +139,7 @@ fn local<E: Send + 'static>(files: FileSink<E>, sink: &Arguments<'_>) -> Result<
     sink.set(files, "part_limit_bytes", FileSink::part_limit_bytes)
 }
 
-fn objects<E>(objects: ObjectSink<E>, sink: &Arguments<'_>) -> Result<ObjectSink<E>> {
+pub(crate) fn objects<E>(objects: ObjectSink<E>, sink: &Arguments<'_>) -> Result<ObjectSink<E>> {
     let objects = sink.set(objects, "object_limit_bytes", ObjectSink::object_limit_bytes)?;
     sink.set_duration(objects, "object_interval", ObjectSink::object_interval)
 }
@@ -155,6 +160,7 @@ enum Format {
 struct Encoder {
     format: Format,
     whole: Option<Whole>,
+    columns: Option<Parquet<Datum>>,
     publisher: Publisher,
     batch_header: Option<String>,
     /// A test reads records as Python has made them, but still sees if they cannot be encoded.
@@ -185,6 +191,9 @@ impl Encoder {
             Format::Datum => Cow::Borrowed(record),
             _ => self.publisher.form_of(record)?,
         };
+        if let Some(columns) = &self.columns {
+            return columns.encode(record, out);
+        }
         let header = self.batch_header.as_ref().zip(batch).map(|(name, batch)| (name, batch.as_ms().to_string()));
         if let Some(whole) = self.whole.as_ref().filter(|whole| whole.takes(record)) {
             return whole.write(record, !matches!(self.format, Format::Json), header, out);

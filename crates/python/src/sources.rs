@@ -47,6 +47,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
             let receiver = own_sources::receiver(&source)?.decode(own_sources::decoder(node, decode)?);
             receivers::add(graph, &name, &source, receiver)?
         }
+        "postgres" => crate::changes::add(graph, &name, &source)?,
         "socket" => receivers::add(graph, &name, &source, receivers::socket(&source)?.decode(decode))?,
         "http" => receivers::add(graph, &name, &source, receivers::http(&source)?.raw().decode(decode))?,
         "kinesis" => receivers::add(graph, &name, &source, receivers::kinesis(&source)?.raw().decode(decode))?,
@@ -96,7 +97,7 @@ fn kafka(source: &Arguments<'_>) -> Result<KafkaSource> {
     let kafka = source.set_flag(kafka, "skip_malformed", KafkaSource::skip_malformed)?;
     let kafka = source.set(kafka, "max_rate_per_partition", KafkaSource::max_rate_per_partition)?;
     let kafka = source.set_duration(kafka, "broker_timeout", KafkaSource::broker_timeout)?;
-    let kafka = source.set_data_loss(kafka, KafkaSource::on_data_loss)?;
+    let kafka = source.set_data_loss(kafka, "on_data_loss", KafkaSource::on_data_loss)?;
     let kafka = source.set_flag(kafka, "keep_records_in_log", KafkaSource::keep_records_in_log)?;
     let kafka =
         source.set(kafka, "from_offsets", |kafka, given| kafka.starting_offsets(StartingOffsets::Given(given)))?;

@@ -11,15 +11,20 @@ use millpond::{BoxError, Datum, MaterializedTable, Result};
 use crate::arguments::{Arguments, unknown};
 use crate::graph::{Stream, Streams, compose, parts};
 use crate::keys::Keyed;
-use crate::{migrations, schemas};
+use crate::{changes, migrations, schemas};
 
 pub(crate) type Table<'g> = MaterializedTable<'g, Datum, Datum>;
 
 pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
     let pairs = match (operator, streams.take(node, "input")?) {
-        ("to_table", Stream::Keyed(Keyed::Any(pairs))) => {
-            let may_be_partial = node.flag("debezium")?;
-            let table = pairs.map(move |(key, row)| Change { key, row, may_be_partial }).to_table(&node.text("name")?);
+        ("to_table", input) => {
+            let (name, may_be_partial) = (node.text("name")?, node.flag("debezium")?);
+            let table = match input {
+                Stream::Keyed(Keyed::Any(pairs)) => {
+                    pairs.map(move |(key, row)| Change { key, row, may_be_partial }).to_table(&name)
+                }
+                edits => Table::of_edits(&name, edits.records().try_map(changes::edit), changes::patch),
+            };
             let table = node.set(
                 table,
                 "waits",
@@ -50,6 +55,9 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 _ => Datum::default(),
             })
         }
+        ("table_updates", Stream::Table(table)) if node.flag("with_before")? => table
+            .differences()
+            .map_values(|rows| Datum::pair(&rows.before.unwrap_or_default(), &rows.after.unwrap_or_default())),
         ("table_updates", Stream::Table(table)) => table.updates().map_values(Option::unwrap_or_default),
         (_, Stream::Keyed(Keyed::Any(pairs))) => {
             let (Stream::Table(table), keeps_left) = (streams.take(node, "other")?, node.flag("keeps_left")?) else {

@@ -34,7 +34,9 @@ def test_messages_of_mqtt_come_with_their_topic(tmp_path):
 
 def test_all_shards_of_kinesis_are_read(tmp_path):
     with server_of("kinesis") as stream:
-        assert sorted(copied(tmp_path, mp.KinesisSource(**stream), Memory(), 3, int)) == [1, 2, 3]
+        assert sorted(copied(tmp_path / "all", mp.KinesisSource(**stream), Memory(), 3, int)) == [1, 2, 30]
+        with pytest.raises(mp.Error, match='on_large_record="skip"'):
+            copied(tmp_path / "small", mp.KinesisSource(**stream, record_limit_bytes=1, start_at_timestamp=1), Memory(), 3)
 
 
 def test_a_wrong_option_is_refused_at_its_line():

@@ -65,7 +65,7 @@ fn run(server: Server) -> Result<()> {
         Server::Kinesis => {
             let server = KinesisServer::start()?;
             server.create_stream("numbers", 2)?;
-            server.put("numbers", &["1", "2", "3"])?;
+            server.put("numbers", &["1", "2", "30"])?;
             serve(&json!({ "stream": "numbers", "settings": BTreeMap::from(server.settings()) }));
         }
         Server::Mqtt => {

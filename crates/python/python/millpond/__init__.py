@@ -38,9 +38,11 @@ from millpond.events import EventStream, Late, Revision, Window, Windowed
 from millpond.feeds import Feed, Subscription
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
+from millpond.lake import DeltaSink, IcebergSink, ParquetSink, TableOptions
 from millpond.needs import Need, Needs
 from millpond.own_sink import Transaction, TransactionalSink, TransactionalStore
 from millpond.own_sources import PartitionedLog, PartitionedSource, ReceiverSource
+from millpond.postgres import Change, PostgresSource
 from millpond.receivers import HttpSource, KinesisSource, MqttSource
 from millpond.records import KafkaInput, KafkaOutput
 from millpond.running import Batch, Progress, Running
@@ -55,11 +57,13 @@ __all__ = [
     "Call",
     "CallFailed",
     "Calls",
+    "Change",
     "Channel",
     "Cluster",
     "ConfigurationError",
     "DStream",
     "DeadLetter",
+    "DeltaSink",
     "Error",
     "EventStream",
     "Failed",
@@ -68,6 +72,7 @@ __all__ = [
     "FileSource",
     "ForkedError",
     "HttpSource",
+    "IcebergSink",
     "Intake",
     "KafkaConnection",
     "KafkaInput",
@@ -85,9 +90,11 @@ __all__ = [
     "MqttSource",
     "Need",
     "Needs",
+    "ParquetSink",
     "PartitionedLog",
     "PartitionedSource",
     "PostgresSink",
+    "PostgresSource",
     "Progress",
     "Queue",
     "ReceiverSource",
@@ -108,6 +115,7 @@ __all__ = [
     "StreamingContext",
     "Subscription",
     "Table",
+    "TableOptions",
     "TaskFailed",
     "Transaction",
     "TransactionalSink",

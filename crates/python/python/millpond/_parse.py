@@ -43,7 +43,7 @@ _SCALARS: dict[Any, tuple[tuple[type, ...], Parse]] = {
     timedelta: ((int,), lambda micros: timedelta(microseconds=micros)),
     UUID: ((str,), UUID),
 }
-_LISTS: dict[Any, type] = {
+LISTS: dict[Any, type] = {
     **{cls: cls for cls in (list, tuple, set, frozenset, deque)},
     **dict.fromkeys([abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable, abc.Reversible, abc.Container], list),
     **dict.fromkeys([abc.Set, abc.MutableSet], set),
@@ -116,7 +116,7 @@ class Parser:
         if isinstance(origin, enum.EnumMeta):
             members: dict[str, Any] = dict(origin.__members__)
             return lambda value: members[value] if type(value) is str and value in members else origin(value)
-        if origin in _LISTS:
+        if origin in LISTS:
             return self._list(annotation, where)
         if origin in MAPS:
             return self._map(annotation, where)
@@ -165,7 +165,7 @@ class Parser:
         return parse
 
     def _list(self, annotation: Any, where: str) -> Parse:
-        cls, arguments = _LISTS[typing.get_origin(annotation) or annotation], typing.get_args(annotation)
+        cls, arguments = LISTS[typing.get_origin(annotation) or annotation], typing.get_args(annotation)
         is_fixed = cls is tuple and hasattr(annotation, "__args__") and ... not in arguments
         parts = [self._parser(one, f"a part of {where}") for one in arguments if one not in (..., ())]
         part = parts[0] if parts else self._any
@@ -300,7 +300,7 @@ def _shape(annotation: Any) -> str:
     if cls in _types.UNIONS:
         shapes = {_shape(one) for one in _types.without_none(annotation)}
         return shapes.pop() if len(shapes) == 1 else "any"
-    if cls in _LISTS or cls in (bytes, bytearray):
+    if cls in LISTS or cls in (bytes, bytearray):
         return "list"
     if getattr(cls, "__pydantic_root_model__", False) or getattr(getattr(cls, "__struct_config__", None), "array_like", False):
         return "any"

@@ -28,33 +28,39 @@ class Field(NamedTuple):
     """Set if a cell may hold JSON, such as a list or the number of an enum. Raises an exception for a text that does not fit."""
 
 
-def _options(annotation: Any) -> list[Any]:
+def options_of(annotation: Any) -> list[Any]:
     annotation = _types.unwrapped(annotation)
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin is Annotated:
-        return _options(arguments[0])
-    return [option for one in arguments for option in _options(one)] if origin in _types.UNIONS else [annotation]
+        return options_of(arguments[0])
+    return [option for one in arguments for option in options_of(one)] if origin in _types.UNIONS else [annotation]
 
 
 def _field(name: str, annotation: Any, has_default: bool = False) -> Field:
-    options = _options(annotation)
+    options = options_of(annotation)
     kinds = {_KINDS.get(typing.get_origin(one) or one, "other") for one in options if one is not type(None)}
     kind = min(kinds) if len(kinds) == 1 else "number" if kinds <= {"int", "float", "number"} else "other"
     check = _parse.Parser(annotation).parse if kind == "other" or len(kinds) > 1 else None
     return Field(name, kind, type(None) in options, has_default, check)
 
 
-def _fields(annotation: Any) -> list[Field]:
-    cls, hints = typing.get_origin(annotation) or annotation, _types.field_hints(annotation)
-    if _types.is_typed_dict(cls):
-        return [_field(name, hint, name not in _types.required_keys(cls)) for name, hint in hints.items()]
+def columns_of(cls: Any) -> dict[str, str]:
+    """Returns the name of the column for each field of a class."""
+    hints = _types.field_hints(cls)
     names = [*(_codec.fields_of(cls) or ()), *(name for name, one in hints.items() if isinstance(one, dataclasses.InitVar))]
     columns = dict(zip(names, getattr(cls, "__struct_encode_fields__", names), strict=True))
     for name, field in _codec.pydantic_fields(cls).items():
         columns[name] = field.validation_alias if isinstance(field.validation_alias, str) else name
+    return columns
+
+
+def _fields(annotation: Any) -> list[Field]:
+    cls, hints = typing.get_origin(annotation) or annotation, _types.field_hints(annotation)
+    if _types.is_typed_dict(cls):
+        return [_field(name, hint, name not in _types.required_keys(cls)) for name, hint in hints.items()]
     derived = [field.name for field in dataclasses.fields(cls) if not field.init] if dataclasses.is_dataclass(cls) else []
     optional = {*_codec.defaults_of(cls), *derived}
-    return [_field(columns[name], hints.get(name, Any), name in optional) for name in names]
+    return [_field(column, hints.get(name, Any), name in optional) for name, column in columns_of(cls).items()]
 
 
 class Parser(_parse.Parser):

@@ -53,6 +53,8 @@ class Stream:
             raise TypeError(f"sink needs a name, and then a sink such as FileSink, but its second argument is {sink!r}")
         if key is not None and sink._arguments["kind"] == "postgres":
             raise TypeError("the rows of a table have no key function. Use PostgresSink(..., upsert=[column])")
+        if key is not None and sink._arguments["format"] == "columns":
+            raise TypeError("rows with columns have no key function. Return the whole row from value=")
         node, is_text = self._node, sink._arguments["format"] == "text"
         if key is not None or (value is not None and is_text):
             key_of = (lambda _: None) if key is None else _functions.checked(key, "sink")
@@ -63,4 +65,6 @@ class Stream:
         elif node.arguments.get("errors") and sink._arguments["kind"] == "kafka":
             is_limited = "message.max.bytes" not in (sink._arguments.get("settings") or {})
             node = self._step("map", _for_kafka, can_be_split=False) if is_limited else node
+        if check := sink._arguments.get("check"):
+            node = Stream(self._plan, node)._step("map", check, can_be_split=False)
         self._plan.add(Node("sink", {"name": name, "sink": sink._arguments, "has_key": key is not None}, node))

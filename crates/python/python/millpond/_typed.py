@@ -29,7 +29,7 @@ _CONVERSIONS: dict[Any, dict[type, Parse]] = {
 }
 
 
-class _Values(_parse.Parser):
+class Values(_parse.Parser):
     def __init__(self, annotation: Any) -> None:
         self.needs_names = False
         self._current = threading.local()
@@ -97,7 +97,7 @@ class _Values(_parse.Parser):
         return parse
 
 
-def _advised(parser: _Values, value: Any, advice: str) -> Any:
+def _advised(parser: Values, value: Any, advice: str) -> Any:
     try:
         return parser.parse(value)
     except TypeError as error:
@@ -108,8 +108,8 @@ class Parser:
     """The function that makes the records of such a source."""
 
     def __init__(self, source: dict[str, Any], annotation: Any) -> None:
-        self._values = _Values(annotation)
-        self._keys = _Values(source["key_type"]) if "key_type" in source else None
+        self._values = Values(annotation)
+        self._keys = Values(source["key_type"]) if "key_type" in source else None
         both = [one for one in (self._values, self._keys) if one is not None]
         self.warnings = [warning for one in both for warning in one.warnings]
         for one in both:

@@ -137,7 +137,17 @@ def positive(name: str, value: int | None) -> int | None:
     return value
 
 
-class Intake(TypedDict, total=False):
+class _IntakeLimits(TypedDict, total=False):
+    max_rate: int | None
+    restart_delay: Duration | None
+    stop_limit: Duration | None
+    block_interval: Duration | None
+    block_limit_bytes: int | None
+    blocks_waiting_limit: int | None
+    group_limit_bytes: int | None
+
+
+class Intake(_IntakeLimits, total=False):
     """The options of all sources that write what they receive to the application's log.
 
     In a cluster, records go `through` a Kafka topic instead. With `skip_malformed`, those that are no text or no JSON are counted and
@@ -147,13 +157,6 @@ class Intake(TypedDict, total=False):
 
     through: KafkaTopic | None
     skip_malformed: bool
-    max_rate: int | None
-    restart_delay: Duration | None
-    stop_limit: Duration | None
-    block_interval: Duration | None
-    block_limit_bytes: int | None
-    blocks_waiting_limit: int | None
-    group_limit_bytes: int | None
 
 
 def of_intake(given: Mapping[str, Any]) -> dict[str, Any]:
@@ -179,11 +182,13 @@ class SocketSource(Source):
         self,
         address: str,
         *,
+        skip_malformed: bool = False,
+        through: KafkaTopic | None = None,
         line_limit_bytes: int | None = None,
         connect_limit: Duration | None = None,
-        **intake: Unpack[Intake],
+        **intake: Unpack[_IntakeLimits],
     ) -> None:
-        self._arguments = of_intake(intake) | {
+        self._arguments = of_intake({**intake, "skip_malformed": skip_malformed, "through": through}) | {
             "kind": "socket",
             "address": address,
             "line_limit_bytes": positive("line_limit_bytes", line_limit_bytes),

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _parse, _process, _rows, _typed, _version
+from millpond import _codec, _millpond, _parse, _process, _rows, _typed, _version, postgres
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
@@ -21,6 +21,7 @@ from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
 from millpond.needs import Need, Needs
 from millpond.own_sources import OwnSource
+from millpond.postgres import Change, PostgresSource
 from millpond.running import Running
 from millpond.streams import DStream
 from millpond.tables import Table, pair_of
@@ -123,6 +124,10 @@ class StreamingContext:
     @overload
     def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...
     @overload
+    def source(self, name: str, source: PostgresSource, record_type: type[T]) -> DStream[Change[T]]: ...
+    @overload
+    def source(self, name: str, source: PostgresSource, record_type: object = dict) -> DStream[Change[Any]]: ...  # type: ignore[overload-overlap]
+    @overload
     def source(self, name: str, source: Keyed, record_type: object = str) -> DStream[Any]: ...
     @overload
     def source(self, name: str, source: Source) -> DStream[str]: ...
@@ -149,13 +154,13 @@ class StreamingContext:
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        if format not in ("json", "csv", "typed"):
+        parser: _typed.Parser | postgres.Parser | _parse.Parser
+        if format in ("typed", "changes"):
+            parser = (_typed.Parser if format == "typed" else postgres.Parser)(source._arguments, record_type)
+        elif format in ("json", "csv"):
+            parser = (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
+        else:
             return stream
-        parser = (
-            _typed.Parser(source._arguments, record_type)
-            if format == "typed"
-            else (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
-        )
         for warning in parser.warnings:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
         node.arguments |= parser.arguments()
@@ -163,16 +168,24 @@ class StreamingContext:
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
         return DStream(self._plan, stream._step(kind, parser.parse))
 
-    def table(self, name: str, source: KafkaSource | Keyed | Channel[Any] | Queue[Any], row_type: type[T]) -> Table[Any, T]:
+    def table(
+        self, name: str, source: KafkaSource | Keyed | PostgresSource | Channel[Any] | Queue[Any], row_type: type[T]
+    ) -> Table[Any, T]:
         """Reads a compacted topic, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row.
 
         Keys are `str`, unless the source is the result of `records(key_type)` or of `debezium()`. A `Channel` or a `Queue` must get
-        pairs of a key and a row or None.
+        pairs of a key and a row or None. A `PostgresSource` of one table has its primary key.
         """
+        if isinstance(source, PostgresSource):
+            if len(source._arguments["tables"]) != 1:
+                raise TypeError("table needs a source of one table. For several, call source(), and then as_table() for each")
+            return self.source(name, source, row_type).as_table(f"{name}.table")
         if isinstance(source, Channel | Queue):
             return Table(self.source(name, source), f"{name}.table")
         if not isinstance(source, KafkaSource | Keyed):
-            raise TypeError(f"table needs a KafkaSource, but it got {source!r}. For other sources, call to_table on their pairs")
+            raise TypeError(
+                f"table needs a KafkaSource or a PostgresSource, but it got {source!r}. For other sources, call to_table on their pairs"
+            )
         arguments = {"key_type": str} | source._arguments | {"keep_records_in_log": not self._plan.is_shared}
         records = self.source(name, Keyed(arguments), row_type)
         return Table(records if "debezium" in arguments else records.map(pair_of), f"{name}.table")

@@ -1,15 +1,19 @@
 """Sources for HTTP streams, MQTT and Kinesis. All take the options of `Intake`.
 
 With `KafkaRecord` as their type, records also have their key, topic, time and headers.
+
+A record above 3 MiB stops the application, and so do records that the server has dropped. With `on_large_record="skip"` and
+`on_data_loss="skip"`, they are reported instead.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from datetime import datetime
+from typing import TYPE_CHECKING, Literal
 
-from millpond._types import Duration, milliseconds
-from millpond.connectors import Intake, Settings, Source, as_list, as_texts, of_intake
+from millpond._types import Duration, epoch_ms, milliseconds
+from millpond.connectors import Intake, Settings, Source, as_list, as_texts, of_intake, one_of, positive
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -27,6 +31,7 @@ class HttpSource(Source):
         *,
         headers: Mapping[str, str] | None = None,
         idle_limit: Duration | None = None,
+        on_large_record: Literal["stop", "skip"] = "stop",
         **intake: Unpack[Intake],
     ) -> None:
         self._arguments = of_intake(intake) | {
@@ -34,6 +39,7 @@ class HttpSource(Source):
             "url": url,
             "headers": as_texts(headers),
             "idle_limit": milliseconds(idle_limit, "idle_limit"),
+            "on_large_record": one_of("on_large_record", on_large_record, "stop", "skip"),
         }
 
 
@@ -48,6 +54,9 @@ class MqttSource(Source):
         url: str,
         client_id: str,
         topics: str | Sequence[str],
+        *,
+        on_data_loss: Literal["stop", "skip"] = "stop",
+        on_large_record: Literal["stop", "skip"] = "stop",
         **intake: Unpack[Intake],
     ) -> None:
         self._arguments = of_intake(intake) | {
@@ -55,21 +64,41 @@ class MqttSource(Source):
             "url": url,
             "client_id": client_id,
             "topics": as_list(topics),
+            "on_data_loss": one_of("on_data_loss", on_data_loss, "stop", "skip"),
+            "on_large_record": one_of("on_large_record", on_large_record, "stop", "skip"),
         }
 
 
 class KinesisSource(Source):
-    """The records of all shards of a stream, exactly once. Region and credentials come from the environment, or from `settings`."""
+    """The records of all shards of a stream, exactly once. Region and credentials come from the environment, or from `settings`.
+
+    The first start begins with the oldest record, unless you set `start_at_latest` or `start_at_timestamp`. Up to `concurrent_reads`
+    shards are read at once. `record_limit_bytes` says which records are large.
+    """
 
     def __init__(
         self,
         stream: str,
         *,
         settings: Settings | None = None,
+        start_at_latest: bool = False,
+        start_at_timestamp: datetime | int | None = None,
+        on_data_loss: Literal["stop", "skip"] = "stop",
+        on_large_record: Literal["stop", "skip"] = "stop",
+        record_limit_bytes: int | None = None,
+        concurrent_reads: int | None = None,
         **intake: Unpack[Intake],
     ) -> None:
+        if start_at_latest and start_at_timestamp is not None:
+            raise TypeError("KinesisSource takes either start_at_latest or start_at_timestamp")
         self._arguments = of_intake(intake) | {
             "kind": "kinesis",
             "stream": stream,
             "settings": as_texts(settings),
+            "start_at_latest": start_at_latest,
+            "start_at_timestamp": start_at_timestamp and epoch_ms(start_at_timestamp),
+            "on_data_loss": one_of("on_data_loss", on_data_loss, "stop", "skip"),
+            "on_large_record": one_of("on_large_record", on_large_record, "stop", "skip"),
+            "record_limit_bytes": positive("record_limit_bytes", record_limit_bytes),
+            "concurrent_reads": positive("concurrent_reads", concurrent_reads),
         }

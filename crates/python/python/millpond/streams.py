@@ -17,6 +17,7 @@ from millpond._types import Duration, milliseconds
 from millpond.aggregations import Aggregation, Count, count
 from millpond.connectors import Sink
 from millpond.errors import Failed
+from millpond.postgres import Change
 
 if TYPE_CHECKING:
     from millpond.events import EventStream
@@ -210,6 +211,10 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
     def to_table(self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]:
         """Keeps the newest value of each key as state. None removes its key."""
         return tables.Table(self, name)
+
+    def as_table(self: DStream[Change[V]], name: str, table: str | None = None) -> tables.Table[Any, V]:
+        """Keeps the rows of a `PostgresSource` as state, by their primary key. `table` chooses one of several, and defaults to `name`."""
+        return tables.of_changes(self, name, table)
 
     def join_table(self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W]]]:
         """Pairs each value with the row of its key, and drops those without one. In a cluster, `shuffle` the stream first."""

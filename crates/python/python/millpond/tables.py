@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from millpond._functions import checked
 from millpond._plan import Node
 from millpond._stream import Stream
+from millpond.postgres import edits_of
 from millpond.records import KafkaInput
 
 if TYPE_CHECKING:
@@ -23,11 +25,15 @@ class Table(Stream, Generic[K, R]):
     After each start, a stream that is joined with it waits until it has the rows that existed at that start.
     """
 
-    def __init__(self, pairs: DStream[Any], name: str) -> None:
-        source = pairs._node.origin().arguments.get("source", {})
-        node = Node("to_table", {"name": name, "debezium": source.get("debezium")}, pairs._keyed("any"), has_state=True)
-        super().__init__(pairs._plan, pairs._plan.add(node))
-        self._stream_of = pairs._of
+    def __init__(self, records: DStream[Any], name: str, *, of_edits: bool = False) -> None:
+        arguments = {"name": name, "debezium": records._node.origin().arguments.get("source", {}).get("debezium")}
+        node = Node("to_table", arguments, records._node if of_edits else records._keyed("any"), has_state=True)
+        super().__init__(records._plan, records._plan.add(node))
+        self._stream_of = records._of
+
+    def differences(self) -> DStream[tuple[K, tuple[R | None, R | None]]]:
+        """Returns each key that a batch has changed, with its rows before and after. None stands for no row."""
+        return self._stream_of(self._plan.add(Node("table_updates", {"with_before": True}, self._node, key_type="any")))
 
     def updates(self) -> DStream[tuple[K, R | None]]:
         """Returns the rows that each batch has changed, with None for a removed one. A `KafkaSink` writes that as a tombstone."""
@@ -72,6 +78,21 @@ class Table(Stream, Generic[K, R]):
         """Sets the version of the rows, like `DStream.schema`."""
         self._schema(version, migrate)
         return self
+
+
+def of_changes(changes: DStream[Any], name: str, table: str | None) -> Table[Any, Any]:
+    first = changes._node
+    while first.input is not None:
+        first = first.input
+    known = first.arguments.get("source", {}).get("tables", [])
+    table = name if table is None and len(known) > 1 else table
+    if known and table not in (None, *known):
+        raise ValueError(f"the source has no table {table!r}. Pass one of {known} as table=")
+    if changes._node.origin() is first and len(known) == 1:
+        table = known[0]
+    return Table(
+        changes._of(changes._step("flat_map", functools.partial(edits_of, table), can_be_split=False)), name, of_edits=True
+    )
 
 
 def join(stream: DStream[Any], table: Table[Any, Any], *, keeps_left: bool) -> DStream[Any]:

@@ -1,6 +1,7 @@
 """Tests a pipeline without servers and without waiting. With pytest, the fixture `pond` makes a `Pond`."""
 
 import contextlib
+import dataclasses
 import tempfile
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -10,6 +11,7 @@ from millpond._types import Duration, milliseconds
 from millpond.context import StreamingContext
 from millpond.errors import Error
 from millpond.kafka import KafkaRecord
+from millpond.postgres import Change
 from millpond.running import Running
 from millpond.state import LiveState
 
@@ -74,6 +76,9 @@ class Pond:
                 if "channel" in arguments.get("source", {}):
                     # A fed channel would read JSON. A fed socket never connects, and reads any format.
                     arguments["source"] = {"kind": "socket", "address": "localhost:1"}
+                elif arguments.get("format") == "changes":
+                    fed = {"kind": "socket", "address": "localhost:1", "tables": arguments["source"]["tables"]}
+                    arguments |= {"source": fed, "format": "datum"}
             self._running = app._start(self._rig)
         return self._running
 
@@ -84,10 +89,15 @@ class Pond:
         return self._nodes[operator, name]
 
     def feed(self, source: str, records: Iterable[Any]) -> "Pond":
-        """Adds records to the next batch of a source. One that reads JSON takes its text, or values that become JSON."""
+        """Adds records to the next batch of a source. One that reads JSON takes its text, or values that become JSON.
+
+        A `PostgresSource` takes a `Change`, such as `Change("insert", 7, row, table="orders")`.
+        """
         if isinstance(records, str | bytes):
             raise TypeError("feed needs a list of records")
         arguments = self._named("source", source)
+        if tables := arguments["source"].get("tables"):
+            records = [(_of_one(tables, change), "fed by the test") for change in records]
         if queue := arguments["source"].get("queue"):
             queue.push(list(records))
         else:
@@ -138,6 +148,12 @@ class Pond:
     def state(self, operator: str) -> LiveState[Any, Any]:
         """Returns the committed state of an operator, until the next `crash`. This restarts the pipeline, to get a checkpoint."""
         return self.stop_gracefully().running().state(operator)
+
+
+def _of_one(tables: list[str], change: object) -> Change[Any]:
+    if not isinstance(change, Change) or not (change.table in tables if change.table else len(tables) == 1):
+        raise TypeError(f"this source needs a Change whose table is one of {tables}, but it got {change!r}")
+    return dataclasses.replace(change, table=change.table or tables[0])
 
 
 def _fed(record: Any, format: str) -> tuple[bytes | None, bytes | None, int]:

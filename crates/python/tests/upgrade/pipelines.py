@@ -94,6 +94,16 @@ def tables(updates):
     yield updates.map(lambda pair: ("e", pair)).left_join_table(updates.to_table("copy"))
 
 
+def changes(pairs):
+    def change(pair):
+        key, number = pair
+        if key == "z":
+            return mp.Change("copy_finished", generation=1)
+        return mp.Change("update", key, {"number": number}, generation=int(number > 20))
+
+    yield pairs.map(change).as_table("rows").differences()
+
+
 def long_lists(pairs):
     def events(name):
         timed = pairs.event_time(name, lambda pair: pair[1] * 1000, out_of_orderness=100, idle_after=None)
@@ -178,6 +188,8 @@ if hasattr(mp.EventStream, "calendar"):  # Older packages write their fixtures w
 PIPELINES["long_lists"] = (long_lists, PAIRS)
 if hasattr(mp, "Calls"):
     PIPELINES["calls"] = (calls, PAIRS)
+if hasattr(mp, "Change"):
+    PIPELINES["changes"] = (changes, PAIRS)
 if hasattr(mp, "Map"):
     PIPELINES["collections"] = (collections, PAIRS)
 if hasattr(mp, "Table"):  # Only the stored row shows that the last record changes nothing.

@@ -79,7 +79,9 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
 }
 
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
-    fn of_edits(name: &str, edits: DStream<'g, TableEdit<K, R>>, patch: Patch<R>) -> Self {
+    /// Makes a table whose rows need not show their key, for the Python package.
+    #[doc(hidden)]
+    pub fn of_edits(name: &str, edits: DStream<'g, TableEdit<K, R>>, patch: Patch<R>) -> Self {
         let (graph, edits) = (edits.graph(), edits::to_tasks(edits, &format!("{name}.edits")));
         edits.needs_whole_keys(name);
         let name = graph.name(name, TABLE, "", &edits.upstream);

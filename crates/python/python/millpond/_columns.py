@@ -1,0 +1,123 @@
+"""Finds the columns of a Parquet file or a table from the annotations of its rows."""
+
+import enum
+import re
+import typing
+from collections.abc import Mapping
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Literal
+from uuid import UUID
+
+from millpond import _codec, _parse, _rows, _types
+
+Field = tuple[str, str, list[Any]]
+"""A name, the kind of its type, and the fields in that."""
+
+_PLAIN: dict[Any, str] = {bool: "bool", int: "int64", float: "float64", bytes: "bytes", bytearray: "bytes", timedelta: "int64"}
+_PLAIN |= {str: "text", time: "time", datetime: "timestamp", date: "date", UUID: "uuid"}
+_OF_PYDANTIC = {"NaiveDatetime": "local_timestamp", "PastDate": "date", "FutureDate": "date", "EmailStr": "text"}
+_OF_PYDANTIC |= dict.fromkeys(["AwareDatetime", "PastDatetime", "FutureDatetime"], "timestamp")
+_STORED = ("bool", "int32", "int64", "float32", "float64", "text", "bytes", "json")
+_CONVERTED = re.compile(r"(timestamp|local_timestamp|date|time|uuid)|decimal\((\d\d?), ?(\d\d?)\)")
+_DEFAULT_SCALE = 18
+
+
+class Columns:
+    def __init__(self, row_type: Any, declared: Mapping[str, str]) -> None:
+        self.converted: list[tuple[str, str, int, int]] = []
+        """The path of each column that the sink converts, with its type, precision and scale."""
+        self.inferred_scales: list[tuple[tuple[str | None, ...], int]] = []
+        """The decimals whose type is not declared. None in a path stands for all values of a list or a dict."""
+        self._declared, self._outer = dict(declared), [row_type]
+        if not (hints := row_type if isinstance(row_type, Mapping) else _public_hints(row_type)):
+            raise TypeError(f"row_type must be a class with annotations, or a dict such as {{'id': int}}, but it is {row_type!r}")
+        self.fields = [self._field(name, hint, (name,)) for name, hint in hints.items()]
+        if self._declared:
+            raise ValueError(f"column_types names {min(self._declared)!r}, but there is no such column")
+
+    def _field(self, name: str, annotation: Any, path: tuple[str | None, ...]) -> Field:
+        options = [one for option in _rows.options_of(annotation) for one in _literals(option)]
+        present = list(dict.fromkeys(one for one in options if one is not type(None) and not _codec.is_unset(one)))
+        only = present[0] if len(present) == 1 else float if set(present) == {int, float} else Any
+        field = (name, *self._type(only, annotation, path))
+        return (name, "optional", [field]) if set(present) != set(options) or only in (Any, object) else field
+
+    def _type(self, one: Any, annotation: Any, path: tuple[str | None, ...]) -> tuple[str, list[Field]]:
+        cls, arguments, column = typing.get_origin(one) or one, typing.get_args(one), ".".join(filter(None, path))
+        if self._declared.get(column) != "json":
+            if cls in _parse.LISTS and len(set(arguments) - {...}) == 1:
+                return "list", [self._field("", arguments[0], (*path, None))]
+            if cls in _parse.MAPS and len(arguments) == 2 and arguments[0] in (str, int):
+                return "map", [("", _PLAIN[arguments[0]], []), self._field("", arguments[1], (*path, None))]
+            if one not in self._outer and (hints := _public_hints(one)):
+                self._outer.append(one)
+                fields = [self._field(name, hint, (*path, name)) for name, hint in hints.items()]
+                self._outer.pop()
+                return "struct", fields
+        kind = self._declared.pop(column, None) or self._leaf(cls, annotation, path)
+        if kind in _STORED:
+            return kind, []
+        if not (found := _CONVERTED.fullmatch(kind)):
+            known = ", ".join([*_STORED, "timestamp", "local_timestamp", "date", "time", "uuid", "decimal(12, 2)"])
+            raise ValueError(f"column_types has {kind!r} for {column}, but the types are: {known}")
+        self.converted.append((column, found[1] or "decimal", int(found[2] or 0), int(found[3] or 0)))
+        return "int64" if cls is int else "text", []
+
+    def _leaf(self, cls: Any, annotation: Any, path: tuple[str | None, ...]) -> str:
+        if cls is Decimal:
+            limits = getattr(annotation, "__metadata__", ())
+            scale = next((one.decimal_places for one in limits if getattr(one, "decimal_places", None) is not None), None)
+            digits = next((one.max_digits for one in limits if scale is not None and getattr(one, "max_digits", None)), 38)
+            self.inferred_scales.append((path, scale := _DEFAULT_SCALE if scale is None else scale))
+            return f"decimal({digits}, {scale})"
+        if isinstance(cls, enum.EnumMeta) or _codec.is_text_class(cls):
+            return "text"
+        if getattr(cls, "__module__", "").startswith("pydantic.") and cls.__name__ in _OF_PYDANTIC:
+            return _OF_PYDANTIC[cls.__name__]
+        return next((_PLAIN[base] for base in getattr(cls, "__mro__", ()) if base in _PLAIN), "json")
+
+    def uncut(self, row: Any) -> Any:
+        """Refuses a row that would lose digits to a scale that the program has not chosen."""
+        names = [name for name, *_ in self.fields]
+        is_named = isinstance(row, Mapping) or _codec.fields_of(type(row))
+        named = row if is_named else dict(zip(names, row if isinstance(row, tuple | list) else [row], strict=False))
+        for path, scale in self.inferred_scales:
+            values = [named]
+            for name in path:
+                values = [part for value in values if value is not None for part in _parts(value, name)]
+            if any(isinstance(one, Decimal) and one.is_finite() and 10**scale % one.as_integer_ratio()[1] for one in values):
+                column = ".".join(filter(None, path))
+                raise ValueError(
+                    f"{column} has more than {scale} digits after the point. Round it, "
+                    f"or let the sink cut them off with column_types={{{column!r}: 'decimal(38, {scale})'}}"
+                )
+        return row
+
+
+def _parts(value: Any, name: str | None) -> Any:
+    if isinstance(value, Mapping):
+        return value.values() if name is None else [value.get(name)]
+    return value if name is None else [getattr(value, name, None)]
+
+
+def _literals(annotation: Any) -> list[Any]:
+    return list(map(type, typing.get_args(annotation))) if typing.get_origin(annotation) is Literal else [annotation]
+
+
+def _public_hints(annotation: Any) -> dict[str, Any]:
+    """Returns the annotations of the fields that a sink writes. Those that may be missing take None."""
+    cls = typing.get_origin(annotation) or annotation
+    if not (_types.is_record(cls) or _types.is_typed_dict(cls)):
+        return {}
+    hints, union = _types.field_hints(annotation), typing.cast(Any, typing.Optional)
+    if _types.is_typed_dict(cls):
+        return {
+            name: hint if name in _types.required_keys(cls) else union[_types.unwrapped(hint)] for name, hint in hints.items()
+        }
+    if fields := _codec.pydantic_fields(cls):
+        hints = {name: field.rebuild_annotation() for name, field in fields.items() if not field.exclude}
+        return {name: union[hint] if getattr(fields[name], "exclude_if", None) else hint for name, hint in hints.items()}
+    if missing := [name for name in _codec.fields_of(cls) or () if name not in hints]:
+        raise TypeError(f"{cls.__name__}.{missing[0]} needs an annotation whose names its module defines")
+    return {name: hints[name] for name in _codec.fields_of(cls) or ()}

@@ -1,0 +1,204 @@
+"""Makes rows of the texts that Postgres sends. The type of a column decides how, or else the annotation of its field."""
+
+import dataclasses
+import functools
+import importlib
+import json
+import re
+import typing
+from collections.abc import Mapping
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from millpond import _codec, _libraries, _parse, _rows, _typed, _types
+from millpond.errors import _Document
+
+Cell = tuple[str, int, str | None]
+"""The name of a column, the id of its type, and its text."""
+
+# The ids of types, each with that of its arrays.
+_IDS: dict[type, dict[int, int]] = {
+    bool: {16: 1000},
+    bytes: {17: 1001},
+    int: {20: 1016, 21: 1005, 23: 1007, 26: 1028},
+    float: {700: 1021, 701: 1022},
+    Decimal: {1700: 1231},
+    str: {19: 1003, 25: 1009, 650: 651, 869: 1041, 1042: 1014, 1043: 1015},
+    date: {1082: 1182},
+    time: {1083: 1183, 1266: 1270},
+    datetime: {1114: 1115, 1184: 1185},
+    timedelta: {1186: 1187},
+    UUID: {2950: 2951},
+    _Document: {114: 199, 3802: 3807},
+}
+_KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in ids.items() for one in pair}
+_IN_ARRAY = re.compile(r'[{}]|"(?:[^"\\]|\\.)*"|[^{},]+', re.DOTALL)
+_INTERVAL = re.compile(r"P(?:(-?\d+)D)?T?(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?")
+
+
+def _padded(text: str) -> str:
+    """Python 3.10 needs six digits after the point, and the minutes of an offset."""
+    return re.sub(r"[+-]\d\d$", r"\g<0>:00", re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text))
+
+
+def _interval(text: str) -> timedelta:
+    if "M" in text.partition("T")[0] or not (parts := _INTERVAL.fullmatch(text)):
+        raise ValueError("months and years have no fixed length")
+    days, hours, minutes, seconds = parts.groups("0")
+    return timedelta(days=int(days), hours=int(hours), minutes=int(minutes), seconds=float(seconds))
+
+
+_OF_TEXT: dict[type, _parse.Parse] = {
+    bool: {"t": True, "f": False}.__getitem__,
+    bytes: lambda text: bytes.fromhex(text.split("\\x")[1]),
+    date: date.fromisoformat,
+    time: lambda text: time.fromisoformat(_padded(text)),
+    datetime: lambda text: datetime.fromisoformat(_padded(text)),
+    timedelta: _interval,
+}
+
+
+def _array(text: str, element: _parse.Parse) -> Any:
+    lists: list[list[Any]] = [[]]
+    # Bounds other than the default come first: `[0:1]={1,2}`.
+    for token in _IN_ARRAY.findall(text, text.index("{")):
+        if token == "{":
+            lists.append([])
+        elif token == "}":
+            lists[-2].append(lists.pop())
+        else:
+            plain = re.sub(r"(?s)\\(.)", r"\1", token[1:-1]) if token[0] == '"' else token
+            lists[-1].append(None if token == "NULL" else element(plain))
+    return lists[0][0]
+
+
+class _Column:
+    def __init__(self, annotation: Any, library: str | None) -> None:
+        self._values, self._library = _typed.Values(annotation), library
+        self.warnings = [] if library else self._values.warnings
+        leaf, self._is_list = _only(annotation), False
+        while (typing.get_origin(leaf) or leaf) in _parse.LISTS:
+            leaf, self._is_list = _only(next(iter(typing.get_args(leaf)), Any)), True
+        cls = typing.get_origin(leaf) or leaf
+        self._wanted: Any = _Document if cls in _parse.MAPS or _types.is_record(cls) or _types.is_typed_dict(cls) else cls
+        has_decimals = Decimal in _libraries.reachable(annotation, [])
+        self._number: Any = float if not has_decimals else Decimal if library else _libraries.Number
+
+    def read(self, cell: Cell, is_key: bool = False) -> Any:
+        name, type_id, text = cell
+        try:
+            value = None if text is None else self._plain(type_id, text)
+            # A library checks the whole row, after the validators of the class.
+            return value if self._library and not is_key else self._values.parse(value)
+        except (TypeError, ValueError) as error:
+            raise ValueError(f"column {name}: {str(error).replace('the record', 'the value', 1)}") from error
+
+    def _plain(self, type_id: int, text: str) -> Any:
+        if self._wanted is str and not self._is_list:
+            return text
+        if type_id in _KINDS:
+            cls, is_array = _KINDS[type_id]
+        elif self._is_list and text.endswith("]"):
+            cls, is_array = _Document, False
+        else:
+            cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
+        if is_array:
+            return _array(text, functools.partial(self._scalar, str if self._wanted is str else cls))
+        return self._scalar(cls, text)
+
+    def _scalar(self, cls: type, text: str) -> Any:
+        """A value that Python lacks, such as the date `infinity`, stays text."""
+        try:
+            return json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
+        except (ArithmeticError, LookupError, ValueError):
+            return text
+
+
+def _only(annotation: Any) -> Any:
+    options = [one for one in _rows.options_of(annotation) if one is not type(None)]
+    return options[0] if len(options) == 1 else Any
+
+
+class Rows:
+    """Converts the columns of a table for one type of rows."""
+
+    def __init__(self, annotation: Any) -> None:
+        self._class = cls = typing.get_origin(annotation) or annotation
+        if not (cls is dict or _types.is_record(cls) or _types.is_typed_dict(cls)):
+            raise TypeError(f"a row of a table can be a class with annotations or a dict, but not {annotation!r}")
+        _types.describe(cls)  # This registers its classes.
+        library, hints = _libraries.library_of(cls), _types.field_hints(annotation)
+        self._columns = {column: _Column(hints.get(name, Any), library) for column, name in _fields(cls).items()}
+        self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None)
+        self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
+        self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
+
+    def takes(self, column: str) -> bool:
+        return self._takes_all or column in self._columns
+
+    def key(self, cells: list[Cell]) -> Any:
+        parts = tuple(_hashable(self._columns.get(cell[0], self._other).read(cell, is_key=True)) for cell in cells)
+        return parts[0] if len(parts) == 1 else parts or None
+
+    def columns(self, cells: list[Cell]) -> dict[str, Any]:
+        return {cell[0]: self._columns.get(cell[0], self._other).read(cell) for cell in cells if self.takes(cell[0])}
+
+    def row(self, cells: list[Cell]) -> Any:
+        return _maker(self._class)(self.columns(cells))
+
+
+def _hashable(value: Any) -> Any:
+    return tuple(map(_hashable, value)) if type(value) is list else value
+
+
+@functools.lru_cache(maxsize=256)
+def _fields(cls: Any) -> dict[str, str]:
+    """Returns the name of the field for each column."""
+    if issubclass(cls, dict):
+        return {name: name for name in _types.hints(cls)}
+    derived = [field.name for field in dataclasses.fields(cls) if not field.init] if dataclasses.is_dataclass(cls) else []
+    columns = {column: name for name, column in _rows.columns_of(cls).items() if name not in derived}
+    # An alias is often meant for JSON only.
+    return {name: name for name in columns.values()} | columns
+
+
+@functools.lru_cache(maxsize=256)
+def _maker(cls: Any) -> _parse.Parse:
+    if issubclass(cls, dict):
+        return functools.partial(_with_keys, _types.required_keys(cls) if _types.is_typed_dict(cls) else set())
+    if (name := _libraries.library_of(cls)) is None:
+        return lambda columns: cls(**columns)
+    library, aliases = importlib.import_module(name), _rows.columns_of(cls)
+    aliases = {name: alias for name, alias in aliases.items() if name not in aliases.values()}
+    convert = library.TypeAdapter(cls).validate_python if name == "pydantic" else functools.partial(library.convert, type=cls)
+    return lambda columns: convert({aliases.get(name, name): one for name, one in columns.items()}, strict=False)
+
+
+def _with_keys(required: set[str], columns: dict[str, Any]) -> dict[str, Any]:
+    if missing := required - columns.keys():
+        raise TypeError(f"the table has no column {min(missing)}")
+    return columns
+
+
+def patched(old: Any, columns: Mapping[str, Any], omitted: list[str]) -> Any:
+    """Returns a row with new columns, and with its old values for the omitted ones. The native module calls it."""
+    cls: Any = type(old)
+    names = {column: _fields(cls).get(column, column) for column in omitted}
+    try:
+        if isinstance(old, dict):
+            values = {**columns, **{column: old[column] for column in omitted}}
+            return {column: None for column in old if column in values} | values
+        kept = {column: getattr(old, name) for column, name in names.items()}
+    except (AttributeError, KeyError) as error:
+        advice = "Set REPLICA IDENTITY FULL, and copy the table again"
+        raise ValueError(f"Postgres has omitted {', '.join(omitted)}, but the stored row lacks a value. {advice}") from error
+    row = _maker(cls)({**columns, **kept})
+    # A validator must not change a value twice.
+    is_struct = _libraries.library_of(cls) == "msgspec"
+    force = importlib.import_module("msgspec.structs").force_setattr if is_struct else object.__setattr__
+    for column, name in names.items():
+        if name in (_codec.fields_of(cls) or ()) and getattr(row, name) is not kept[column]:
+            force(row, name, kept[column])
+    return row

@@ -1,0 +1,100 @@
+//! The changes of Postgres tables, as texts for `millpond.postgres`, and their effects on a table.
+
+use millpond::datum::Token;
+use millpond::postgres::{AnyChange, ChangeKind, Columns, PostgresSource};
+use millpond::source::{RowEdit, TableEdit};
+use millpond::{BoxError, Datum, Error, ErrorKind, Graph, Result};
+use pyo3::prelude::*;
+
+use crate::arguments::{Arguments, unknown};
+use crate::convert::{self, Encoder};
+use crate::function::{failed, result_of};
+use crate::gil::attach;
+use crate::graph::{Records, compose, count, list, parts};
+use crate::keys::KeyType;
+use crate::receivers;
+
+pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, options: &Arguments<'_>) -> Result<Records<'g>> {
+    let mut source = match options.optional::<String>("table")? {
+        Some(table) => PostgresSource::table(options.text("connection")?, table),
+        None => PostgresSource::tables(options.text("connection")?, options.get::<Vec<String>>("tables")?),
+    };
+    source = options.set::<_, String>(source, "slot", PostgresSource::slot)?;
+    source = options.set::<_, String>(source, "publication", PostgresSource::publication)?;
+    source = options.set::<_, String>(source, "root_certificate", PostgresSource::root_certificate)?;
+    source = options.set::<_, Vec<String>>(source, "skip_columns", PostgresSource::skip_columns)?;
+    source = options.set(source, "follow_rewrites", PostgresSource::follow_rewrites)?;
+    source = options.set(source, "copy_range_rows", PostgresSource::copy_range_rows)?;
+    source = options.set(source, "transaction_limit_bytes", PostgresSource::transaction_limit_bytes)?;
+    source = options.set_duration(source, "statement_timeout", PostgresSource::statement_timeout)?;
+    source = options.set_data_loss(source, "on_data_loss", PostgresSource::on_data_loss)?;
+    let changes = receivers::add(graph, name, options, source.all_changes())?;
+    // Unlike `map`, this lets `event_time` follow.
+    Ok(changes.try_map_chunks(|chunk| chunk.iter().map(texts).collect::<Result<_>>()))
+}
+
+/// Returns what `millpond.postgres.Parser` reads, with its origin.
+fn texts(any: &AnyChange) -> Result<Datum> {
+    let change = any.raw()?;
+    let (kind, row, detail) = match &change.kind {
+        ChangeKind::Copied(row) => ("copied", Some(row), None),
+        ChangeKind::Insert(row) | ChangeKind::PartialInsert(row) => ("insert", Some(row), None),
+        ChangeKind::Update(row) | ChangeKind::PartialUpdate(row) => ("update", Some(row), None),
+        ChangeKind::Delete => ("delete", None, None),
+        ChangeKind::Truncate => ("truncate", None, None),
+        ChangeKind::SchemaChanged(columns) => ("schema_changed", None, Some(columns.as_str())),
+        ChangeKind::CopyStarted { gap } => ("copy_started", None, gap.as_deref()),
+        ChangeKind::CopyFinished => ("copy_finished", None, None),
+        _ => return Err(unknown("the kind of a change")),
+    };
+    let ([key, _], [row, omitted]) = (cells(Some(&change.key))?, cells(row)?);
+    let [lsn, time, generation] = [change.lsn, change.time_ms, change.generation()].map(count);
+    let fields = [kind.into(), key, row, omitted, any.table().into(), lsn, time, generation, or_none(detail)];
+    let origin = format!("table {}, position {:X}/{:X}", any.table(), change.lsn >> 32, change.lsn as u32);
+    Ok(Datum::pair(&list(&fields), &origin.as_str().into()))
+}
+
+/// Returns the columns that have a value, and the names of the omitted ones.
+fn cells(columns: Option<&Columns>) -> Result<[Datum; 2]> {
+    let (mut present, mut omitted) = (Vec::new(), Vec::new());
+    for (name, type_id, text) in columns.map(Columns::texts).transpose()?.into_iter().flatten() {
+        match text {
+            Some(text) => present.push(compose(Token::Tuple(3), &[name.into(), count(type_id.into()), or_none(text)])),
+            None => omitted.push(name.into()),
+        }
+    }
+    Ok([list(&present), list(&omitted)])
+}
+
+fn or_none(text: Option<&str>) -> Datum {
+    text.map(Datum::from).unwrap_or_default()
+}
+
+/// Reads a result of `millpond.postgres.edits_of`.
+pub(crate) fn edit(record: Datum) -> Result<TableEdit<Datum, Datum>> {
+    let [kind, generation, key, row]: [Datum; 4] = parts(&record).try_into().map_err(|_| unknown("an edit"))?;
+    let generation = generation.as_i64().unwrap_or(0) as u64;
+    let edit = match kind.as_str() {
+        Some("truncate" | "copy_finished") => return Ok(TableEdit::RemoveOlder(generation)),
+        Some("delete" | "partial_insert") => RowEdit::Remove,
+        Some("partial_update") => RowEdit::Patch(row.as_bytes().to_vec()),
+        Some("copied" | "insert" | "update") if !row.is_null() => RowEdit::Put(row),
+        _ => {
+            return Err(Error::new(
+                ErrorKind::Program,
+                format!("a Change has no row, or its kind {kind:?} is unknown"),
+            ));
+        }
+    };
+    Ok(TableEdit::Row { key: Datum::of(key)?, generation, edit })
+}
+
+pub(crate) fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Option<Datum>, BoxError> {
+    let Some(row) = row else { return Ok(None) };
+    let arguments = [vec![row.clone()], parts(&Datum::from_bytes(patch))].concat();
+    Ok(Some(attach(|py| {
+        let call =
+            || py.import("millpond._postgres")?.call_method1("patched", convert::list(py, arguments)?.to_tuple());
+        result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &[("row", row)]))?)
+    })?))
+}

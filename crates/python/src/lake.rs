@@ -1,0 +1,87 @@
+//! The sinks for Parquet, Delta and Iceberg, with the columns that `millpond._columns` has found.
+
+use millpond::objects::{ColumnType, DeltaSink, FieldType, IcebergSink, ObjectFiles, ObjectSink, Parquet, TableSink};
+use millpond::sink::{EncodedSink, IntoSink, ValueOnly};
+use millpond::{Datum, Result};
+use pyo3::prelude::*;
+
+use crate::arguments::{Arguments, unknown};
+use crate::sinks::{AnySink, objects};
+
+pub(crate) fn sink(options: &Arguments<'_>) -> Result<(AnySink, Parquet<Datum>)> {
+    let files = || options.set_settings(ObjectFiles::at(options.text("path")?), ObjectFiles::setting);
+    Ok(match &*options.text("kind")? {
+        "parquet" => {
+            let parquet = ObjectSink::parquet(files()?).schema(schema(options.get("fields")?)?);
+            parts(objects(with_types(parquet, options, ObjectSink::column_type)?, options)?)
+        }
+        "delta" => {
+            let delta = table(DeltaSink::to(files()?), options)?;
+            parts(options.set(delta, "compaction_files", DeltaSink::compaction_files)?)
+        }
+        _ => {
+            let mut iceberg = table(IcebergSink::to(options.text("catalog")?, options.text("table")?), options)?;
+            iceberg = options.set::<_, String>(iceberg, "warehouse", IcebergSink::warehouse)?;
+            iceberg = options.set_each(iceberg, "headers", IcebergSink::header)?;
+            iceberg = options.set(iceberg, "oauth", |iceberg, [url, id, secret, scope]: [String; 4]| {
+                iceberg.oauth(&url, &id, &secret, &scope)
+            })?;
+            parts(options.set_settings(iceberg, IcebergSink::storage_setting)?)
+        }
+    })
+}
+
+fn parts(sink: impl EncodedSink<Datum, ValueOnly, Encoder = Parquet<Datum>>) -> (AnySink, Parquet<Datum>) {
+    let (sink, encoder) = sink.into_parts();
+    (AnySink(sink.into_sink()), encoder)
+}
+
+fn with_types<S>(mut sink: S, options: &Arguments<'_>, set: impl Fn(S, String, ColumnType) -> S) -> Result<S> {
+    for (name, kind, precision, scale) in options.get::<Vec<(String, String, u8, u8)>>("column_types")? {
+        let to = match &*kind {
+            "timestamp" => ColumnType::Timestamp,
+            "local_timestamp" => ColumnType::LocalTimestamp,
+            "date" => ColumnType::Date,
+            "time" => ColumnType::Time,
+            "uuid" => ColumnType::Uuid,
+            _ => ColumnType::Decimal { precision, scale },
+        };
+        sink = set(sink, name, to);
+    }
+    Ok(sink)
+}
+
+fn table<F>(sink: TableSink<Datum, F>, options: &Arguments<'_>) -> Result<TableSink<Datum, F>> {
+    let mut sink = with_types(sink.schema(schema(options.get("fields")?)?), options, TableSink::column_type)?;
+    sink = options.set::<_, Vec<String>>(sink, "partition_by", TableSink::partition_by)?;
+    sink = options.set_each(sink, "properties", TableSink::property)?;
+    sink = options.set_duration(sink, "commit_interval", TableSink::commit_interval)?;
+    options.set(sink, "commit_limit_bytes", TableSink::commit_limit_bytes)
+}
+
+/// `millpond._columns.Field`.
+#[derive(FromPyObject)]
+struct Field(String, String, Vec<Field>);
+
+fn schema(fields: Vec<Field>) -> Result<Vec<(String, FieldType)>> {
+    fields.into_iter().map(|Field(name, kind, parts)| Ok((name, field_type(&kind, &schema(parts)?)?))).collect()
+}
+
+fn field_type(kind: &str, parts: &[(String, FieldType)]) -> Result<FieldType> {
+    let boxed = |part: &(String, FieldType)| Box::new(part.1.clone());
+    Ok(match (kind, parts) {
+        ("bool", _) => FieldType::Bool,
+        ("int32", _) => FieldType::I32,
+        ("int64", _) => FieldType::I64,
+        ("float32", _) => FieldType::F32,
+        ("float64", _) => FieldType::F64,
+        ("text", _) => FieldType::Text,
+        ("bytes", _) => FieldType::Bytes,
+        ("json", _) => FieldType::Json,
+        ("optional", [value]) => FieldType::Optional(boxed(value)),
+        ("list", [element]) => FieldType::List(boxed(element)),
+        ("map", [key, value]) => FieldType::Map(boxed(key), boxed(value)),
+        ("struct", _) => FieldType::Struct(parts.to_vec()),
+        _ => return Err(unknown(kind)),
+    })
+}

@@ -1,0 +1,135 @@
+"""Parquet, Delta and Iceberg. DuckDB reads what was written."""
+
+import enum
+import functools
+import json
+import urllib.request
+from dataclasses import dataclass
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Literal, NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import duckdb
+import duckdb_extension_delta
+import millpond as mp
+import pydantic
+import pytest
+from conftest import server_of
+
+
+@functools.cache
+def database():
+    db = duckdb.connect(config={"autoinstall_known_extensions": False})
+    db.load_extension(str(next(Path(duckdb_extension_delta.__path__[0]).glob("extensions/*/delta.duckdb_extension"))))
+    return db
+
+
+def read(table):
+    return database().sql(f"FROM {table}").to_arrow_table().to_pylist()
+
+
+def write(directory, sink, *rows):
+    app, channel = mp.StreamingContext("lake", directory=directory / "pond", batch_interval=0.02, task_attempts=1), mp.Channel()
+    app.source("in", channel).sink("out", sink)
+    with app.start():
+        for row in rows:
+            channel.push_blocking(row)
+
+
+Color = enum.Enum("Color", ["RED"])
+
+
+class Line(NamedTuple):
+    price: Decimal
+    day: date | None
+
+
+@dataclass
+class Sale:
+    id: UUID
+    at: datetime
+    price: Decimal
+    note: str | None
+    lines: list[Line]
+    stock: dict[str, float]
+    color: Color
+    kind: Literal["new", "used"]
+    took: timedelta
+    scan: bytes
+    more: Any
+
+
+AT, CENTS = datetime(2026, 7, 1, 12, 0, 0, 5, ZoneInfo("Europe/Berlin")), Decimal("12345678901234567.89")
+SALE = Sale(
+    UUID(int=7), AT, CENTS, None, [Line(CENTS, AT.date())], {"a": 1}, Color.RED, "new", timedelta(0, 1), b"\xff", {"a": [1]}
+)
+ROW = vars(SALE) | {"id": str(SALE.id), "stock": [("a", 1.0)], "color": "RED", "took": 10**6, "more": '{"a":[1]}'}
+ROW |= {"lines": [{"price": CENTS, "day": AT.date()}]}
+
+
+def test_delta_has_the_types_of_the_annotations_and_continues_after_a_restart(tmp_path):
+    for _ in range(2):
+        write(tmp_path, mp.DeltaSink(tmp_path / "table", Sale, partition_by="kind", properties={"owner": "us"}), SALE)
+    assert read(f"delta_scan('{tmp_path}/table')") == [ROW, ROW]
+    log = "".join(file.read_text() for file in tmp_path.glob("table/_delta_log/*.json"))
+    assert '"partitionColumns":["kind"]' in log and '"owner":"us"' in log
+
+
+def test_iceberg_has_them_too_and_takes_a_transform(tmp_path):
+    with server_of("iceberg") as catalog:
+        write(tmp_path, mp.IcebergSink(catalog["url"], "shop.sales", Sale, partition_by=["day(at)"]), SALE)
+        table = json.load(urllib.request.urlopen(f"{catalog['url']}/v1/namespaces/shop/tables/sales"))["metadata"]
+        assert read(f"read_parquet('{table['location']}/**/*.parquet', hive_partitioning = false)") == [ROW]
+    assert [field["type"].replace(" ", "") for field in table["schemas"][0]["fields"][:3]] == [
+        "uuid",
+        "timestamptz",
+        "decimal(38,18)",
+    ]
+    assert table["partition-specs"][0]["fields"][0]["transform"] == "day"
+    assert table["snapshots"][-1]["summary"]["added-records"] == "1"
+
+
+def test_parquet_takes_objects_dicts_and_tuples(tmp_path):
+    rows = Line(CENTS, None), {"price": CENTS}, (CENTS, None)
+    write(tmp_path, mp.ParquetSink(tmp_path / "files", {"price": Decimal, "day": date | None}), *rows)
+    assert read(f"'{tmp_path}/files/**/*.parquet'") == [{"price": CENTS, "day": None}] * 3
+
+
+class Model(pydantic.BaseModel):
+    price: Decimal = pydantic.Field(max_digits=6, decimal_places=2)
+    local: pydantic.NaiveDatetime
+    third: Decimal
+    secret: str = pydantic.Field("hidden", exclude=True)
+
+
+def test_a_model_and_column_types_choose_the_columns(tmp_path):
+    model = Model(price="1.5", local=datetime(2026, 1, 1), third=Decimal(1) / 3)
+    write(tmp_path, mp.DeltaSink(tmp_path / "table", Model, column_types={"third": "decimal(4, 3)"}), model)
+    assert repr(read(f"delta_scan('{tmp_path}/table')")) == repr(
+        [{"price": Decimal("1.50"), "local": model.local, "third": Decimal("0.333")}]
+    )
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "message"),
+    [
+        (list[Line], [Line(Decimal(1) / 3, None)], "cell.price has more than 18 digits"),
+        (datetime, datetime(2026, 1, 1), "local_timestamp"),
+        (int, None, "cell"),
+        (int, 2**63, "64 bits"),
+        (int, "1", "cell"),
+    ],
+)
+def test_a_value_that_does_not_fit_is_refused(tmp_path, annotation, value, message):
+    with pytest.raises(mp.TaskFailed, match=message):
+        write(tmp_path, mp.DeltaSink(tmp_path / "table", {"cell": annotation}), (value,))
+    assert read(f"delta_scan('{tmp_path}/table')") == []
+
+
+def test_mistakes_in_columns_are_refused_at_their_line():
+    for row_type, types, message in [(dict, {}, "row_type"), (Line, {"x": "date"}, "no such"), (Line, {"day": "x"}, "types are")]:
+        with pytest.raises((TypeError, ValueError), match=message):
+            mp.DeltaSink("unused", row_type, column_types=types)
