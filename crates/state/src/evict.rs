@@ -42,7 +42,7 @@ impl<V: StateValue> Partition<V> {
 
     fn evict_to(&mut self, target_bytes: u64) {
         debug_assert!(self.unsaved.is_empty(), "evictions wait until frozen changes are written");
-        let filter_bytes = self.filter_bytes();
+        let table_bytes = self.table.bytes();
         let each = ((self.bytes() - self.evicted.bytes() as u64) / self.table.len().max(1) as u64).max(1);
         let mut excess = self.bytes().saturating_sub(target_bytes).div_ceil(each);
         let (mut forgotten, is_noted) = (Vec::new(), !matches!(self.evicted, Evicted::Unknown));
@@ -67,14 +67,18 @@ impl<V: StateValue> Partition<V> {
             }
             true
         });
-        self.evicted.add(&forgotten, filter_bytes);
+        self.note_evicted(&forgotten, table_bytes);
         self.removed = Vec::new();
         self.find_dirty_again();
     }
 
-    /// A filter keeps its size when its partition shrinks.
-    fn filter_bytes(&self) -> u64 {
-        self.operator.shared.filter_bytes((self.table.bytes() / 16).max(self.evicted.bytes()) as u64)
+    /// A new filter goes by the size that the table had. It keeps its size when its partition shrinks.
+    fn note_evicted(&mut self, hashes: &[u64], table_bytes: usize) {
+        let shared = &self.operator.shared;
+        let is_new = matches!(self.evicted, Evicted::Nothing) && !hashes.is_empty();
+        let limit_bytes =
+            if is_new { shared.grant_filter_bytes(table_bytes as u64 / 16) } else { shared.limit_bytes() / 16 };
+        self.evicted.add(hashes, limit_bytes);
     }
 
     /// Rebuilds the list of dirty entries after positions have changed.
@@ -86,7 +90,7 @@ impl<V: StateValue> Partition<V> {
     /// Moves all changes since the last freeze to a sorted file. Their keys cannot be looked up until the file is
     /// ingested.
     fn spill_changes(&mut self) -> Result<()> {
-        let filter_bytes = self.filter_bytes();
+        let table_bytes = self.table.bytes();
         // Slots change their numbers.
         self.encode_frozen()?;
         let mut rows = Rows::with_capacity(self.dirty.len());
@@ -116,7 +120,7 @@ impl<V: StateValue> Partition<V> {
             .filter(|(_, entry)| entry.value.is_none() && entry.flags & (DIRTY | STORED) == STORED)
             .map(|(position, _)| position as u32)
             .collect();
-        self.evicted.add(&forgotten, filter_bytes);
+        self.note_evicted(&forgotten, table_bytes);
         self.note_spill();
         Ok(())
     }

@@ -19,6 +19,8 @@ pub(crate) struct Shared {
     index_bytes: AtomicU64,
     /// The meter after the last regular eviction, or when none was needed.
     pub(crate) kept_bytes: AtomicU64,
+    /// What filters of evicted keys have got beyond their equal shares.
+    granted_bytes: AtomicU64,
     /// Directory of table files that are not ingested yet.
     pub(crate) spill_directory: PathBuf,
     spill_files: AtomicU64,
@@ -58,6 +60,7 @@ impl Shared {
             limit_bytes: AtomicU64::new(options.decoded_limit_bytes()),
             index_bytes: AtomicU64::new(0),
             kept_bytes: AtomicU64::new(0),
+            granted_bytes: AtomicU64::new(0),
             options,
             meter: Meter::default(),
             spill_directory,
@@ -78,7 +81,7 @@ impl Shared {
     }
 
     /// Returns what decoded state and changes may use.
-    fn limit_bytes(&self) -> u64 {
+    pub(crate) fn limit_bytes(&self) -> u64 {
         let limit_bytes = self.limit_bytes.load(Ordering::Relaxed);
         limit_bytes.saturating_sub(self.index_bytes.load(Ordering::Relaxed)).max(limit_bytes / 8)
     }
@@ -158,9 +161,13 @@ impl Shared {
         self.limit_bytes() / 8 * 7 / parts
     }
 
-    /// Returns the memory for a partition's filter of evicted keys. One with a large key wants more than an equal share.
-    pub(crate) fn filter_bytes(&self, wanted: u64) -> u64 {
-        wanted.min(self.limit_bytes() / 16).max(self.share_bytes() / 16)
+    /// Returns the memory for a partition's new filter of evicted keys. One with a large key wants more than an equal share.
+    /// All of these together get at most a sixteenth of the limit.
+    pub(crate) fn grant_filter_bytes(&self, wanted: u64) -> u64 {
+        let share = self.share_bytes() / 16;
+        let extra = wanted.saturating_sub(share);
+        let granted = self.granted_bytes.fetch_add(extra, Ordering::Relaxed);
+        share + extra.min((self.limit_bytes() / 16).saturating_sub(granted))
     }
 
     /// Returns the memory share of a view. All views together get a quarter.
