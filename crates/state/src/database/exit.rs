@@ -4,13 +4,14 @@
 //! So the exit waits for those that have begun. No other one opens, and the open ones stay open, as in a kill.
 
 use std::ffi::c_int;
+use std::io::Write;
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 
-/// Maximum time that the exit waits.
+/// Maximum time that the exit waits. Then the process ends without destroying anything.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Number of databases that are opening or closing.
@@ -19,10 +20,11 @@ static IS_EXITING: AtomicBool = AtomicBool::new(false);
 /// The process that has opened a database last. A forked child has the count of its parent, but not its threads.
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 
-// SAFETY: the signature is that of the C standard. `atexit` can be called from any thread, and the handler is a static
+// SAFETY: the signatures are those of POSIX. Both can be called from any thread, and the handler is a static
 // function that does not panic.
 unsafe extern "C" {
     safe fn atexit(handler: extern "C" fn()) -> c_int;
+    safe fn _exit(status: c_int) -> !;
 }
 
 /// Makes the exit wait.
@@ -86,7 +88,16 @@ extern "C" fn await_busy() {
         return;
     }
     let began = Instant::now();
-    while BUSY.load(SeqCst) > 0 && PROCESS.load(SeqCst) == std::process::id() && began.elapsed() < LIMIT {
+    while BUSY.load(SeqCst) > 0 && PROCESS.load(SeqCst) == std::process::id() {
+        if began.elapsed() > LIMIT {
+            // The logger may be destroyed already.
+            let advice = "Nothing is lost. Stop each context before the process exits";
+            _ = writeln!(
+                std::io::stderr(),
+                "millpond: the exit has waited {LIMIT:?} for RocksDB to open or close. {advice}"
+            );
+            _exit(1);
+        }
         std::thread::sleep(Duration::from_millis(1));
     }
 }
