@@ -42,11 +42,22 @@ thread_local! {
 pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, BoxError> {
     let mut value = None;
     read(json, |number| number.is_long(), &mut |pass| {
-        let mut parser = serde_json::Deserializer::from_slice(json);
-        value = Some(T::deserialize(Watched(&mut parser, pass)).map_err(Failure::into_inner)?);
-        parser.end()
+        // One check of the whole text is faster than one of each name and value. A field that is ignored may have any bytes.
+        value = Some(match std::str::from_utf8(json) {
+            Ok(text) => whole(serde_json::Deserializer::from_str(text), pass)?,
+            Err(_) => whole(serde_json::Deserializer::from_slice(json), pass)?,
+        });
+        Ok(())
     })?;
     Ok(value.expect("the last pass has succeeded"))
+}
+
+fn whole<'a, T: DeserializeOwned>(
+    mut parser: serde_json::Deserializer<impl serde_json::de::Read<'a>>,
+    pass: &Pass<'_>,
+) -> Result<T> {
+    let value = T::deserialize(Watched(&mut parser, pass)).map_err(Failure::into_inner)?;
+    parser.end().map(|()| value)
 }
 
 pub(super) fn read(
