@@ -1,6 +1,7 @@
 """Collections as state, the operators on them, windows with several results, and joins of tables."""
 
 import re
+from dataclasses import make_dataclass
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 
@@ -20,6 +21,7 @@ NUMBERS = (
 TIMES = st.datetimes(timezones=st.integers(-12, 12).map(lambda hours: timezone(timedelta(hours=hours))))
 TEXTS = st.text("\0a\xff😀", max_size=3)
 KEYS = [NUMBERS, TIMES, st.dates(), st.uuids(), st.tuples(TEXTS, NUMBERS), st.lists(TEXTS, max_size=2).map(tuple)]
+KEYS += [st.times(), st.builds(make_dataclass("Visit", ["who", "day"], frozen=True, order=True), TEXTS, st.dates())]
 
 
 @seeded
@@ -78,7 +80,7 @@ def test_a_list_does_what_a_list_of_python_does():
         if value % 3 == 0:
             del values[1:3]
             values.pop(0)
-            values.reverse()
+            values[0], values[-1] = values[-1], values[0]
         new.append(len(values))
         return repr(values[:])
 
@@ -132,3 +134,34 @@ def test_a_join_of_tables_follows_both_sides(options, expected):
         return left.to_table("left").join("both", right.to_table("right"), **options).updates()
 
     assert outputs(join, [(1, 2)], [], [(1, None)], others=[[(2, "y")], [(1, "x"), (2, None)], []]) == expected
+
+
+@pytest.mark.parametrize("kind", [mp.Map, mp.SortedMap])
+def test_an_assignment_keeps_the_key_and_the_expiry_of_its_entry(kind):
+    def change(_, is_first, counts):
+        if is_first:
+            counts.set(1, 0, until=counts.time_ms + 1)
+            counts[1.0] += 1
+            counts.update({2: 0, 3: 0})
+            counts.set(2.0, counts.popitem())
+        return repr(dict(counts))
+
+    found = outputs(lambda pairs: pairs.map_with_collection("s", kind, change), [("a", True)], [("a", False)])
+    assert found == [["{1: 1, 2: (3, 0)}"], ["{2: (3, 0)}"]]
+
+
+def test_a_list_equals_a_list_and_is_not_reversed_under_its_expiries():
+    def compare(_, value, values):
+        values.append(value)
+        with pytest.raises(TypeError, match="reversed"):
+            values.reverse()
+        return values == [1], values == [2], values == []
+
+    assert outputs(lambda pairs: pairs.map_with_collection("s", mp.List, compare), [("a", 1)]) == [[(True, False, False)]]
+
+
+@pytest.mark.parametrize("by", [None, lambda value: (0, value)])
+@pytest.mark.parametrize("nan", [float("nan"), Decimal("NaN")])
+def test_nan_does_not_displace_the_best_values(nan, by):
+    found = outputs(lambda pairs: pairs.top_by_key("s", 2, by), [("a", 1), ("a", nan), ("a", 3)], [("a", 8)], [("a", 9)])
+    assert found[2] == [("a", [9, 8])]

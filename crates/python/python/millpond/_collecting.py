@@ -24,7 +24,14 @@ KINDS: dict[str, type[Collection]] = {kind.__name__: kind for kind in (Map, Sort
 def best(n: int, by: Callable[[Any], Any] | None) -> Callable[[list[Any], list[Any]], list[Any]]:
     if not isinstance(n, int) or n < 1:
         raise ValueError(f"the number of values to keep must be at least 1, but it is {n!r}")
-    return lambda older, newer: heapq.nlargest(n, older + newer, key=by)
+    return lambda older, newer: heapq.nlargest(n, older + newer, key=lambda value: _comparable(by(value) if by else value))
+
+
+def _comparable(rank: Any) -> tuple[Any, ...]:
+    """Puts NaN and None below all other ranks. NaN is neither greater nor less than anything, which would spoil the order of the rest."""
+    if isinstance(rank, tuple | list):
+        return (tuple(map(_comparable, rank)),)
+    return () if rank is None or rank != rank else (rank,)
 
 
 class Collecting(Generic[T]):

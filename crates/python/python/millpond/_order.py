@@ -1,6 +1,8 @@
 """Turns a value into bytes that are equal and ordered like the values. Stored collections depend on them: see docs/formats-state.md."""
 
-from datetime import date, datetime, timedelta
+from collections.abc import Hashable
+from dataclasses import fields, is_dataclass
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from numbers import Integral
@@ -31,13 +33,21 @@ def ordered(value: object) -> bytes:
         case timedelta():
             # The times of pandas have nanoseconds.
             return b"\x33" + ordered(value // timedelta(microseconds=1) * 1000 + getattr(value, "nanoseconds", 0))
+        case time():
+            return b"\x34" + ordered(
+                datetime.combine(date(1970, 1, 1), value if value.utcoffset() is not None else value.replace(tzinfo=None))
+            )
         case Enum():
             return b"\x23" + ordered((type(value).__name__, value.value))
         case Integral():
             return ordered(int(value))
+    if is_dataclass(value) and isinstance(value, Hashable):
+        return b"\x41" + ordered(
+            (type(value).__name__, *(getattr(value, field.name) for field in fields(value) if field.compare))
+        )
     raise TypeError(
         f"a {type(value).__name__} cannot be the key of an entry or a distinct value. Use a number, a str, bytes, a UUID, a date, "
-        "a datetime, a timedelta, an Enum, None, or a tuple of these"
+        "a time, a datetime, a timedelta, an Enum, None, or a tuple or frozen dataclass of these"
     )
 
 

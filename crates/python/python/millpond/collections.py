@@ -83,7 +83,7 @@ class Collection:
 
 
 class Map(Collection, MutableMapping[E, V]):
-    """Like a dict. Keys are numbers, texts, bytes, UUIDs, dates, times, enums, None, or tuples of these."""
+    """Like a dict. Keys are numbers, texts, bytes, UUIDs, dates, times, enums, None, or tuples or frozen dataclasses of these."""
 
     def __getitem__(self, key: E) -> V:
         if (found := self._get(ordered(key))) is None:
@@ -92,13 +92,23 @@ class Map(Collection, MutableMapping[E, V]):
         return value
 
     def __setitem__(self, key: E, value: V) -> None:
-        self.set(key, value)
+        """An entry that exists keeps its expiry, so `counts[key] += 1` does too."""
+        place = ordered(key)
+        self._ask("insert" if self._ask("get", place) is None else "replace", place, key, value)
+        self._watch(place, value)
 
     def set(self, key: E, value: V, *, until: datetime | int | None = None) -> None:
         """Sets a value, which is gone in the first later batch at or after `until`. Without that, it does not expire."""
         place = ordered(key)
-        self._ask("insert", place, key, value, None if until is None else epoch_ms(until))
+        first_key, _ = self._ask("get", place) or (key, None)
+        self._ask("insert", place, first_key, value, None if until is None else epoch_ms(until))
         self._watch(place, value)
+
+    def popitem(self) -> tuple[E, V]:
+        """Removes the last entry, and returns it."""
+        for key in reversed(self):
+            return key, self.pop(key)
+        raise KeyError("popitem(): the map is empty")
 
     def __delitem__(self, key: E) -> None:
         place = ordered(key)
@@ -169,6 +179,15 @@ class List(Collection, MutableSequence[V]):
             self._watched.pop(position, None)
         if gone and gone[0] < len(self):
             self._watched = {at - bisect_left(gone, at): known for at, known in self._watched.items()}
+
+    def __eq__(self, other: object) -> bool:
+        return len(self) == len(other) and self[:] == other[:] if isinstance(other, list | List) else NotImplemented
+
+    def reverse(self) -> None:
+        """Is refused, because expiries would stay at their positions."""
+        raise TypeError(
+            "a List cannot be reversed in place, because each expiry stays at its position. Loop over reversed() of it"
+        )
 
     def insert(self, index: int, value: V) -> None:
         """Inserts a value before a position."""
