@@ -116,6 +116,17 @@ bench-graph: setup-prebuilt+reference ## graph algorithms beside networkx
 bench: setup-build+kafka ## a benchmark; ARGS="keyed-count --against previous.json"
 	MILLPOND_NATIVE=$${MILLPOND_NATIVE:-source} $(CARGO) run --release -p millpond-benches -- $(ARGS)
 
+# `dbsp` needs Rust 1.93.
+bench-nexmark: setup-prebuilt ## Nexmark beside Flink and dbsp, and then `bench-peers`; ARGS="--events 10000000 5 7"
+	$(CARGO) build --release -p millpond-benches
+	target=$${CARGO_TARGET_DIR:-target} && cargo build --release --locked --manifest-path benches/dbsp/Cargo.toml --target-dir "$$target/dbsp" && \
+		"$$target/release/bench-nexmark" --flink benches/flink/run --dbsp "$$target/dbsp/release/nexmark-dbsp" $(ARGS)
+	benches/peers
+
+bench-peers: setup-prebuilt ## the README's comparison with Kafka Streams and Flink
+	$(CARGO) build --release -p millpond-benches --bin millpond-benches
+	benches/peers
+
 bench-ml: setup-reference+kafka ## machine learning beside River and Spark
 	program=$$(MILLPOND_NATIVE=none $(CARGO) test --release -p millpond-ml --test ml --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && \

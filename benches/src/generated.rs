@@ -16,7 +16,7 @@ use millpond::{BatchTime, Error, ErrorKind, Result};
 const CHUNK: u64 = 2048;
 
 /// A backlog of generated records, divided into batches of fixed sizes.
-pub(crate) struct Generated<F> {
+pub struct Generated<F> {
     make: Arc<F>,
     /// The record number at which each batch ends.
     ends: VecDeque<u64>,
@@ -36,7 +36,7 @@ pub(crate) struct Generated<F> {
 impl<T, F: Fn(u64) -> T> Generated<F> {
     /// Creates a source with batches of these sizes. `make` returns the record with a given number. Each batch has
     /// `partitions` partitions.
-    pub(crate) fn new(sizes: impl IntoIterator<Item = u64>, partitions: u64, make: F) -> Self {
+    pub fn new(sizes: impl IntoIterator<Item = u64>, partitions: u64, make: F) -> Self {
         let mut end = 0;
         let ends = sizes.into_iter().map(|size| {
             end += size;
@@ -56,27 +56,27 @@ impl<T, F: Fn(u64) -> T> Generated<F> {
     }
 
     /// Plans a batch at each batch time, even if computation falls behind. No batch before the last record is empty.
-    pub(crate) fn by_the_clock(mut self) -> Self {
+    pub fn by_the_clock(mut self) -> Self {
         self.ahead = usize::MAX;
         self
     }
 
     /// Sends the number of planned records when the last one has been planned, and before that when those up to the
     /// gate have.
-    pub(crate) fn tell(mut self, planned_up_to: Sender<u64>) -> Self {
+    pub fn tell(mut self, planned_up_to: Sender<u64>) -> Self {
         self.planned_up_to = Some(planned_up_to);
         self
     }
 
     /// Plans no records from `number` on until `open` is set.
-    pub(crate) fn hold_at(mut self, number: u64, open: Arc<AtomicBool>) -> Self {
+    pub fn hold_at(mut self, number: u64, open: Arc<AtomicBool>) -> Self {
         self.gate = Some((number, open));
         self
     }
 }
 
 /// Divides `records` records into batches of `batch`.
-pub(crate) fn batches(records: u64, batch: u64) -> impl Iterator<Item = u64> {
+pub fn batches(records: u64, batch: u64) -> impl Iterator<Item = u64> {
     (0..records.div_ceil(batch)).map(move |n| batch.min(records - n * batch))
 }
 
@@ -191,7 +191,7 @@ impl<T, F: Fn(u64) -> T + Send + Sync> SourcePartition<T> for Numbers<F> {
 
 /// Returns a random-looking number for a counter (SplitMix64 by Steele, Lea and Flood). This is a bijection.
 #[inline]
-pub(crate) fn mix(n: u64) -> u64 {
+pub fn mix(n: u64) -> u64 {
     let mut z = n.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -201,19 +201,19 @@ pub(crate) fn mix(n: u64) -> u64 {
 /// Returns the key of record `n`, one of `keys`, uniformly distributed. Keys are random-looking 8-byte numbers, like
 /// ids.
 #[inline]
-pub(crate) fn uniform_key(n: u64, keys: u64) -> u64 {
+pub fn uniform_key(n: u64, keys: u64) -> u64 {
     key(uniform(n, keys))
 }
 
 /// Returns a number below `limit` for record `n`, uniformly distributed.
 #[inline]
-pub(crate) fn uniform(n: u64, limit: u64) -> u64 {
+pub fn uniform(n: u64, limit: u64) -> u64 {
     ((u128::from(mix(n)) * u128::from(limit)) >> 64) as u64
 }
 
 /// Returns the key with this number.
 #[inline]
-pub(crate) fn key(number: u64) -> u64 {
+pub fn key(number: u64) -> u64 {
     number.wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 

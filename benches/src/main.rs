@@ -14,7 +14,6 @@ mod disk;
 mod event_close;
 mod event_count;
 mod files;
-mod generated;
 mod kafka_latency;
 mod kafka_throughput;
 mod keyed_count;
@@ -33,20 +32,17 @@ mod shapes;
 mod tasks;
 mod ten_fields;
 mod timeouts;
-mod usage;
 mod wal;
 mod window;
 
 use std::process::ExitCode;
 
 use clap::Parser;
+use millpond_benches::{Failure, generated, usage};
 
 // As the guide recommends for services.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// Any error. A benchmark prints it and exits.
-type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> ExitCode {
     // RUST_LOG shows what the pipelines log.

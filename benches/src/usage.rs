@@ -6,17 +6,19 @@ use crate::Failure;
 
 /// Resource usage between two points in time.
 #[derive(Debug, Default)]
-pub(crate) struct Used {
-    pub(crate) wall: Duration,
-    pub(crate) cpu: Duration,
+pub struct Used {
+    /// Time by the clock.
+    pub wall: Duration,
+    /// Time of all threads.
+    pub cpu: Duration,
     /// Maximum resident memory during the run.
-    pub(crate) max_resident_bytes: u64,
+    pub max_resident_bytes: u64,
     /// Number of bytes written to disk, including compactions.
-    pub(crate) bytes_written: u64,
+    pub bytes_written: u64,
 }
 
 /// The start of a measurement.
-pub(crate) struct Meter {
+pub struct Meter {
     process: String,
     started: Instant,
     cpu: Duration,
@@ -25,14 +27,14 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// Starts to measure this process. Resets its maximum memory.
-    pub(crate) fn start() -> Result<Meter, Failure> {
+    pub fn start() -> Result<Meter, Failure> {
         // 5 resets the high-water mark of the resident set.
         std::fs::write("/proc/self/clear_refs", "5")?;
         Meter::of("self".into())
     }
 
     /// Starts to measure another process. Its maximum memory is that since its start.
-    pub(crate) fn of_process(id: u32) -> Result<Meter, Failure> {
+    pub fn of_process(id: u32) -> Result<Meter, Failure> {
         Meter::of(id.to_string())
     }
 
@@ -41,7 +43,8 @@ impl Meter {
         Ok(Meter { process, started: Instant::now(), cpu, written })
     }
 
-    pub(crate) fn used(&self) -> Result<Used, Failure> {
+    /// Returns the usage since the start.
+    pub fn used(&self) -> Result<Used, Failure> {
         Ok(Used {
             wall: self.started.elapsed(),
             cpu: cpu(&self.process)?.saturating_sub(self.cpu),
@@ -51,7 +54,7 @@ impl Meter {
     }
 
     /// Returns the number of bytes written to disk so far.
-    pub(crate) fn written(&self) -> Result<u64, Failure> {
+    pub fn written(&self) -> Result<u64, Failure> {
         Ok(written(&self.process)?.saturating_sub(self.written))
     }
 }

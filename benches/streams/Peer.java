@@ -1,4 +1,4 @@
-// The pipelines of `kafka-moves`, `kafka-tasks` and `kafka-avro` in Kafka Streams, exactly once and with one standby.
+// The pipelines of `kafka-count`, `kill`, `kafka-moves`, `kafka-tasks` and `kafka-avro` in Kafka Streams, exactly once and with one standby.
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
@@ -27,22 +27,34 @@ import org.apache.kafka.streams.kstream.Produced;
 import org.apache.kafka.streams.kstream.ValueMapper;
 
 public class Peer {
+  /** The application of a single process. `kill` reads the offsets of this group. */
+  static final String ALONE = "bench.millpond";
+
   public static void main(String[] arguments) throws Exception {
     switch (arguments[0]) {
       case "member" -> member(arguments);
-      case "pipeline" -> avro(arguments);
+      case "pipeline" -> pipeline(arguments);
       default -> share(arguments);
     }
   }
 
-  /** pipeline avro --brokers B --directory D --batch-ms N ... --records N. Counts by Kafka's key, which saves a repartition topic. */
-  static void avro(String[] arguments) throws Exception {
-    if (!arguments[1].equals("avro")) {
-      throw new IllegalArgumentException("there is no pipeline " + arguments[1] + " for Kafka Streams: run kafka-avro");
+  /** pipeline count|avro --brokers B --directory D --batch-ms N ... [--records N]. Counts by Kafka's key, which saves a repartition topic. */
+  static void pipeline(String[] arguments) throws Exception {
+    ValueMapper<byte[], Object> decode =
+        switch (arguments[1]) {
+          case "count" -> value -> value;
+          case "avro" -> card(Files.readString(Path.of(arguments[5] + ".registry")));
+          default -> throw new IllegalArgumentException("there is no pipeline " + arguments[1] + " for Kafka Streams: run kafka-count or kafka-avro");
+        };
+    KafkaStreams streams = start(arguments[3], ALONE, Path.of(arguments[5]), arguments[7], 0, Runtime.getRuntime().availableProcessors(), decode);
+    if (arguments[arguments.length - 2].equals("--records")) {
+      finish(streams, arguments[3], ALONE, Long.parseLong(arguments[arguments.length - 1]));
     }
-    String registry = Files.readString(Path.of(arguments[5] + ".registry"));
+  }
+
+  static ValueMapper<byte[], Object> card(String registry) {
     Map<Integer, GenericDatumReader<GenericRecord>> readers = new ConcurrentHashMap<>();
-    ValueMapper<byte[], Object> card = bytes -> {
+    return bytes -> {
       var reader = readers.computeIfAbsent(ByteBuffer.wrap(bytes).getInt(1), id -> reader(registry, id));
       try {
         return reader.read(null, DecoderFactory.get().binaryDecoder(bytes, 5, bytes.length - 5, null)).get("card");
@@ -50,8 +62,6 @@ public class Peer {
         throw new UncheckedIOException(error);
       }
     };
-    KafkaStreams streams = start(arguments[3], "bench", Path.of(arguments[5]), arguments[7], 0, Runtime.getRuntime().availableProcessors(), card);
-    finish(streams, arguments[3], "bench", Long.parseLong(arguments[arguments.length - 1]));
   }
 
   static GenericDatumReader<GenericRecord> reader(String registry, int id) {
@@ -110,10 +120,14 @@ public class Peer {
     settings.put("commit.interval.ms", commitMs);
     // As Millpond has it. The default is 10 s.
     settings.put("transaction.timeout.ms", "60000");
-    settings.put("statestore.cache.max.bytes", 256 << 20);
+    settings.put("statestore.cache.max.bytes", Long.parseLong(System.getenv().getOrDefault("STREAMS_CACHE_MIB", "256")) << 20);
     // The shortest session that brokers allow, as Millpond has it. The default is 45 s.
     settings.put("session.timeout.ms", "6000");
     settings.put("heartbeat.interval.ms", "500");
+    if (application.equals(ALONE)) {
+      // A restart then does not wait for the end of the old session.
+      settings.put("group.instance.id", "alone");
+    }
     StreamsBuilder builder = new StreamsBuilder();
     builder
         .stream("input", Consumed.with(Serdes.String(), Serdes.ByteArray()))
