@@ -149,12 +149,12 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
 
     // With one field, the record would fill the table.
     let narrow = || database.create("id int, item text, name text");
-    assert_eq!(database.after(narrow(), unmatched()), refusal);
     assert_eq!(database.after(narrow().columns(["id", "item"]), unmatched()), "1|tea|");
     assert_eq!(database.after(database.create("id int, age int, item text"), unmatched()), "1||tea");
 
-    // Python's `None` has no type.
+    // Python's `None` has no type. Released programs write outer joins of numbers without `columns`.
     let none = Datum::default;
+    assert_eq!(database.after(database.create("id int, a int, b int"), encoded(&[(1, (none(), 2))])), "1||2");
     assert_eq!(database.after(joined(), encoded(&[(1, (json!({"item": "tea"}), none()))])), "1|tea||");
     assert_eq!(
         database.after(numbers().columns(["id", "low", "high", "total"]), encoded(&[(2, none(), 99)])),

@@ -72,12 +72,6 @@ impl Part {
         };
     }
 
-    /// Returns whether it contains a pair without its left side, as an outer join makes it. That side is often a struct.
-    fn has_unmatched_pair(&self) -> bool {
-        let is_unmatched = |part: &Part| matches!(part, Part::Tuple(pair) if matches!(pair[..], [Part::Unknown, _]));
-        matches!(self, Part::Tuple(parts) if parts.iter().any(|part| is_unmatched(part) || part.has_unmatched_pair()))
-    }
-
     /// Appends the parts that are no tuples. Takes unknown ones from `known`.
     fn flatten<'a>(&'a self, known: Option<&'a Part>, out: &mut Vec<&'a Part>) {
         match (self, known) {
@@ -199,8 +193,8 @@ impl Plan {
         }
         if plan.is_assumed {
             // A tuple moves the values to the right. A struct moves them to the left, and needs columns for its fields.
-            let is_full = rest.iter().all(|at| columns[*at].is_automatic || columns[*at].is_generated);
-            let structs = if is_full && !record.has_unmatched_pair() { 0 } else { unknown };
+            let structs =
+                if rest.iter().all(|at| columns[*at].is_automatic || columns[*at].is_generated) { 0 } else { unknown };
             let shifted = |by: isize| {
                 moved.iter().map(|(value, at)| Some((*value, *chosen.get(at.checked_add_signed(by)?)?))).collect()
             };
