@@ -137,7 +137,7 @@ fn et28_the_results_of_a_new_operator_are_not_late_for_the_next() {
         let context = bench.builder().removed(other).open(|graph| {
             let marks = Watermarks::ascending().idle_after(seconds(3));
             let timed = |name, queue| {
-                graph.source(name, source(queue)).event_time(&format!("{name}-time"), |at_s: &u64| at_s * 1000, marks)
+                graph.source(name, source(queue)).event_time(&format!("{name}-time"), |at_s| at_s * 1000, marks)
             };
             let events = timed("busy", &queues[0]).union(timed("idle", &queues[1])).key_by(|_| ());
             events.in_time_order(name).in_time_order("next").map(|(_, at_s)| at_s).sink("out", bench.collection.sink());
