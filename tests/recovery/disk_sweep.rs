@@ -29,8 +29,10 @@ fn a_persisted_data_set_that_cannot_be_read_is_computed_again_from_the_checkpoin
     let reads = calls.iter().filter(|(failing, kind)| failing.failure == Failure::Read && *kind == Kind::Spill);
     let reads: Vec<_> = reads.map(|(failing, _)| *failing).collect();
     let mut met = 0;
-    for failing in reads.iter().step_by(reads.len().div_ceil(10)) {
-        let seen = stage.inflict(*failing).unwrap();
+    for (number, mut failing) in (1..).zip(reads.iter().copied()).step_by(reads.len().div_ceil(10)) {
+        // The number of other reads before it differs from run to run.
+        failing.number = number;
+        let seen = stage.inflict_on_spills(failing).unwrap();
         if let Some(seen) = seen.filter(|seen| seen.kind == Kind::Spill) {
             assert_eq!(seen.answer, Answer::WentOn, "{seen:?}");
             met += 1;

@@ -157,13 +157,22 @@ impl Stage {
     /// Runs the process with this failure. If it stops, runs another one to completion. Returns `None` if the call was
     /// not reached this time.
     pub fn inflict(&mut self, failing: FailingCall) -> Result<Option<Seen>> {
+        self.inflict_among(failing, &self.paths())
+    }
+
+    /// Like [`inflict`](Self::inflict), but counts only the calls for persisted data sets.
+    pub fn inflict_on_spills(&mut self, failing: FailingCall) -> Result<Option<Seen>> {
+        self.inflict_among(failing, &format!("{}/pond/spill*", self.place().display()))
+    }
+
+    fn inflict_among(&mut self, failing: FailingCall, paths: &str) -> Result<Option<Seen>> {
         self.again()?;
-        let outcome = self.go(failing);
+        let outcome = self.go(failing, paths);
         outcome.map_err(|found| found.at(format!("{:?}, {failing:?}, seen {:?}", self.life, self.failed())))
     }
 
-    fn go(&mut self, failing: FailingCall) -> Result<Option<Seen>> {
-        self.disk.set(&[failing.failure.rule(failing.number, &self.paths())])?;
+    fn go(&mut self, failing: FailingCall, paths: &str) -> Result<Option<Seen>> {
+        self.disk.set(&[failing.failure.rule(failing.number, paths)])?;
         let (ended, said, asked_at) = self.live(failing)?;
         self.disk.heal()?;
         self.world.look()?;
