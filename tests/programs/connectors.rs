@@ -69,7 +69,10 @@ fn orders_of_kinesis_are_summed_in_a_postgres_table() {
     kinesis.put("orders", &[order("north", 1250), order("south", 300), order("north", 50)]).unwrap();
     let connection = server.connection(&database);
     let arguments = ["--stream", "orders", "--database", &connection];
-    let program = start(place.path(), "kinesis_to_postgres", &arguments, &variables(kinesis.settings()));
+    // `AWS_ENDPOINT` is only for S3.
+    let own = |name| if name == "aws_endpoint" { "aws_endpoint_url_kinesis" } else { name };
+    let settings = kinesis.settings().map(|(name, value)| (own(name), value));
+    let program = start(place.path(), "kinesis_to_postgres", &arguments, &variables(settings));
     let turnover = || server.query(&database, "SELECT shop, cents FROM turnover ORDER BY shop").unwrap();
     until("the sums", || (turnover() == "north\t1300\nsouth\t300\n").then_some(()));
     assert_eq!(program.stop(), Some(0));
