@@ -152,7 +152,7 @@ impl Column {
 
     /// Returns whether a few of `steps` values have set a scale on which those of a batch, which span `range`, look equal.
     fn is_spoiled(&self, steps: f64, range: f64) -> bool {
-        let is_set_by_few = steps >= FEW * FEW && self.variance * steps < FEW * self.max_deviation.powi(2);
+        let is_set_by_few = steps >= FEW * FEW && self.variance * steps < FEW * self.max_deviation * self.max_deviation;
         is_set_by_few && range > 0.0 && range * DWARFED < self.max_deviation
     }
 
