@@ -21,7 +21,7 @@ pub(crate) type Record = (String, u64);
 /// The name of each use, followed by the other operators in it.
 pub(crate) const USES: &[&[&str]] = &[
     &["accumulator", "source"],
-    &["as_table", "named"],
+    &["as_table", "named", "of_edits"],
     &["count_by_value_and_window"],
     &["count_by_window"],
     &["fold_state", "schema", "declared_type", "served"],
