@@ -14,8 +14,9 @@ pub trait PostgresTables<'g> {
     ///
     /// ```
     /// # use millpond::{postgres::AnyChange, prelude::*};
+    /// # type Order = std::collections::BTreeMap<String, String>;
     /// # fn f(shop: DStream<'_, AnyChange>) {
-    /// shop.of_table::<serde_json::Value>("orders", "sales.orders").print();
+    /// shop.of_table::<Order>("orders", "sales.orders").print();
     /// # }
     /// ```
     fn of_table<R: DeserializeOwned + Send + 'static>(&self, name: &str, table: &str) -> DStream<'g, Change<R>>;
