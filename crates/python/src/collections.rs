@@ -47,6 +47,7 @@ macro_rules! answer_of_map {
         match (operation, until_ms) {
             ("len", _) => return Some(count($map.len() as u64)),
             ("get", _) => return $map.get(order).map(shown),
+            ("key", _) => return $map.get(order).map(|(key, _)| Datum::pair(key, &Datum::default())),
             ("nth", _) => return $map.nth(index).map(|(_, pair)| shown(&pair)),
             ("remove", _) => return $map.remove(order).as_ref().map(shown),
             ("insert", None) => _ = $map.insert(order.to_vec(), pair),

@@ -204,6 +204,8 @@ class _Encoders(dict[type, Encoder]):
             return names_of(cls), _alone((lambda _: None) if is_unset(cls) else str), lambda _: _millpond.note_new_type()
         name = cls.__qualname__
         way_out = "Make it a list" if hasattr(cls, "__next__") else f"Use a dataclass, or call millpond.register({name}, ...)"
+        if cls.__module__ == "millpond.collections":
+            way_out = "Copy it with list() or dict()"
         raise TypeError(f"an object of type {name} cannot be encoded. {way_out}")
 
 

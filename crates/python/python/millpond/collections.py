@@ -94,13 +94,13 @@ class Map(Collection, MutableMapping[E, V]):
     def __setitem__(self, key: E, value: V) -> None:
         """An entry that exists keeps its expiry, so `counts[key] += 1` does too."""
         place = ordered(key)
-        self._ask("insert" if self._ask("get", place) is None else "replace", place, key, value)
+        self._ask("insert" if self._ask("key", place) is None else "replace", place, key, value)
         self._watch(place, value)
 
     def set(self, key: E, value: V, *, until: datetime | int | None = None) -> None:
         """Sets a value, which is gone in the first later batch at or after `until`. Without that, it does not expire."""
         place = ordered(key)
-        first_key, _ = self._ask("get", place) or (key, None)
+        first_key, _ = self._ask("key", place) or (key, None)
         self._ask("insert", place, first_key, value, None if until is None else epoch_ms(until))
         self._watch(place, value)
 
