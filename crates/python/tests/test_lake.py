@@ -3,6 +3,8 @@
 import enum
 import functools
 import json
+import subprocess
+import sys
 import urllib.request
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
@@ -133,3 +135,31 @@ def test_mistakes_in_columns_are_refused_at_their_line():
     for row_type, types, message in [(dict, {}, "row_type"), (Line, {"x": "date"}, "no such"), (Line, {"day": "x"}, "types are")]:
         with pytest.raises((TypeError, ValueError), match=message):
             mp.DeltaSink("unused", row_type, column_types=types)
+
+
+STAGING = """
+import asyncio, os, signal, sys, time
+import millpond as mp
+name, row, end = sys.argv[1:]
+app, channel = mp.StreamingContext("lake", directory="pond", batch_interval=0.1, checkpoint_interval=0.2), mp.Channel()
+app.source("in", channel).sink(name, mp.DeltaSink(os.path.abspath("table"), {"row": str}))
+with app.start() as running:
+    channel.push_blocking({"row": row})
+    asyncio.run(running.processed())
+    if end == "kill":
+        committed = running.progress().committed_ms
+        while running.progress().snapshot_ms < committed:
+            time.sleep(0.02)
+        os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+def test_a_sink_cannot_be_renamed_while_its_committed_rows_are_staged(tmp_path):
+    def run(*arguments):
+        return subprocess.run([sys.executable, "-c", STAGING, *arguments], cwd=tmp_path, capture_output=True, text=True)
+
+    assert run("old", "a", "kill").returncode == -9
+    assert "sink `old` is not in the program any more, and has not uploaded" in run("new", "x", "stop").stderr
+    run("old", "b", "stop").check_returncode()
+    run("new", "c", "stop").check_returncode()
+    assert sorted(found["row"] for found in read(f"delta_scan('{tmp_path}/table')")) == ["a", "b", "c"]

@@ -174,7 +174,8 @@ pub struct SinkStart {
     /// what has to survive a power failure.
     ///
     /// The engine never changes or deletes it, because a sink that was removed from the program can come back. Savepoints
-    /// do not include it.
+    /// do not include it. A folder `batch-*` with files counts as committed output that the sink has not delivered, so the
+    /// program must then confirm the sink's removal.
     pub directory: PathBuf,
     /// Values that the sinks of one context share, such as a Kafka transaction.
     pub shared: Arc<Shared>,

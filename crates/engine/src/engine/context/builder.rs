@@ -147,7 +147,7 @@ impl<C> Builder<C> {
     /// half of what the machine or the container allows, which contexts without a limit share.
     ///
     /// State beyond its part stays on disk and is loaded on demand. Sources wait when the received records need more than
-    /// theirs. With [`StateBackend::Memory`], all state must fit into a quarter of the limit; otherwise the context stops
+    /// theirs. With [`StateBackend::Memory`], all state must fit into a fifth of the limit; otherwise the context stops
     /// with an error.
     ///
     /// ```

@@ -229,14 +229,19 @@ impl Driver {
         // No confirmation is needed for a sink that an earlier start already lacked.
         let was_there = |sink: &&SinkState| manifest.fingerprint.0.contains_key(&sink.name);
         let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
-        let mut removed = manifest.sinks.iter().filter(was_there).filter(is_gone);
-        match removed.find(|sink| !allowed(&sink.name)) {
-            Some(sink) if committed > manifest.batch => {
-                let what = format!("is not in the program any more, and may not have committed up to {committed}");
-                refuse("sink", &sink.name, what)
-            }
-            _ => Ok(()),
+        for SinkState { name, .. } in
+            manifest.sinks.iter().filter(was_there).filter(is_gone).filter(|sink| !allowed(&sink.name))
+        {
+            let loss = if self.state.directory.has_staged_output(name) {
+                format!("has not uploaded the committed output in {}", self.state.directory.sink_path(name).display())
+            } else if committed > manifest.batch {
+                format!("may not have committed up to {committed}")
+            } else {
+                continue;
+            };
+            return refuse("sink", name, format!("is not in the program any more, and {loss}"));
         }
+        Ok(())
     }
 
     /// Returns the manifest of S with the new program's fingerprint and sinks.

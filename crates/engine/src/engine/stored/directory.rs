@@ -150,6 +150,14 @@ impl Directory {
         self.path.join(format!("{SINK}{sink}"))
     }
 
+    /// Returns whether a sink's directory has committed output that only this sink can deliver.
+    pub(crate) fn has_staged_output(&self, sink: &str) -> bool {
+        let entries = |path| std::fs::read_dir(path).into_iter().flatten().flatten();
+        entries(self.sink_path(sink)).any(|entry| {
+            entry.file_name().as_encoded_bytes().starts_with(b"batch-") && entries(entry.path()).next().is_some()
+        })
+    }
+
     pub(crate) fn partitions(&self) -> usize {
         self.options.partitions
     }
