@@ -85,9 +85,7 @@ fn an_encrypted_connection_needs_the_certificate_and_its_key() {
         ("missing.crt", "server.key", "cannot read the certificate"),
         ("server.crt", "other.key", "is not the key of the certificate"),
     ] {
-        let copy = Copy::new();
-        let _running = copy.start(source(certificate, key));
-        copy.wait_for_report(expected);
+        Copy::new().fails(source(certificate, key), expected);
     }
     let copy = Copy::new();
     let running = copy.start(source("server.crt", "server.key"));

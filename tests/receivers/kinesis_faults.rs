@@ -185,6 +185,7 @@ fn a_denied_access_stops_the_start_and_other_failures_are_retried() {
     {
         Copy::new().fails(once(action, error(name)), name);
     }
+    Copy::new().fails(served("orders", |_, _| json!({})).setting("aws_regoin", "here").utf8(), "aws_regoin");
     for (action, answer, report) in [
         ("ListShards", error("LimitExceeded"), Some("LimitExceeded")),
         ("ListShards", json!({}), Some("the list is empty")),

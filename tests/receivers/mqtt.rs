@@ -9,6 +9,11 @@ use millpond_chaos::{LIMIT, Link, MosquittoBroker, wait_until};
 use crate::{Copy, wait_for_lost};
 
 #[test]
+fn an_invalid_url_stops_the_pipeline() {
+    Copy::new().fails(MqttSource::subscribe("http://127.0.0.1:1", "shop", ["orders"]).utf8(), "the URL is invalid");
+}
+
+#[test]
 fn messages_come_once_and_those_of_a_pause_come_afterwards() {
     let broker = MosquittoBroker::start().unwrap();
     broker.subscribe("greenhouse", "sensors/+/temperature").unwrap();

@@ -145,7 +145,7 @@ impl Receiver for FlumeReceiver {
     fn on_start(&mut self, handle: ReceiverHandle<OwnedRecord>) {
         let encryption = match self.options.certificate.as_ref().map(Encryption::open).transpose() {
             Ok(encryption) => encryption,
-            Err(error) => return handle.stop(error),
+            Err(error) => return handle.fail(error),
         };
         let options = self.options.clone();
         self.thread = handle.spawn("flume", move |handle| {

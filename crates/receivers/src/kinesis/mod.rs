@@ -184,7 +184,7 @@ impl Receiver for KinesisReceiver {
         let client = match AwsClient::open("kinesis", &self.options.settings) {
             Ok(client) => Arc::new(client),
             Err(error) if error.kind() == ErrorKind::Retry => return handle.restart(error),
-            Err(error) => return handle.stop(error),
+            Err(error) => return handle.fail(error),
         };
         self.client = Some(Arc::clone(&client));
         let (api, options, origin) = (Api::new(client, &self.options.stream), self.options.clone(), self.origin);

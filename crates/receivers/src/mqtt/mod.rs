@@ -118,7 +118,8 @@ impl Receiver for MqttReceiver {
             return handle.fail(error);
         }
         let Some(options) = login::options(&self.options.url, &self.options.client_id) else {
-            return handle.stop("the URL is invalid: it must be mqtt://host:port or mqtts://host:port");
+            return handle
+                .fail(Error::configuration("the URL is invalid: it must be mqtt://host:port or mqtts://host:port"));
         };
         let (source, access) = (self.options.clone(), Arc::clone(&self.access));
         self.thread = policy::spawn(&handle, "mqtt", move |handle| {
