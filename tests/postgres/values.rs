@@ -8,8 +8,9 @@ use millpond::datum::{self, Token};
 use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{Cursor, Encode, Records, Sink, SinkStart};
 use millpond::{BatchTime, Datum};
+use millpond_connector::codec::Shape;
 use millpond_connector::rules::Rules;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Database;
@@ -160,6 +161,25 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
         database.after(numbers().columns(["id", "low", "high", "total"]), encoded(&[(2, none(), 99)])),
         "2|||99"
     );
+}
+
+#[test]
+fn a_first_none_has_the_fields_of_a_struct_that_the_pipeline_stores() {
+    #[derive(Serialize, Deserialize)]
+    struct Buyer {
+        name: String,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Coupon(String);
+    // `open` does this for the types of pushed records, state, windows and tables.
+    Shape::of::<(Vec<Buyer>, Coupon)>();
+    let database = Database::with("SELECT");
+    let table = || database.create("id int PRIMARY KEY, item text, name text DEFAULT 'nobody'");
+    let row = |buyer: Option<Buyer>| encoded(&[(1, (buyer, "tea"))]);
+    assert_eq!(database.after(table(), row(None)), "1|tea|");
+    assert_eq!(database.after(table(), row(Some(Buyer { name: "ada".into() }))), "1|tea|ada");
+    assert_eq!(database.after(database.sink("t").upsert(["id"]), row(None)), "1|tea|");
+    assert_eq!(database.after(table(), encoded(&[(1, (None::<Coupon>, "bo"))])), "1||bo");
 }
 
 #[test]

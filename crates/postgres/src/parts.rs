@@ -13,6 +13,8 @@ pub(crate) enum Part {
     /// A `None` that may stand for a value, a tuple or a struct.
     #[default]
     Unknown,
+    /// A `None` with the fields by which its struct is read. It may be written with others.
+    Traced(Box<Part>),
     Value(Option<usize>),
     /// Seconds and nanoseconds, which fill an `interval`, or two other columns.
     Delta(Option<usize>),
@@ -44,6 +46,11 @@ impl Part {
             layout::MISSING_VALUE => Part::Value(None),
             layout::MISSING_DELTA => Part::Delta(None),
             layout::MISSING_UNKNOWN => Part::Unknown,
+            layout::MISSING_STRUCT => {
+                let names: Vec<u8> = letters.copied().take_while(|letter| *letter != layout::MISSING_STRUCT).collect();
+                let fields = String::from_utf8_lossy(&names).split('\t').map(|name| (name.to_owned(), None)).collect();
+                Part::Traced(Box::new(Part::Fields(fields)))
+            }
             _ => return None,
         })
     }
@@ -51,7 +58,7 @@ impl Part {
     /// Adds what `record` shows of its type, without its values.
     pub(crate) fn learn(&mut self, record: &Part) {
         *self = match (std::mem::take(self), record) {
-            (known, Part::Unknown) => known,
+            (known, Part::Unknown | Part::Traced(_)) => known,
             (_, Part::Value(_)) => Part::Value(None),
             (_, Part::Delta(_)) => Part::Delta(None),
             (known, Part::Fields(fields)) => {
@@ -72,14 +79,24 @@ impl Part {
         };
     }
 
-    /// Appends the parts that are no tuples. Takes unknown ones from `known`.
-    fn flatten<'a>(&'a self, known: Option<&'a Part>, out: &mut Vec<&'a Part>) {
+    /// Appends the parts that are no tuples. Takes missing ones from `known`, or else from the trace if its fields are columns.
+    fn flatten<'a>(&'a self, known: &'a Part, columns: &[Column], out: &mut Vec<&'a Part>) {
+        let is_column =
+            |(name, _): &(String, _)| columns.iter().any(|column| column.name == *name && !column.is_generated);
         match (self, known) {
-            (Part::Unknown, Some(known)) => known.flatten(None, out),
-            (Part::Tuple(parts), Some(Part::Tuple(known))) if parts.len() == known.len() => {
-                parts.iter().zip(known).for_each(|(part, known)| part.flatten(Some(known), out));
+            (Part::Unknown, Part::Unknown) => out.push(self),
+            (Part::Traced(part), Part::Unknown) => {
+                out.push(if matches!(&**part, Part::Fields(fields) if fields.iter().all(is_column)) {
+                    part
+                } else {
+                    known
+                });
             }
-            (Part::Tuple(parts), _) => parts.iter().for_each(|part| part.flatten(None, out)),
+            (Part::Unknown | Part::Traced(_), _) => known.flatten(&Part::Unknown, columns, out),
+            (Part::Tuple(parts), Part::Tuple(known)) if parts.len() == known.len() => {
+                parts.iter().zip(known).for_each(|(part, known)| part.flatten(known, columns, out));
+            }
+            (Part::Tuple(parts), _) => parts.iter().for_each(|part| part.flatten(&Part::Unknown, columns, out)),
             _ => out.push(self),
         }
     }
@@ -117,7 +134,7 @@ impl Plan {
     /// `known` is what other records have shown. The error is the reason why the record does not fit.
     pub(crate) fn new(record: &Part, known: &Part, columns: &[Column], options: &Options) -> Result<Plan, String> {
         let (mut parts, table) = (Vec::new(), &options.table);
-        record.flatten(Some(known), &mut parts);
+        record.flatten(known, columns, &mut parts);
         let find = |name: &String| position(columns, table, name);
         let fields = parts.iter().flat_map(|part| if let Part::Fields(fields) = part { &fields[..] } else { &[] });
         let named: Vec<usize> = fields.map(|(name, _)| find(name)).collect::<Result<_, _>>()?;
@@ -161,7 +178,7 @@ impl Plan {
                     vec![at.map_or(Source::Null, Source::Delta)]
                 }
                 Part::Delta(at) => vec![value(*at), value(at.map(|at| at + 1))],
-                Part::Unknown | Part::Tuple(_) => {
+                Part::Unknown | Part::Traced(_) | Part::Tuple(_) => {
                     let width = unknown_width.min(free);
                     is_after_unknown = true;
                     free -= width;

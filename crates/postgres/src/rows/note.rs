@@ -6,6 +6,8 @@
 //! Records only implement `Serialize`, which shows nothing of the type in a `None`, and the same for a `String` as for a text
 //! in a JSON value. So this module reads the names of types. It assumes nothing about a name that it does not know.
 
+use millpond_connector::codec::traced_fields;
+
 /// The letters of a layout. Parentheses enclose a tuple, and braces the values of a struct or a map.
 pub(crate) mod layout {
     /// A value of the row.
@@ -17,6 +19,8 @@ pub(crate) mod layout {
     pub(crate) const MISSING_VALUE: u8 = b'0';
     pub(crate) const MISSING_DELTA: u8 = b'd';
     pub(crate) const MISSING_UNKNOWN: u8 = b'?';
+    /// Encloses the names of a missing struct's fields, which tabs separate.
+    pub(crate) const MISSING_STRUCT: u8 = b'\n';
 }
 
 /// The letters of marks.
@@ -99,6 +103,14 @@ pub(super) fn missing(type_name: &str, out: &mut Vec<u8>) {
         return out.push(b')');
     }
     let is_single = !name.contains("::") || name.starts_with('[') || SINGLE.iter().any(|start| name.starts_with(start));
+    if !is_single
+        && let Some(fields) = traced_fields(name)
+        && !fields.iter().any(|field| field.contains(char::is_control))
+    {
+        out.push(layout::MISSING_STRUCT);
+        out.extend_from_slice(fields.join("\t").as_bytes());
+        return out.push(layout::MISSING_STRUCT);
+    }
     out.push(match is_single {
         true if is_delta(name) && !name.ends_with('>') => layout::MISSING_DELTA,
         true => layout::MISSING_VALUE,
