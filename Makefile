@@ -48,6 +48,9 @@ test-postgres-versions: setup-prebuilt+postgres ## the Postgres suites on the ol
 	MILLPOND_POSTGRES_VERSION=14 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres -- --skip in_its_collation
 	MILLPOND_POSTGRES_VERSION=18 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres
 
+test-alerts: setup-test ## pipelines in trouble make Prometheus fire the alerts; takes a minute
+	$(LINT) $(CARGO) test --workspace --all-features --test operations -- --ignored seven_alerts
+
 test-scripts: setup-python
 	PYTHONDONTWRITEBYTECODE=1 timeout 900 scripts/python-tool pytest --quiet -p no:cacheprovider scripts/tests
 

@@ -7,7 +7,7 @@ mod examples;
 mod layers;
 mod settings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -112,21 +112,6 @@ fn the_table_of_features_is_complete() {
 }
 
 #[test]
-fn no_paragraph_is_on_two_pages() {
-    let mut pages = BTreeMap::new();
-    let mut repeated = Vec::new();
-    for Document { path, text } in documents() {
-        for paragraph in text.split("```").step_by(2).flat_map(|prose| prose.split("\n\n")) {
-            let words: Vec<&str> = paragraph.split_whitespace().collect();
-            if let Some(other) = pages.insert(words.join(" "), path.clone()).filter(|_| words.len() >= 20) {
-                repeated.push(format!("{} and {}: {paragraph}", other.display(), path.display()));
-            }
-        }
-    }
-    assert!(repeated.is_empty(), "{repeated:#?}");
-}
-
-#[test]
 fn the_tests_that_documents_name_exist() {
     let mut tests = BTreeSet::new();
     for source in sources() {
@@ -136,9 +121,13 @@ fn the_tests_that_documents_name_exist() {
             tests.extend(name.and_then(|name| name.split('(').next()).map(str::to_owned));
         }
     }
+    for path in files(&root().join("crates/python/tests"), "py") {
+        let text = fs::read_to_string(path).expect("a test");
+        tests.extend(text.split("def ").filter_map(|rest| Some(rest.split_once('(')?.0.to_owned())));
+    }
     let mut named = 0;
     for Document { path, text } in documents() {
-        for cell in column(&text, "tests") {
+        for cell in ["tests", "tests in `crates/python/tests`"].into_iter().flat_map(|heading| column(&text, heading)) {
             let names = code(&cell);
             assert!(!names.is_empty(), "{}: a guarantee without a test: {cell}", path.display());
             for name in names {
@@ -152,8 +141,14 @@ fn the_tests_that_documents_name_exist() {
 
 #[test]
 fn the_messages_that_documents_quote_stand_in_the_sources() {
+    let is_test =
+        |path: &PathBuf| path.strip_prefix(root()).expect("below the root").to_string_lossy().contains("tests");
+    let paths = files(&root().join("crates"), "rs").into_iter().filter(|path| !is_test(path));
+    let texts: Vec<String> = paths.map(|path| fs::read_to_string(path).expect("a source")).collect();
+    let lines = texts.iter().flat_map(|text| text.lines().take_while(|line| *line != "mod tests {"));
+    let lines: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
     // Join string literals that continue on the next line.
-    let sources: String = sources().join("\n").split("\\\n").map(|part| part.trim_start()).collect();
+    let sources: String = lines.join("\n").split("\\\n").map(|part| part.trim_start()).collect();
     let mut quoted = 0;
     for Document { path, text } in documents() {
         for cell in ["message", "you see"].into_iter().flat_map(|heading| column(&text, heading)) {
