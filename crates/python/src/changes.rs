@@ -28,7 +28,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, options: &Arguments<'_>) ->
     source = options.set(source, "transaction_limit_bytes", PostgresSource::transaction_limit_bytes)?;
     source = options.set_duration(source, "statement_timeout", PostgresSource::statement_timeout)?;
     source = options.set_data_loss(source, "on_data_loss", PostgresSource::on_data_loss)?;
-    let changes = receivers::add(graph, name, options, source.all_changes())?;
+    let changes = receivers::add(graph, name, options, source.resolve_domains().all_changes())?;
     // Unlike `map`, this lets `event_time` follow.
     Ok(changes.try_map_chunks(|chunk| chunk.iter().map(texts).collect::<Result<_>>()))
 }

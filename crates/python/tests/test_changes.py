@@ -88,6 +88,7 @@ def test_duckdb_reads_the_join_of_the_example_after_kills(shop, start, tmp_path)
 
 VALUES = {
     "true": True,
+    "7::information_schema.cardinal_number": 7,
     "9007199254740993": 9007199254740993,
     "0.1::float8": 0.1,
     "'-infinity'::float4": float("-inf"),

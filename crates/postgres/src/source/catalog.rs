@@ -257,7 +257,26 @@ impl<'a> Server<'a> {
         if let Some(name) = table.skipped.iter().find(|name| columns.iter().all(|column| column.name != **name)) {
             return Err(table.refusal(&format!("has no column {name}, which skip_columns() names")));
         }
-        table.layout(columns).ok_or_else(|| table.refusal("has a generated or skipped column in its primary key"))
+        table
+            .layout(self.types_of(&columns)?, columns)
+            .ok_or_else(|| table.refusal("has a generated or skipped column in its primary key"))
+    }
+
+    /// Returns the types that the values of these columns have in records.
+    pub(super) fn types_of(&self, columns: &[Column]) -> Result<Vec<u32>> {
+        let of = |&Column { type_id, .. }: &Column| {
+            if !self.source.resolves_domains || tokio_postgres::types::Type::from_oid(type_id).is_some() {
+                return Ok(type_id);
+            }
+            let sql = format!(
+                "WITH RECURSIVE nested (id, is_array, depth) AS (SELECT {type_id}::oid, false, 0 UNION ALL SELECT \
+                 coalesce(nullif(typbasetype, 0), typelem), is_array OR typbasetype = 0, depth + 1 FROM nested JOIN pg_type t ON t.oid = id \
+                 WHERE typbasetype <> 0 OR typcategory = 'A' AND NOT is_array) SELECT CASE WHEN is_array THEN typarray ELSE id END \
+                 FROM nested JOIN pg_type t ON t.oid = id ORDER BY depth DESC LIMIT 1"
+            );
+            Ok(self.query("cannot read the type of a column", &sql)?.first().map_or(type_id, |row| row.get(0)))
+        };
+        columns.iter().map(of).collect()
     }
 
     /// Reads the first rows that fulfil a condition.
@@ -309,11 +328,11 @@ impl Table {
     }
 
     /// Returns `None` if a column of the key is missing or skipped.
-    pub(super) fn layout(&self, columns: Vec<Column>) -> Option<Layout> {
+    pub(super) fn layout(&self, types: Vec<u32>, columns: Vec<Column>) -> Option<Layout> {
         let mut kept: Vec<usize> = (0..columns.len()).filter(|at| !self.skipped.contains(&columns[*at].name)).collect();
         kept.sort_by_cached_key(|at| self.order.iter().take_while(|other| other.name != columns[*at].name).count());
         let key = self.key.iter().map(|(name, _)| kept.iter().copied().find(|at| columns[*at].name == *name));
-        Some(Layout { key: key.collect::<Option<_>>()?, kept, columns })
+        Some(Layout { key: key.collect::<Option<_>>()?, kept, columns, types })
     }
 
     /// Returns whether rows with these columns have the same schema.

@@ -87,6 +87,7 @@ pub struct PostgresSource {
     /// Whether records and the position name their tables.
     is_list: bool,
     follows_rewrites: Option<bool>,
+    resolves_domains: bool,
     slot: Option<String>,
     publication: Option<String>,
     skipped_columns: Vec<String>,
@@ -106,6 +107,7 @@ impl PostgresSource {
             tables: [table.clone()].into(),
             is_list: false,
             follows_rewrites: None,
+            resolves_domains: false,
             // The receiver repeats attempts to connect, and reports each.
             options: Options { server_timeout: Duration::ZERO, ..Options::new(connection, table) },
             slot: None,
@@ -175,6 +177,13 @@ impl PostgresSource {
     /// only reports it. Default: `true` for partitioned tables and after [`tables`](Self::tables), otherwise `false`.
     pub fn follow_rewrites(mut self, follows: bool) -> Self {
         self.follows_rewrites = Some(follows);
+        self
+    }
+
+    /// Gives the values of a domain its base type. It is for the Python package, whose rows need not have types.
+    #[doc(hidden)]
+    pub fn resolve_domains(mut self) -> Self {
+        self.resolves_domains = true;
         self
     }
 

@@ -136,6 +136,8 @@ pub(super) fn size_bytes(record: &OwnedRecord) -> usize {
 /// The columns of rows as the server sends them.
 pub(super) struct Layout {
     pub(super) columns: Vec<Column>,
+    /// For each column, the type that its values have in records.
+    pub(super) types: Vec<u32>,
     /// Indices of the columns of the primary key, in its order.
     pub(super) key: Vec<usize>,
     /// Indices of the columns that are not skipped.
@@ -147,8 +149,7 @@ impl Layout {
     pub(super) fn encode(&self, indices: &[usize], values: &[Value<'_>]) -> Vec<u8> {
         let mut out = Vec::with_capacity(indices.len() * 48);
         for &at in indices {
-            Field { name: &self.columns[at].name, type_id: self.columns[at].type_id, value: values[at] }
-                .write(&mut out);
+            Field { name: &self.columns[at].name, type_id: self.types[at], value: values[at] }.write(&mut out);
         }
         out
     }

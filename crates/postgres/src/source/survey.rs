@@ -117,13 +117,15 @@ impl Server<'_> {
             "{tree} SELECT coalesce(sum(hashtext(c.xmin::text)), 0), \
              coalesce(hashtext(string_agg(concat_ws(' ', attname, atttypid, atttypmod), ',' ORDER BY attnum)), 0), \
              coalesce(max(attnum) FILTER (WHERE attname IN (SELECT attname FROM pg_attribute JOIN tree ON attrelid = id WHERE \
-             atthasmissing OR atthasdef OR attnotnull)), 0::int2), pg_snapshot_xmin(pg_current_snapshot())::xid::text::oid FROM {columns}"
+             atthasmissing OR atthasdef OR attnotnull)), 0::int2), pg_snapshot_xmin(pg_current_snapshot())::xid::text::oid, \
+             (SELECT max(attnum) FROM pg_attribute WHERE attrelid = {id} AND attgenerated <> '') FROM {columns}"
         );
         let row = self.query_one(WHAT, &sql)?;
         let entries = self.entries(id)?;
         self.session.execute(WHAT, "COMMIT")?;
         let mut values = Values {
-            last_column: facts.iter().map(|fact| fact.column).max().unwrap_or(0),
+            // A generated column can become an ordinary one, and keep its values.
+            last_column: facts.iter().map(|fact| fact.column).chain(row.get::<_, Option<i16>>(4)).max().unwrap_or(0),
             last_label: facts.iter().map(|fact| fact.label).max().unwrap_or(0),
             facts: 0,
             versions: row.get(0),

@@ -32,6 +32,15 @@ fn a_renamed_value_of_an_enum_is_a_schema_change() {
 }
 
 #[test]
+fn a_generated_column_that_becomes_an_ordinary_one_has_changed_the_rows() {
+    let shop = Shop::with(&format!("{ROWS}; ALTER TABLE orders ADD twice bigint GENERATED ALWAYS AS (id * 2) STORED"));
+    shop.stop(shop.copied(shop.source()));
+    shop.sql("ALTER TABLE orders ALTER twice DROP EXPRESSION");
+    let _running = shop.start(shop.source());
+    shop.await_error("follow_rewrites");
+}
+
+#[test]
 fn a_new_owner_of_the_publication_is_no_gap_and_hides_none() {
     let shop = Shop::with(&format!("{ROWS}; CREATE ROLE heir SUPERUSER"));
     let source = || shop.source().publication("p").on_data_loss(DataLoss::Stop);

@@ -40,7 +40,9 @@ impl Capture<'_> {
         let generated: Vec<usize> = (0..columns.len()).filter(|at| is_generated(&columns[*at].0)).collect();
         remove_at(&mut columns, &generated);
         let (columns, is_logged): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
-        let layout = table.layout(columns).filter(|layout| layout.key.iter().all(|at| is_logged[*at]));
+        let layout = table
+            .layout(self.server.types_of(&columns)?, columns)
+            .filter(|layout| layout.key.iter().all(|at| is_logged[*at]));
         self.relations.insert(id, Relation { table: at, layout, generated, is_noted: false });
         Ok(())
     }
