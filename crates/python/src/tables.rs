@@ -30,6 +30,8 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 "waits",
                 |table, waits| if waits { table.loaded_first() } else { table.without_waiting() },
             )?;
+            let table = node
+                .set(table, "join", |table, [kind, left, right]: [String; 3]| table.joined(&kind, [&left, &right]))?;
             let table = node.set_flag(table, "hidden", Table::hidden)?;
             return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));
         }

@@ -83,7 +83,7 @@ fn test_windows(ending: Ending) {
 }
 
 fn test_joins(ending: Ending) {
-    let covers = ["join", "left_join", "outer_join", "join_by", "left_join_by", "by_key", "by_foreign_key"];
+    let covers = ["join", "left_join", "outer_join", "join_by", "left_join_by", "by_key", "by_foreign_key", "joined"];
     let (inner, left) = ("(2, Some((2, 21)))", "(2, Some((2, Some(21))))");
     continue_changes(
         "table-joins",

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_connector::error::{Error, Result};
 
+/// The kind of a table.
+pub(crate) const TABLE: &str = "as_table";
 /// Marks an operator whose keys are in the tasks that read their partitions.
 pub(super) const CO_PARTITIONED: &str = "[co-partitioned]";
 /// Marks an operator whose keys are all in the first task.
@@ -20,6 +22,12 @@ impl Fingerprint {
         let describe = |what: &str| match what.rsplit_once(" of ") {
             Some((what, upstream)) => {
                 let upstream: Vec<String> = upstream.split(", ").map(rename).collect();
+                let what = match *what.split('`').collect::<Vec<_>>() {
+                    [kind, left, and, right, ""] if kind.starts_with(TABLE) => {
+                        format!("{kind}`{}`{and}`{}`", rename(left), rename(right))
+                    }
+                    _ => what.to_owned(),
+                };
                 format!("{what} of {}", upstream.join(", "))
             }
             None => what.to_owned(),
@@ -30,6 +38,27 @@ impl Fingerprint {
     /// Returns the first word of a part's description: `kafka` for `kafka source orders`.
     pub(crate) fn kind_of(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.split(' ').next()
+    }
+
+    /// Returns the kind and the tables of a join of tables.
+    pub(crate) fn join_of(&self, name: &str) -> Option<&str> {
+        let what = self.0.get(name)?.strip_prefix(TABLE)?.trim_start();
+        let what = what.strip_prefix(self.placement_of(name).unwrap_or_default())?.trim_start();
+        Some(&what[..=what.rfind('`')?])
+    }
+
+    /// Returns the new tables that lack what `earlier` has read, each with such a source.
+    pub(crate) fn late_tables<'a>(&'a self, earlier: &'a Fingerprint) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let is_new = |name: &&String| {
+            self.kind_of(name) == Some(TABLE) && self.join_of(name).is_none() && !earlier.0.contains_key(*name)
+        };
+        let shuffles = self.0.keys().filter_map(|name| name.strip_suffix(".out").map(str::to_owned)).collect();
+        self.0.keys().filter(is_new).filter_map(move |name| {
+            Some((
+                name.as_str(),
+                self.ways_to(name, &shuffles).into_keys().find(|source| earlier.0.contains_key(*source))?,
+            ))
+        })
     }
 
     /// Marks a part, after its kind.

@@ -59,9 +59,9 @@ pub(crate) use state::is_by_partition;
 pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 
-pub(crate) use as_table::TABLE;
 pub(crate) use delivery::label::unlabelled;
 pub(crate) use event::shuffle::route as route_of_event;
+pub(crate) use fingerprint::TABLE;
 pub(crate) use fingerprint::{Fingerprint, keys_have_moved};
 pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntry};
 pub(crate) use output::{BatchOutputs, Output};

@@ -49,7 +49,7 @@ class Table(Stream, Generic[K, R]):
     ) -> Table[K, tuple[Any, Any]]:
         """Returns a table that pairs the rows of both, and follows every change. None stands for a row that is missing.
 
-        Rows are joined by their keys, or by the foreign key that `on` returns for a row of this table. If you change `on` or `how`,
+        Rows are joined by their keys, or by the foreign key that `on` returns for a row of this table. If you change `on`,
         change `name` too.
         """
         if not isinstance(other, Table):
@@ -57,7 +57,14 @@ class Table(Stream, Generic[K, R]):
         if how not in ("inner", "left", "outer") or (how == "outer" and on is not None):
             raise ValueError(f"how must be 'inner' or 'left', or 'outer' for a join without on=, but it is {how!r}")
         arguments = {"table": name, "on": on and checked(on, "join"), "keeps_left": how != "inner", "keeps_right": how == "outer"}
-        return Table(self._stream_of(self._plan.add(Node("join_tables", arguments, self._node, other._node, "any"))), name)
+        both: Table[K, Any] = Table(
+            self._stream_of(self._plan.add(Node("join_tables", arguments, self._node, other._node, "any"))), name
+        )
+        both._node.arguments["join"] = [
+            how + " foreign-key" * (on is not None),
+            *(table._node.arguments["name"] for table in (self, other)),
+        ]
+        return both
 
     def hidden(self) -> Table[K, R]:
         """Like `DStream.hidden`."""

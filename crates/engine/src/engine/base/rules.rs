@@ -193,24 +193,18 @@ pub(crate) fn check_plans<'p>(
     Ok(())
 }
 
-/// Refuses other settings of an operator over event time, because its state does not fit them (ET20).
-pub(crate) fn check_event_time(earlier: &Fingerprint, now: &Fingerprint) -> Result<()> {
-    for (name, was) in &earlier.0 {
-        let Some(is) = now.0.get(name).filter(|is| is.starts_with("event_time_") && was.starts_with("event_time_"))
-        else {
-            continue;
-        };
+/// Refuses other settings of an operator over event time (ET20) or of a join of tables, because its state does not fit them.
+pub(crate) fn check_settings(earlier: &Fingerprint, now: &Fingerprint) -> Result<()> {
+    fn settings<'a>(of: &'a Fingerprint, name: &str) -> Option<&'a str> {
+        let Some(what) = of.0.get(name)?.strip_prefix("event_time_") else { return of.join_of(name) };
         // After the kind and before the streams that it reads.
-        let settings = |what: &str| {
-            let what = what.split(" of ").next().unwrap_or_default();
-            what.split_once(' ').unwrap_or_default().1.to_owned()
-        };
-        if settings(is) != settings(was) {
+        Some(what.split(" of ").next()?.split_once(' ').unwrap_or_default().1)
+    }
+    for name in earlier.0.keys() {
+        if let Some((was, is)) = settings(earlier, name).zip(settings(now, name)).filter(|(was, is)| was != is) {
             return Err(Error::configuration(format!(
-                "`{name}` had {}, and has {} now, which its state does not fit. To begin it anew, give it another name, and call \
-                 .removed(\"{name}\") on the builder. All other operators keep their state",
-                settings(was),
-                settings(is)
+                "`{name}` had {was}, and has {is} now, which its state does not fit. To begin it anew, give it another name, and call \
+                 .removed(\"{name}\") on the builder. All other operators keep their state"
             )));
         }
     }

@@ -106,7 +106,12 @@ impl Journal {
         let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
         let stretches = plans.iter().filter(|plan| every_batch && plan.first < plan.last);
         parts.fingerprint.check_placements(&manifest.fingerprint)?;
-        rules::check_event_time(&manifest.fingerprint, &parts.fingerprint)?;
+        rules::check_settings(&manifest.fingerprint, &parts.fingerprint)?;
+        for (table, source) in parts.fingerprint.late_tables(&manifest.fingerprint) {
+            tracing::warn!(
+                "the new table `{table}` lacks the rows that `{source}` has read already. If it needs them, give it a source with a new name"
+            );
+        }
         rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
         let journal = Journal {
             log,

@@ -6,7 +6,7 @@ use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, Result};
 use millpond_state::{KeyBytes, hash};
 
-use super::{Difference, MaterializedTable};
+use super::{Difference, MaterializedTable, TABLE};
 use crate::rdd::{Key, Value};
 use crate::stream::collections::Map;
 use crate::stream::outside::each_batch;
@@ -29,7 +29,10 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn join<W: Value>(&self, name: &str, right: &MaterializedTable<'g, K, W>) -> MaterializedTable<'g, K, (R, W)> {
-        self.by_key(name, right).map_values(|(left, right)| left.zip(right)).to_table(name)
+        self.by_key(name, right)
+            .map_values(|(left, right)| left.zip(right))
+            .to_table(name)
+            .joined("inner", [&self.operator.name, &right.operator.name])
     }
 
     /// Like [`join`](Self::join), with all keys of this table.
@@ -45,7 +48,10 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         name: &str,
         right: &MaterializedTable<'g, K, W>,
     ) -> MaterializedTable<'g, K, (R, Option<W>)> {
-        self.by_key(name, right).map_values(|(left, right)| Some((left?, right))).to_table(name)
+        self.by_key(name, right)
+            .map_values(|(left, right)| Some((left?, right)))
+            .to_table(name)
+            .joined("left", [&self.operator.name, &right.operator.name])
     }
 
     /// Like [`join`](Self::join), with all keys of either table.
@@ -64,6 +70,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         self.by_key(name, right)
             .map_values(|both| (both.0.is_some() || both.1.is_some()).then_some(both))
             .to_table(name)
+            .joined("outer", [&self.operator.name, &right.operator.name])
     }
 
     /// Returns a table that pairs each row of this one with the row of `right` that it refers to, if there is one. A change in
@@ -89,6 +96,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         self.by_foreign_key(name, right, Arc::new(foreign_key))
             .map_values(|(left, right)| left.zip(right))
             .to_table(name)
+            .joined("inner foreign-key", [&self.operator.name, &right.operator.name])
     }
 
     /// Like [`join_by`](Self::join_by), with all rows of this table.
@@ -111,6 +119,18 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         self.by_foreign_key(name, right, Arc::new(foreign_key))
             .map_values(|(left, right)| Some((left?, right)))
             .to_table(name)
+            .joined("left foreign-key", [&self.operator.name, &right.operator.name])
+    }
+
+    /// Notes of which tables this one is the join, because its rows fit no other join. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn joined(self, kind: &str, [left, right]: [&str; 2]) -> Self {
+        self.place.graph.add_parameter(
+            &self.operator.name,
+            TABLE,
+            &format!("{kind} join between `{left}` and `{right}`"),
+        );
+        self
     }
 
     /// Returns the changes for the table `name`. It is public for the Python package.

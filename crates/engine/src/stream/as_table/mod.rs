@@ -18,14 +18,12 @@ use serde::{Deserialize, Serialize};
 use self::batch::{Patch, Stored, TableOperator};
 use self::readers::{Differences, Joined};
 use super::DStream;
+use super::fingerprint::TABLE;
 use super::scope::Scope;
 use super::state::{Part, Stateful, Types, WindowValues};
 use super::table_load::{TableJoins, TableLoad, Waiting};
 use crate::rdd::{Key, Rdd, Value, shuffle};
 use millpond_connector::source::{TableChange, TableEdit};
-
-/// The kind of the operator in checkpoints.
-pub(crate) const TABLE: &str = "as_table";
 
 /// The newest version of each row, by primary key. [`DStream::as_table`] creates it.
 pub struct MaterializedTable<'g, K, R: Value> {

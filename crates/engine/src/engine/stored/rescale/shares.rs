@@ -73,7 +73,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         if old.len() > 1 {
             routes.check_keys(&earlier.renamed(&shuffle_of), &shuffle_of, parts)?;
         }
-        rules::check_event_time(&earlier, &parts.fingerprint)?;
+        rules::check_settings(&earlier, &parts.fingerprint)?;
         rules::check_interval(&parts.windows, std::iter::empty(), task.manifest.interval_ms, settings.interval_ms())?;
         partitions_of(task.checkpoint.manifest.partitions as usize, settings, "the old tasks have")?;
         for OperatorRecord { name, kind, schema, .. } in &task.checkpoint.manifest.operators {
