@@ -1,6 +1,5 @@
 //! Checkpoints: all actions that count at a version, as rows of a Parquet file.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::Array;
@@ -42,24 +41,10 @@ fn fields() -> Fields {
     ])
 }
 
-/// Returns version and files of the newest checkpoint that has all of its parts.
-pub(super) fn newest(listed: &[String]) -> Option<(u64, Vec<&str>)> {
-    let mut found = BTreeMap::<(u64, usize), Vec<&str>>::new();
-    for path in listed {
-        let Some((version, rest)) = paths::version_of(path) else { continue };
-        let parts = match rest.split('.').collect::<Vec<_>>()[..] {
-            ["checkpoint", "parquet"] => 1,
-            ["checkpoint", _, parts, "parquet"] => parts.parse().unwrap_or(0),
-            _ => continue,
-        };
-        found.entry((version, parts)).or_default().push(path);
-    }
-    found.into_iter().rfind(|((_, parts), files)| files.len() == *parts).map(|((version, _), files)| (version, files))
-}
-
 pub(super) fn write(snapshot: &Snapshot, version: u64) -> Result<()> {
-    let mut actions = vec![("protocol", &snapshot.protocol), ("metaData", &snapshot.metadata)];
-    for (kind, all) in [("txn", &snapshot.transactions), ("add", &snapshot.added), ("remove", &snapshot.removed)] {
+    let state = &snapshot.state;
+    let mut actions = vec![("protocol", &state.protocol), ("metaData", &state.metadata)];
+    for (kind, all) in [("txn", &state.transactions), ("add", &state.added), ("remove", &state.removed)] {
         actions.extend(all.values().map(|action| (kind, action)));
     }
     let mut file = NewFile::new(Arc::new(Schema::new(fields())))?;

@@ -1,7 +1,7 @@
 //! [`DeltaSink`]: appends to a table of Delta Lake, by its protocol (`PROTOCOL.md` of delta-io/delta).
 //!
 //! - `actions` is what commits consist of, and `paths` how files are named
-//! - `snapshot` reads and extends the log, and `checkpoint` has its summaries
+//! - `snapshot` reads and extends the log, `replay` interprets it, and `checkpoint` has its summaries
 //! - `protocol` decides whether a table can be written
 //! - `upkeep` compacts, writes checkpoints and deletes old files, on a thread of its own
 
@@ -10,6 +10,7 @@ mod checkpoint;
 mod interval;
 mod paths;
 mod protocol;
+mod replay;
 mod snapshot;
 mod upkeep;
 
@@ -106,7 +107,7 @@ impl DeltaLog {
         let is_new = self.snapshot.version.is_none();
         let (protocol, mut metadata) = match is_new {
             true => protocol::create(&self.definition)?,
-            false => (self.snapshot.protocol.clone(), self.snapshot.metadata.clone()),
+            false => (self.snapshot.state.protocol.clone(), self.snapshot.state.metadata.clone()),
         };
         let before = protocol::check(&protocol, &metadata)?;
         let mut after = before.clone();
@@ -155,7 +156,7 @@ impl Log for DeltaLog {
     }
 
     fn new_path(&self, layout: &Layout, partition: &Partition) -> Result<String> {
-        paths::data_file(&self.snapshot.metadata, layout, partition)
+        paths::data_file(&self.snapshot.state.metadata, layout, partition)
     }
 
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {

@@ -4,15 +4,15 @@
 //! join and delete. Files with the same hash of their columns can be joined as they are.
 
 use millpond_connector::Result;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::actions::partition_values;
+use super::replay::LOG;
 use crate::table::scalar::Partition;
 use crate::table::{Layout, random};
 
-pub(super) const LOG: &str = "_delta_log";
 pub(super) const LAST_CHECKPOINT: &str = "_delta_log/_last_checkpoint";
 /// Maximum length of a name or a value in a directory's name. Readers take both from the log.
 const TEXT_LIMIT_BYTES: usize = 80;
@@ -25,12 +25,6 @@ pub(super) fn commit(version: u64) -> String {
 
 pub(super) fn checkpoint(version: u64) -> String {
     format!("{LOG}/{version:020}.checkpoint.parquet")
-}
-
-/// Returns the version of a file of the log, and the rest of its name.
-pub(super) fn version_of(path: &str) -> Option<(u64, &str)> {
-    let (version, rest) = path.strip_prefix(LOG)?.strip_prefix('/')?.split_once('.')?;
-    Some((version.parse::<i64>().ok()?.try_into().ok()?, rest))
 }
 
 /// Returns how the names of this sink's data files begin.
@@ -74,8 +68,4 @@ fn escape(text: &str) -> String {
 /// Actions name files by URIs.
 pub(super) fn encode(path: &str) -> String {
     utf8_percent_encode(path, IN_URI).to_string()
-}
-
-pub(super) fn decode(uri: &str) -> String {
-    percent_decode_str(uri).decode_utf8_lossy().into_owned()
 }

@@ -1,6 +1,5 @@
 //! [`Snapshot`]: the newest version of a table, read from a checkpoint and the commits after it.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use millpond_connector::files::{FileStore, Finished};
@@ -8,46 +7,28 @@ use millpond_connector::{Error, ErrorKind, Result};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::replay::{self, State};
 use super::{checkpoint, paths};
 use crate::files::ObjectFiles;
 use crate::table::{Marks, unsupported};
 
-/// Actions are kept as JSON, because a checkpoint must repeat those of other programs.
 pub(super) struct Snapshot {
     pub(super) files: ObjectFiles,
-    /// Whether `added` and `removed` are filled. A writer that only appends does not need them.
-    has_files: bool,
     /// `None` if there is no table.
     pub(super) version: Option<u64>,
     /// Hash of the commit of this version.
     hash: Option<u64>,
     pub(super) checkpoint_version: u64,
-    pub(super) protocol: Value,
-    pub(super) metadata: Value,
-    pub(super) transactions: BTreeMap<String, Value>,
-    /// By decoded path.
-    pub(super) added: BTreeMap<String, Value>,
-    pub(super) removed: BTreeMap<String, Value>,
+    pub(super) state: State,
 }
 
 impl Snapshot {
     pub(super) fn new(files: ObjectFiles, has_files: bool) -> Self {
-        Snapshot {
-            files,
-            has_files,
-            version: None,
-            hash: None,
-            checkpoint_version: 0,
-            protocol: Value::Null,
-            metadata: Value::Null,
-            transactions: BTreeMap::new(),
-            added: BTreeMap::new(),
-            removed: BTreeMap::new(),
-        }
+        Snapshot { files, version: None, hash: None, checkpoint_version: 0, state: State::new(has_files) }
     }
 
     pub(super) fn marks(&self, writer: &str) -> Marks {
-        Marks::read(writer, |id| self.transactions.get(id)?["version"].as_u64())
+        Marks::read(writer, |id| self.state.transactions.get(id)?["version"].as_u64())
     }
 
     fn next_version(&self) -> u64 {
@@ -72,7 +53,7 @@ impl Snapshot {
             self.hash = None;
             known?;
         }
-        let mut loaded = Snapshot::new(self.files.clone(), self.has_files);
+        let mut loaded = Snapshot::new(self.files.clone(), self.state.has_files);
         loaded.load()?;
         *self = loaded;
         Ok(())
@@ -86,21 +67,22 @@ impl Snapshot {
         let hint = self.files.read(paths::LAST_CHECKPOINT)?;
         let hint = hint.and_then(|hint| serde_json::from_slice::<Value>(&hint).ok()?["version"].as_u64());
         let files = self.files.clone();
-        let list = |version: u64| files.paths_after(paths::LOG, &format!("{version:020}"));
+        let list = |version: u64| files.paths_after(replay::LOG, &format!("{version:020}"));
         let mut listed = list(hint.unwrap_or(0))?;
-        if hint.is_some() && checkpoint::newest(&listed).is_none() {
+        if hint.is_some() && replay::newest_checkpoint(&listed).is_none() {
             listed = list(0)?;
         }
         let mut unreadable = None;
-        while let Some((version, parts)) = checkpoint::newest(&listed) {
-            let has_files = self.has_files;
-            let read = |part| checkpoint::read(&files, part, has_files, &mut |kind, action| self.apply(kind, action));
+        while let Some((version, parts)) = replay::newest_checkpoint(&listed) {
+            let has_files = self.state.has_files;
+            let read =
+                |part| checkpoint::read(&files, part, has_files, &mut |kind, action| self.state.apply(kind, action));
             match parts.into_iter().try_for_each(read) {
                 Err(error) if error.kind() == ErrorKind::Restore => {
                     // An earlier checkpoint and the commits since then say the same.
                     (*self, listed) = (Snapshot::new(files.clone(), has_files), list(0)?);
                     listed.retain(|path| {
-                        paths::version_of(path).is_some_and(|(at, rest)| at < version || rest == "json")
+                        replay::version_of(path).is_some_and(|(at, rest)| at < version || rest == "json")
                     });
                     unreadable.get_or_insert((version, error));
                 }
@@ -116,7 +98,7 @@ impl Snapshot {
         if let Some((_, error)) = unreadable.filter(|(version, _)| Some(*version) > self.version) {
             return Err(error);
         }
-        let unread = listed.iter().filter_map(|path| paths::version_of(path));
+        let unread = listed.iter().filter_map(|path| replay::version_of(path));
         let unread: Vec<&str> =
             unread.filter(|(version, _)| Some(*version) > self.version).map(|(_, rest)| rest).collect();
         if unread.iter().any(|rest| rest.starts_with("checkpoint.") && rest.contains('-')) {
@@ -135,29 +117,9 @@ impl Snapshot {
             self.files.check_cancelled()?;
             let path = paths::commit(self.next_version());
             let Some(content) = self.files.read(&path)? else { return Ok(()) };
-            for line in serde_json::Deserializer::from_slice(&content).into_iter::<Value>() {
-                let Ok(Value::Object(line)) = line else {
-                    return Err(Error::new(ErrorKind::Restore, format!("{path} is damaged. Restore it")));
-                };
-                line.into_iter().for_each(|(kind, action)| self.apply(&kind, action));
-            }
+            let damaged = || Error::new(ErrorKind::Restore, format!("{path} is damaged. Restore it"));
+            self.state.apply_commit(&content).ok_or_else(damaged)?;
             (self.version, self.hash) = (Some(self.next_version()), Some(xxh3_64(&content)));
         }
-    }
-
-    fn apply(&mut self, kind: &str, action: Value) {
-        let text = |key: &str| action[key].as_str().unwrap_or_default();
-        let (into, out_of) = match kind {
-            _ if !action.is_object() => return,
-            "protocol" => return self.protocol = action,
-            "metaData" => return self.metadata = action,
-            "txn" => return drop(self.transactions.insert(text("appId").to_owned(), action)),
-            "add" if self.has_files => (&mut self.added, &mut self.removed),
-            "remove" if self.has_files => (&mut self.removed, &mut self.added),
-            _ => return,
-        };
-        let path = paths::decode(text("path"));
-        out_of.remove(&path);
-        into.insert(path, action);
     }
 }

@@ -15,6 +15,7 @@ use serde_json::Value;
 use super::checkpoint::{self, unreadable};
 use super::interval::DAY_MS;
 use super::protocol::{self, FILE_RETENTION, LOG_RETENTION, retention_ms};
+use super::replay::{self, State};
 use super::snapshot::Snapshot;
 use super::{actions, paths};
 use crate::files::ObjectFiles;
@@ -102,20 +103,20 @@ impl Work {
         if self.snapshot.marks(&self.writer).fence != self.fence {
             return Err(Error::new(ErrorKind::Stopped, "another process owns the task"));
         }
-        if let Some(feature) = protocol::prevents_upkeep(&self.snapshot.protocol) {
+        if let Some(feature) = protocol::prevents_upkeep(&self.snapshot.state.protocol) {
             let what =
                 "the sink only appends to this table: let another program compact it, vacuum it and write checkpoints";
             tracing::warn!(feature, table = %self.snapshot.files.root().display(), "{what}");
             return Err(Error::new(ErrorKind::Stopped, what));
         }
-        protocol::check(&self.snapshot.protocol, &self.snapshot.metadata).map(drop)
+        protocol::check(&self.snapshot.state.protocol, &self.snapshot.state.metadata).map(drop)
     }
 
     /// Returns groups of files that each become one. Files of similar size are joined, so a row is rewritten only a few times.
     fn due_groups(&self) -> Vec<Vec<String>> {
-        let prefix = paths::own_prefix(&self.snapshot.metadata);
+        let prefix = paths::own_prefix(&self.snapshot.state.metadata);
         let mut classes = BTreeMap::<_, Vec<(&String, u64)>>::new();
-        for (path, add) in &self.snapshot.added {
+        for (path, add) in &self.snapshot.state.added {
             let bytes = add["size"].as_u64().unwrap_or(SMALL_BYTES);
             if bytes < SMALL_BYTES && paths::file_name(path).starts_with(&prefix) {
                 let class = (paths::family(path), add["partitionValues"].to_string(), bytes.max(1000).ilog10());
@@ -148,11 +149,11 @@ impl Work {
         }
         fail::fail_point!(crate::failpoint::TABLE_COMPACTED);
         for (_, add) in &joined {
-            check_exists(&files, &paths::decode(add["add"]["path"].as_str().unwrap_or_default()))?;
+            check_exists(&files, &replay::decode_path(add["add"]["path"].as_str().unwrap_or_default()))?;
         }
         race(&files, || {
             self.refresh()?;
-            let added = &self.snapshot.added;
+            let added = &self.snapshot.state.added;
             // If another program has rewritten a file, the joined one would repeat its rows, or bring deleted ones back.
             joined.retain(|(group, _)| group.iter().all(|path| added.contains_key(path)));
             if joined.is_empty() || now_ms() - began_ms > UNCOMMITTED_LIMIT_MS {
@@ -169,7 +170,7 @@ impl Work {
 
     /// Writes the rows of these files into a new one. Returns the action that adds it.
     fn join(&self, group: &[String]) -> Result<Value> {
-        let Snapshot { files, added, .. } = &self.snapshot;
+        let Snapshot { files, state: State { added, .. }, .. } = &self.snapshot;
         files.check_cancelled()?;
         let first = checkpoint::open(files, &group[0])?;
         let mut joined = NewFile::new(first.schema().clone())?;
@@ -186,15 +187,15 @@ impl Work {
 
     fn write_checkpoint(&mut self) -> Result<()> {
         let snapshot = &mut self.snapshot;
-        let versions = snapshot.metadata["configuration"]["delta.checkpointInterval"].as_str();
+        let versions = snapshot.state.metadata["configuration"]["delta.checkpointInterval"].as_str();
         let versions = versions.and_then(|text| text.parse().ok()).unwrap_or(CHECKPOINT_VERSIONS).max(1);
         let version = snapshot.version.unwrap_or(0);
         if version - snapshot.checkpoint_version < versions {
             return Ok(());
         }
         // A tombstone stays a day longer than its file, so that a cleanup sees it expire.
-        let expired_ms = now_ms() - DAY_MS - retention_ms(&snapshot.metadata, FILE_RETENTION)?;
-        snapshot.removed.retain(|_, remove| removed_ms(remove) > expired_ms);
+        let expired_ms = now_ms() - DAY_MS - retention_ms(&snapshot.state.metadata, FILE_RETENTION)?;
+        snapshot.state.removed.retain(|_, remove| removed_ms(remove) > expired_ms);
         checkpoint::write(snapshot, version)?;
         snapshot.checkpoint_version = version;
         Ok(())
@@ -202,7 +203,7 @@ impl Work {
 
     /// Deletes this sink's data files that were replaced long ago or never committed, and the expired part of the log.
     fn clean(&mut self) -> Result<()> {
-        let (now_ms, kept_ms) = (now_ms(), retention_ms(&self.snapshot.metadata, FILE_RETENTION)?);
+        let (now_ms, kept_ms) = (now_ms(), retention_ms(&self.snapshot.state.metadata, FILE_RETENTION)?);
         if now_ms - self.cleaned_ms < kept_ms.min(CLEANUP_INTERVAL_MS) {
             return Ok(());
         }
@@ -212,7 +213,7 @@ impl Work {
         let ages_ms: BTreeMap<String, i64> = ages_ms.collect();
         // The listing can take long.
         self.refresh()?;
-        let Snapshot { files, metadata, added, removed, .. } = &self.snapshot;
+        let Snapshot { files, state: State { metadata, added, removed, .. }, .. } = &self.snapshot;
         let delete = |path: &String| files.check_cancelled().and_then(|()| files.delete(Path::new(path)));
         let mut outcome = Ok(());
         // By name, which is unique, because other programs may spell the directory differently.
@@ -235,11 +236,11 @@ impl Work {
         }
         // At least a day: a paused writer could otherwise commit a deleted version again.
         let kept_ms = retention_ms(metadata, LOG_RETENTION)?.max(DAY_MS);
-        let log = ages_ms.into_iter().filter(|(path, _)| paths::version_of(path).is_some());
+        let log = ages_ms.into_iter().filter(|(path, _)| replay::version_of(path).is_some());
         let expired: Vec<String> = log.take_while(|(_, age_ms)| *age_ms > kept_ms).map(|(path, _)| path).collect();
-        let first_kept = checkpoint::newest(&expired).map_or(0, |(version, _)| version);
+        let first_kept = replay::newest_checkpoint(&expired).map_or(0, |(version, _)| version);
         // Oldest first, which `Snapshot::refresh` relies on.
-        let is_before = |path: &&String| paths::version_of(path).is_some_and(|(version, _)| version < first_kept);
+        let is_before = |path: &&String| replay::version_of(path).is_some_and(|(version, _)| version < first_kept);
         expired.iter().filter(is_before).try_for_each(delete).and(outcome)
     }
 }
