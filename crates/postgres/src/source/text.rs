@@ -16,6 +16,9 @@ use super::record::{Field, Value};
 type Error = millpond_connector::json::Failure<serde_json::Error>;
 type Result<T> = std::result::Result<T, Error>;
 
+/// The server's own limit for an array.
+const DIMENSION_LIMIT: u32 = 6;
+
 /// Converts a row, with its omitted values from `before`. Returns `None` if `R` needs one that `before` lacks.
 pub(super) fn row<R: DeserializeOwned>(mut fields: Vec<Field<'_>>, before: &Json) -> Result<Option<R>> {
     // The conversion ends at an omitted value, and must have checked the others by then.
@@ -129,6 +132,7 @@ fn elements(array: &str) -> Option<Vec<Option<String>>> {
                 elements.push(Some(std::mem::take(&mut element)).filter(|text| was_quoted || text != "NULL"));
                 was_quoted = false;
             }
+            '{' if !in_quotes && depth + 1 == DIMENSION_LIMIT => return None,
             '{' | '}' if !in_quotes => {
                 depth = if character == '{' { depth + 1 } else { depth.checked_sub(1)? };
                 element.push(character);

@@ -20,7 +20,7 @@ fn values_are_converted_by_the_type_of_their_field() {
             ADD at timestamptz DEFAULT '2024-02-03 04:05:06.5+01', ADD bytes bytea DEFAULT '\x00ff', ADD mood mood DEFAULT 'Glad',
             ADD tags text[] DEFAULT ARRAY['a,"b\', NULL, 'NULL', '', '}'], ADD grid text[] DEFAULT ARRAY[['"'], ['{']],
             ADD empty int[] DEFAULT '{}', ADD inner_order jsonb DEFAULT '{"id": 1, "version": 2}', ADD nothing int,
-            ADD twice bigint GENERATED ALWAYS AS (id * 2) STORED;
+            ADD deepest int[] DEFAULT '{{{{{{1}}}}}}', ADD twice bigint GENERATED ALWAYS AS (id * 2) STORED;
         DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET datestyle = German', current_database()); END $$;
         INSERT INTO orders VALUES (1, 0, repeat('x', 5000))"#,
     );
@@ -38,6 +38,7 @@ fn values_are_converted_by_the_type_of_their_field() {
     assert_eq!(row.get("mood").unwrap(), Some(Mood::Glad));
     assert_eq!(row.get("tags").unwrap(), Some(vec![text("a,\"b\\"), None, text("NULL"), text(""), text("}")]));
     assert_eq!(row.get("grid").unwrap(), Some(vec![vec![text("\"")], vec![text("{")]]));
+    assert_eq!(row.get("deepest").unwrap(), Some([[[[[[1]]]]]]));
     assert_eq!(row.get("empty").unwrap(), Some(Vec::<u8>::new()));
     assert_eq!(row.get("inner_order").unwrap(), Some(Order { id: 1, version: 2, note: None }));
     assert_eq!(["nothing", "note"].map(|name| row.get::<Option<String>>(name).unwrap()), [Some(None), None]);
