@@ -127,6 +127,7 @@ impl Writer<'_> {
                 index(text).or_else(|| index(default?)).map(|index| self.long(index as i64))
             }
             (Type::Decimal(digits), _) => {
+                decimal::check_limit(size_of(of).unwrap_or(0), digits.scale as u64)?;
                 let (bytes, _) = decimal::write(value, Some((digits.precision, digits.scale)))?;
                 let sign =
                     vec![if bytes[0] < 0x80 { 0 } else { 0xff }; size_of(of).unwrap_or(0).saturating_sub(bytes.len())];

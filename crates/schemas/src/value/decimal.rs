@@ -8,10 +8,15 @@ use super::{Mismatch, Outcome, Value};
 /// Maximum number of bytes of the integer, and maximum scale.
 const LIMIT: u64 = 1_000;
 
-pub fn read(unscaled: &[u8], scale: i64) -> Outcome<Value<'static>> {
-    if scale.unsigned_abs().max(unscaled.len() as u64) > LIMIT {
+pub(crate) fn check_limit(bytes: usize, scale: u64) -> Outcome<()> {
+    if scale.max(bytes as u64) > LIMIT {
         return Err(Mismatch::new(format!("a decimal has more than {LIMIT} digits")));
     }
+    Ok(())
+}
+
+pub fn read(unscaled: &[u8], scale: i64) -> Outcome<Value<'static>> {
+    check_limit(unscaled.len(), scale.unsigned_abs())?;
     Ok(Value::Decimal(BigDecimal::new(BigInt::from_signed_bytes_be(unscaled), scale).to_plain_string()))
 }
 
