@@ -12,7 +12,7 @@
 //! - decoded values survive encoding and decoding, with a stable encoding;
 //! - values that a program can write are decoded correctly ([`fields`]).
 //!
-//! `tests/replay.rs` runs the corpus and random mutations of it in `cargo test`. `make fuzz TARGET=cursor SECONDS=600`
+//! `tests/replay.rs` runs the corpus and random mutations of it in `cargo test`. `make fuzz TARGET=cursors SECONDS=600`
 //! runs libFuzzer, which uses coverage to find new paths through the code.
 
 // The tests of the included modules run in their own crates.
@@ -121,12 +121,18 @@ mod kafka {
     }
 }
 
+// What those of `millpond-postgres` need.
+
+#[path = "../../../crates/postgres/src/error.rs"]
+mod error;
+
 // Those of `millpond-schemas`.
 
 #[path = "../../../crates/schemas/src"]
 #[allow(unused_imports, unexpected_cfgs, reason = "the exports and the features are those of its own crate")]
 mod schemas {
     pub(crate) mod avro;
+    pub(crate) mod debezium;
     pub(crate) mod schema;
     pub(crate) mod value;
     pub(crate) mod zigzag;

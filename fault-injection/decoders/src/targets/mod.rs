@@ -11,6 +11,7 @@ mod postgres;
 mod protocols;
 mod sources;
 mod tables;
+mod text_files;
 
 /// A decoder, or several related ones selected by the first byte of the input.
 #[derive(Clone, Copy)]

@@ -1,4 +1,4 @@
-//! What Postgres sends to a source, and what that stores.
+//! What Postgres sends to a source, what that stores, and connection strings.
 
 #[path = "../../../../crates/postgres/src/source/interval.rs"]
 mod interval;
@@ -8,16 +8,25 @@ mod pgoutput;
 mod position;
 #[path = "../../../../crates/postgres/src/source/record.rs"]
 mod record;
+#[path = "../../../../crates/postgres/src/connection/syntax.rs"]
+mod syntax;
 #[path = "../../../../crates/postgres/src/source/text.rs"]
 mod text;
+#[path = "../../../../crates/postgres/src/source/wire.rs"]
+#[allow(unexpected_cfgs, reason = "the features are those of its own crate")]
+mod wire;
+
+use std::collections::VecDeque;
+use std::io::{self, Read, Write};
+use std::time::Duration;
 
 use millpond_connector::codec::DECODED_LIMIT_BYTES;
 use millpond_connector::{Error, ErrorKind};
 use serde_json::Value as Json;
 
-use self::position::Position;
+use self::position::{Lsn, Position};
 use self::record::{Field, Header, Value};
-use crate::check::{comes_back, watched, within};
+use crate::check::{FLAT_BYTES, comes_back, watched, within};
 
 fn retry(what: impl Into<String>) -> Error {
     Error::new(ErrorKind::Retry, what)
@@ -25,7 +34,7 @@ fn retry(what: impl Into<String>) -> Error {
 
 pub(super) fn run(input: &[u8]) {
     let Some((&which, bytes)) = input.split_first() else { return };
-    match which % 4 {
+    match which % 6 {
         // An update reserves two rows, whose numbers of columns have 16 bits.
         0 => drop(within((4 << 20) + 64 * bytes.len(), bytes, |bytes| pgoutput::parse(bytes).map(drop))),
         1 => {
@@ -35,6 +44,15 @@ pub(super) fn run(input: &[u8]) {
             }
         }
         2 => drop(watched(bytes, |bytes| record::fields(Header::split(bytes)?.1).map(drop))),
+        4 => {
+            let whole = conversation(bytes, u64::MAX);
+            assert_eq!(conversation(bytes, 1 + u64::from(which / 6)), whole, "the messages depend on the packets");
+        }
+        5 => {
+            let text = String::from_utf8_lossy(bytes);
+            within(FLAT_BYTES + 128 * bytes.len(), bytes, |_| syntax::parse(&text));
+            watched(bytes, |_| Lsn::parse(&text));
+        }
         _ => {
             let Some((type_id, rest)) = bytes.split_first_chunk() else { return };
             let text = String::from_utf8_lossy(rest);
@@ -43,5 +61,38 @@ pub(super) fn run(input: &[u8]) {
             watched(rest, |_| text::value::<Vec<u8>>(field));
             watched(rest, |_| interval::seconds_and_nanos(&text).ok_or("no interval"));
         }
+    }
+}
+
+/// Returns the answer to a command, and the messages after it.
+fn conversation(bytes: &[u8], packet_bytes: u64) -> Option<impl PartialEq + std::fmt::Debug> {
+    let mut wire = wire::Wire::new(Box::new(Server { unread: bytes.to_vec().into(), packet_bytes }), Duration::MAX);
+    within(FLAT_BYTES + 128 * bytes.len(), bytes, |_| {
+        let row = wire.command::<3>("IDENTIFY_SYSTEM")?;
+        Ok::<_, Error>((row, Vec::from_iter(std::iter::from_fn(|| wire.next().ok()))))
+    })
+}
+
+/// Sends its bytes, and ignores what it receives.
+struct Server {
+    unread: VecDeque<u8>,
+    packet_bytes: u64,
+}
+
+impl wire::Socket for Server {}
+
+impl Read for Server {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (&mut self.unread).take(self.packet_bytes).read(buffer)
+    }
+}
+
+impl Write for Server {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

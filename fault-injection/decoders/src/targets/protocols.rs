@@ -1,9 +1,13 @@
-//! Server-sent events, calls of Flume, positions in Kinesis, and topics of MQTT.
+//! Server-sent events, calls of Flume, positions in Kinesis and HTTP streams, topics of MQTT, and Java's properties.
 
 #[path = "../../../../crates/receivers/src/http/events.rs"]
 mod events;
+#[path = "../../../../crates/receivers/src/http/position.rs"]
+mod http;
 #[path = "../../../../crates/receivers/src/kinesis/position.rs"]
 mod position;
+#[path = "../../../../crates/kafka/src/java/properties.rs"]
+mod properties;
 #[path = "../../../../crates/receivers/src/flume/protocol.rs"]
 mod protocol;
 #[path = "../../../../crates/receivers/src/mqtt/topics.rs"]
@@ -14,10 +18,10 @@ use crate::check::{FLAT_BYTES, stable, watched, within};
 
 pub(super) fn run(input: &[u8]) {
     let Some((&[which, option], bytes)) = input.split_first_chunk() else { return };
-    match which % 5 {
+    match which % 6 {
         0 => {
             let whole = items(option, bytes, usize::MAX);
-            assert_eq!(items(option, bytes, 1 + usize::from(which / 5)), whole, "the items depend on the chunks");
+            assert_eq!(items(option, bytes, 1 + usize::from(which / 6)), whole, "the items depend on the chunks");
         }
         1 => drop(watched(bytes, |mut bytes| protocol::read_message(&mut bytes))),
         2 => {
@@ -33,7 +37,9 @@ pub(super) fn run(input: &[u8]) {
         3 => {
             stable(bytes, Position::decode, |position| position.encode().into());
             stable(bytes, Origin::decode, |origin| origin.encode().into());
+            stable(bytes, |bytes| http::Position::decode(Some(bytes.to_vec())), http::Position::encode);
         }
+        5 => drop(within(FLAT_BYTES + 128 * bytes.len(), bytes, |bytes| str::from_utf8(bytes).map(properties::parse))),
         _ => {
             let text = String::from_utf8_lossy(bytes);
             let (filter, topic) = text.split_once(' ').unwrap_or_default();
