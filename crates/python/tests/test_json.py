@@ -242,3 +242,32 @@ def test_a_line_break_is_escaped_or_warned_of(tmp_path, caplog):
     assert written(tmp_path / "escaped", [("a\tb", "c\nd\\n")], escape=True) == ["a\\tb\tc\\nd\\\\n"]
     assert written(tmp_path / "plain", ["c\nd"]) == ["c", "d"]
     until("the warning", lambda: "pass escape=True" in caplog.text)
+
+
+Paid = dataclasses.make_dataclass("Paid", [("cents", int)])
+Drawn = dataclasses.make_dataclass("Drawn", [("cents", int), ("atm", str)])
+OfPaid = dataclasses.make_dataclass("OfPaid", [("op", Paid | None)])
+OfDrawn = dataclasses.make_dataclass("OfDrawn", [("op", Drawn | None)])
+DRAWN = {"cents": 1, "atm": "x"}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "document", "expected"),
+    [
+        (list[Paid] | list[Drawn], [DRAWN], [Drawn(1, "x")]),
+        (dict[str, Paid] | dict[str, Drawn], {"a": DRAWN}, {"a": Drawn(1, "x")}),
+        (tuple[int, Paid] | tuple[int, Drawn], [0, DRAWN], (0, Drawn(1, "x"))),
+        (OfPaid | OfDrawn, {"op": DRAWN}, OfDrawn(Drawn(1, "x"))),
+        (Page[Paid] | Page[Drawn], {"items": [DRAWN]}, Page([Drawn(1, "x")])),
+        (Paid | Annotated[Drawn, ""], DRAWN, Drawn(1, "x")),
+        (dict | Paid, DRAWN, DRAWN),
+        (Paid | dict, DRAWN, Paid(1)),
+        (float | Decimal, LONG, Decimal(LONG)),
+        (float | Decimal, "0.1", 0.1),
+        (list[float | None] | list[int], [2**60 + 1], [2**60 + 1]),
+    ],
+)
+def test_a_union_keeps_fields_and_digits_at_any_depth(annotation, document, expected):
+    with Pond(lambda app: collect(app.source("in", mp.FileSource("in"), tuple[annotation]))) as pond:
+        text = document if isinstance(document, str) else json.dumps(document)
+        assert pond.feed("in", [f"[{text}]"]).tick().output("out") == [(expected,)]

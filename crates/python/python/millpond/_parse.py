@@ -15,7 +15,7 @@ from decimal import Decimal
 from typing import Annotated, Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _first_rules, _libraries, _millpond, _types
+from millpond import _codec, _first_rules, _libraries, _loss, _millpond, _types
 from millpond._libraries import Number
 from millpond.errors import _Document, _Malformed
 
@@ -261,9 +261,10 @@ class Parser:
 
     def _union(self, annotation: Any, where: str) -> Parse:
         options, is_optional = _types.without_none(annotation), type(None) in typing.get_args(annotation)
-        choices = [(one, _names_in_json(one), self._parser(one, where)) for one in options]
+        choices = [self._parser(one, where) for one in options]
         if len(choices) == 1:
-            return lambda value: None if value is None else choices[0][2](value)
+            return lambda value: None if value is None else choices[0](value)
+        ranking = _loss.Ranking(options)
         ours = [one for one in options if _types.is_record(one) and not _libraries.library_of(one)]
         for one, other in itertools.combinations(ours, 2):
             if _types.hints(one) == _types.hints(other) and not hasattr(one, "__post_init__"):
@@ -276,9 +277,9 @@ class Parser:
             if value is None and is_optional:
                 return None
             errors = []
-            for *_, parse in sorted(choices, key=lambda choice: _loss(value, *choice[:2])):
+            for position in ranking.positions(value):
                 try:
-                    return parse(value)
+                    return choices[position](value)
                 except (TypeError, ValueError, getattr(sys.modules.get("msgspec"), "DecodeError", ValueError)) as error:
                     errors.append(f"{error!s:.300}")
             raise TypeError(f"{where} fits none of its types: {'; '.join(errors)}")
@@ -307,21 +308,6 @@ def _shape(annotation: Any) -> str:
     if cls in MAPS or _types.is_record(cls) or _types.is_typed_dict(cls):
         return "object"
     return "scalar" if cls in _SCALARS else "any"
-
-
-def _names_in_json(annotation: Any) -> set[str]:
-    cls = typing.get_origin(annotation) or annotation
-    if not _types.is_record(cls):
-        return set(cls.__annotations__) if _types.is_typed_dict(cls) else set()
-    aliases = [field.alias for field in _codec.pydantic_fields(cls).values()]
-    return {*getattr(cls, "__struct_encode_fields__", _codec.fields_of(cls) or ()), *aliases}
-
-
-def _loss(value: Any, annotation: Any, names: set[str]) -> int:
-    """Of the alternatives that fit, the first one that drops the fewest fields and digits is taken."""
-    if type(value) is dict:
-        return len(value.keys() - names)
-    return annotation is float and type(value) is int and abs(value) > 2**53
 
 
 def _scalar(cls: Any, where: str) -> Parse:
