@@ -109,3 +109,30 @@ def test_the_annotations_of_a_class_give_types_that_the_values_do_not_show():
     assert outputs(lambda readings: readings.map_batches(types, str), [Reading(Kind.HEAT, None, 1)]) == [
         ["[String, Float64, Float64] HEAT"]
     ]
+
+
+@pytest.mark.parametrize("number", [5, 2**60 + 1, -(2**63)])
+@pytest.mark.parametrize("schema", [tuple, tuple[int | None]])
+def test_integers_next_to_none_come_back_from_pandas(number, schema):
+    def same(rows: pandas.DataFrame):
+        return rows
+
+    assert repr(outputs(lambda rows: rows.map_batches(same, schema), [(number,), (None,)])) == repr([[(number,), (None,)]])
+
+
+@pytest.mark.parametrize(
+    ("columns", "schema", "expected"),
+    [
+        (["cents"], dict, {"card": "a", "cents": 3}),
+        (["cents"], tuple, ("a", 3)),
+        (["cents"], tuple[int], (3,)),
+        ("cents", tuple[str, int], ("a", 3)),
+        ("cents", Order, Order("a", 3)),
+        ("cents", int, 3),
+    ],
+)
+def test_the_keys_of_groups_are_columns_if_the_schema_has_room(columns, schema, expected):
+    def sums(orders: pandas.DataFrame):
+        return orders.groupby("card")[columns].sum()
+
+    assert outputs(lambda orders: orders.map_batches(sums, schema), [Order("a", 1), Order("a", 2)]) == [[expected]]

@@ -1,15 +1,18 @@
 """Hands Arrow batches to vectorised functions in the form that they ask for, and checks what they return."""
 
+import contextlib
 import enum
 import io
+import sys
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 
-from millpond import _codec, _types
+from millpond import _codec, _details, _millpond, _types
 
 _SCALARS = (bool, int, float, str, bytes, datetime)
+_EXACT_BELOW = 2**53
 
 
 def pyarrow() -> Any:
@@ -41,7 +44,7 @@ def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[bytes, st
         if library == "polars":
             return wanted(arrow.table(rows))
         if library == "pandas":
-            return rows.to_pandas()
+            return _to_pandas(rows)
         if library == "numpy":
             if rows.num_columns != 1:
                 raise TypeError(f"one NumPy array cannot hold the columns {rows.schema.names}. Annotate the parameter as a dict")
@@ -50,7 +53,48 @@ def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[bytes, st
             return {name: _to_numpy(column) for name, column in zip(rows.schema.names, rows.columns, strict=True)}
         return arrow.table(rows) if wanted is arrow.Table else rows
 
-    return lambda rows, cls: fitted(function(convert(_as_annotated(arrow.ipc.open_stream(rows).read_next_batch(), cls))), schema)
+    def call(stream: bytes, cls: str | None) -> bytes:
+        rows = _as_annotated(arrow.ipc.open_stream(stream).read_next_batch(), cls)
+        return fitted(function(convert(rows)), schema, _integers_with_none(rows) if library == "pandas" else ())
+
+    return call
+
+
+def _integers_with_none(rows: Any) -> list[str]:
+    names = [] if _millpond.has_first_rules() else rows.schema.names
+    return [name for name in names if rows[name].null_count and _python_type(rows[name].type) is int]
+
+
+def _to_pandas(rows: Any) -> Any:
+    """pandas makes floats of integers with None. Functions rely on NaN, so they get `Int64` only where floats would lose digits."""
+    frame = rows.to_pandas()
+    for name in _integers_with_none(rows):
+        if frame[name].abs().max() >= _EXACT_BELOW:
+            frame[name] = sys.modules["pandas"].array(rows[name].to_pylist(), "Int64")
+        else:
+            _details.warn_once(
+                f"pandas gets the integers of `{name}` as floats in calls where one is None. "
+                'To compute with integers, call astype("Int64") on the column'
+            )
+    return frame
+
+
+def _as_integers(column: Any) -> Any:
+    """Returns a column of floats as integers, unless one has a fraction or may have been rounded."""
+    with contextlib.suppress(pyarrow().ArrowInvalid):
+        if not (abs(column.to_numpy()) >= _EXACT_BELOW).any():
+            return column.cast("int64")
+    return column
+
+
+def _with_index(rows: Any, schema: Any) -> Any:
+    """Makes columns of the named levels of a pandas index, such as the keys of `groupby`, unless the schema has no room for them."""
+    fields = (_codec.fields_of(schema) or ()) if _types.is_record(schema) else ()
+    frame = rows.to_frame(rows.name if rows.name in fields and "value" not in fields else "value") if rows.ndim == 1 else rows
+    levels = [name for name in rows.index.names if name is not None and name not in frame.columns]
+    shape, arguments = shape_of(schema), typing.get_args(schema)
+    is_full = shape == "value" or (shape == "tuple" and ... not in arguments and 0 < len(arguments) == len(frame.columns))
+    return rows if is_full or not levels or _millpond.has_first_rules() else frame.reset_index(levels)
 
 
 def _as_annotated(rows: Any, class_name: str | None) -> Any:
@@ -96,8 +140,10 @@ def _python_type(of: Any) -> type | None:
     return next((python for python, any_of in tests.items() if any(test(of) for test in any_of)), object)
 
 
-def _table(rows: Any) -> Any:
-    arrow = pyarrow()
+def _table(rows: Any, schema: Any) -> Any:
+    arrow, pandas = pyarrow(), sys.modules.get("pandas")
+    if type(rows).__module__.startswith("pandas") and pandas and isinstance(rows, pandas.DataFrame | pandas.Series):
+        rows = _with_index(rows, schema)
     library, name = type(rows).__module__.partition(".")[0], type(rows).__name__
     if library == "pandas" and name == "DataFrame":
         return arrow.Table.from_pandas(rows, preserve_index=False)
@@ -108,9 +154,12 @@ def _table(rows: Any) -> Any:
     raise TypeError(f"rows must be a table of pyarrow, Polars or pandas, a dict of columns or one column, but they are a {name}")
 
 
-def fitted(rows: Any, schema: Any) -> bytes:
-    """Returns the rows as a stream of Arrow IPC with the columns of the schema. Raises TypeError if they do not fit."""
-    table, shape = _table(rows), shape_of(schema)
+def fitted(rows: Any, schema: Any, widened: Sequence[str] = ()) -> bytes:
+    """Returns the rows as a stream of Arrow IPC with the columns of the schema. Raises TypeError if they do not fit.
+
+    `widened` names the columns of integers that the function may have got as floats.
+    """
+    table, shape = _table(rows, schema), shape_of(schema)
     found = ", ".join(f"{column.name}: {column.type}" for column in table.schema)
     refusal = f"the columns ({found}) do not fit the schema {_types.describe(schema)}"
     if _types.is_record(schema):
@@ -127,6 +176,10 @@ def fitted(rows: Any, schema: Any) -> bytes:
         raise TypeError(refusal)
     for position, (annotation, column, name) in enumerate(zip(wanted, table.columns, table.schema.names, strict=True)):
         allowed, python = _types.without_none(annotation), _python_type(column.type)
+        is_integer = name in widened if annotation in (None, Any) else allowed == [int]
+        if widened and is_integer and python is float:
+            table = table.set_column(position, name, _as_integers(column))
+            python = _python_type(table.column(position).type)
         if annotation in (None, Any):
             continue
         if python is int and allowed == [float]:
