@@ -120,6 +120,7 @@ def test_a_model_and_column_types_choose_the_columns(tmp_path):
     [
         (list[Line], [Line(Decimal(1) / 3, None)], "cell.price has more than 18 digits"),
         (datetime, datetime(2026, 1, 1), "local_timestamp"),
+        (Decimal, f"0.{1:020}", "cell has more than 18 digits"),
         (int, None, "cell"),
         (int, 2**63, "64 bits"),
         (int, "1", "cell"),
@@ -163,3 +164,9 @@ def test_a_sink_cannot_be_renamed_while_its_committed_rows_are_staged(tmp_path):
     run("old", "b", "stop").check_returncode()
     run("new", "c", "stop").check_returncode()
     assert sorted(found["row"] for found in read(f"delta_scan('{tmp_path}/table')")) == ["a", "b", "c"]
+
+
+def test_an_int_fits_a_column_of_decimals(tmp_path):
+    sink = mp.DeltaSink(tmp_path / "table", {"sum": Decimal, "lines": list[Line]}, column_types={"sum": "decimal(4, 2)"})
+    write(tmp_path, sink, (sum([]), [Line(7, None)]))
+    assert read(f"delta_scan('{tmp_path}/table')") == [{"sum": 0, "lines": [{"price": 7, "day": None}]}]

@@ -1,6 +1,9 @@
 """Finds the columns of a Parquet file or a table from the annotations of its rows."""
 
+import contextlib
+import copy
 import enum
+import functools
 import re
 import typing
 from collections.abc import Mapping
@@ -10,6 +13,7 @@ from typing import Any, Literal
 from uuid import UUID
 
 from millpond import _codec, _parse, _rows, _types
+from millpond._functions import in_order
 
 Field = tuple[str, str, list[Any]]
 """A name, the kind of its type, and the fields in that."""
@@ -27,8 +31,8 @@ class Columns:
     def __init__(self, row_type: Any, declared: Mapping[str, str]) -> None:
         self.converted: list[tuple[str, str, int, int]] = []
         """The path of each column that the sink converts, with its type, precision and scale."""
-        self.inferred_scales: list[tuple[tuple[str | None, ...], int]] = []
-        """The decimals whose type is not declared. None in a path stands for all values of a list or a dict."""
+        self.decimals: dict[tuple[str | None, ...], int | None] = {}
+        """The decimals, with the scale of those whose type is not declared. None in a path stands for all values of a list or a dict."""
         self._declared, self._outer = dict(declared), [row_type]
         if not (hints := row_type if isinstance(row_type, Mapping) else _public_hints(row_type)):
             raise TypeError(f"row_type must be a class with annotations, or a dict such as {{'id': int}}, but it is {row_type!r}")
@@ -61,6 +65,8 @@ class Columns:
         if not (found := _CONVERTED.fullmatch(kind)):
             known = ", ".join([*_STORED, "timestamp", "local_timestamp", "date", "time", "uuid", "decimal(12, 2)"])
             raise ValueError(f"column_types has {kind!r} for {column}, but the types are: {known}")
+        if cls is Decimal:
+            self.decimals.setdefault(path)
         self.converted.append((column, found[1] or "decimal", int(found[2] or 0), int(found[3] or 0)))
         return "int64" if cls is int else "text", []
 
@@ -69,7 +75,7 @@ class Columns:
             limits = getattr(annotation, "__metadata__", ())
             scale = next((one.decimal_places for one in limits if getattr(one, "decimal_places", None) is not None), None)
             digits = next((one.max_digits for one in limits if scale is not None and getattr(one, "max_digits", None)), 38)
-            self.inferred_scales.append((path, scale := _DEFAULT_SCALE if scale is None else scale))
+            self.decimals[path] = scale = _DEFAULT_SCALE if scale is None else scale
             return f"decimal({digits}, {scale})"
         if isinstance(cls, enum.EnumMeta) or _codec.is_text_class(cls):
             return "text"
@@ -77,28 +83,49 @@ class Columns:
             return _OF_PYDANTIC[cls.__name__]
         return next((_PLAIN[base] for base in getattr(cls, "__mro__", ()) if base in _PLAIN), "json")
 
-    def uncut(self, row: Any) -> Any:
-        """Refuses a row that would lose digits to a scale that the program has not chosen."""
+    def with_decimals(self, row: Any) -> Any:
+        """Returns a row with a `Decimal` for each `int` in a column of decimals. Refuses one that would lose digits."""
         names = [name for name, *_ in self.fields]
-        is_named = isinstance(row, Mapping) or _codec.fields_of(type(row))
-        named = row if is_named else dict(zip(names, row if isinstance(row, tuple | list) else [row], strict=False))
-        for path, scale in self.inferred_scales:
-            values = [named]
-            for name in path:
-                values = [part for value in values if value is not None for part in _parts(value, name)]
-            if any(isinstance(one, Decimal) and one.is_finite() and 10**scale % one.as_integer_ratio()[1] for one in values):
-                column = ".".join(filter(None, path))
-                raise ValueError(
-                    f"{column} has more than {scale} digits after the point. Round it, "
-                    f"or let the sink cut them off with column_types={{{column!r}: 'decimal(38, {scale})'}}"
-                )
-        return row
+        is_named, is_list = isinstance(row, Mapping) or _codec.fields_of(type(row)), isinstance(row, tuple | list)
+        changed = named = row if is_named else dict(zip(names, row if is_list else [row], strict=False))
+        for path, scale in self.decimals.items():
+            changed = _changed(changed, path, functools.partial(_decimal, path, scale))
+        if changed is named:
+            return row
+        return changed if is_named else (*changed.values(), *row[len(names) :]) if is_list else changed[names[0]]
 
 
-def _parts(value: Any, name: str | None) -> Any:
-    if isinstance(value, Mapping):
-        return value.values() if name is None else [value.get(name)]
-    return value if name is None else [getattr(value, name, None)]
+def _decimal(path: tuple[str | None, ...], scale: int | None, value: Any) -> Any:
+    number = value
+    if type(value) in (int, str):
+        with contextlib.suppress(ArithmeticError):  # The sink refuses a text that is no number.
+            number = Decimal(value)
+    if scale is not None and isinstance(number, Decimal) and number.is_finite() and 10**scale % number.as_integer_ratio()[1]:
+        column = ".".join(filter(None, path))
+        raise ValueError(
+            f"{column} has more than {scale} digits after the point. Round it, "
+            f"or let the sink cut them off with column_types={{{column!r}: 'decimal(38, {scale})'}}"
+        )
+    return number if type(value) is int else value
+
+
+def _changed(value: Any, path: tuple[str | None, ...], change: _parse.Parse) -> Any:
+    """Applies `change` to the parts at a path. Copies only what contains a changed part."""
+    if not path or value is None:
+        return change(value)
+    name, is_map = path[0], isinstance(value, Mapping)
+    if name is None:
+        parts: dict[Any, Any] = value if is_map else dict(enumerate(in_order(value)))
+    else:
+        parts = {name: value.get(name) if is_map else getattr(value, name, None)}
+    if not (new := {at: made for at, part in parts.items() if (made := _changed(part, path[1:], change)) is not part}):
+        return value
+    if is_map or name is None:
+        return {**value, **new} if is_map else list((parts | new).values())
+    if hasattr(value, "_replace"):
+        return value._replace(**new)
+    _codec.set_fields(value := copy.copy(value), new)
+    return value
 
 
 def _literals(annotation: Any) -> list[Any]:

@@ -31,7 +31,7 @@ def _url(path: Path) -> str:
 
 def _of_columns(row_type: RowType, column_types: Mapping[str, str] | None) -> dict[str, Any]:
     columns = Columns(row_type, column_types or {})
-    check = columns.uncut if columns.inferred_scales else None
+    check = columns.with_decimals if columns.decimals else None
     return {"format": "columns", "fields": columns.fields, "column_types": columns.converted, "check": check}
 
 
