@@ -5,6 +5,7 @@ import re
 from collections import defaultdict
 
 import millpond as mp
+import pytest
 from conftest import PACKAGE, ROOT
 from millpond._spelling import translated
 
@@ -117,3 +118,16 @@ def test_messages_name_options_as_python_spells_them():
             )
     assert len(found) >= 30
     assert [message for message in map(translated, found) if call.search(message)] == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "operator `for_each_rdd` and `my.try_mapping` and `column_type`",
+        r'the key "a \" slot(7) on the builder in.try_map"',
+        "the task's value 'call x=1'",
+        "table tasks(id) in /data/for_each_rdd/slot(1)",
+    ],
+)
+def test_names_and_texts_of_the_user_are_not_translated(text):
+    assert translated(f'{text}: call .checkpoints("slot(1)")') == f'{text}: set checkpoints="slot(1)"'
