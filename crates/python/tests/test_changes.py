@@ -16,6 +16,7 @@ import msgspec
 import pydantic
 import pytest
 from conftest import PACKAGE, server_of, until
+from millpond._postgres import Rows
 from test_lake import database
 from test_own_connectors import Memory, copied, copying
 
@@ -191,3 +192,28 @@ def test_a_test_feeds_changes(pond):
         (1, (None, "public.b")),
         (1, ("public.b", None)),
     ]
+
+
+def test_a_table_refuses_keys_of_another_type_until_it_is_copied_again(pond):
+    def program(row_type, name="t"):
+        def build(app):
+            app.source("shop", mp.PostgresSource("unused", "t"), row_type).as_table(name)
+            if name != "t":
+                app.renamed("t", name)
+
+        return build
+
+    def run(build, *keys, generation=0):
+        test.build = build
+        test.feed("shop", [mp.Change("insert", key, {}, generation=generation) for key in keys]).tick().stop_gracefully()
+
+    test = pond(program(dict))
+    run(program(dict), date.min)
+    run(program(dict), "infinity")
+    run(program(dict[str, int]), 1, generation=1)
+    with pytest.raises(mp.TaskFailed, match="has keys of the type int, but the annotation of its rows now makes them str"):
+        run(program(dict[str, str], "u"), "1", generation=1)
+
+
+def test_keys_of_json_keep_their_digits():
+    assert [Rows(dict).key([("id", 3802, text)]) for text in ("0.1", f"1.{1:020}")] == [0.1, Decimal(f"1.{1:020}")]

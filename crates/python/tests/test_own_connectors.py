@@ -7,7 +7,7 @@ import sqlite3
 import threading
 from contextlib import closing
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID
 
@@ -272,3 +272,48 @@ def test_a_blocked_receiver_holds_up_no_stop_and_acknowledges_nothing_after_it(t
 def test_the_fixture_replaces_them(pond, source):
     test = pond(lambda app: app.source("in", source(pytest.fail)).sink("out", mp.TransactionalSink(pytest.fail)))
     assert test.feed("in", [Sale(Decimal(1))]).tick().output("out") == [Sale(Decimal(1))]
+
+
+class Lap(pydantic.BaseModel):
+    took: timedelta
+    number: int = pydantic.Field(0, alias="No")
+    marks: dict[int, float] = {}
+
+
+LAP = Lap(took=timedelta(seconds=2), No=5)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "values", "expected"),
+    [
+        (Lap, [LAP, {"took": LAP.took, "No": 5}, {"took": 2, "marks": {1: 2}}], [LAP, LAP, Lap(took=2, marks={1: 2})]),
+        (tuple[Lap, set[date], float | None], [(LAP, {date.min}, float("inf"))], None),
+        (list[Sale] | list[Lap], [[LAP], [Sale(Decimal(1))]], None),
+        (str | date | None, ["null", None, date.min], None),
+        (dict, [{1: b"a"}, Sale(Decimal(1))], [{1: b"a"}, {"price": Decimal(1)}]),
+    ],
+)
+def test_a_type_does_not_change_the_values_that_have_it(tmp_path, annotation, values, expected):
+    assert copied(tmp_path, received(values), Memory(), len(values), annotation) == (expected or values)
+
+
+class Login(pydantic.BaseModel):
+    user: str
+    password: str = pydantic.Field(exclude=True)
+
+
+@pytest.mark.parametrize("is_pushed", [True, False])
+def test_a_dead_letter_has_no_excluded_field(tmp_path, is_pushed):
+    record, store = (1, Login(user="ann", password="secret")), Memory()
+    app, source = (
+        mp.StreamingContext("dead", directory=tmp_path, batch_interval=0.02),
+        mp.Channel() if is_pushed else logged([record]),
+    )
+    app.source("in", source).map(lambda _: 1 / 0).print()
+    app.dead_letters().sink("dead", mp.TransactionalSink(lambda: store))
+    with app.start():
+        if is_pushed:
+            source.push_blocking(record)
+        [letter] = until("the letter", lambda: store.records)
+    assert letter.value == '[1,{"user":"ann"}]', letter
+    assert "ann" in letter.error and "secret" not in letter.error

@@ -16,7 +16,7 @@ import pickle
 import sys
 import traceback
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import PurePath
@@ -243,16 +243,20 @@ def _forget_decoders() -> None:
     OLD_DECODERS.clear()
 
 
-def _anywhere(name: str) -> type | None:
-    """Finds a class that no module has under its name, such as one that a function defines."""
+def all_classes() -> Iterator[type]:
     pending, seen = [object], set()
     while pending:
-        cls = pending.pop()
-        if cls.__qualname__ == name.partition(":")[2] and name_of(cls) == name:
-            return _classes.setdefault(name, cls)
-        if id(cls) not in seen:
+        if id(cls := pending.pop()) not in seen:
+            yield cls
             seen.add(id(cls))
             pending += type.__subclasses__(cls)
+
+
+def _anywhere(name: str) -> type | None:
+    """Finds a class that no module has under its name, such as one that a function defines."""
+    for cls in all_classes():
+        if cls.__qualname__ == name.partition(":")[2] and name_of(cls) == name:
+            return _classes.setdefault(name, cls)
     return None
 
 

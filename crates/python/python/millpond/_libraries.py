@@ -34,6 +34,8 @@ def dumps(value: Any) -> str:
     if type(value) is list:
         return f"[{','.join(map(dumps, value))}]"
     if type(value) is dict:
+        if not all(isinstance(name, str) for name in value):
+            raise TypeError("the names in JSON must be texts")
         return "{" + ",".join(f"{json.dumps(name)}:{dumps(one)}" for name, one in value.items()) + "}"
     return value.text if type(value) is Number else json.dumps(value)
 

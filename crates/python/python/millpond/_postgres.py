@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _libraries, _parse, _rows, _typed, _types
+from millpond import _codec, _libraries, _loss, _parse, _rows, _typed, _types
 from millpond.errors import _Document
 
 Cell = tuple[str, int, str | None]
@@ -90,6 +90,8 @@ class _Column:
         name, type_id, text = cell
         try:
             value = None if text is None else self._plain(type_id, text)
+            if is_key and text is not None and self._number is float and self._wanted is Any and type_id in _IDS[_Document]:
+                value = json.loads(text, parse_float=_exact)
             # A library checks the whole row, after the validators of the class.
             return value if self._library and not is_key else self._values.parse(value)
         except (TypeError, ValueError) as error:
@@ -114,6 +116,11 @@ class _Column:
             return json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
             return text
+
+
+def _exact(text: str) -> float | Decimal:
+    """Two keys must not be rounded to one."""
+    return Decimal(text) if _loss.is_rounded(Decimal(text)) else float(text)
 
 
 def _only(annotation: Any) -> Any:

@@ -9,8 +9,7 @@ from concurrent.futures import Future, wait
 from typing import TypeVar
 
 from millpond import _millpond
-from millpond._spelling import translated
-from millpond.errors import Error, ForkedError
+from millpond.errors import Error, ForkedError, _spelled
 
 T = TypeVar("T")
 
@@ -66,7 +65,7 @@ def _forward_log() -> None:
             continue
         level, module, text = record
         crate = module.partition("::")[0].removeprefix("millpond").removeprefix("_")
-        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", translated(text))
+        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", _spelled(text))
 
 
 def _end(forwarder: threading.Thread) -> None:

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _millpond, _parse, _process, _rows, _typed, _version, postgres
+from millpond import _codec, _excluded, _millpond, _objects, _parse, _process, _rows, _table_keys, _typed, _version, postgres
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
@@ -151,6 +151,8 @@ class StreamingContext:
         format = "datum" if is_pushed else source._arguments.get("format") or _FORMATS.get(record_type, "json")
         if source._arguments.get("registry") or isinstance(source, Keyed):
             format = "typed"
+        if has_objects := isinstance(source, OwnSource) and format == "json":
+            format = "datum"
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
@@ -159,6 +161,8 @@ class StreamingContext:
             parser = (_typed.Parser if format == "typed" else postgres.Parser)(source._arguments, record_type)
         elif format in ("json", "csv"):
             parser = (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
+        elif has_objects:
+            parser, stream = _objects.Parser(record_type), stream.map(lambda value: (value, f"source {name}"))
         else:
             return stream
         for warning in parser.warnings:
@@ -198,15 +202,21 @@ class StreamingContext:
         still stops if more than `at_most` records of a batch fail.
         """
         records: DStream[Any] = DStream(self._plan, self._plan.add(Node("dead_letters", {"at_most": at_most})))
-        return records.map(lambda fields: DeadLetter(*fields))
+        nodes = self._plan.nodes
+
+        def public(fields: list[Any]) -> DeadLetter:
+            letter, sources = DeadLetter(*fields), [node.arguments for node in nodes if node.operator == "source"]
+            return letter._replace(value=_excluded.of_letter(letter.value, letter.origin, sources))
+
+        return records.map(public)
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
-        self._settings["removed"].append(name)
+        self._settings["removed"] += [name, name + _table_keys.ENDING]
 
     def renamed(self, old: str, new: str) -> None:
         """Gives the position or state of a source, a sink or an operator to its new name."""
-        self._settings["renamed"].append((old, new))
+        self._settings["renamed"] += [(old + ending, new + ending) for ending in ("", _table_keys.ENDING)]
 
     def take_over_sink(self, name: str) -> None:
         """Lets a sink continue although another directory has written to it."""

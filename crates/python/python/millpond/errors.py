@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
+from millpond._excluded import public_json
 from millpond._spelling import translated
 
 
@@ -145,7 +146,10 @@ def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> s
         if error.can_be_split:
             way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
         arguments, origin, error = [("record", error.record)], error.origin, error.__cause__
-    lines = [_headline(error), *(f"  {name}: {_short.repr(value)[:400]}" for name, value in arguments if name)]
+    lines = [
+        _headline(error),
+        *(f"  {name}: {(public_json(value) or _short.repr(value))[:400]}" for name, value in arguments if name),
+    ]
     lines += [f"  origin: {origin}"] if origin else []
     frames = traceback.extract_tb(_users_frames(error))
     # The first frame is the function that the pipeline was given. Later ones may be in libraries.
@@ -168,14 +172,17 @@ def _failed(record: object, error: Exception, origin: str | None) -> Failed:
     return Failed(record, placed, "\n".join(["Traceback (most recent call last):", *places, headline]))
 
 
+def _spelled(message: str) -> str:
+    """Translates a message of the engine around the text of an exception, which is the user's."""
+    text = next((text for text, _ in reversed(list(_explained)) if text in message), None)
+    return text.join(map(translated, message.split(text))) if text else translated(message)
+
+
 def _of_engine(kind: str, message: str) -> Error:
     """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
-    text, cause = next(((text, cause) for text, cause in reversed(list(_explained)) if text in message), ("", None))
-    # The text of an exception is the user's.
-    before, _, after = message.partition(text) if text else (message, "", "")
-    before = translated(before)
+    cause = next((cause for text, cause in reversed(list(_explained)) if text in message), None)
     if cause is None:
-        return _KINDS.get(kind, RestartError)(before)
-    error = TaskFailed(before + text + translated(after)).with_traceback(_users_frames(cause))
+        return _KINDS.get(kind, RestartError)(_spelled(message))
+    error = TaskFailed(_spelled(message)).with_traceback(_users_frames(cause))
     error.__cause__ = cause.with_traceback(_users_frames(cause))
     return error

@@ -1,4 +1,6 @@
-"""Sources that you write in Python. Their records are any values; with a type in `source()`, they are checked like JSON.
+"""Sources that you write in Python. Their records are any values.
+
+A type in `source()` checks and converts them. An object of that type stays as it is, and other `str` and `bytes` are read as JSON.
 
 After a `RetryError` or an exception in `retry_on`, a source connects again. Any other exception stops the application.
 """

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from millpond._postgres import Rows
-from millpond._types import Duration, milliseconds
+from millpond._types import Duration, describe, milliseconds
 from millpond.connectors import Intake, Path, Source, as_list, of_intake, one_of, positive
 
 if TYPE_CHECKING:
@@ -101,11 +101,12 @@ class Parser:
         )
         if set(types) != set(tables):
             raise ValueError(f"the source reads the tables {tables}, but it has types for {list(types)}")
+        self._described = ", ".join(describe(types[table]) for table in sorted(types))
         self._rows = {table: Rows(one) for table, one in types.items()}
         self.warnings = [warning for rows in self._rows.values() for warning in rows.warnings]
 
     def arguments(self) -> dict[str, Any]:
-        return {}
+        return {"row_types": self._described}
 
     def parse(self, record: Any) -> Change[Any]:
         if isinstance(record, Change):  # A test has fed it.

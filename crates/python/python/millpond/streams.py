@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _functions, _states, _types, tables
+from millpond import _batches, _functions, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
@@ -214,7 +214,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
 
     def as_table(self: DStream[Change[V]], name: str, table: str | None = None) -> tables.Table[Any, V]:
         """Keeps the rows of a `PostgresSource` as state, by their primary key. `table` chooses one of several, and defaults to `name`."""
-        return tables.of_changes(self, name, table)
+        rows = tables.of_changes(self, name, table)
+        _table_keys.watch(self._of(rows._node.input or self._node), name)
+        return rows
 
     def join_table(self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W]]]:
         """Pairs each value with the row of its key, and drops those without one. In a cluster, `shuffle` the stream first."""
