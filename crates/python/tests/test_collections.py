@@ -1,5 +1,6 @@
 """Collections as state, the operators on them, windows with several results, and joins of tables."""
 
+import enum
 import re
 from dataclasses import make_dataclass
 from datetime import datetime, timedelta, timezone
@@ -165,3 +166,52 @@ def test_a_list_equals_a_list_and_is_not_reversed_under_its_expiries():
 def test_nan_does_not_displace_the_best_values(nan, by):
     found = outputs(lambda pairs: pairs.top_by_key("s", 2, by), [("a", 1), ("a", nan), ("a", 3)], [("a", 8)], [("a", 9)])
     assert found[2] == [("a", [9, 8])]
+
+
+def after_a_change(operator, before, after):
+    """Returns the output of two programs in a row. Each makes one value for the operator."""
+
+    def program(make):
+        return lambda app: collect(operator(source(app).map_values(lambda _: make())))
+
+    with Pond(program(before)) as pond:
+        pond.feed("in", [("a", 0)]).tick().stop_gracefully()
+        pond.build = program(after)
+        return pond.feed("in", [("a", 0)]).tick().output("out")
+
+
+def counted(pairs, kind=mp.Map):
+    def count(_, entry, counts):
+        counts[entry] = counts.get(entry, 0) + 1
+        return counts[entry]
+
+    return pairs.map_with_collection("s", kind, count)
+
+
+def route(*fields):
+    return lambda: make_dataclass("Route", fields, frozen=True)(src=1, dst=2)
+
+
+@pytest.mark.parametrize("base", [enum.Enum, enum.Flag])
+@pytest.mark.parametrize(("member", "count"), [("OUT", 2), ("FEE", 1)])
+def test_a_new_member_takes_no_entry_of_another(base, member, count):
+    assert after_a_change(counted, lambda: base("Op", "IN OUT").OUT, lambda: base("Op", "IN FEE OUT")[member]) == [1, count]
+
+
+@pytest.mark.parametrize("kind", [mp.Map, mp.SortedMap])
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (route("src", "dst"), route("dst", "src")),
+        (route("src", "dst"), route("src", "dst", ("via", int, 0))),
+        (lambda: (0, enum.IntEnum("Op", "IN OUT").OUT), lambda: (0, enum.IntEnum("Op", "IN FEE OUT").FEE)),
+    ],
+)
+def test_a_map_refuses_a_changed_class_of_its_keys(kind, before, after):
+    with pytest.raises(mp.TaskFailed, match="has changed since"):
+        after_a_change(lambda pairs: counted(pairs, kind), before, after)
+
+
+def test_a_distinct_value_counts_once_with_new_or_reordered_fields():
+    changed = route("dst", "src", ("via", int, 0))
+    assert after_a_change(lambda pairs: pairs.count_distinct_by_key("s"), route("src", "dst"), changed) == [("a", 1)]

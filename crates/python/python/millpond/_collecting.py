@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from millpond import _millpond
 from millpond._functions import checked
-from millpond._order import ordered
+from millpond._order import distinct
 from millpond.collections import Collection, List, Map, SortedMap
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class Collecting(Generic[T]):
 
     def count_distinct_by_key(self: Collecting[tuple[K, V]], name: str) -> DStream[tuple[K, int]]:
         """Counts the different values of each key exactly, and returns the counts that a batch has changed."""
-        return self._pairs().map_values(ordered)._by_key("count_distinct_by_key", object, name=name, kind="distinct")
+        return self._pairs().map_values(distinct)._by_key("count_distinct_by_key", object, name=name, kind="distinct")
 
     def count_window(self: Collecting[tuple[K, V]], name: str, size: int, slide: int | None = None) -> DStream[tuple[K, list[V]]]:
         """Returns the last `size` values of a key as soon as it has so many, and then after every `slide` more. Default: `size`."""

@@ -4,9 +4,11 @@ from collections.abc import Hashable
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from numbers import Integral
 from uuid import UUID
+
+from millpond import _details
 
 _INVERTED = bytes(range(255, -1, -1))
 
@@ -38,17 +40,40 @@ def ordered(value: object) -> bytes:
                 datetime.combine(date(1970, 1, 1), value if value.utcoffset() is not None else value.replace(tzinfo=None))
             )
         case Enum():
-            return b"\x23" + ordered((type(value).__name__, value.value))
+            return b"\x23" + ordered((type(value).__name__, _names(value)))
         case Integral():
             return ordered(int(value))
     if is_dataclass(value) and isinstance(value, Hashable):
-        return b"\x41" + ordered(
-            (type(value).__name__, *(getattr(value, field.name) for field in fields(value) if field.compare))
-        )
+        named = ((field.name, getattr(value, field.name)) for field in fields(value) if field.compare)
+        return b"\x41" + ordered((type(value).__name__, *named))
     raise TypeError(
         f"a {type(value).__name__} cannot be the key of an entry or a distinct value. Use a number, a str, bytes, a UUID, a date, "
         "a time, a datetime, a timedelta, an Enum, None, or a tuple or frozen dataclass of these"
     )
+
+
+def distinct(value: object) -> bytes:
+    """Like `ordered`, without an order. The bytes stay when a dataclass gets a field with a default, or reorders its fields."""
+    if isinstance(value, tuple):
+        return b"\x40" + b"".join(map(distinct, value)) + b"\0"
+    if isinstance(value, Enum) or not (is_dataclass(value) and isinstance(value, Hashable)):
+        return ordered(value)
+    # Another factory may return a new value each time.
+    defaults = {one.name: () if one.default_factory is tuple else one.default for one in fields(value) if one.compare}
+    named = ((name, getattr(value, name)) for name in sorted(defaults))
+    return b"\x42" + distinct((type(value).__name__, *(pair for pair in named if pair[1] != defaults[pair[0]])))
+
+
+def has_class(value: object) -> bool:
+    """Returns whether the bytes of a value depend on a class of the program."""
+    return any(map(has_class, value)) if isinstance(value, tuple) else isinstance(value, Enum) or is_dataclass(value)
+
+
+def _names(member: Enum) -> object:
+    """A new member may change the values of the others, so a value counts only if it has no name."""
+    if isinstance(member, Flag):
+        return tuple(details["flags"]) if (details := _details.of_flags(member)) else member.value
+    return member.name if type(member).__members__.get(member.name) is member else (member.value,)
 
 
 def _ended(data: bytes) -> bytes:

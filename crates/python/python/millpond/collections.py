@@ -13,7 +13,7 @@ from typing import Any, TypeVar, overload
 from uuid import UUID
 
 from millpond import _millpond
-from millpond._order import ordered
+from millpond._order import has_class, ordered
 from millpond._types import epoch_ms
 
 E = TypeVar("E")
@@ -85,21 +85,45 @@ class Collection:
 class Map(Collection, MutableMapping[E, V]):
     """Like a dict. Keys are numbers, texts, bytes, UUIDs, dates, times, enums, None, or tuples or frozen dataclasses of these."""
 
+    _has_checked_ends = False
+
+    def _place(self, key: E) -> bytes:
+        """Returns the bytes of a key. The entry that has them, the first one and the last one show whether its class has changed."""
+        place = ordered(key)
+        if not has_class(key):
+            return place
+        if (found := self._ask("key", place)) is not None:
+            self._check(found[0], ordered(found[0]) == place)
+        elif not self._has_checked_ends and (size := len(self)):
+            for stored, _ in (self._ask("nth", position) for position in {0, size - 1}):
+                found = self._ask("key", ordered(stored))
+                self._check(stored, found is not None and found[0] == stored)
+            self._has_checked_ends = True
+        return place
+
+    @staticmethod
+    def _check(stored: object, is_in_place: bool) -> None:
+        if not is_in_place:
+            raise TypeError(
+                f"the class of the key {stored!r:.100} has changed since its entry was stored, so the map cannot find it. "
+                "Keep the old class for keys, or give the operator a new name and pass the old one to removed()"
+            )
+
     def __getitem__(self, key: E) -> V:
-        if (found := self._get(ordered(key))) is None:
+        if (found := self._get(self._place(key))) is None:
             raise KeyError(key)
         value: V = found[-1]
         return value
 
     def __setitem__(self, key: E, value: V) -> None:
         """An entry that exists keeps its expiry, so `counts[key] += 1` does too."""
-        place = ordered(key)
+        place = self._place(key)
         self._ask("insert" if self._ask("key", place) is None else "replace", place, key, value)
         self._watch(place, value)
 
     def set(self, key: E, value: V, *, until: datetime | int | None = None) -> None:
         """Sets a value, which is gone in the first later batch at or after `until`. Without that, it does not expire."""
-        place = ordered(key)
+        place = self._place(key)
         first_key, _ = self._ask("key", place) or (key, None)
         self._ask("insert", place, first_key, value, None if until is None else epoch_ms(until))
         self._watch(place, value)
@@ -111,7 +135,7 @@ class Map(Collection, MutableMapping[E, V]):
         raise KeyError("popitem(): the map is empty")
 
     def __delitem__(self, key: E) -> None:
-        place = ordered(key)
+        place = self._place(key)
         self._watched.pop(place, None)
         if self._ask("remove", place) is None:
             raise KeyError(key)
@@ -135,7 +159,7 @@ class SortedMap(Map[E, V]):
 
     def rank(self, key: E) -> int:
         """Returns the number of keys below this one."""
-        return int(self._ask("rank", ordered(key)))
+        return int(self._ask("rank", self._place(key)))
 
     def nth(self, rank: int) -> tuple[E, V]:
         """Returns the entry with this rank. The highest has -1."""
