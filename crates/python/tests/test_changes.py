@@ -89,7 +89,6 @@ def test_duckdb_reads_the_join_of_the_example_after_kills(shop, start, tmp_path)
 
 VALUES = {
     "true": True,
-    "7::information_schema.cardinal_number": 7,
     "9007199254740993": 9007199254740993,
     "0.1::float8": 0.1,
     "'-infinity'::float4": float("-inf"),
@@ -97,6 +96,7 @@ VALUES = {
     "'\\x00ff'::bytea": b"\0\xff",
     "'{\"a\", b}'::text": '{"a", b}',
     "NULL::int": None,
+    "7::information_schema.cardinal_number": 7,
     "'2026-05-06'::date": date(2026, 5, 6),
     "'infinity'::date": "infinity",
     "'13:00:01.5+02'::timetz": time(13, 0, 1, 500_000, timezone(timedelta(hours=2))),
