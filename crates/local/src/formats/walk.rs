@@ -34,7 +34,8 @@ impl Format {
     /// Half a record at the end is left, unless `is_complete` says that the file ends there. The cursor always advances
     /// if `bytes` exceed the limit of a record by 64 KiB.
     pub(crate) fn scan(&self, cursor: &mut Cursor, bytes: &[u8], is_complete: bool, max_records: u64) -> u64 {
-        self.walk(cursor, bytes, is_complete, |walk| {
+        let is_first = *cursor == Cursor::default();
+        let count = self.walk(cursor, bytes, is_complete, |walk| {
             let (mut count, mut is_plain) = (0, matches!(self.framing, Framing::Lines { .. }));
             while count < max_records && walk.next().is_some() {
                 count += 1;
@@ -45,7 +46,12 @@ impl Format {
                 }
             }
             count
-        })
+        });
+        // From a single character, the second walk could not recognize UTF-16 without a byte order mark.
+        if is_first && count == 0 && !is_complete && (cursor.offset, cursor.units.width()) == (2, 2) {
+            *cursor = Cursor::default();
+        }
+        count
     }
 
     /// Calls `visit` with each record of bytes that scans have consumed, and with the place after it.
