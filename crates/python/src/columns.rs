@@ -143,7 +143,7 @@ fn to_columns(records: &[Cow<'_, Datum>]) -> Result<RecordBatch> {
     RecordBatch::try_from_iter_with_nullable(arrays).map_err(program)
 }
 
-/// Returns `None` if the values have no common type. That of integers and floats is float.
+/// Returns `None` if the values have no common type. That of integers and floats is float, unless it would round one.
 fn to_array(cells: &[Cell<'_>]) -> Option<ArrayRef> {
     macro_rules! array {
         ($type:ty, $($pattern:pat $(if $guard:expr)? => $value:expr),+) => {
@@ -155,7 +155,11 @@ fn to_array(cells: &[Cell<'_>]) -> Option<ArrayRef> {
         };
     }
     let floats = || {
-        let floats = array!(Float64Array, Cell::Plain(Token::Float(x)) => x, Cell::Plain(Token::Int(x)) => x as f64);
+        let fits = |x: i64| x as f64 as i128 == i128::from(x) || crate::rules::has_first_rules();
+        let floats = array!(Float64Array,
+            Cell::Plain(Token::Float(x)) => x,
+            Cell::Plain(Token::Int(x)) if fits(x) => x as f64
+        );
         floats.map(|floats| Arc::new(floats) as ArrayRef)
     };
     Some(match cells.iter().find(|cell| !matches!(cell, Cell::Plain(Token::Null))) {

@@ -78,9 +78,10 @@ def test_results_that_do_not_fit_the_schema_are_refused(result, message):
         outputs(lambda orders: orders.map_batches(lambda _: result, Order), [1])
 
 
-def test_a_column_of_several_types_is_refused():
+@pytest.mark.parametrize("other", ["2", 0.5])
+def test_a_column_of_several_types_is_refused(other):
     with pytest.raises(mp.TaskFailed, match="`column_1` has values of several types"):
-        outputs(lambda pairs: pairs.map_batches(lambda rows: rows, tuple), [("a", 1), ("b", "2")])
+        outputs(lambda pairs: pairs.map_batches(lambda rows: rows, tuple), [("a", 2**60 + 1), ("b", other)])
 
 
 def test_a_queue_takes_tables_and_records(pond):
