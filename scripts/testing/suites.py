@@ -136,6 +136,8 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # Backtraces slow down the tests that panic on purpose. With a single thread, Rust would not report slow tests.
     os.environ.update(CARGO_TARGET_DIR=str(TARGET), RUST_BACKTRACE="0", RUST_TEST_THREADS=str(2 * len(os.sched_getaffinity(0))))
+    # Packages are installed without bytecode, which each of the many Python processes would otherwise compile again.
+    os.environ.update(PYTHONDONTWRITEBYTECODE="", PYTHONPYCACHEPREFIX=str(TARGET / "bytecode"))
     LOGS.mkdir(parents=True, exist_ok=True)
     built = subprocess.check_output([*CARGO_TEST, "--quiet", *BUILD_ONLY], cwd=ROOT, text=True)
     # A container often has only 64 MiB there.
