@@ -1,4 +1,4 @@
-//! All decoders of bytes from disk or network, as fuzzing targets: [`TARGETS`].
+//! Decoders of bytes from disk or network, as fuzzing targets: [`TARGETS`].
 //!
 //! The decoding modules of the other crates are included here by path. The targets therefore build in seconds, with a
 //! fuzzer's instrumentation, and without RocksDB and librdkafka. The included modules find their neighbours under
