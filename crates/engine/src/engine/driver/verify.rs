@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_state::{ErrorKind, LocalSnapshotStore, Snapshot, SnapshotStore};
+use millpond_state::{ErrorKind, LocalSnapshotStore, Manifest, Snapshot, SnapshotStore};
 
 use super::Driver;
 use crate::engine::base::aside::lower_priority;
@@ -60,7 +60,6 @@ fn verify(snapshots: &Arc<LocalSnapshotStore>, directory: &str, goes_on: &dyn Fn
             Err(error) => return tracing::error!(directory, %error, "no checkpoint can be verified"),
         };
         let batch = snapshot.batch();
-        let is_kept = || snapshots.batches().is_ok_and(|batches| batches.contains(&batch));
         match snapshot.verify(goes_on) {
             Ok(verified) => {
                 return tracing::debug!(
@@ -71,11 +70,37 @@ fn verify(snapshots: &Arc<LocalSnapshotStore>, directory: &str, goes_on: &dyn Fn
                 );
             }
             // Its files are missing, not corrupt.
-            Err(error) if error.kind() != ErrorKind::Corrupt && !is_kept() => {}
+            Err(error) if error.kind() != ErrorKind::Corrupt && !is_kept(&snapshot, snapshots) => {}
             Err(error) => {
                 return tracing::error!(directory, batch, %error, "the checkpoint this process started from is damaged");
             }
         }
     }
     tracing::debug!("the checkpoints were replaced while they were verified");
+}
+
+/// Returns whether a checkpoint is still published. One of the same batch can replace it, and have other files.
+fn is_kept(snapshot: &Snapshot, snapshots: &LocalSnapshotStore) -> bool {
+    let published = snapshots.manifest(snapshot.batch()).and_then(|bytes| Manifest::decode(&bytes));
+    published.is_ok_and(|published| published == *snapshot.manifest())
+}
+
+#[cfg(test)]
+mod tests {
+    use millpond_state::{StateStore, StoreOptions, on_this_thread};
+
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_is_gone_when_another_one_has_its_batch() {
+        let place = tempfile::tempdir().unwrap();
+        let snapshots = Arc::new(LocalSnapshotStore::open(&place.path().join("checkpoints")).unwrap());
+        let store = StateStore::open(&place.path().join("live"), None, StoreOptions::default()).unwrap();
+        let both = [1, 2].map(|meta| {
+            store.write_behind(store.freeze(1, &on_this_thread).unwrap()).unwrap();
+            store.checkpoint(1, &*snapshots, vec![meta]).unwrap();
+            Snapshot::open(snapshots.clone(), 1).unwrap()
+        });
+        assert_eq!(both.map(|snapshot| is_kept(&snapshot, &snapshots)), [false, true]);
+    }
 }
