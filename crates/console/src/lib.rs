@@ -9,6 +9,7 @@
 
 mod access;
 mod console;
+mod framing;
 mod http;
 mod page;
 mod server;
