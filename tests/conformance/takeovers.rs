@@ -33,7 +33,7 @@ fn start(words: &WordCount, member: MemberSettings) -> RunningCluster {
         .expect("it starts")
 }
 
-/// Returns a builder for an application with one task, which saves the changes of each batch, and uploads only its first and last checkpoint.
+/// Returns a builder for an application with one task, which saves the changes of each batch, and uploads every ninth save.
 fn single(words: &WordCount, member: MemberSettings) -> Builder<InCluster> {
     let builder =
         StreamingContext::builder("words").directory(words.directory(member.address.as_ref().expect("an address")));
@@ -85,9 +85,10 @@ fn await_copied(out: &Collection, lines: usize) {
 #[test]
 fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     let (mut words, out) = (WordCount::new(), Collection::new());
-    let (one, _) = copying(&words, &out, member("one"), "");
+    // Without uploads, the follower begins before the first line however late it starts.
+    let (one, _) = copying(&words, &out, member("one"), RELEASED);
     await_shares(&[&one], &[1]);
-    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, "");
+    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, RELEASED);
     words.write(100);
     until("the follower", || calls.load(Ordering::Relaxed) >= 100);
     assert_eq!(calls.load(Ordering::Relaxed), 100, "the follower has started again");
