@@ -8,7 +8,7 @@ use millpond::datum::{self, Token};
 use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{Cursor, Encode, Records, Sink, SinkStart};
 use millpond::{BatchTime, Datum};
-use millpond_connector::codec::Shape;
+use millpond_connector::codec::Codec;
 use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -172,7 +172,7 @@ fn a_first_none_has_the_fields_of_a_struct_that_the_pipeline_stores() {
     #[derive(Serialize, Deserialize)]
     struct Coupon(String);
     // `open` does this for the types of pushed records, state, windows and tables.
-    Shape::of::<(Vec<Buyer>, Coupon)>();
+    Codec::<(Vec<Buyer>, Coupon)>::new();
     let database = Database::with("SELECT");
     let table = || database.create("id int PRIMARY KEY, item text, name text DEFAULT 'nobody'");
     let row = |buyer: Option<Buyer>| encoded(&[(1, (buyer, "tea"))]);
@@ -180,6 +180,31 @@ fn a_first_none_has_the_fields_of_a_struct_that_the_pipeline_stores() {
     assert_eq!(database.after(table(), row(Some(Buyer { name: "ada".into() }))), "1|tea|ada");
     assert_eq!(database.after(database.sink("t").upsert(["id"]), row(None)), "1|tea|");
     assert_eq!(database.after(table(), encoded(&[(1, (None::<Coupon>, "bo"))])), "1||bo");
+}
+
+#[test]
+fn a_first_none_erases_only_the_fields_that_its_struct_writes() {
+    #[derive(Serialize, Deserialize)]
+    struct Account {
+        #[serde(alias = "owner")]
+        name: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        credit: Option<rust_decimal::Decimal>,
+        since: chrono::NaiveDate,
+        more: Value,
+        #[serde(skip_serializing, rename = "note")]
+        _note: Option<String>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Checked(Box<Account>);
+    Codec::<HashMap<u8, Checked>>::new();
+    let database = Database::with("SELECT");
+    let columns = "id int PRIMARY KEY, item text, name text, credit numeric, since date, more jsonb, note text";
+    for missing in [encoded(&[(1, (None::<Account>, "tea"))]), encoded(&[(1, (None::<Checked>, "tea"))])] {
+        let full = encoded(&[(1, "jam", "ada", 5, "2026-05-06", "{}", "kept")]);
+        assert_eq!(database.after(database.create(columns), full), "1|jam|ada|5|2026-05-06|{}|kept");
+        assert_eq!(database.after(database.sink("t").upsert(["id"]), missing), "1|tea|||||kept");
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ pub(crate) enum Part {
     /// A `None` that may stand for a value, a tuple or a struct.
     #[default]
     Unknown,
-    /// A `None` with the fields by which its struct is read. It may be written with others.
+    /// A `None` with the fields that a generated value of its struct has.
     Traced(Box<Part>),
     Value(Option<usize>),
     /// Seconds and nanoseconds, which fill an `interval`, or two other columns.
@@ -48,7 +48,10 @@ impl Part {
             layout::MISSING_UNKNOWN => Part::Unknown,
             layout::MISSING_STRUCT => {
                 let names: Vec<u8> = letters.copied().take_while(|letter| *letter != layout::MISSING_STRUCT).collect();
-                let fields = String::from_utf8_lossy(&names).split('\t').map(|name| (name.to_owned(), None)).collect();
+                let fields = String::from_utf8_lossy(&names)
+                    .split_terminator('\t')
+                    .map(|name| (name.to_owned(), None))
+                    .collect();
                 Part::Traced(Box::new(Part::Fields(fields)))
             }
             _ => return None,

@@ -54,7 +54,9 @@ pub(super) struct AnyType {
 
 impl AnyType {
     pub(super) fn of<T: Serialize + DeserializeOwned>() -> Self {
-        AnyType { shape: Shape::of::<T>(), decode: |bytes, lend| lend(&&super::decode_either::<T>(bytes)?) }
+        let shape = Shape::of::<T>();
+        shape.registration.call_once(super::trace::written::register::<T>);
+        AnyType { shape, decode: |bytes, lend| lend(&&super::decode_either::<T>(bytes)?) }
     }
 
     /// Returns what a value shows, if the structure explains all of it.

@@ -34,7 +34,8 @@ pub use tokens::{DEPTH_LIMIT, MARK, Scalar};
 use tokens::{Failure, after_mark};
 pub use trace::Shape;
 #[doc(hidden)]
-pub use trace::names::{is_unordered, traced_fields};
+pub use trace::names::is_unordered;
+pub use trace::written::traced_fields;
 pub use typed::{Codec, KeyCodec};
 
 /// Maximum length of an encoded value: 64 MiB. Encoding a longer value fails.

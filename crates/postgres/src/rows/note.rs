@@ -19,7 +19,7 @@ pub(crate) mod layout {
     pub(crate) const MISSING_VALUE: u8 = b'0';
     pub(crate) const MISSING_DELTA: u8 = b'd';
     pub(crate) const MISSING_UNKNOWN: u8 = b'?';
-    /// Encloses the names of a missing struct's fields, which tabs separate.
+    /// Encloses the names of a missing struct's fields, each with a tab after it.
     pub(crate) const MISSING_STRUCT: u8 = b'\n';
 }
 
@@ -108,7 +108,7 @@ pub(super) fn missing(type_name: &str, out: &mut Vec<u8>) {
         && !fields.iter().any(|field| field.contains(char::is_control))
     {
         out.push(layout::MISSING_STRUCT);
-        out.extend_from_slice(fields.join("\t").as_bytes());
+        out.extend(fields.iter().flat_map(|field| field.bytes().chain([b'\t'])));
         return out.push(layout::MISSING_STRUCT);
     }
     out.push(match is_single {

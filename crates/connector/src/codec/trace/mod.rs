@@ -5,15 +5,17 @@
 //! - `search`: finds values that a type accepts
 //! - `places`: the traced structure and its text
 //! - `names`: what the names of Rust types tell
+//! - `written`: the fields with which structs are written
 
 pub(super) mod names;
 mod places;
 mod reader;
 mod search;
 mod tracer;
+pub(super) mod written;
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Once, PoisonError, RwLock};
 
 use serde::de::DeserializeOwned;
 
@@ -57,6 +59,8 @@ pub struct Shape {
     /// Every value has a part that bincode cannot represent.
     pub(super) is_always_named: bool,
     pub(super) notes: Notes,
+    /// Makes the type known to `written`.
+    pub(super) registration: Once,
 }
 
 impl Shape {
@@ -106,6 +110,7 @@ impl Shape {
             has_asking_decimals: names.has_asking_decimals,
             is_always_named: is_always_open(&structure, structure.root()),
             notes: Notes::new(&structure),
+            registration: Once::new(),
             structure,
         }
     }

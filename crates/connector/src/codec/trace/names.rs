@@ -1,24 +1,8 @@
 //! What the names of Rust types tell about values, where serde does not.
 
-use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
-
 /// The beginnings of the names of visitors whose types are always written as they are read.
 const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_connector::datum::", ENGINE];
 const ENGINE: &str = "millpond_engine::stream::";
-
-/// The names of the fields of each struct that has been traced.
-static FIELDS: RwLock<BTreeMap<&str, &[&str]>> = RwLock::new(BTreeMap::new());
-
-/// Returns the fields of a struct, with their aliases, if it is part of a [`Shape`](super::Shape). An encoder cannot ask a `None` for them.
-#[doc(hidden)]
-pub fn traced_fields(name: &str) -> Option<&'static [&'static str]> {
-    FIELDS.read().unwrap_or_else(PoisonError::into_inner).get(name).copied()
-}
-
-pub(super) fn note_fields(name: &'static str, fields: &'static [&'static str]) {
-    FIELDS.write().unwrap_or_else(PoisonError::into_inner).insert(name, fields);
-}
 
 /// Whether a type is a decimal number, perhaps in an `Option` or behind a pointer.
 pub(in crate::codec) fn is_decimal(name: &str) -> bool {
@@ -70,6 +54,6 @@ impl Names {
     }
 }
 
-fn inside<'a>(wrapper: &str, name: &'a str) -> Option<&'a str> {
+pub(super) fn inside<'a>(wrapper: &str, name: &'a str) -> Option<&'a str> {
     name.strip_prefix(wrapper)?.strip_suffix('>')
 }

@@ -242,7 +242,6 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Refused> {
-        names::note_fields(type_name::<V::Value>(), fields);
         self.structure::<V>(name, Fields::Named(fields), |tracer| named_fields(tracer, fields.len(), visitor))
     }
 
