@@ -171,10 +171,15 @@ impl<E: Send + 'static> FileSink<E> {
 
     /// Error for a sink that has committed to the directory `before`, but finds no cursor now. Raised before anything
     /// is created, because the directory may be an unmounted mount point.
-    fn without_cursor(&self, sink: &str, before: &Path) -> Error {
-        let now = self.absolute();
+    fn without_cursor(&self, start: &SinkStart, before: &Path) -> Error {
+        let (sink, now) = (&start.name, self.absolute());
+        let was_staging = before.file_name() == start.directory.file_name();
         let (shown, old) = (now.display(), before.display());
         let what = match now == before {
+            false if was_staging != self.is_staging => format!(
+                "sink `{sink}` was another kind of sink before, whose output is in {old}. Stop that program gracefully, so that it \
+                 delivers everything, and give the new sink another name"
+            ),
             _ if self.is_staging => format!(
                 "sink `{sink}` has committed to {old} before, which is gone: restore the whole directory of the application"
             ),
@@ -293,7 +298,7 @@ impl<E: Send + 'static> Sink for FileSink<E> {
             Err(error) => return Err(failed("look at", &self.directory, error)),
         };
         match (committed, directory_of(&start.remembered)) {
-            (None, Some(before)) => Err(self.without_cursor(&start.name, &before)),
+            (None, Some(before)) => Err(self.without_cursor(start, &before)),
             (committed, _) => Ok(committed.map(|committed| committed.cursor)),
         }
     }

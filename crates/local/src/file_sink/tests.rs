@@ -342,6 +342,15 @@ fn start_after(directory: &Path) -> SinkStart {
 }
 
 #[test]
+fn a_sink_in_the_place_of_one_that_uploads_is_not_told_to_take_its_cursor() {
+    let place = TempDir::new().unwrap();
+    let directory = place.path().join("sink-out");
+    let start = SinkStart { directory: directory.clone(), ..start_after(&directory) };
+    let error = FileSink::text(place.path().join("new")).read_cursor(&start).unwrap_err();
+    assert!(error.to_string().contains("give the new sink another name"), "{error}");
+}
+
+#[test]
 fn an_output_directory_that_moved_without_its_cursor_is_told_with_both_paths_and_the_way() {
     let place = TempDir::new().unwrap();
     let (old, new) = (place.path().join("old"), place.path().join("new"));

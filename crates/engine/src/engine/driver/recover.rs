@@ -232,7 +232,7 @@ impl Driver {
         for SinkState { name, .. } in
             manifest.sinks.iter().filter(was_there).filter(is_gone).filter(|sink| !allowed(&sink.name))
         {
-            let loss = if self.state.directory.has_staged_output(name) {
+            let loss = if self.state.directory.has_staged_output(name)? {
                 format!("has not uploaded the committed output in {}", self.state.directory.sink_path(name).display())
             } else if committed > manifest.batch {
                 format!("may not have committed up to {committed}")

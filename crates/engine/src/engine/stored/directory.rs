@@ -151,10 +151,21 @@ impl Directory {
     }
 
     /// Returns whether a sink's directory has committed output that only this sink can deliver.
-    pub(crate) fn has_staged_output(&self, sink: &str) -> bool {
-        let entries = |path| std::fs::read_dir(path).into_iter().flatten().flatten();
-        entries(self.sink_path(sink)).any(|entry| {
-            entry.file_name().as_encoded_bytes().starts_with(b"batch-") && entries(entry.path()).next().is_some()
+    pub(crate) fn has_staged_output(&self, sink: &str) -> Result<bool> {
+        let path = self.sink_path(sink);
+        let look = || {
+            if !path.try_exists()? {
+                return Ok(false);
+            }
+            path.read_dir()?.try_fold(false, |found, entry| {
+                let entry = entry?;
+                let is_batch =
+                    entry.file_name().as_encoded_bytes().starts_with(b"batch-") && entry.file_type()?.is_dir();
+                std::io::Result::Ok(found || is_batch && entry.path().read_dir()?.next().is_some())
+            })
+        };
+        look().map_err(|error| {
+            Error::new(ErrorKind::Restart, format!("cannot read {}", path.display())).with_source(error)
         })
     }
 
