@@ -119,8 +119,11 @@ fn of_windows<'g>(
         "count_distinct" => migrated::<Datum, _>(windows.count_distinct(&name), node)?.map_values(count),
         _ => {
             // A fold leaves the records as they are, which matters for the late ones.
-            let (adder, merger, in_lists) =
-                (Reducer::of(node, "function")?, Reducer::of(node, "function")?, node.flag("in_lists")?);
+            let (adder, merger, in_lists) = (
+                Reducer::of(node, "function")?,
+                Reducer::of(node, "function")?,
+                node.optional::<usize>("top")?.is_some(),
+            );
             let add = move |total: Option<Datum>, value| {
                 combine(&adder, total, Some(if in_lists { graph::list(&[value]) } else { adder.first(value) }))
             };

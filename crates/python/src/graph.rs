@@ -114,6 +114,9 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                     input => apply(operator, input.records(), &node, &mut streams)?,
                 }),
             };
+            if let Some(n) = node.optional("top")? {
+                graph.set_top(&node.text("name")?, n);
+            }
             streams.0.push((stream, node.get("readers")?));
         }
         Ok(())

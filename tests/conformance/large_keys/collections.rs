@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
 
 use millpond::collections::{CollectionSize, List, Map, SortedMap};
+use millpond::event::Watermarks;
 use millpond::inspect::{read_state, savepoint};
 use millpond::prelude::*;
 use rust_decimal::Decimal;
@@ -228,4 +229,23 @@ fn distinct_counts_windows_by_count_and_the_best_values_span_batches() {
     assert_eq!(run(input(), 2, |pairs| pairs.count_distinct_by_key("s")), [vec![(1, 2), (2, 1)], vec![(1, 4)]]);
     assert_eq!(run(input(), 2, |pairs| pairs.count_window("s", 3, 2)), [[(1, vec![5, 9, 5])], [(1, vec![5, 7, 1])]]);
     assert_eq!(run(input(), 2, |pairs| pairs.top_by_key("s", 2, |n| *n))[1], [(1, vec![9, 7]), (2, vec![5, 5])]);
+}
+
+#[test]
+fn a_top_can_shrink_but_cannot_grow_by_values_that_it_has_dropped() {
+    let (bench, queue) = (Bench::new(), queue_of(vec![vec![(1_u8, 5_u64)]]));
+    let run = |n, in_windows| {
+        let context = bench.builder().open(|graph| {
+            let pairs = graph.source("in", source(&queue));
+            pairs.clone().top_by_key("best", n, |n| *n).discard();
+            let events = pairs.event_time("time", |(_, ms)| *ms, Watermarks::ascending());
+            events.tumbling(seconds(5)).top("lately", in_windows, |n| *n).into_stream().discard();
+            Ok(())
+        });
+        context?.start()?.stop_gracefully()
+    };
+    run(3, 3).unwrap();
+    run(2, 3).unwrap();
+    assert!(run(3, 3).unwrap_err().to_string().contains("`best` had a top 2, and has a top 3 now"));
+    assert!(run(2, 4).unwrap_err().to_string().contains("`lately` had a top 3, and has a top 4 now"));
 }

@@ -10,6 +10,8 @@ pub(crate) const TABLE: &str = "as_table";
 pub(super) const CO_PARTITIONED: &str = "[co-partitioned]";
 /// Marks an operator whose keys are all in the first task.
 pub(super) const GATHERED: &str = "[gathered]";
+/// Precedes the number of best values that an operator keeps.
+const TOP: &str = " [top ";
 
 /// The named parts of a graph, each with its kind, parameters and upstream parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,18 +43,43 @@ impl Fingerprint {
     }
 
     /// Returns the kind and the tables of a join of tables.
-    pub(crate) fn join_of(&self, name: &str) -> Option<&str> {
+    fn join_of(&self, name: &str) -> Option<&str> {
         let what = self.0.get(name)?.strip_prefix(TABLE)?.trim_start();
         let what = what.strip_prefix(self.placement_of(name).unwrap_or_default())?.trim_start();
         Some(&what[..=what.rfind('`')?])
     }
 
+    /// Returns what shapes the state of an operator over event time, or of a table.
+    pub(crate) fn settings_of(&self, name: &str) -> Option<&str> {
+        match self.0.get(name)?.strip_prefix("event_time_") {
+            // After the kind and before the streams that it reads.
+            Some(what) => Some(what.split(" of ").next()?.split_once(' ').unwrap_or_default().1),
+            None => (self.kind_of(name)? == TABLE).then(|| self.join_of(name).unwrap_or("no join")),
+        }
+    }
+
+    /// Returns how many of its best values an operator keeps for each key.
+    pub(crate) fn top_of(&self, name: &str) -> Option<usize> {
+        let (_, after) = self.0.get(name)?.split(" of ").next()?.split_once(TOP)?;
+        after.split_once(']')?.0.parse().ok()
+    }
+
+    /// Notes how many of its best values an operator keeps, after its other settings.
+    pub(super) fn set_top(&mut self, name: &str, n: usize) {
+        if let Some(what) = self.0.get_mut(name) {
+            what.insert_str(what.find(" of ").unwrap_or(what.len()), &format!("{TOP}{n}]"));
+        }
+    }
+
     /// Returns the new tables that lack what `earlier` has read, each with such a source.
-    pub(crate) fn late_tables<'a>(&'a self, earlier: &'a Fingerprint) -> impl Iterator<Item = (&'a str, &'a str)> {
+    pub(crate) fn late_tables<'a>(
+        &'a self,
+        earlier: &'a Fingerprint,
+        shuffles: BTreeSet<String>,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
         let is_new = |name: &&String| {
             self.kind_of(name) == Some(TABLE) && self.join_of(name).is_none() && !earlier.0.contains_key(*name)
         };
-        let shuffles = self.0.keys().filter_map(|name| name.strip_suffix(".out").map(str::to_owned)).collect();
         self.0.keys().filter(is_new).filter_map(move |name| {
             Some((
                 name.as_str(),

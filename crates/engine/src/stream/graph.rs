@@ -326,6 +326,12 @@ impl Graph<'_> {
         }
     }
 
+    /// Notes that an operator keeps only the `n` best values of each key. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn set_top(&self, name: &str, n: usize) {
+        self.described.parts.borrow_mut().fingerprint.set_top(name, n);
+    }
+
     pub(crate) fn name_source(&self, name: &str, kind: &str, identity: &str) -> Arc<str> {
         self.name(name, &format!("{kind} source"), identity, &[])
     }

@@ -231,7 +231,7 @@ class Windowed(Generic[K, V]):
 
     def top(self, name: str, n: int, by: Callable[[V], Any] | None = None) -> EventStream[tuple[tuple[K, Window], list[V]]]:
         """Returns the `n` greatest values of each key and window, or those with the greatest results of `by`."""
-        return self._pairs._then("windows", name=name, function=best(n, by), in_lists=True, **self._arguments)
+        return self._pairs._then("windows", name=name, function=best(n, by), top=n, **self._arguments)
 
     def group(self, name: str) -> EventStream[tuple[tuple[K, Window], list[V]]]:
         """Returns all values of each key and window, in the order of their times."""

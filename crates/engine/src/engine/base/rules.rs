@@ -193,15 +193,13 @@ pub(crate) fn check_plans<'p>(
     Ok(())
 }
 
-/// Refuses other settings of an operator over event time (ET20) or of a join of tables, because its state does not fit them.
+/// Refuses other settings of an operator over event time (ET20) or of a table, and a top of more values than were kept.
 pub(crate) fn check_settings(earlier: &Fingerprint, now: &Fingerprint) -> Result<()> {
-    fn settings<'a>(of: &'a Fingerprint, name: &str) -> Option<&'a str> {
-        let Some(what) = of.0.get(name)?.strip_prefix("event_time_") else { return of.join_of(name) };
-        // After the kind and before the streams that it reads.
-        Some(what.split(" of ").next()?.split_once(' ').unwrap_or_default().1)
-    }
     for name in earlier.0.keys() {
-        if let Some((was, is)) = settings(earlier, name).zip(settings(now, name)).filter(|(was, is)| was != is) {
+        let settings = earlier.settings_of(name).zip(now.settings_of(name)).filter(|(was, is)| was != is);
+        let tops = earlier.top_of(name).zip(now.top_of(name)).filter(|(was, is)| was < is);
+        let tops = tops.map(|(was, is)| [was, is].map(|n| format!("a top {n}")));
+        if let Some([was, is]) = tops.or(settings.map(|(was, is)| [was, is].map(str::to_owned))) {
             return Err(Error::configuration(format!(
                 "`{name}` had {was}, and has {is} now, which its state does not fit. To begin it anew, give it another name, and call \
                  .removed(\"{name}\") on the builder. All other operators keep their state"

@@ -107,7 +107,7 @@ impl Journal {
         let stretches = plans.iter().filter(|plan| every_batch && plan.first < plan.last);
         parts.fingerprint.check_placements(&manifest.fingerprint)?;
         rules::check_settings(&manifest.fingerprint, &parts.fingerprint)?;
-        for (table, source) in parts.fingerprint.late_tables(&manifest.fingerprint) {
+        for (table, source) in parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles) {
             tracing::warn!(
                 "the new table `{table}` lacks the rows that `{source}` has read already. If it needs them, give it a source with a new name"
             );

@@ -61,7 +61,7 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     }
 
     /// Keeps the `n` values of each key with the highest rank, and puts them out, best first, in each batch in which the key has
-    /// values. Of equal ones, the earlier wins. The state is the `Vec<V>`.
+    /// values. Of equal ones, the earlier wins. The state is the `Vec<V>`, so a later start refuses a larger `n`.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -75,7 +75,11 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         n: usize,
         rank: impl Fn(&V) -> R + Send + Sync + 'static,
     ) -> DStream<'g, (K, Vec<V>)> {
-        self.update_active_by_key(name, move |values, best| Some(keep_best(best.unwrap_or_default(), values, n, &rank)))
+        let tops = self.update_active_by_key(name, move |values, best| {
+            Some(keep_best(best.unwrap_or_default(), values, n, &rank))
+        });
+        tops.graph.set_top(name, n);
+        tops
     }
 }
 

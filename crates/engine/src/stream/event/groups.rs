@@ -49,7 +49,9 @@ impl<'g, K: Key, V: Value> Windowed<'g, K, V> {
         let rank = Arc::new(rank);
         let of_merge = rank.clone();
         let add = move |best: Option<_>, value| keep_best(best.unwrap_or_default(), [value], n, &*rank);
-        self.compute(name, add, move |best, more| keep_best(best, more, n, &*of_merge), None)
+        let tops = self.compute(name, add, move |best, more| keep_best(best, more, n, &*of_merge), None);
+        tops.records.graph.set_top(name, n);
+        tops
     }
 
     /// Counts the different values of each key and window, exactly. Values are compared like [keys](Key).
@@ -65,7 +67,10 @@ impl<'g, K: Key, V: Value> Windowed<'g, K, V> {
     /// ```
     pub fn count_distinct(self, name: &str) -> EventStream<'g, ((K, Window), u64)> {
         if let Extent::Session { .. } = self.extent {
-            return self.group(name).convert(|groups| groups.map_values(|values| distinct(&values)));
+            let groups = self.group(name);
+            // Python stores the values in another form than `group` does.
+            groups.records.graph.add_parameter(name, "sessions", "with distinct values");
+            return groups.convert(|groups| groups.map_values(|values| distinct(&values)));
         }
         let stream = self.stream.map(|pair| (pair, ())).shuffle(&format!("{name}.pairs"));
         Windowed { stream, extent: self.extent }.reduce(name, |(), ()| ()).convert(|pairs| {
