@@ -106,10 +106,15 @@ fn windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Windowed<
 
 fn of_windows<'g>(
     operator: &str,
-    pairs: KeyedEvents<'g>,
+    mut pairs: KeyedEvents<'g>,
     node: &Arguments<'_>,
     mut late: Lates<'_, 'g>,
 ) -> Result<Events<'g>> {
+    // Except in sessions, the key becomes a part of a longer one.
+    if operator == "count_distinct" && node.optional::<u64>("gap")?.is_none() {
+        let normal = keys::normalizer();
+        pairs = pairs.map(move |(key, value)| (or_fail(normal(&key)), value));
+    }
     let (windows, name) = (windows(pairs, node)?, node.text("name")?);
     let pair = |(key, value): (Datum, Datum)| Datum::pair(&key, &value);
     let totals = match operator {

@@ -3,6 +3,7 @@
 use millpond::datum::{Token, Writer};
 use millpond::rdd::Key;
 use millpond::{DStream, Datum, Error, ErrorKind, Result};
+use millpond_connector::codec::{self, KeyCodec};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::details::{self, DETAILED};
@@ -179,6 +180,16 @@ fn without_minus_zero(key: &Datum) -> Datum {
         writer.token(if token == Token::Float(0.0) { Token::Float(0.0) } else { token });
     }
     writer.finish()
+}
+
+/// Returns a function that gives equal decimals one form. The engine does that only for a datum that is a whole key.
+pub(crate) fn normalizer() -> impl Fn(&Datum) -> Result<Datum> {
+    let keys = KeyCodec::of::<Datum>();
+    move |key| {
+        let mut bytes = Vec::new();
+        keys.encode(key, &mut bytes)?;
+        codec::decode(&bytes)
+    }
 }
 
 /// Divides a record into key and value.

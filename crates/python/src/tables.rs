@@ -10,7 +10,7 @@ use millpond::{BoxError, Datum, MaterializedTable, Result};
 
 use crate::arguments::{Arguments, unknown};
 use crate::graph::{Stream, Streams, compose, parts};
-use crate::keys::Keyed;
+use crate::keys::{KeyType, Keyed};
 use crate::{changes, migrations, schemas};
 
 pub(crate) type Table<'g> = MaterializedTable<'g, Datum, Datum>;
@@ -44,7 +44,8 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                     &name,
                     &right,
                     std::sync::Arc::new(move |row| {
-                        Some(or_fail(on.of_values(["row"], [row]))).filter(|key| !key.is_null())
+                        Some(or_fail(on.of_values(["row"], [row]).and_then(<Datum as KeyType>::of)))
+                            .filter(|key| !key.is_null())
                     }),
                 ),
             };
