@@ -15,6 +15,7 @@ import millpond as mp
 import pydantic
 import pytest
 from conftest import PACKAGE, until
+from pipelines import outputs
 
 KILLS = int(os.environ.get("MILLPOND_KILLS", 5))
 VICTIM = """
@@ -309,7 +310,7 @@ def test_a_dead_letter_has_no_excluded_field(tmp_path, is_pushed):
         mp.StreamingContext("dead", directory=tmp_path, batch_interval=0.02),
         mp.Channel() if is_pushed else logged([record]),
     )
-    app.source("in", source).map(lambda _: 1 / 0).print()
+    app.source("in", source).map(lambda pair: int(repr(pair))).print()
     app.dead_letters().sink("dead", mp.TransactionalSink(lambda: store))
     with app.start():
         if is_pushed:
@@ -317,3 +318,12 @@ def test_a_dead_letter_has_no_excluded_field(tmp_path, is_pushed):
         [letter] = until("the letter", lambda: store.records)
     assert letter.value == '[1,{"user":"ann"}]', letter
     assert "ann" in letter.error and "secret" not in letter.error
+
+
+@pytest.mark.parametrize(
+    "fail", [lambda one: int(one.password), lambda one: {}[str(one)], pydantic.TypeAdapter(int).validate_python]
+)
+@pytest.mark.parametrize("password", ["secret", "it's\n" + "a secret" * 50])
+def test_the_text_of_an_exception_has_no_excluded_field(fail, password):
+    [[failed]] = outputs(lambda logins: logins.map(fail).split_errors()[1], [Login(user="ann", password=password)])
+    assert "secret" not in failed.error + failed.traceback and "<excluded>" in failed.error

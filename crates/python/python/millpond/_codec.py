@@ -95,6 +95,8 @@ _PLAIN: list[tuple[type, Callable[[Any], Any]]] = [
 # By module and name. A notebook that defines a class again replaces it here.
 _classes: dict[str, type] = {}
 _registered: dict[str, Decoder] = {}
+generation = 0
+"""Grows with each start, and with each class that is seen for the first time."""
 
 
 def name_of(cls: type) -> str:
@@ -239,6 +241,8 @@ def forget_replaced_classes() -> None:
 
 
 def _forget_decoders() -> None:
+    global generation
+    generation += 1
     DECODERS.clear()
     OLD_DECODERS.clear()
 

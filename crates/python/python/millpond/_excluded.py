@@ -1,12 +1,18 @@
 """Keeps excluded fields out of errors and dead letters."""
 
 import contextlib
+import contextvars
+import functools
+import re
 import sys
+from collections.abc import Collection, Iterable, Iterator
+from enum import Enum
 from typing import Any
 
 from millpond import _codec, _libraries, _millpond, _publish
 
 
+@functools.lru_cache(maxsize=1024)
 def _hides_fields(cls: type) -> bool:
     return bool(_publish._exclusions(cls)) or any(map(_publish._excludes_keys, _libraries.reachable(cls, [])))
 
@@ -18,6 +24,42 @@ def public_json(value: object) -> str | None:
         if any(f"{name}\0".encode() in stored and _hides_fields(cls) for name, cls in list(_codec._classes.items())):
             return _millpond.json(value)
     return None
+
+
+def redacted(message: str, arguments: Iterable[object]) -> str:
+    """Replaces the values of the excluded fields of a function's arguments in the message of its exception."""
+    context, left_out = contextvars.copy_context(), list[Any]()
+    context.run(_publish.LEFT_OUT.set, left_out)
+    for argument in arguments if "pydantic" in sys.modules else ():
+        context.run(public_json, argument)
+    if not (texts := set(filter(None, _texts(left_out)))):
+        return message
+    # pydantic leaves out the middle of its input.
+    message = re.sub(r"(?<=input_value=).*\.\.\..*(?=, input_type=)", "<excluded>", message)
+    return re.sub("|".join(map(_pattern, sorted(texts, key=len, reverse=True))), "<excluded>", message)
+
+
+def _texts(value: Any) -> Iterator[str]:
+    """Returns how a message may show the parts of a value."""
+    if isinstance(value, str | bytes | bytearray):
+        yield value if isinstance(value, str) else value.decode(errors="replace")
+        # A `KeyError` escapes a message once more.
+        escaped = repr(str.__str__(value))[1:-1] if isinstance(value, str) else repr(bytes(value))[2:-1]
+        yield from (escaped, repr(escaped)[1:-1], repr(f'"{escaped}')[2:-1])
+    elif fields := _codec.fields_of(type(value)):
+        yield from _texts([getattr(value, name) for name in fields])
+    elif isinstance(value, Collection) and not hasattr(value, "dtype") and not isinstance(value, Enum):
+        for part in value.values() if isinstance(value, dict) else value:
+            yield from _texts(part)
+    elif value is not None and not _codec.is_unset(type(value)):
+        yield from (str(value), repr(value))
+
+
+def _pattern(text: str) -> str:
+    """A short text counts only as a whole word. A long one may have been cut, so it takes the rest of the message along."""
+    if len(text) > 32:
+        return f"{re.escape(text[:32])}(?s:.*)"
+    return re.escape(text) if len(text) > 5 else rf"(?<!\w){re.escape(text)}(?!\w)"
 
 
 def of_letter(value: str | bytes | None, origin: str, sources: list[dict[str, Any]]) -> str | bytes | None:
@@ -39,10 +81,15 @@ def _origins(arguments: dict[str, Any]) -> tuple[str, ...]:
     return (f"source `{arguments['name']}`", *([f"topic {through['topic']},"] if through else []))
 
 
-def _without_excluded(value: str) -> str:
-    # JSON has no names of classes, and a replay may never have decoded the record.
+@functools.lru_cache(maxsize=1)
+def _record_classes(*_version: int) -> list[type]:
+    """JSON has no names of classes, and a replay may never have decoded the record, so this searches all classes."""
     marks = ("__pydantic_validator__", "__dataclass_fields__")
-    classes = [cls for cls in _codec.all_classes() if any(mark in vars(cls) for mark in marks)]
+    return [cls for cls in _codec.all_classes() if any(mark in vars(cls) for mark in marks)]
+
+
+def _without_excluded(value: str) -> str:
+    classes = _record_classes(len(sys.modules), _codec.generation)
 
     def public(part: Any, _: object) -> Any:
         names = set(part) if type(part) is dict else set()

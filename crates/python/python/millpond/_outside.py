@@ -87,7 +87,7 @@ class Outside(Stream, Generic[T]):
                 answer = call(argument(request))
                 answer = await answer if inspect.isawaitable(answer) else answer
             except Exception as error:
-                return attempt.fail(_headline(error).encode(errors="backslashreplace").decode())
+                return attempt.fail(_headline(error, request).encode(errors="backslashreplace").decode())
             attempt.answer(answer)
 
         def begin(request: Any, attempt: _millpond.Attempt) -> Callable[[], object]:

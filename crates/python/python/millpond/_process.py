@@ -65,7 +65,7 @@ def _forward_log() -> None:
             continue
         level, module, text = record
         crate = module.partition("::")[0].removeprefix("millpond").removeprefix("_")
-        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", _spelled(text))
+        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", _spelled(text)[0])
 
 
 def _end(forwarder: threading.Thread) -> None:

@@ -1,5 +1,6 @@
 """Lets classes decide what sinks write for their objects. The native module uses these tables in place of `_codec.ENCODERS`."""
 
+import contextvars
 import functools
 import sys
 import typing
@@ -8,6 +9,9 @@ from datetime import timedelta
 from typing import Any
 
 from millpond import _codec, _details, _libraries, _millpond, _types
+
+LEFT_OUT: contextvars.ContextVar[list[Any]] = contextvars.ContextVar("left_out")
+"""Collects the values of excluded fields, if it is set."""
 
 
 @functools.lru_cache(maxsize=1024)
@@ -33,6 +37,7 @@ def _without_excluded(cls: Any, fields: dict[str, Any]) -> dict[str, Any]:
     excluded = [name for name, is_excluded in _exclusions(cls).items() if name in fields and is_excluded(fields[name])]
     if excluded:
         _millpond.note_excluded_field()
+        LEFT_OUT.get([]).extend(fields[name] for name in excluded)
     return {name: one for name, one in fields.items() if name not in excluded}
 
 

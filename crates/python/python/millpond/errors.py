@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
-from millpond._excluded import public_json
+from millpond._excluded import public_json, redacted
 from millpond._spelling import translated
 
 
@@ -131,8 +131,8 @@ def _users_frames(error: BaseException) -> TracebackType | None:
     return frames
 
 
-def _headline(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}".removesuffix(": ")
+def _headline(error: BaseException, *arguments: object) -> str:
+    return f"{type(error).__name__}: {redacted(str(error), arguments)}".removesuffix(": ")
 
 
 def _says_later(error: BaseException) -> bool:
@@ -147,7 +147,7 @@ def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> s
             way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
         arguments, origin, error = [("record", error.record)], error.origin, error.__cause__
     lines = [
-        _headline(error),
+        _headline(error, *(value for _, value in arguments)),
         *(f"  {name}: {(public_json(value) or _short.repr(value))[:400]}" for name, value in arguments if name),
     ]
     lines += [f"  origin: {origin}"] if origin else []
@@ -167,22 +167,24 @@ def _failed(record: object, error: Exception, origin: str | None) -> Failed:
     """A replay must give the same output, also after an edit elsewhere in the file or an upgrade of Python."""
     frames = [at for at in traceback.extract_tb(_users_frames(error)) if not _is_standard(at.filename)]
     places = [f'  File "{os.path.basename(at.filename)}", in {at.name}\n    {at.line}' for at in frames]
-    headline = re.sub(r" at 0x[0-9a-f]+", "", _headline(error)).encode(errors="backslashreplace").decode()
+    headline = re.sub(r" at 0x[0-9a-f]+", "", _headline(error, record)).encode(errors="backslashreplace").decode()
     placed = f"{headline} ({origin})" if origin and "fed by the test" not in origin else headline
     return Failed(record, placed, "\n".join(["Traceback (most recent call last):", *places, headline]))
 
 
-def _spelled(message: str) -> str:
-    """Translates a message of the engine around the text of an exception, which is the user's."""
-    text = next((text for text, _ in reversed(list(_explained)) if text in message), None)
-    return text.join(map(translated, message.split(text))) if text else translated(message)
+def _spelled(message: str) -> tuple[str, BaseException | None]:
+    """Translates a message of the engine around the text of an exception, which is the user's. Also returns that exception."""
+    for text, cause in reversed(list(_explained)):
+        if text in message:
+            return text.join(map(translated, message.split(text))), cause
+    return translated(message), None
 
 
 def _of_engine(kind: str, message: str) -> Error:
     """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
-    cause = next((cause for text, cause in reversed(list(_explained)) if text in message), None)
+    message, cause = _spelled(message)
     if cause is None:
-        return _KINDS.get(kind, RestartError)(_spelled(message))
-    error = TaskFailed(_spelled(message)).with_traceback(_users_frames(cause))
+        return _KINDS.get(kind, RestartError)(message)
+    error = TaskFailed(message).with_traceback(_users_frames(cause))
     error.__cause__ = cause.with_traceback(_users_frames(cause))
     return error
