@@ -81,6 +81,10 @@ class Ranking:
         self._losses = losses = [Loss(one, others) for one in options]
         self._is_last = [one.takes_any_name and any(other.has_fields for other in losses[:at]) for at, one in enumerate(losses)]
 
+    def drops_for_dict(self, position: int, value: Any) -> bool:
+        """Returns whether an alternative loses what a dict after it would keep."""
+        return type(value) is dict and any(self._is_last[position + 1 :]) and self._losses[position].of(value, {}) > 0
+
     def positions(self, value: Any) -> list[int]:
         known: Known = {}
         is_object = type(value) is dict

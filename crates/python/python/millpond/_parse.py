@@ -15,7 +15,7 @@ from decimal import Decimal
 from typing import Annotated, Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _first_rules, _libraries, _loss, _millpond, _types
+from millpond import _codec, _details, _first_rules, _libraries, _loss, _millpond, _types
 from millpond._libraries import Number
 from millpond.errors import _Document, _Malformed
 
@@ -279,7 +279,13 @@ class Parser:
             errors = []
             for position in ranking.positions(value):
                 try:
-                    return choices[position](value)
+                    made = choices[position](value)
+                    if not isinstance(made, dict) and ranking.drops_for_dict(position, value):
+                        _details.warn_once(
+                            f"{where} is read as {type(made).__name__}, which lacks some of its fields or digits. "
+                            "To keep them, add them to the class, or put the dict first in the union"
+                        )
+                    return made
                 except (TypeError, ValueError, getattr(sys.modules.get("msgspec"), "DecodeError", ValueError)) as error:
                     errors.append(f"{error!s:.300}")
             raise TypeError(f"{where} fits none of its types: {'; '.join(errors)}")
