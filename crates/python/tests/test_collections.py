@@ -1,7 +1,9 @@
 """Collections as state, the operators on them, windows with several results, and joins of tables."""
 
+import copy
 import enum
 import re
+from collections import namedtuple
 from dataclasses import make_dataclass
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -204,6 +206,8 @@ def test_a_new_member_takes_no_entry_of_another(base, member, count):
     [
         (route("src", "dst"), route("dst", "src")),
         (route("src", "dst"), route("src", "dst", ("via", int, 0))),
+        (lambda: namedtuple("Leg", "src dst")(1, 2), lambda: namedtuple("Leg", "src dst via", defaults=[0])(1, 2)),
+        (lambda: namedtuple("Leg", "src dst")(1, 2), lambda: namedtuple("Leg", "dst src")(1, 2)),
         (lambda: (0, enum.IntEnum("Op", "IN OUT").OUT), lambda: (0, enum.IntEnum("Op", "IN FEE OUT").FEE)),
     ],
 )
@@ -212,6 +216,106 @@ def test_a_map_refuses_a_changed_class_of_its_keys(kind, before, after):
         after_a_change(lambda pairs: counted(pairs, kind), before, after)
 
 
-def test_a_distinct_value_counts_once_with_new_or_reordered_fields():
-    changed = route("dst", "src", ("via", int, 0))
-    assert after_a_change(lambda pairs: pairs.count_distinct_by_key("s"), route("src", "dst"), changed) == [("a", 1)]
+def test_a_map_notices_a_renamed_member_between_others():
+    def program(**members):
+        return lambda app: collect(counted(source(app).map_values(enum.Enum("Op", members))))
+
+    with Pond(program(IN=1, FEE=2, OUT=3)) as pond:
+        pond.feed("in", [("a", 1), ("a", 2), ("a", 3)]).tick().stop_gracefully()
+        pond.build = program(IN=1, CHARGE=2, FEE=2, OUT=3)
+        with pytest.raises(mp.TaskFailed, match="has changed since"):
+            pond.feed("in", [("a", 2)]).tick()
+
+
+Level, Country = enum.IntEnum("Level", "LOW"), enum.Enum("Country", {"DE": "de"}, type=str)
+Seat = namedtuple("Seat", "row number")
+
+
+@pytest.mark.parametrize("make", [route("src", "dst"), lambda: (0, Level.LOW), lambda: Seat(1, 2)])
+@pytest.mark.parametrize("count", [mp.DStream.count_distinct_by_key, mp.Windowed.count_distinct])
+def test_a_distinct_count_refuses_a_value_that_would_change_with_its_class(make, count):
+    def operator(records):
+        pairs = timed(records).map_values(lambda _: make())
+        return count(pairs.tumbling(10) if count is mp.Windowed.count_distinct else pairs.into_stream(), "s")
+
+    with pytest.raises(mp.TaskFailed, match="plain tuple"):
+        outputs(operator, [("a", 0, 1)])
+
+
+def joined(on):
+    return lambda left, right: left.to_table("left").join("both", right.to_table("right"), on=on).updates()
+
+
+NOON = datetime(2026, 1, 1, 12, tzinfo=timezone.utc)
+
+
+@pytest.mark.parametrize("on", [None, lambda row: row])
+@pytest.mark.parametrize(
+    ("left", "right"),
+    [
+        (Decimal(1), 1),
+        (("a", 1), ("a", 1.0)),
+        (Country.DE, "de"),
+        (Seat(1, 2), (1, 2)),
+        (NOON, NOON.astimezone(timezone(timedelta(hours=1)))),
+    ],
+)
+def test_a_join_of_tables_refuses_equal_keys_that_would_not_meet(on, left, right):
+    with pytest.raises(mp.TaskFailed, match="Convert one side"):
+        outputs(joined(on), [], [(left, left)], others=[[(right, "x")], []])
+
+
+def test_a_join_of_tables_takes_keys_of_several_types_that_are_never_equal():
+    keys = [1, 1.5, "1", Seat(1, 2), NOON, NOON.replace(tzinfo=None)]
+    found = outputs(joined(lambda row: row), list(enumerate(keys)), others=[[(key, "x") for key in keys]])
+    assert found == [[(at, (key, "x")) for at, key in enumerate(keys)]]
+
+
+def called_with(kind, function):
+    return outputs(lambda pairs: pairs.map_with_collection("s", kind, lambda _, __, entries: function(entries)), [("a", 0)])[0]
+
+
+@pytest.mark.parametrize(("kind", "expected"), [(mp.Map, ({0: [1]}, {0: []})), (mp.List, ([[1]], [[]]))])
+def test_a_copy_of_a_collection_keeps_its_entries(kind, expected):
+    def change(entries):
+        entries.append([]) if kind is mp.List else entries.set(0, [])
+        copies = copy.copy(entries), copy.deepcopy(entries)
+        entries[0].append(1)
+        entries.clear()
+        return copies
+
+    assert called_with(kind, change) == [expected]
+
+
+@pytest.mark.parametrize("kind", [mp.Map, mp.SortedMap])
+def test_a_loop_that_replaces_keys_fails_instead_of_skipping_some(kind):
+    def postpone(due):
+        due.update(dict.fromkeys([1, 2, 3]))
+        for at in due:
+            due[at + 10] = due.pop(at)
+
+    with pytest.raises(mp.TaskFailed, match="during a loop"):
+        called_with(kind, postpone)
+
+
+@pytest.mark.parametrize("bound", [NOON.date(), NOON.replace(tzinfo=None), 1000])
+@pytest.mark.parametrize("key", [lambda at: at, lambda at: ("a", at)])
+def test_a_range_needs_bounds_that_compare_with_the_keys(bound, key):
+    def scan(times):
+        times.update({key(NOON): 1, key(None): 2})
+        with pytest.raises(TypeError, match="cannot compare"):
+            times.range(key(bound))
+        return times.rank(key(NOON))
+
+    assert called_with(mp.SortedMap, scan) == [1]
+
+
+def test_a_sorted_map_does_not_ignore_the_order_of_a_class():
+    bid = make_dataclass("Bid", ["price"], frozen=True, namespace={"__lt__": lambda one, other: one.price > other.price})
+    with pytest.raises(mp.TaskFailed, match="an order of its own"):
+        called_with(mp.SortedMap, lambda bids: bids.update({bid(1): 0, bid(2): 0}))
+
+
+def test_a_distinct_count_has_no_migration():
+    with pytest.raises(TypeError, match="does not keep its values"):
+        outputs(lambda pairs: pairs.count_distinct_by_key("s").schema(2, str), [])

@@ -19,6 +19,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 KINDS: dict[str, type[Collection]] = {kind.__name__: kind for kind in (Map, SortedMap, List)}
+# Maximum number of maps in which an operator looks for changed classes beyond their ends.
+_CHECKED_KEYS = 100_000
 
 
 def best(n: int, by: Callable[[Any], Any] | None) -> Callable[[list[Any], list[Any]], list[Any]]:
@@ -49,10 +51,17 @@ class Collecting(Generic[T]):
         if kind not in KINDS.values():
             raise TypeError(f"map_with_collection needs millpond.Map, SortedMap or List after its name, but it got {kind!r}")
         checked(function, "map_with_collection")
+        checked_keys: set[int] = set()
+
+        def is_first_check(key: object) -> bool:
+            if len(checked_keys) >= _CHECKED_KEYS or (mark := hash(_millpond.encode(key))) in checked_keys:
+                return False
+            checked_keys.add(mark)
+            return True
 
         def call(lent: _millpond.Lent, arguments: list[Any]) -> list[Any]:
             key, value, time_ms = arguments
-            collection = kind(lent, time_ms)
+            collection = kind(lent, time_ms, lambda: is_first_check(key))
             made = function(key, value, collection)
             results = list(made) if isinstance(made, Iterator) else [] if made is None else [made]
             collection._store()

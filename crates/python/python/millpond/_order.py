@@ -6,6 +6,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
 from numbers import Integral
+from typing import Any
 from uuid import UUID
 
 from millpond import _details
@@ -48,25 +49,42 @@ def ordered(value: object) -> bytes:
         return b"\x41" + ordered((type(value).__name__, *named))
     raise TypeError(
         f"a {type(value).__name__} cannot be the key of an entry or a distinct value. Use a number, a str, bytes, a UUID, a date, "
-        "a time, a datetime, a timedelta, an Enum, None, or a tuple or frozen dataclass of these"
+        "a time, a datetime, a timedelta, None, or a tuple of these. A key can also be an Enum or a frozen dataclass"
     )
 
 
 def distinct(value: object) -> bytes:
-    """Like `ordered`, without an order. The bytes stay when a dataclass gets a field with a default, or reorders its fields."""
-    if isinstance(value, tuple):
-        return b"\x40" + b"".join(map(distinct, value)) + b"\0"
-    if isinstance(value, Enum) or not (is_dataclass(value) and isinstance(value, Hashable)):
-        return ordered(value)
-    # Another factory may return a new value each time.
-    defaults = {one.name: () if one.default_factory is tuple else one.default for one in fields(value) if one.compare}
-    named = ((name, getattr(value, name)) for name in sorted(defaults))
-    return b"\x42" + distinct((type(value).__name__, *(pair for pair in named if pair[1] != defaults[pair[0]])))
+    """A count keeps only these bytes, so unlike a map it could not notice that a class has changed."""
+    if has_class(value):
+        raise TypeError(
+            "a distinct value cannot have an Enum, a dataclass or a NamedTuple, because it would count again after a change of "
+            "its class. Call map_values first, and return the name of the member, or a plain tuple of the fields"
+        )
+    return ordered(value)
 
 
 def has_class(value: object) -> bool:
     """Returns whether the bytes of a value depend on a class of the program."""
-    return any(map(has_class, value)) if isinstance(value, tuple) else isinstance(value, Enum) or is_dataclass(value)
+    if isinstance(value, tuple):
+        return hasattr(value, "_fields") or any(map(has_class, value))
+    return isinstance(value, Enum) or is_dataclass(value)
+
+
+def check_order(one: Any, other: Any) -> None:
+    """Fails if the order of the bytes is not the one that the program means. None is below all other values."""
+    if one is None or other is None or (ours := ordered(one)) == (theirs := ordered(other)):
+        return
+    if isinstance(one, tuple) and isinstance(other, tuple):
+        check_order(*next((pair for pair in zip(one, other, strict=False) if pair[0] != pair[1]), (None, None)))
+    try:
+        is_kept = (one < other) <= (ours < theirs) and (other < one) <= (theirs < ours)
+    except TypeError:
+        # Enums go by their names, and dataclasses without an order by their fields.
+        if ours[0] == theirs[0]:
+            return
+        raise TypeError(f"a SortedMap cannot compare {one!r:.100} with its key {other!r:.100}. Give both the same type") from None
+    if not is_kept:
+        raise TypeError(f"{type(one).__name__} has an order of its own, which a SortedMap cannot follow. Use a tuple as the key")
 
 
 def _names(member: Enum) -> object:

@@ -1,7 +1,13 @@
-"""Notices that the annotation of a Postgres table's rows has changed the type of its keys, which only a change shows."""
+"""Notices keys of a table that no change and no partner in a join would find, because of their type."""
 
 import functools
+from collections.abc import Callable
+from datetime import datetime
+from decimal import Decimal
+from enum import Enum
 from typing import Any
+
+from millpond import _codec
 
 ENDING = ".key-types"
 Seen = tuple[int, str, set[str]]
@@ -35,3 +41,50 @@ def _checked(name: str, annotation: str, keys: list[tuple[int, str]], seen: Seen
         earlier = annotation
         types.add(found)
     return newest, annotation, types
+
+
+def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | None) -> None:
+    """Adds the state `NAME.key-types`, which has the types of the keys on both sides of a join of tables."""
+
+    def forms(table: Any, side: int, key_of: Callable[[Any], object] | None) -> Any:
+        def of_row(pair: tuple[Any, Any]) -> list[tuple[str, tuple[int, str]]]:
+            if pair[1] is None:
+                return []
+            family, form = _form(key_of(pair[1]) if key_of else pair[0])
+            return [(family, (side, form))]
+
+        rows = table.updates()
+        return rows._of(rows._step("flat_map", of_row, can_be_split=False))
+
+    def check(new: list[tuple[int, str]], seen: set[tuple[int, str]] | None) -> set[tuple[int, str]]:
+        seen = {*new, *(seen or ())}
+        ours, theirs = (sorted(form for side, form in seen if side == wanted) for wanted in (0, 1))
+        if ours and theirs and len({*ours, *theirs}) > 1:
+            raise TypeError(
+                f"join `{name}` looks for keys of the type {' or '.join(ours)} among keys of the type {' or '.join(theirs)}, which "
+                "never match, even if Python calls them equal. Convert one side, and give the join and any changed table a new name"
+            )
+        return seen
+
+    if not left._plan.is_shared:
+        forms(left, 0, on).union(forms(right, 1, None)).update_active_by_key(name + ENDING, check).hidden()
+
+
+def _form(key: Any) -> tuple[str, str]:
+    """Returns a text that equal keys share, and one that differs if the engine stores them differently."""
+    if type(key) in (str, int):
+        return type(key).__name__, type(key).__name__
+    cls, fields = type(key), _codec.fields_of(type(key))
+    own = cls.__name__ if fields or isinstance(key, Enum) else ""
+    if fields or isinstance(key, tuple):
+        parts = [_form(part) for part in ([getattr(key, field) for field in fields] if fields else key)]
+        families, forms = (", ".join(part[at] for part in parts) for at in (0, 1))
+        return f"{'' if isinstance(key, tuple) else own}({families})", f"{own}({forms})"
+    if isinstance(key, datetime) and key.tzinfo:
+        return "moment", f"datetime in {getattr(key.tzinfo, 'key', None) or format(key, '%z')}"
+    if cls.__module__ == "numpy" and not key.shape:
+        return _form(key.item())
+    plain = next((one for one in (bool, int, float, Decimal, str) if isinstance(key, one)), cls).__name__
+    if isinstance(key, int | float | Decimal):
+        return "int" if Decimal(key) == Decimal(key).to_integral_value() else "fraction", own or plain
+    return plain, own or plain

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import copy
 import gc
 import sys
 from bisect import bisect_left
-from collections.abc import Iterator, MutableMapping, MutableSequence
+from collections.abc import Callable, Iterator, MutableMapping, MutableSequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, TypeVar, overload
+from typing import Any, TypeVar, cast, overload
 from uuid import UUID
 
 from millpond import _millpond
-from millpond._order import has_class, ordered
+from millpond._order import check_order, has_class, ordered
 from millpond._types import epoch_ms
 
 E = TypeVar("E")
@@ -21,6 +22,7 @@ V = TypeVar("V")
 
 _IMMUTABLE = {type(None), bool, int, float, str, bytes, Decimal, UUID, date, datetime, timedelta}
 _WATCHED = 1000
+_CHECKED = 256
 
 
 def _is_in_use(owner: object) -> bool:
@@ -37,10 +39,10 @@ def _is_in_use(owner: object) -> bool:
 class Collection:
     """The entries of one key during one call. A value that the call changes in place is stored too, as in a dict or a list."""
 
-    def __init__(self, lent: _millpond.Lent, time_ms: int) -> None:
+    def __init__(self, lent: _millpond.Lent, time_ms: int, is_first_check: Callable[[], bool] = lambda: True) -> None:
         self.time_ms = time_ms
         """The time of the batch, in milliseconds since 1970."""
-        self._ask = lent.ask
+        self._ask, self._is_first_check = lent.ask, is_first_check
         # By place, the mutable values that the function has seen, with their stored bytes.
         self._watched: dict[Any, tuple[Any, bytes]] = {}
         self._limit = _WATCHED
@@ -50,6 +52,12 @@ class Collection:
 
     def __repr__(self) -> str:
         return f"<millpond.{type(self).__name__}>"
+
+    def __copy__(self) -> Any:
+        return dict(self) if isinstance(self, Map) else list(cast("List[Any]", self))
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Any:
+        return copy.deepcopy(copy.copy(self), memo)
 
     def clear(self) -> None:
         """Removes all entries."""
@@ -85,21 +93,32 @@ class Collection:
 class Map(Collection, MutableMapping[E, V]):
     """Like a dict. Keys are numbers, texts, bytes, UUIDs, dates, times, enums, None, or tuples or frozen dataclasses of these."""
 
-    _has_checked_ends = False
+    _has_checked_others = False
+    _removals = 0
+
+    def _find(self, key: E) -> tuple[bytes, Any]:
+        """Returns the bytes of a key, and None or a tuple that begins with the stored key. Fails if a class of keys has changed."""
+        place = ordered(key)
+        found = self._ask("key", place)
+        if has_class(key):
+            if found is not None:
+                self._check(found[0], ordered(found[0]) == place)
+            elif not self._has_checked_others:
+                self._check_others()
+        return place, found
 
     def _place(self, key: E) -> bytes:
-        """Returns the bytes of a key. The entry that has them, the first one and the last one show whether its class has changed."""
-        place = ordered(key)
-        if not has_class(key):
-            return place
-        if (found := self._ask("key", place)) is not None:
-            self._check(found[0], ordered(found[0]) == place)
-        elif not self._has_checked_ends and (size := len(self)):
-            for stored, _ in (self._ask("nth", position) for position in {0, size - 1}):
-                found = self._ask("key", ordered(stored))
-                self._check(stored, found is not None and found[0] == stored)
-            self._has_checked_ends = True
-        return place
+        return self._find(key)[0] if has_class(key) else ordered(key)
+
+    def _check_others(self) -> None:
+        """Checks entries that are spread over the map: many the first time, and after that the two at its ends."""
+        size = len(self)
+        count = min(size, _CHECKED if size > 2 and self._is_first_check() else 2)
+        for step in range(count):
+            stored, _ = self._ask("nth", step * (size - 1) // max(count - 1, 1))
+            found = self._ask("key", ordered(stored))
+            self._check(stored, found is not None and found[0] == stored)
+        self._has_checked_others = True
 
     @staticmethod
     def _check(stored: object, is_in_place: bool) -> None:
@@ -117,15 +136,14 @@ class Map(Collection, MutableMapping[E, V]):
 
     def __setitem__(self, key: E, value: V) -> None:
         """An entry that exists keeps its expiry, so `counts[key] += 1` does too."""
-        place = self._place(key)
-        self._ask("insert" if self._ask("key", place) is None else "replace", place, key, value)
+        place, found = self._find(key)
+        self._ask("insert" if found is None else "replace", place, key, value)
         self._watch(place, value)
 
     def set(self, key: E, value: V, *, until: datetime | int | None = None) -> None:
         """Sets a value, which is gone in the first later batch at or after `until`. Without that, it does not expire."""
-        place = self._place(key)
-        first_key, _ = self._ask("key", place) or (key, None)
-        self._ask("insert", place, first_key, value, None if until is None else epoch_ms(until))
+        place, found = self._find(key)
+        self._ask("insert", place, found[0] if found else key, value, None if until is None else epoch_ms(until))
         self._watch(place, value)
 
     def popitem(self) -> tuple[E, V]:
@@ -139,6 +157,7 @@ class Map(Collection, MutableMapping[E, V]):
         self._watched.pop(place, None)
         if self._ask("remove", place) is None:
             raise KeyError(key)
+        self._removals += 1
 
     def __iter__(self) -> Iterator[E]:
         return self._keys(range(len(self)))
@@ -147,11 +166,14 @@ class Map(Collection, MutableMapping[E, V]):
         return self._keys(range(len(self))[::-1])
 
     def _keys(self, positions: range) -> Iterator[E]:
-        size = len(self)
-        for position in positions:
-            yield self._ask("nth", position)[0]
-            if len(self) != size:
-                raise RuntimeError("the map has changed its size during a loop. Loop over a list() of its keys")
+        before = len(self), self._removals
+
+        def key_at(position: int) -> Any:
+            if (len(self), self._removals) != before:
+                raise RuntimeError("the keys of the map have changed during a loop. Loop over a list() of them")
+            return self._ask("nth", position)[0]
+
+        return map(key_at, positions)
 
 
 class SortedMap(Map[E, V]):
@@ -159,7 +181,19 @@ class SortedMap(Map[E, V]):
 
     def rank(self, key: E) -> int:
         """Returns the number of keys below this one."""
-        return int(self._ask("rank", self._place(key)))
+        return self._rank(key, super()._find(key)[0])
+
+    def _rank(self, key: E, place: bytes) -> int:
+        rank = int(self._ask("rank", place))
+        for position in range(max(rank - 1, 0), min(rank + 1, len(self))):
+            check_order(key, self._ask("nth", position)[0])
+        return rank
+
+    def _find(self, key: E) -> tuple[bytes, Any]:
+        place, found = super()._find(key)
+        if found is None and has_class(key):
+            self._rank(key, place)
+        return place, found
 
     def nth(self, rank: int) -> tuple[E, V]:
         """Returns the entry with this rank. The highest has -1."""

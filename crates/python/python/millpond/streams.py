@@ -437,6 +437,8 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         All states are migrated at the first start. An object whose class has changed arrives with the attributes that were stored.
         Call this once for each version to chain migrations. It also follows a window.
         """
+        if self._node.operator == "count_distinct_by_key":
+            raise TypeError("count_distinct_by_key does not keep its values, so it cannot migrate them. Give it a new name")
         if self._node.operator != "window":
             self._option("schema")
         self._schema(version, migrate)

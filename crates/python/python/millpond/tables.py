@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
+from millpond import _table_keys
 from millpond._functions import checked
 from millpond._plan import Node
 from millpond._stream import Stream
@@ -64,6 +65,7 @@ class Table(Stream, Generic[K, R]):
             how + " foreign-key" * (on is not None),
             *(table._node.arguments["name"] for table in (self, other)),
         ]
+        _table_keys.watch_join(name, self, other, on)
         return both
 
     def hidden(self) -> Table[K, R]:
