@@ -119,7 +119,7 @@ impl Connection {
         let positive = |key| given(key).filter(|value| !value.parse::<i64>().is_ok_and(|seconds| seconds <= 0));
         let derived = [
             ("host", Some(hosts.join(","))),
-            ("password", given("password").or_else(|| stored_password(&all, &hosts, variable))),
+            ("password", if all.contains_key("password") { None } else { stored_password(&all, &hosts, variable)? }),
             (
                 "application_name",
                 given("application_name").or(given("fallback_application_name")).or(Some(application.into())),
@@ -153,7 +153,8 @@ fn complete(mut all: Parameters, variable: Environment<'_>) -> Result<Parameters
     if let Some(name) = all.remove("service").or_else(|| variable("PGSERVICE")).filter(|name| !name.is_empty()) {
         let own = variable("PGSERVICEFILE").map(PathBuf::from).or_else(|| in_home(".pg_service.conf", variable));
         let shared = variable("PGSYSCONFDIR").map(|directory| Path::new(&directory).join("pg_service.conf"));
-        let found = own.iter().chain(&shared).find_map(|path| files::service(path, &name));
+        let find = |path: &PathBuf| files::read(path).map(|text| files::service(&text, &name)).transpose();
+        let found = own.iter().chain(&shared).find_map(find).transpose()?;
         let found = found.ok_or("its service is not defined. Set PGSERVICEFILE to the file that has it")?;
         all = found.into_iter().chain(all).collect();
     }
@@ -208,14 +209,17 @@ fn tls(all: &Parameters, root: Option<&Path>, variable: Environment<'_>) -> Resu
 }
 
 /// Looks into the password file. The client has one password for all hosts, so theirs must agree.
-fn stored_password(all: &Parameters, hosts: &[&str], variable: Environment<'_>) -> Option<String> {
-    let path = all.get("passfile").map(PathBuf::from).or_else(|| in_home(".pgpass", variable))?;
+fn stored_password(all: &Parameters, hosts: &[&str], variable: Environment<'_>) -> Result<Option<String>, String> {
+    let Some(path) = all.get("passfile").map(PathBuf::from).or_else(|| in_home(".pgpass", variable)) else {
+        return Ok(None);
+    };
+    let text = files::read_private(&path)?;
     let user = all.get("user").cloned().or_else(|| variable("USER")).unwrap_or_default();
     let ports =
         all.get("port").map_or("", String::as_str).split(',').map(|port| if port.is_empty() { "5432" } else { port });
     let mut found = hosts.iter().zip(ports.cycle()).map(|(host, port)| {
-        let find = |host| files::password(&path, [host, port, all.get("dbname").unwrap_or(&user), &user]);
+        let find = |host| files::password(&text, [host, port, all.get("dbname").unwrap_or(&user), &user]);
         find(host).or_else(|| host.starts_with('/').then(|| find("localhost"))?)
     });
-    found.next()?.filter(|first| found.all(|other| other.as_ref() == Some(first)))
+    Ok(found.next().flatten().filter(|first| found.all(|other| other.as_ref() == Some(first))))
 }

@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 
 pub(super) type Parameters = BTreeMap<String, String>;
 
+/// Maximum size of a connection string.
+const TEXT_BYTES: usize = 1 << 20;
+
 const NEITHER: &str = "it is neither a URL (postgres://user@host/database) nor a list (host=localhost dbname=shop)";
 
 pub(super) fn parse(text: &str) -> Result<Parameters, &'static str> {
     match ["postgres://", "postgresql://"].iter().find_map(|scheme| text.strip_prefix(scheme)) {
+        _ if text.len() > TEXT_BYTES => Err("it is longer than 1 MiB. Pass certificates by the names of their files"),
         Some(rest) if has_stray_at(rest) => Err("in a URL, write an `@` of the password as %40"),
         Some(rest) => url(rest).ok_or(NEITHER),
         None => list(text).map(collect).ok_or(NEITHER),

@@ -74,3 +74,17 @@ fn a_refusal_names_its_option_and_no_value() {
     }
     assert_eq!(resolve("", &[("PGSSLCRL", "list")]).unwrap_err(), "PGSSLCRL is not supported. Remove it");
 }
+
+#[test]
+fn files_may_have_comments_in_any_encoding_and_sizes_are_limited() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(b"# caf\xe9\n*:*:*:*:sesame\n[s]\nhost=a\n").unwrap();
+    let variables = ["PGSERVICEFILE", "PGPASSFILE"].map(|name| (name, file.path().to_str().unwrap()));
+    assert_means("service=s", &variables, "host=a password=sesame");
+    file.as_file().set_len((16 << 20) + 1).unwrap();
+    for text in ["service=s password=a", "host=a"] {
+        assert!(resolve(text, &variables).unwrap_err().contains("larger than 16777216 bytes"));
+    }
+    assert_means("host=a password=b", &variables, "host=a password=b");
+    assert!(resolve(&format!("user={}", "a".repeat(1 << 20)), &[]).unwrap_err().contains("longer than 1 MiB"));
+}
