@@ -2,8 +2,10 @@
 //!
 //! - `properties` reads their files
 //! - `names` translates properties and login modules
-//! - `stores` reads truststores and keystores
+//! - `stores` reads truststores and keystores, and `jks` parses Java's own format
 
+#[cfg(feature = "tls")]
+mod jks;
 mod names;
 mod properties;
 #[cfg(feature = "tls")]

@@ -1,6 +1,19 @@
 //! The counterparts of Java's properties and login modules.
 
+use std::sync::LazyLock;
+
 use regex::Regex;
+
+/// Compiles a regular expression once.
+macro_rules! pattern {
+    ($text:literal) => {{
+        static PATTERN: LazyLock<Regex> = LazyLock::new(|| Regex::new($text).expect("the pattern is valid"));
+        &*PATTERN
+    }};
+}
+
+/// Maximum size of `sasl.jaas.config`.
+const LOGIN_BYTES: usize = 4 << 20;
 
 /// Names in Java, and aliases in librdkafka, with the name that we use.
 const RENAMED: &[(&str, &str)] = &[
@@ -53,7 +66,7 @@ pub(crate) fn translate(key: String, value: String) -> Vec<(String, String)> {
         "ssl.endpoint.identification.algorithm" if value.is_empty() => vec![(key, "none".into())],
         // Continued lines of a file have lost their ends, which OpenSSL needs.
         _ if key.ends_with(".pem") && !value.contains('\n') => {
-            let lines = pattern("-----[A-Z ]+-----|[^-\\s]{1,64}");
+            let lines = pattern!("-----[A-Z ]+-----|[^-\\s]{1,64}");
             vec![(key, lines.find_iter(&value).flat_map(|line| [line.as_str(), "\n"]).collect())]
         }
         _ => vec![(key, value)],
@@ -70,17 +83,16 @@ pub(crate) fn untranslatable(key: &str, value: &str) -> Option<String> {
     }
 }
 
-fn pattern(text: &str) -> Regex {
-    Regex::new(text).expect("the patterns of this file are valid")
-}
-
 fn login(config: &str) -> Result<Vec<(String, String)>, String> {
     let advice = "Set `sasl.username` and `sasl.password`, or use tokens() on a KafkaConnection";
-    if !pattern(r"^\s*\S*(Plain|Scram|OAuthBearer|IAM)LoginModule\s").is_match(config) {
+    if config.len() > LOGIN_BYTES {
+        return Err(format!("it is longer than {LOGIN_BYTES} bytes. {advice}"));
+    }
+    if !pattern!(r"^\s*\S*(Plain|Scram|OAuthBearer|IAM)LoginModule\s").is_match(config) {
         return Err(format!("only the login modules for PLAIN, SCRAM, OAUTHBEARER and IAM are understood. {advice}"));
     }
-    let (mut found, mut extensions, escape) = (Vec::new(), Vec::new(), pattern(r"\\(.)"));
-    let options = pattern(r#"([\w.]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))"#);
+    let (mut found, mut extensions, escape) = (Vec::new(), Vec::new(), pattern!(r"\\(.)"));
+    let options = pattern!(r#"([\w.]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))"#);
     for (_, [option, value]) in options.captures_iter(config).map(|found| found.extract()) {
         let value = escape.replace_all(value, "$1").into_owned();
         match (OPTIONS.iter().find(|(name, _)| *name == option), option.strip_prefix("extension_")) {
@@ -112,5 +124,6 @@ mod tests {
         );
         let refused = login("a.IAMLoginModule required awsRoleArn=\"sesame\";").expect_err("another identity");
         assert!(refused.contains("`awsRoleArn`") && !refused.contains("sesame"), "{refused}");
+        assert!(login(&"a".repeat(LOGIN_BYTES + 1)).expect_err("too long").contains("longer than"));
     }
 }

@@ -5,9 +5,8 @@ use openssl::pkcs12::Pkcs12;
 use openssl::x509::X509;
 use rdkafka::ClientConfig;
 
+use super::jks::{JKS, in_jks};
 use super::read_file;
-
-const JKS: &[u8] = &[0xfe, 0xed, 0xfe, 0xed, 0, 0, 0, 2];
 
 /// Sets the properties by which librdkafka gets the content of the stores.
 pub(crate) fn translate_stores(config: &mut ClientConfig) -> Result<()> {
@@ -38,32 +37,13 @@ pub(crate) fn translate_stores(config: &mut ClientConfig) -> Result<()> {
 
 /// Returns the certificates of a truststore as PEM.
 fn trusted(bytes: &[u8], password: &str) -> Option<String> {
-    let certificates = match (bytes.strip_prefix(JKS), Pkcs12::from_der(bytes)) {
-        (Some(entries), _) => in_jks(entries)?,
+    let certificates: Vec<X509> = match (bytes.strip_prefix(JKS), Pkcs12::from_der(bytes)) {
+        (Some(entries), _) => {
+            in_jks(entries)?.into_iter().map(|der| X509::from_der(der).ok()).collect::<Option<_>>()?
+        }
         (_, Ok(store)) if !password.contains('\0') => store.parse2(password).ok()?.ca?.into_iter().collect(),
         _ => X509::stack_from_pem(bytes).ok()?,
     };
     let pem: Option<String> = certificates.iter().map(|one| String::from_utf8(one.to_pem().ok()?).ok()).collect();
     pem.filter(|pem| !pem.is_empty())
-}
-
-/// Returns the trusted certificates, which are not encrypted.
-fn in_jks(mut bytes: &[u8]) -> Option<Vec<X509>> {
-    fn number(bytes: &mut &[u8], width: usize) -> Option<usize> {
-        Some(bytes.split_off(..width)?.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
-    }
-    fn field<'b>(bytes: &mut &'b [u8], width: usize) -> Option<&'b [u8]> {
-        let length = number(bytes, width)?;
-        bytes.split_off(..length)
-    }
-    let (bytes, mut found) = (&mut bytes, Vec::new());
-    for _ in 0..number(bytes, 4)? {
-        let (is_key, _alias, _time) = (number(bytes, 4)? == 1, field(bytes, 2)?, number(bytes, 8)?);
-        let chain = if is_key { field(bytes, 4).and_then(|_| number(bytes, 4))? } else { 1 };
-        for _ in 0..chain {
-            let (_format, certificate) = (field(bytes, 2)?, X509::from_der(field(bytes, 4)?).ok()?);
-            found.extend((!is_key).then_some(certificate));
-        }
-    }
-    Some(found)
 }
