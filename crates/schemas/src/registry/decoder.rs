@@ -9,6 +9,7 @@ use millpond_connector::source::{Decode, RecordRef};
 use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
 use serde::de::DeserializeOwned;
 
+use super::prefix::{path_of, split};
 use super::{SchemaRegistry, lacks_feature, unusable};
 use crate::schema::{self, Schema};
 use crate::value::Value;
@@ -152,22 +153,9 @@ impl<T> std::fmt::Debug for SchemaDecoder<T> {
     }
 }
 
-/// Returns the id of a record's schema, what follows the id in its header, and its body. An id has 4 bytes, or 16 if it is a GUID.
 #[inline]
 fn parts<'a>(record: &RecordRef<'a>) -> Option<[&'a [u8]; 3]> {
-    let value = record.value()?;
-    let Some(header) = record.header(if record.is_key() { "__key_schema_id" } else { "__value_schema_id" }) else {
-        return value.strip_prefix(&[0])?.split_at_checked(4).map(|(id, body)| [id, &[], body]);
-    };
-    let (version, rest) = header.split_first()?;
-    rest.split_at_checked(*[4, 16].get(usize::from(*version))?).map(|(id, path)| [id, path, value])
-}
-
-fn path_of(id: &[u8]) -> String {
-    match id.try_into() {
-        Ok(id) => format!("schemas/ids/{}", i32::from_be_bytes(id)),
-        Err(_) => format!("schemas/guids/{}", uuid::Uuid::from_slice(id).unwrap_or_default()),
-    }
+    split(record.value()?, record.header(if record.is_key() { "__key_schema_id" } else { "__value_schema_id" }))
 }
 
 struct Schemas {

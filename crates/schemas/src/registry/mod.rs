@@ -3,6 +3,7 @@
 mod client;
 mod decoder;
 mod format;
+mod prefix;
 
 use std::fmt;
 use std::path::PathBuf;
