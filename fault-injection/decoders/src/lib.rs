@@ -121,6 +121,11 @@ mod kafka {
     }
 }
 
+// What those of `millpond-console` need.
+
+#[path = "../../../crates/console/src/http.rs"]
+mod http;
+
 // What those of `millpond-postgres` need.
 
 #[path = "../../../crates/postgres/src/error.rs"]
@@ -133,6 +138,7 @@ mod error;
 mod schemas {
     pub(crate) mod avro;
     pub(crate) mod debezium;
+    pub(crate) mod protobuf;
     pub(crate) mod schema;
     pub(crate) mod value;
     pub(crate) mod zigzag;

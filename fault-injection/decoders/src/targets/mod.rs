@@ -5,10 +5,12 @@ mod codec;
 mod cursors;
 mod kafka;
 mod log;
+mod logins;
 mod manifests;
 mod object_files;
 mod postgres;
 mod protocols;
+mod registry;
 mod sources;
 mod tables;
 mod text_files;
@@ -40,6 +42,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "postgres", run: postgres::run },
     Target { name: "protocols", run: protocols::run },
     Target { name: "tables", run: tables::run },
+    Target { name: "logins", run: logins::run },
+    Target { name: "registry", run: registry::run },
 ];
 
 /// Returns the target with this name.
