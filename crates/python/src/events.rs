@@ -32,7 +32,7 @@ pub(crate) fn begin<'g>(timed: Records<'g>, node: &Arguments<'_>) -> Result<Stre
     Ok(Stream::Events(events.map(|(_, record)| record)))
 }
 
-/// `late` receives the late records, if the node asks for them.
+/// `late` receives the late records, if the node asks for them, or the copies of a `branch`.
 pub(crate) fn apply<'g>(
     operator: &str,
     input: Stream<'g>,
@@ -52,6 +52,11 @@ pub(crate) fn apply<'g>(
         }
         "with_time" => {
             Stream::Events(whole(input)?.map_with_time(|time_ms, record| Datum::pair(&count(time_ms), &record)))
+        }
+        "branch" => {
+            let events = whole(input)?;
+            *late.stream = Some(events.branch());
+            Stream::Events(events)
         }
         "into_stream" => Stream::Records(input.records()),
         "union" => Stream::Events(whole(input)?.union(whole(streams.take(node, "other")?)?)),

@@ -3,6 +3,8 @@
 import copy
 import enum
 import re
+import subprocess
+import sys
 from collections import namedtuple
 from dataclasses import make_dataclass
 from datetime import datetime, timedelta, timezone
@@ -231,15 +233,49 @@ Level, Country = enum.IntEnum("Level", "LOW"), enum.Enum("Country", {"DE": "de"}
 Seat = namedtuple("Seat", "row number")
 
 
-@pytest.mark.parametrize("make", [route("src", "dst"), lambda: (0, Level.LOW), lambda: Seat(1, 2)])
-@pytest.mark.parametrize("count", [mp.DStream.count_distinct_by_key, mp.Windowed.count_distinct])
-def test_a_distinct_count_refuses_a_value_that_would_change_with_its_class(make, count):
-    def operator(records):
-        pairs = timed(records).map_values(lambda _: make())
-        return count(pairs.tumbling(10) if count is mp.Windowed.count_distinct else pairs.into_stream(), "s")
+def in_windows(pairs):
+    return timed(pairs.map(lambda pair: (*pair, 1))).tumbling(10).count_distinct("s")
 
-    with pytest.raises(mp.TaskFailed, match="plain tuple"):
-        outputs(operator, [("a", 0, 1)])
+
+@pytest.mark.parametrize("count", [lambda pairs: pairs.count_distinct_by_key("s"), in_windows])
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (route("src", "dst"), route("src", ("dst", int, 2))),
+        (route("src", ("dst", int, 1)), route("src", ("dst", int, 2))),
+        (lambda: (0, enum.IntEnum("Tier", "LOW").LOW), lambda: (0, enum.IntEnum("Tier", "NONE LOW").LOW)),
+        (lambda: enum.Enum("Op", "FEE").FEE, lambda: enum.Enum("Op", "CHARGE").CHARGE),
+        (lambda: namedtuple("Pair", "a b")(a=1, b=2), lambda: namedtuple("Pair", "b a")(a=1, b=2)),
+    ],
+)
+def test_a_distinct_count_refuses_a_class_whose_values_would_count_again(count, before, after):
+    after_a_change(count, before, before)
+    with pytest.raises(mp.TaskFailed, match="they would count again"):
+        after_a_change(count, before, after)
+
+
+def test_a_distinct_value_counts_once_with_new_or_reordered_fields():
+    changed = route("dst", "src", ("via", int, 0))
+    assert after_a_change(lambda pairs: pairs.count_distinct_by_key("s"), route("src", "dst"), changed) == [("a", 1)]
+
+
+RENAMED = """
+import dataclasses, sys
+import millpond as mp
+app, channel = mp.StreamingContext("distinct", directory="pond", batch_interval=0.02), mp.Channel()
+app.source("in", channel).map_values(dataclasses.make_dataclass(sys.argv[1], ["id"], frozen=True)).count_distinct_by_key("s")
+with app.start():
+    channel.push_blocking(("a", 1))
+"""
+
+
+def test_a_distinct_count_refuses_a_renamed_class(tmp_path):
+    def run(name):
+        return subprocess.run([sys.executable, "-c", RENAMED, name], cwd=tmp_path, capture_output=True, text=True)
+
+    run("User").check_returncode()
+    assert "User, which is gone" in run("Visitor").stderr
+    run("User").check_returncode()
 
 
 def joined(on):

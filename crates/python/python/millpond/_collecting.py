@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from millpond import _millpond
+from millpond._distinct import distinct, watch
 from millpond._functions import checked
-from millpond._order import distinct
 from millpond.collections import Collection, List, Map, SortedMap
 
 if TYPE_CHECKING:
@@ -73,6 +73,7 @@ class Collecting(Generic[T]):
 
     def count_distinct_by_key(self: Collecting[tuple[K, V]], name: str) -> DStream[tuple[K, int]]:
         """Counts the different values of each key exactly, and returns the counts that a batch has changed."""
+        watch(self, name)
         return self._pairs().map_values(distinct)._by_key("count_distinct_by_key", object, name=name, kind="distinct")
 
     def count_window(self: Collecting[tuple[K, V]], name: str, size: int, slide: int | None = None) -> DStream[tuple[K, list[V]]]:

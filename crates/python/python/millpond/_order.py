@@ -49,18 +49,8 @@ def ordered(value: object) -> bytes:
         return b"\x41" + ordered((type(value).__name__, *named))
     raise TypeError(
         f"a {type(value).__name__} cannot be the key of an entry or a distinct value. Use a number, a str, bytes, a UUID, a date, "
-        "a time, a datetime, a timedelta, None, or a tuple of these. A key can also be an Enum or a frozen dataclass"
+        "a time, a datetime, a timedelta, an Enum, None, or a tuple or frozen dataclass of these"
     )
-
-
-def distinct(value: object) -> bytes:
-    """A count keeps only these bytes, so unlike a map it could not notice that a class has changed."""
-    if has_class(value):
-        raise TypeError(
-            "a distinct value cannot have an Enum, a dataclass or a NamedTuple, because it would count again after a change of "
-            "its class. Call map_values first, and return the name of the member, or a plain tuple of the fields"
-        )
-    return ordered(value)
 
 
 def has_class(value: object) -> bool:

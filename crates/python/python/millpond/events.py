@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo
 
 from millpond import _functions
 from millpond._collecting import best
+from millpond._distinct import distinct, watch
 from millpond._functions import State, checked
-from millpond._order import distinct
 from millpond._plan import Node, reducer
 from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
@@ -239,7 +239,9 @@ class Windowed(Generic[K, V]):
 
     def count_distinct(self, name: str) -> EventStream[tuple[tuple[K, Window], int]]:
         """Counts the different values of each key and window exactly. In a cluster, it shuffles the pairs itself."""
-        pairs = self._pairs.map_values(distinct)
+        pairs = self._pairs._then("branch")
+        watch(DStream(pairs._plan, pairs._plan.add(Node("late"))), name)
+        pairs = pairs.map_values(distinct)
         pairs = pairs.shuffle(f"{name}-keys") if "gap" in self._arguments and pairs._plan.is_shared else pairs
         return pairs._then("count_distinct", name=name, **self._arguments)
 

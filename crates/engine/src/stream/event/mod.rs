@@ -418,6 +418,15 @@ graph.readable(&format!("{}{}", readable.name, groups::COUNTS)).inspect(|counts|
         self.records.map(|(_, record)| record).in_scope(scope)
     }
 
+    /// Returns copies of the records without their times. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn branch(&self) -> DStream<'g, T>
+    where
+        T: Clone,
+    {
+        self.records.clone().map(|(_, record)| record)
+    }
+
     /// Commits each batch's records to a sink, exactly once, like [`DStream::sink`]. Kafka stores their times as timestamps.
     ///
     /// A time more than 50 minutes after that of its batch is stored as these 50 minutes, because brokers refuse timestamps from
