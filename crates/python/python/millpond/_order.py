@@ -42,7 +42,8 @@ def ordered(value: object) -> bytes:
             )
         case Enum():
             return b"\x23" + ordered((type(value).__name__, _names(value)))
-        case Integral():
+        # NumPy calls its timedelta64 integral, but int() drops the unit.
+        case Integral() if hasattr(value, "__index__"):
             return ordered(int(value))
     if is_dataclass(value) and isinstance(value, Hashable):
         named = ((field.name, getattr(value, field.name)) for field in fields(value) if field.compare)
