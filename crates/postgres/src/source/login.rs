@@ -4,14 +4,11 @@ use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use millpond_connector::{Error, Result};
-use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
+use millpond_connector::Result;
 use postgres_protocol::message::frontend;
-use tokio_postgres::Config;
-use tokio_postgres::config::{self, Host};
+use tokio_postgres::config::Host;
 
-use super::pgoutput::Input;
+use super::authentication::authenticate;
 use super::retry;
 use super::wire::{READ_TIMEOUT, Socket, Wire, lost};
 use crate::connection::Connection;
@@ -109,6 +106,7 @@ fn connect(connection: &Connection, options: &Options, host: usize) -> io::Resul
 fn encrypt(mut socket: TcpStream, Connection { config, tls }: &Connection, name: &str) -> io::Result<Channel> {
     use openssl::{hash::MessageDigest, nid::Nid};
     use std::io::{Read, Write};
+    use tokio_postgres::config;
 
     if config.get_ssl_mode() == config::SslMode::Disable {
         return Ok((Box::new(socket), None));
@@ -135,48 +133,4 @@ fn encrypt(mut socket: TcpStream, Connection { config, tls }: &Connection, name:
         Some(certificate.digest(digest).ok()?.to_vec())
     });
     Ok((Box::new(stream), hash))
-}
-
-/// The codes of the server's authentication messages.
-const ACCEPTED: u32 = 0;
-const CLEARTEXT: u32 = 3;
-const MD5: u32 = 5;
-const SASL: u32 = 10;
-
-fn authenticate(wire: &mut Wire, config: &Config, user: &str, certificate: Option<Vec<u8>>) -> Result<()> {
-    let password = config.get_password().unwrap_or_default();
-    let certificate = certificate.filter(|_| config.get_channel_binding() != config::ChannelBinding::Disable);
-    let (method, data) = request(wire)?;
-    let can_bind = method == SASL && data.split(|byte| *byte == 0).any(|name| name == SCRAM_SHA_256_PLUS.as_bytes());
-    let (mechanism, binding) = match certificate {
-        Some(hash) if can_bind => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash)),
-        _ if config.get_channel_binding() == config::ChannelBinding::Require => {
-            return Err(Error::configuration("the server does not use channel binding"));
-        }
-        Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
-        None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
-    };
-    match method {
-        ACCEPTED => Ok(()),
-        CLEARTEXT => wire.send(|out| frontend::password_message(password, out)),
-        MD5 => {
-            let hash = md5_hash(user.as_bytes(), password, Input(&data).fixed()?);
-            wire.send(|out| frontend::password_message(hash.as_bytes(), out))
-        }
-        SASL => {
-            let mut scram = ScramSha256::new(password, binding);
-            wire.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))?;
-            scram.update(&request(wire)?.1).map_err(lost)?;
-            wire.send(|out| frontend::sasl_response(scram.message(), out))?;
-            scram.finish(&request(wire)?.1).map_err(lost)
-        }
-        _ => Err(Error::configuration(format!("authentication method {method} is not supported: use scram-sha-256"))),
-    }
-}
-
-/// Returns code and data of the next authentication message.
-fn request(wire: &mut Wire) -> Result<(u32, Vec<u8>)> {
-    let (b'R', body) = wire.next()? else { return Err(retry("the server has not asked for authentication")) };
-    let mut input = Input(&body);
-    Ok((input.u32()?, input.0.to_vec()))
 }

@@ -1,6 +1,6 @@
 //! [`PostgresSource`]: the rows of a table and their changes, from Postgres's log.
 //!
-//! - `wire` is a replication connection, `login` opens it, and `pgoutput` parses its messages
+//! - `wire` is a replication connection, `login` and `authentication` open it, and `pgoutput` parses its messages
 //! - `catalog` describes and checks the table, `publication` publishes it, and `slot` decides where reading continues
 //! - `survey` notices what the log does not show
 //! - `capture` turns messages into records, and `group` stores them with their `position`
@@ -8,6 +8,7 @@
 //! - `record` is the stored form of a change, `any_change` and `change` the decoded ones, and `text` converts its values
 
 mod any_change;
+mod authentication;
 mod capture;
 mod catalog;
 mod change;

@@ -33,6 +33,7 @@ pub(super) fn run(input: &[u8]) {
         2 => password_file(&text),
         3 => java_property(&text),
         4 => drop(watched(bytes, |_| jks::in_jks(bytes).ok_or("damaged"))),
+        5 => super::postgres::login(bytes, which / 8),
         _ => console(bytes, 16 + usize::from(which / 8)),
     }
 }

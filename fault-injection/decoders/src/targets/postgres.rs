@@ -1,5 +1,7 @@
 //! What Postgres sends to a source, what that stores, and connection strings.
 
+#[path = "../../../../crates/postgres/src/source/authentication.rs"]
+mod authentication;
 #[path = "../../../../crates/postgres/src/source/interval.rs"]
 mod interval;
 #[path = "../../../../crates/postgres/src/source/pgoutput.rs"]
@@ -71,6 +73,18 @@ fn conversation(bytes: &[u8], packet_bytes: u64) -> Option<impl PartialEq + std:
         let row = wire.command::<3>("IDENTIFY_SYSTEM")?;
         Ok::<_, Error>((row, Vec::from_iter(std::iter::from_fn(|| wire.next().ok()))))
     })
+}
+
+/// Logs in to a server that sends these bytes.
+pub(super) fn login(bytes: &[u8], option: u8) {
+    use tokio_postgres::config::ChannelBinding::{Disable, Prefer, Require};
+    let server = Server { unread: bytes.to_vec().into(), packet_bytes: u64::MAX };
+    let (mut wire, mut config) = (wire::Wire::new(Box::new(server), Duration::MAX), tokio_postgres::Config::new());
+    config.password("sesame").channel_binding([Disable, Prefer, Require][usize::from(option % 3)]);
+    let certificate = (option % 2 == 1).then(|| vec![0; 32]);
+    let outcome = watched(bytes, |_| authentication::authenticate(&mut wire, &config, "me", certificate));
+    // The input cannot know the client's nonce.
+    assert!(outcome.is_none() || config.get_channel_binding() != Require, "logged in without channel binding");
 }
 
 /// Sends its bytes, and ignores what it receives.
