@@ -1,5 +1,7 @@
 //! The table that a sink writes to: its columns, the rows that wait, and the statements that insert them.
 
+use std::sync::Once;
+
 use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use tokio_postgres::Statement;
@@ -61,6 +63,8 @@ pub(crate) struct Column {
     pub(crate) types: Vec<u32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
+    /// Warns that it drops the offsets of times.
+    pub(crate) warning: Once,
 }
 
 /// The statements for rows with certain columns.
@@ -105,6 +109,7 @@ impl Table {
             is_automatic: row.get(6),
             types: row.get(1),
             is_optional: options.optional_columns.contains(&row.get(0)),
+            warning: Once::new(),
         };
         let table = Table {
             options: options.clone(),
@@ -316,6 +321,7 @@ mod tests {
                 is_not_null,
                 has_default,
                 is_optional,
+                warning: Once::new(),
             };
             let mut out = Vec::new();
             crate::values::write(value.as_bytes(), &[], &column, &mut out);

@@ -63,6 +63,15 @@ pub(crate) fn may_be_for(value: &[u8], column: &Column) -> bool {
 
 /// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
 pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) {
+    if column.types.contains(&Type::TIMESTAMP.oid()) && has_offset(value) {
+        column.warning.call_once(|| {
+            tracing::warn!(
+                "column `{}` is a timestamp without a zone, so Postgres keeps the local time of its values and drops their \
+                 offsets. Make it a timestamptz, or convert the values to UTC",
+                column.name
+            );
+        });
+    }
     // The mark of a list's type is its first.
     let mut writer = Writer {
         form: column.form,
@@ -82,6 +91,11 @@ pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u
         out.truncate(start);
         out.extend_from_slice(value);
     }
+}
+
+/// Returns whether a text has a time whose offset from UTC is not zero.
+fn has_offset(text: &[u8]) -> bool {
+    text.windows(6).any(|part| matches!(part, [b'+' | b'-', _, _, b':', _, _]) && !part.ends_with(b"00:00"))
 }
 
 struct Writer<'a> {

@@ -393,7 +393,7 @@ def test_rows_are_upserted_into_postgres(postgres, tmp_path):
     assert psql("SELECT * FROM counts") == 'tab\there|2|{"list": [1, null]}\n'
 
 
-def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(postgres, tmp_path):
+def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(postgres, tmp_path, caplog):
     def stored(table, columns, *records, **options):
         command = ["psql", "-XqAt", postgres, "-c", "SET timezone = 'UTC'", "-c"]
         subprocess.run([*command, f"CREATE TABLE {table} ({columns})"], check=True)
@@ -403,6 +403,10 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
             queue.push_blocking(records)
         return subprocess.check_output([*command, f"SELECT * FROM {table} ORDER BY 1"], text=True).splitlines()
 
+    times = tuple(datetime(2026, 3, 1, 11, tzinfo=ZoneInfo(zone)) for zone in ("UTC", "Europe/Berlin"))
+    assert stored("clocks", "utc timestamp, berlin timestamp", times) == ["2026-03-01 11:00:00|2026-03-01 11:00:00"]
+    until("the warning", lambda: "column `berlin` is a timestamp without a zone" in caplog.text)
+    assert "column `utc`" not in caplog.text
     span = timedelta(seconds=90)
     columns, values, texts = zip(
         ("interval", span, "00:01:30"),
