@@ -25,8 +25,8 @@ pub(super) fn run(input: &[u8]) {
         }
         1 => drop(watched(bytes, |mut bytes| protocol::read_message(&mut bytes))),
         2 => {
-            // Two bytes make a record.
-            within(FLAT_BYTES + 512 * bytes.len(), bytes, |bytes| {
+            // The library believes each length up to this limit, and two bytes make a record.
+            within(FLAT_BYTES + apache_avro::util::max_allocation_bytes(64 << 10) + 512 * bytes.len(), bytes, |bytes| {
                 let mut input = protocol::Input(bytes);
                 if option % 2 == 1 {
                     input.handshake()?;
