@@ -7,6 +7,7 @@ from datetime import datetime
 
 import millpond as mp
 import pytest
+from conftest import until
 from pipelines import collect, outputs, source
 
 
@@ -31,6 +32,20 @@ def test_a_corrected_program_computes_the_failed_batch(pond):
         test.feed("in", ["1", "two"]).tick()
     test.build = lambda app: collect(source(app).map(len))
     assert test.tick().output("out") == [1, 3]
+
+
+def test_a_lasting_failure_after_a_good_batch_stops_a_program_without_sinks(tmp_path):
+    app, lines, seen = (
+        mp.StreamingContext("app", directory=tmp_path, batch_interval=0.05, state_backend="memory"),
+        mp.Channel(),
+        [],
+    )
+    app.source("in", lines).for_each_batch(lambda batch, _: seen.extend(map(parse, batch)))
+    with pytest.raises(mp.TaskFailed, match="invalid literal"), app.start():
+        lines.push_blocking("1")
+        until("the good batch", lambda: seen)
+        lines.push_blocking("two")
+    assert len(seen) <= 4
 
 
 def test_split_errors_is_not_recommended_where_it_cannot_follow():

@@ -109,7 +109,7 @@ pub(crate) struct Machine {
     urgent_commits: u32,
     over_limit: bool,
     now_ms: u64,
-    /// Attempts at the first batch after C.
+    /// Failed attempts since `reached` last advanced.
     attempts: u32,
     recoveries: u32,
     postponed: later::Postponed,
@@ -249,13 +249,11 @@ impl Machine {
                 debug_assert_eq!(self.frozen.map(|frozen| frozen.batch), Some(batch));
             }
             Event::Committed { batch } => {
-                self.committed = batch;
-                self.reached = self.reached.max(batch);
+                self.set_committed(batch);
                 self.uncommitted.retain(|&uncommitted| uncommitted > batch);
                 self.committing = self.committing.filter(|&committing| committing > batch);
                 self.commit_what_waits(&mut commands);
                 self.urgent_commits = self.urgent_commits.saturating_sub(1);
-                (self.attempts, self.recoveries) = (0, 0);
             }
             Event::Written { batch } => {
                 if self.frozen.take().is_some_and(|frozen| frozen.full) {

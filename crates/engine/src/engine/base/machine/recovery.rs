@@ -34,6 +34,14 @@ impl Machine {
         commands.push(Command::Recover);
     }
 
+    /// Moves C. Only a new batch resets the failure counts: without a cursor, each recovery commits the old ones again.
+    pub(super) fn set_committed(&mut self, batch: BatchTime) {
+        self.committed = batch;
+        if batch > self.reached {
+            (self.reached, self.attempts, self.recoveries) = (batch, 0, 0);
+        }
+    }
+
     pub(super) fn took_over(&mut self, committed: BatchTime, commands: &mut Vec<Command>) {
         if committed < self.computing.unwrap_or(self.computed).max(self.committed) {
             // A sink lacks a batch whose output the follower has dropped.
@@ -49,13 +57,9 @@ impl Machine {
             Phase::Recovering { draining: true } => Phase::Draining { drained: false },
             _ => Phase::Live,
         };
-        if committed > self.committed {
-            // Only the answer to a commit was lost.
-            (self.attempts, self.recoveries) = (0, 0);
-        }
         self.snapshot = snapshot;
-        self.committed = committed;
-        self.reached = self.reached.max(committed);
+        // C advances here if only the answer to a commit was lost.
+        self.set_committed(committed);
         self.computed = snapshot;
         (self.computing, self.logs_answers) = (None, false);
         self.uncommitted.clear();

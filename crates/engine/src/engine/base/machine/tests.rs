@@ -300,6 +300,26 @@ fn recoveries_in_a_row_without_a_commit_end_the_context() {
 }
 
 #[test]
+fn a_batch_that_is_committed_again_does_not_end_a_row_of_recoveries() {
+    for (blamed, attempts) in [(Some(2000), 1), (None, 0)] {
+        let mut machine = machine(10);
+        machine.handle(planned(1000));
+        machine.handle(planned(2000));
+        for round in 1..=4 {
+            machine.handle(computed(1000));
+            machine.handle(Event::Committed { batch: T(1000) });
+            let mut commands = machine.handle(failure(blamed, attempts));
+            if commands == [Command::Recover] {
+                // No sink keeps a cursor, so C returns to S.
+                commands = machine.handle(Event::Recovered { snapshot: T(0), committed: T(0) });
+            }
+            let next = if round < 4 { Command::Compute { batch: T(1000) } } else { Command::Finish { failed: true } };
+            assert_eq!(commands, [next], "round {round}, blamed {blamed:?}");
+        }
+    }
+}
+
+#[test]
 fn a_commit_that_only_its_recovery_learns_of_ends_a_row_of_recoveries() {
     let mut machine = machine(10);
     for batch in (1000..=5000).step_by(1000) {
