@@ -45,6 +45,28 @@ fn results(
     bench.outputs("out", 7).concat()
 }
 
+#[test]
+fn a_distinct_count_of_windows_is_renamed_with_one_call() {
+    let (bench, queue) = (Bench::new(), queue_of(Vec::new()));
+    let run = |builder: millpond::Builder, name: &str, times: Vec<u64>| {
+        queue.push(times);
+        let context = builder.open(|graph| {
+            let counts = events(graph, "times", &queue, 5).tumbling(seconds(10)).count_distinct(name);
+            counts.map(|(_, count)| count).sink("out", bench.collection.sink());
+            Ok(())
+        });
+        let running = context.unwrap().start().unwrap();
+        bench.tick(&running);
+        bench.tick(&running);
+        running.stop_gracefully().unwrap();
+        running.progress().committed.as_ms() / 1000
+    };
+    run(bench.builder(), "old", vec![10_001, 10_002]);
+    let batches = run(bench.builder().renamed("old", "new"), "new", vec![10_002, 10_003, END_MS]);
+    let counts: Vec<u64> = bench.outputs("out", batches).concat();
+    assert_eq!(counts, [3]);
+}
+
 fn ascending(times: &[u64]) -> Vec<u64> {
     sorted(vec![times.to_vec()]).remove(0)
 }

@@ -87,6 +87,8 @@ pub(crate) struct GraphParts {
     pub(crate) operators: Vec<Arc<dyn AnyOperator>>,
     /// The operators whose state can be read from outside.
     pub(crate) readable: Vec<Readable>,
+    /// Pairs of an operator's name and an ending. Together they name another operator, which is renamed with it.
+    pub(crate) companions: Vec<(String, &'static str)>,
     pub(crate) key_types: Vec<Arc<super::state::KeyType>>,
     pub(crate) sinks: Vec<SinkEntry>,
     pub(crate) tables: Vec<super::TableJoins>,

@@ -256,7 +256,7 @@ class StreamingContext:
             node | {"source": node["source"] | {"channel": _millpond.Channel()}} if "channel" in node.get("source", {}) else node
             for node in self._plan.compile()
         ]
-        needs, script = _process.interruptibly(lambda: _millpond.check(self._settings_for(nodes), nodes))
+        needs, script = _process.interruptibly(lambda: _millpond.check(self._settings, nodes))
         return Needs([Need(*need) for need in needs], script)
 
     def start(self) -> Running:
@@ -276,12 +276,6 @@ class StreamingContext:
             starting.add_done_callback(_abandon)
             raise
 
-    def _settings_for(self, nodes: list[dict[str, Any]]) -> dict[str, Any]:
-        """A distinct count of windows takes its `NAME.counts` along. After another name, that ending may be the user's own."""
-        counts, renamed = {node["name"] for node in nodes if node["operator"] == "count_distinct"}, self._settings["renamed"]
-        inner = [(f"{old}.counts", f"{new}.counts") for old, new in renamed if new in counts]
-        return self._settings | {"renamed": renamed + [pair for pair in inner if pair not in renamed]}
-
     def _start(self, rig: _millpond.Rig | None, loop: asyncio.AbstractEventLoop | None = None) -> Running:
         _process.prepare()
         nodes, place = self._plan.compile(), os.path.realpath(self._settings["directory"])
@@ -296,7 +290,7 @@ class StreamingContext:
             source["channel"].disconnect()
         self._plan.loop = loop
         _codec.forget_replaced_classes()
-        settings, cluster = self._settings_for(nodes), self._settings["cluster"]
+        settings, cluster = self._settings, self._settings["cluster"]
         if cluster and cluster["program_version"] is None:
             settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
         starting = _process.in_background(lambda: Running(_millpond.start(settings, nodes, rig), self._plan, place))

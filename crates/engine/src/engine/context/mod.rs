@@ -192,6 +192,10 @@ pub(crate) fn described(
     if let Some(storage) = storage {
         refusals::prepare(storage, &mut parts)?;
     }
+    for (name, ending) in &parts.companions {
+        let former = settings.former_names(name).into_iter();
+        settings.renamed.extend(former.map(|old| (old + ending, format!("{name}{ending}"))));
+    }
     let asked_ms = parts.checkpoint_interval.map(|interval| interval.as_millis() as u64);
     if asked_ms.is_some_and(|asked_ms| asked_ms < settings.checkpoint_interval_ms()) {
         settings.checkpoint_interval = parts.checkpoint_interval;

@@ -394,9 +394,9 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         let graph = &self.records.graph;
         match self.lates.as_ref().and_then(|lates| graph.readable(&lates.operator)) {
             Some(readable) => {
-readable.hide();
-graph.readable(&format!("{}{}", readable.name, groups::COUNTS)).inspect(|counts| counts.hide());
-}
+                readable.hide();
+                graph.readable(&format!("{}{}", readable.name, groups::COUNTS)).inspect(|counts| counts.hide());
+            }
             None => graph.fail(format!(
                 "hidden() on `{}`: call it directly on the result of a window, a join or another operator with state, before split_late()",
                 self.records.label
