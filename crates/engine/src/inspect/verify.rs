@@ -34,8 +34,7 @@ pub struct Verification {
 /// Reads the log and the files of all checkpoints, and verifies every checksum. Changes nothing: no file is marked as
 /// bad.
 ///
-/// A corrupt last entry in the newest log segment is not reported. It cannot be distinguished from an entry that was
-/// being written when the process died, and no start relies on it.
+/// An entry that was being written when the process died is not reported, because no start relies on it.
 ///
 /// ```
 /// # use millpond::{StreamingContext, sink::FileSink, source::FileSource};

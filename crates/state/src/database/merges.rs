@@ -1,7 +1,7 @@
 //! Decides when RocksDB merges the sorted runs of an operator, and how many.
 //!
-//! A crash undoes a merge that is under way, and RocksDB would begin it again after every start. A process that died every few
-//! seconds spent a quarter of its CPU time on that. A restored database therefore merges only small runs at first.
+//! A crash undoes a merge that is under way, and RocksDB would begin it again after every start. A process that dies every few
+//! seconds would spend much of its CPU time on that. A restored database therefore merges only small runs at first.
 
 use std::time::Duration;
 

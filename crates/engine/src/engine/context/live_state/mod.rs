@@ -39,8 +39,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The committed state of an operator in a running context, from [`Running::state`](crate::Running::state).
 ///
-/// An answer contains only batches whose output readers can see. With sinks that do not keep positions, or without sinks,
-/// these are the batches that have been computed. One call sees one batch, and later calls never see an earlier one.
+/// An answer contains only committed batches. With sinks that do not keep positions, or without sinks, these are the batches
+/// that have been computed. One call sees one batch. Only a scan can be older than an earlier answer.
 ///
 /// By default, the context reads the keys between two batches, and answers once the batch before has committed. This takes up
 /// to two batch intervals, and costs batches nothing without questions. An operator with [`served`](crate::DStream::served)
