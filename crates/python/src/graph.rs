@@ -138,6 +138,9 @@ fn apply<'g>(
         "map_async" | "map_recorded" => outside::look_up(operator, records, node)?,
         "transform" => {
             let function = node.function("function")?;
+            if node.flag("every_batch")? {
+                records.graph().needs_every_batch();
+            }
             records.try_map_batch(move |batch, _| function.of_chunk(&batch))
         }
         "map_batches" => columns::map_batches(records, node)?,

@@ -1,9 +1,12 @@
 """The operators within a batch and over windows by arrival."""
 
 import operator
+import re
+import time
 
 import millpond as mp
 import pytest
+from millpond import _details
 from pipelines import collect, outputs, source
 
 PAIRS = [("a", 1), ("b", 2), ("a", 3)]
@@ -133,3 +136,22 @@ def test_a_channel_feeds_one_source(tmp_path):
     other.source("first", channel).print()
     with app.start(), pytest.raises(mp.ConfigurationError, match="only one source"):
         other.start()
+
+
+def test_a_transform_can_get_the_batches_that_were_missed(tmp_path):
+    for _ in range(2):
+        app = mp.StreamingContext("app", directory=tmp_path / "pond", batch_interval=0.05)
+        sizes = app.source("in", lines := mp.Channel()).transform(lambda batch: [len(batch)], every_batch=True)
+        sizes.sink("out", mp.FileSink(tmp_path / "out"))
+        with app.start():
+            lines.push_blocking("a")
+        time.sleep(0.3)
+    times = sorted(int(re.search(r"\d{13}", batch.name)[0]) for batch in (tmp_path / "out").glob("[!._]*"))
+    assert len(times) > 6
+    assert times == list(range(times[0], times[-1] + 1, 50))
+
+
+def test_a_transform_with_output_for_empty_batches_is_told_of_the_option(caplog):
+    _details.warn_once.cache_clear()
+    assert outputs(lambda lines: lines.transform(lambda batch: [len(batch)]), []) == [[0]]
+    assert "every_batch=True" in caplog.text

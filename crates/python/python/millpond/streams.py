@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _functions, _states, _table_keys, _types, tables
+from millpond import _batches, _details, _functions, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
@@ -136,10 +136,21 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
 
     # Whole batches.
 
-    def transform(self, function: Callable[[list[T]], Iterable[U]]) -> DStream[U]:
-        """Calls a function with all records of each batch, on one thread."""
+    def transform(self, function: Callable[[list[T]], Iterable[U]], *, every_batch: bool = False) -> DStream[U]:
+        """Calls a function with all records of each batch, on one thread.
+
+        Empty batches that were missed, such as during downtime, may be skipped. With `every_batch=True`, the function gets those too.
+        """
         checked(function, "transform")
-        return self._then("transform", function=lambda records: list(_functions.in_order(function(records))))
+
+        def of_batch(records: list[T]) -> list[U]:
+            is_skippable = not records and not every_batch
+            results = list(_functions.in_order(function(records)))
+            if results and is_skippable:
+                _details.warn_once("a transform has output for empty batches, but may skip missed ones. Pass every_batch=True")
+            return results
+
+        return self._then("transform", function=of_batch, every_batch=every_batch)
 
     def union(self, other: DStream[U]) -> DStream[T | U]:
         """Returns the records of both streams."""
