@@ -1,6 +1,6 @@
 """The bytes that a distinct count keeps of a value, and the check that the classes of the program still give these bytes."""
 
-import operator
+import functools
 from collections.abc import Hashable, Iterator
 from dataclasses import MISSING, fields, is_dataclass
 from enum import Enum, Flag
@@ -8,7 +8,7 @@ from typing import Any
 
 from millpond import _codec
 from millpond._order import ordered
-from millpond._table_keys import ENDING
+from millpond._table_keys import add_check
 
 Facts = set[tuple[str, str]]
 """Names of classes, each with something about the class on which bytes depend."""
@@ -22,22 +22,22 @@ def distinct(value: object) -> bytes:
         return b"\x40" + b"".join(map(distinct, value)) + b"\0"
     if not (is_dataclass(value) and isinstance(value, Hashable)):
         return ordered(value)
-    named = ((name, part) for name, default in _defaults(type(value)) if (part := getattr(value, name)) != default)
-    return b"\x42" + distinct((type(value).__name__, *named))
+    cls: Any = type(value)
+    named = ((name, part) for name, default in _defaults(cls) if (part := getattr(value, name)) != default)
+    return b"\x42" + distinct((cls.__name__, *named))
 
 
+@functools.lru_cache(maxsize=1024)
 def _defaults(cls: Any) -> list[tuple[str, object]]:
     # Another factory may return a new value each time.
     return sorted((one.name, () if one.default_factory is tuple else one.default) for one in fields(cls) if one.compare)
 
 
-def _facts(cls: Any, value: Any = None) -> list[str]:
-    """Of an enum, only the members in `value` count, if there is one."""
+@functools.lru_cache(maxsize=1024)
+def _facts(cls: Any, member: str | None = None) -> list[str]:
     if issubclass(cls, Enum):
-        members = cls.__members__.values()
-        if value is not None:
-            members = [one for one in members if one in value] if issubclass(cls, Flag) else [value]
-        return [f"{cls.__name__}.{one.name} {ordered(one).hex()}" for one in members if one.name in cls.__members__]
+        members = cls.__members__.values() if member is None else [cls[member]]
+        return [f"{cls.__name__}.{one.name} {ordered(one).hex()}" for one in members]
     if not hasattr(cls, "__dataclass_fields__"):
         return [", ".join(getattr(cls, "_fields", ()))]
     defaults = _defaults(cls)
@@ -46,16 +46,19 @@ def _facts(cls: Any, value: Any = None) -> list[str]:
     return [f"{cls.__name__}({', '.join(required)})", *optional]
 
 
-def _objects(value: Any) -> Iterator[Any]:
+def _classes(value: Any) -> Iterator[tuple[Any, str | None]]:
+    """Yields the classes in a value. Of an enum, only the members in the value count, so it comes with each of their names."""
+    cls: Any = type(value)
     if isinstance(value, Enum):
-        yield value
+        members = [one for one in cls.__members__.values() if one in value] if isinstance(value, Flag) else [value]
+        yield from ((cls, one.name) for one in members if one.name in cls.__members__)
     elif is_dataclass(value):
-        yield value
-        yield from _objects(tuple(getattr(value, name) for name, _ in _defaults(type(value))))
+        yield cls, None
+        yield from _classes(tuple(getattr(value, name) for name, _ in _defaults(cls)))
     elif isinstance(value, tuple):
-        yield from [value] if hasattr(value, "_fields") else []
+        yield from [(cls, None)] if hasattr(value, "_fields") else []
         for part in value:
-            yield from _objects(part)
+            yield from _classes(part)
 
 
 def watch(pairs: Any, name: str) -> None:
@@ -64,9 +67,9 @@ def watch(pairs: Any, name: str) -> None:
 
     def of_pair(pair: tuple[Any, Any]) -> list[tuple[str, Facts]]:
         facts: Facts = set()
-        for one in _objects(pair[1]):
-            classes[of := _codec.name_of(type(one))] = type(one)
-            facts.update((of, fact) for fact in _facts(type(one), one))
+        for cls, member in _classes(pair[1]):
+            classes[of := _codec.name_of(cls)] = cls
+            facts.update((of, fact) for fact in _facts(cls, member))
         return [("classes", facts)] if facts else []
 
     def check(new: list[Facts], seen: Facts | None) -> Facts:
@@ -80,7 +83,4 @@ def watch(pairs: Any, name: str) -> None:
                 )
         return seen.union(*new)
 
-    found = pairs._of(pairs._step("flat_map", of_pair, can_be_split=False))
-    if pairs._plan.is_shared:
-        found = found.reduce_by_key(operator.or_).shuffle(f"{name}{ENDING}-keys")
-    found.update_active_by_key(name + ENDING, check).hidden()
+    add_check(name, check, (pairs, of_pair))

@@ -1,6 +1,7 @@
 """Notices keys of a table that no change and no partner in a join would find, because of their type."""
 
 import functools
+import operator
 from collections.abc import Callable
 from datetime import datetime
 from decimal import Decimal
@@ -14,12 +15,21 @@ Seen = tuple[int, str, set[str]]
 """The newest generation, the annotation, and the types of the keys."""
 
 
+def add_check(name: str, check: Callable[[Any, Any], object], *inputs: tuple[Any, Callable[[Any], object]]) -> None:
+    """Adds the state `NAME.key-types`. `check` updates it with the pairs that each function finds in the records of its stream."""
+    streams = (one._of(one._step("flat_map", find, can_be_split=False)) for one, find in inputs)
+    found = functools.reduce(lambda one, other: one.union(other), streams)
+    if found._plan.is_shared:
+        found = found.reduce_by_key(operator.or_).shuffle(f"{name}{ENDING}-keys")
+    found.update_active_by_key(name + ENDING, check).hidden()
+
+
 def watch(edits: Any, name: str) -> None:
-    """Adds the state `NAME.key-types` to the stream of a table's edits."""
+    """Checks the types of the keys in a table's edits."""
     annotation = edits._node.origin().arguments.get("row_types")
     if annotation is not None and not edits._plan.is_shared:
-        types = edits.flat_map(lambda edit: [] if edit[2] is None else [("types", (edit[1], _type_of(edit[2])))])
-        types.update_active_by_key(name + ENDING, functools.partial(_checked, name, annotation)).hidden()
+        check = functools.partial(_checked, name, annotation)
+        add_check(name, check, (edits, lambda edit: [] if edit[2] is None else [("types", (edit[1], _type_of(edit[2])))]))
 
 
 def _type_of(key: object) -> str:
@@ -44,17 +54,13 @@ def _checked(name: str, annotation: str, keys: list[tuple[int, str]], seen: Seen
 
 
 def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | None) -> None:
-    """Adds the state `NAME.key-types`, which has the types of the keys on both sides of a join of tables."""
+    """Checks the types of the keys on both sides of a join of tables."""
 
-    def forms(table: Any, side: int, key_of: Callable[[Any], object] | None) -> Any:
-        def of_row(pair: tuple[Any, Any]) -> list[tuple[str, tuple[int, str]]]:
-            if pair[1] is None:
-                return []
-            family, form = _form(key_of(pair[1]) if key_of else pair[0])
-            return [(family, (side, form))]
-
-        rows = table.updates()
-        return rows._of(rows._step("flat_map", of_row, can_be_split=False))
+    def of_row(side: int, pair: tuple[Any, Any]) -> list[tuple[str, tuple[int, str]]]:
+        if pair[1] is None:
+            return []
+        family, form = _form(on(pair[1]) if on and side == 0 else pair[0])
+        return [(family, (side, form))]
 
     def check(new: list[tuple[int, str]], seen: set[tuple[int, str]] | None) -> set[tuple[int, str]]:
         seen = {*new, *(seen or ())}
@@ -67,7 +73,7 @@ def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | N
         return seen
 
     if not left._plan.is_shared:
-        forms(left, 0, on).union(forms(right, 1, None)).update_active_by_key(name + ENDING, check).hidden()
+        add_check(name, check, (left.updates(), functools.partial(of_row, 0)), (right.updates(), functools.partial(of_row, 1)))
 
 
 def _form(key: Any) -> tuple[str, str]:
