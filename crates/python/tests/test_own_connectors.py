@@ -12,6 +12,7 @@ from decimal import Decimal
 from uuid import UUID
 
 import millpond as mp
+import pandas
 import pydantic
 import pytest
 from conftest import PACKAGE, until
@@ -327,3 +328,10 @@ def test_a_dead_letter_has_no_excluded_field(tmp_path, is_pushed):
 def test_the_text_of_an_exception_has_no_excluded_field(fail, password):
     [[failed]] = outputs(lambda logins: logins.map(fail).split_errors()[1], [Login(user="ann", password=password)])
     assert "secret" not in failed.error + failed.traceback and "<excluded>" in failed.error
+
+
+def test_the_column_names_of_a_data_frame_are_not_taken_for_its_rows(tmp_path):
+    frame = pandas.DataFrame({"a": [1, 2]})
+    with pytest.raises(mp.TaskFailed, match="to_dict"):
+        copied(tmp_path, received(frame), Memory(), 1)
+    assert copied(tmp_path / "rows", received(frame.to_dict("records")), Memory(), 2) == [{"a": 1}, {"a": 2}]

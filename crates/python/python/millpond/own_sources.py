@@ -62,6 +62,11 @@ class _Groups:
     def _encoded(self, position: object) -> Generator[tuple[list[bytes], bytes]]:
         for group in self._receive(position):
             match group:
+                case (frame, _) if hasattr(frame, "columns") and hasattr(frame, "shape"):
+                    raise TypeError(
+                        "a receiver has yielded a data frame, whose items are its columns. Yield its rows: "
+                        'to_dict("records") in pandas, to_dicts() in Polars, or to_pylist() in Arrow'
+                    )
                 case (Iterable() as records, after) if not isinstance(records, str | bytes | Mapping):
                     yield [_millpond.encode(record) for record in records], _millpond.encode((after,))
                 case _:
