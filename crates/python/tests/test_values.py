@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 import millpond as mp
 import msgspec
 import numpy
+import pandas
 import pydantic
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -236,3 +237,7 @@ def test_an_object_that_its_registered_function_cannot_decode_is_refused():
     for unreadable in (Wallet(7), Wallet([Wallet(7)]), mp.pickled(Overdrawn)("ada", 5)):
         with pytest.raises(TypeError, match=r"(Wallet|Overdrawn) could not be read again.*millpond.register"):
             encode(unreadable)
+
+
+def test_the_missing_time_of_pandas_comes_back():
+    assert decode(encode({"at": pandas.NaT}))["at"] is pandas.NaT

@@ -10,6 +10,7 @@ import copy
 import dataclasses
 import enum
 import functools
+import importlib
 import ipaddress
 import operator
 import pickle
@@ -51,6 +52,11 @@ def datetime_of(text: str) -> datetime:
     return value.astimezone(ZoneInfo(zone[:-1]))
 
 
+def _stored_datetime(text: str) -> Any:
+    """The missing time of pandas is a `datetime` too."""
+    return importlib.import_module("pandas").NaT if text == "NaT" else datetime_of(text)
+
+
 def _array_parts(array: Any) -> tuple[str, tuple[int, ...], bytes]:
     if array.dtype.hasobject or array.dtype.names:
         raise TypeError("a NumPy array of objects or records cannot be encoded. Call tolist()")
@@ -67,7 +73,7 @@ def _array_of(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
 # Types that one plain value stands for. The native module knows the names `int` and `datetime`.
 _VALUES: list[tuple[type, str, Callable[[Any], Any], Decoder]] = [
     (int, "int", str, int),
-    (datetime, "datetime", _datetime_text, datetime_of),
+    (datetime, "datetime", _datetime_text, _stored_datetime),
     (date, "date", date.isoformat, date.fromisoformat),
     (time, "time", time.isoformat, time.fromisoformat),
     (timedelta, "timedelta", lambda span: span // timedelta(microseconds=1), lambda micros: timedelta(microseconds=micros)),
