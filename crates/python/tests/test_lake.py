@@ -170,3 +170,9 @@ def test_an_int_fits_a_column_of_decimals(tmp_path):
     sink = mp.DeltaSink(tmp_path / "table", {"sum": Decimal, "lines": list[Line]}, column_types={"sum": "decimal(4, 2)"})
     write(tmp_path, sink, (sum([]), [Line(7, None)]))
     assert read(f"delta_scan('{tmp_path}/table')") == [{"sum": 0, "lines": [{"price": 7, "day": None}]}]
+
+
+def test_an_offset_can_have_seconds(tmp_path):
+    rows = [{"at": datetime(1890, 1, 1, tzinfo=ZoneInfo(zone))} for zone in ("Europe/Berlin", "Africa/Monrovia")]
+    write(tmp_path, mp.DeltaSink(tmp_path / "table", {"at": datetime}), *rows)
+    assert read(f"delta_scan('{tmp_path}/table') ORDER BY 1") == rows

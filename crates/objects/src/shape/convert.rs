@@ -115,7 +115,7 @@ impl Conversion<'_> {
                 let instant = |row| {
                     text(row).strip_suffix(']').and_then(|text| text.split_once('[')).map_or(text(row), |parts| parts.0)
                 };
-                let parse = |row| Some(instant(row).parse::<DateTime<Utc>>().ok()?.timestamp_micros());
+                let parse = |row| instant_us(instant(row));
                 self.each::<TimestampMicrosecondType>(
                     column,
                     "a time with an offset, such as 2026-05-06T13:00:14Z. Add one, or make the column a local timestamp",
@@ -158,6 +158,18 @@ impl Conversion<'_> {
         let values = PrimitiveArray::<A>::new(values.into(), column.nulls().cloned());
         Ok(Arc::new(values.with_data_type(self.to.data_type().clone())))
     }
+}
+
+/// Returns the microseconds since 1970. Early offsets of most zones have seconds, which chrono does not parse.
+fn instant_us(text: &str) -> Option<i64> {
+    let (text, offset_seconds) = match *text.as_bytes() {
+        [.., sign @ (b'+' | b'-'), _, _, b':', _, _, b':', tens @ b'0'..=b'5', ones @ b'0'..=b'9'] => {
+            let seconds = i64::from((tens - b'0') * 10 + (ones - b'0'));
+            (&text[..text.len() - 3], if sign == b'-' { -seconds } else { seconds })
+        }
+        _ => (text, 0),
+    };
+    Some(text.parse::<DateTime<Utc>>().ok()?.timestamp_micros() - offset_seconds * 1_000_000)
 }
 
 #[cfg(test)]
