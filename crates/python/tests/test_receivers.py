@@ -1,5 +1,6 @@
 """HTTP streams, MQTT and Kinesis, against servers on this machine."""
 
+import base64
 import socket
 
 import millpond as mp
@@ -44,3 +45,14 @@ def test_a_wrong_option_is_refused_at_its_line():
         mp.SocketSource("127.0.0.1:1", max_rte=1)
     with pytest.raises(ValueError, match="max_rate"):
         mp.SocketSource("127.0.0.1:1", max_rate=0)
+
+
+def test_the_login_of_a_url_is_decoded_and_else_sent_literally(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(120)
+        source = mp.HttpSource(f"http://me%40x:du%2Fmmy@127.0.0.1:{server.getsockname()[1]}/")
+        with copying(tmp_path, source, Memory()).start():
+            for login, status in (b"me@x:du/mmy", 401), (b"me%40x:du%2Fmmy", 204):
+                with server.accept()[0] as connection:
+                    assert base64.b64encode(login) in b"".join(iter(connection.makefile("rb").readline, b"\r\n"))
+                    connection.sendall(b"HTTP/1.1 %d No\r\nContent-Length: 0\r\n\r\n" % status)

@@ -3,10 +3,12 @@
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{BatchTime, Result};
-use ureq::http::{HeaderValue, Response};
+use percent_encoding::percent_decode_str;
+use ureq::http::{HeaderValue, Response, Uri};
 use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Body};
 
@@ -59,7 +61,7 @@ impl Client {
 
     fn receive(&mut self, options: &HttpSource, handle: &Handle) -> Result<()> {
         let last = Position::decode(handle.last_position())?;
-        let response = request(options, &last).map_err(|error| {
+        let response = log_in(options, &last).map_err(|error| {
             let what = format!("cannot connect: {error}").replace(&options.url, "the URL");
             match error {
                 ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
@@ -197,6 +199,26 @@ impl Group<'_> {
         self.bytes = 0;
         self.handle.store_batch_with_position(&std::mem::take(&mut self.records), &position.encode())
     }
+}
+
+/// Sends the URL's login percent-decoded, or else literally, as earlier releases did.
+fn log_in(options: &HttpSource, last: &Position) -> Result<Response<Body>, ureq::Error> {
+    let has_header = options.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
+    if let Some(login) = decoded_login(&options.url).filter(|_| !has_header) {
+        let response = request(&options.clone().header("authorization", login), last)?;
+        if !matches!(response.status().as_u16(), 401 | 403) || response.headers().contains_key("retry-after") {
+            return Ok(response);
+        }
+    }
+    request(options, last)
+}
+
+/// Returns the header for a login with escapes, which `ureq` does not decode.
+fn decoded_login(url: &str) -> Option<String> {
+    let uri: Uri = url.parse().ok()?;
+    let (login, _) = uri.authority()?.as_str().rsplit_once('@').filter(|(login, _)| login.contains('%'))?;
+    let decoded: Vec<u8> = percent_decode_str(login).chain((!login.contains(':')).then_some(b':')).collect();
+    Some(format!("Basic {}", BASE64_STANDARD.encode(decoded)))
 }
 
 fn request(options: &HttpSource, last: &Position) -> Result<Response<Body>, ureq::Error> {
