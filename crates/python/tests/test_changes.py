@@ -217,3 +217,8 @@ def test_a_table_refuses_keys_of_another_type_until_it_is_copied_again(pond):
 
 def test_keys_of_json_keep_their_digits():
     assert [Rows(dict).key([("id", 3802, text)]) for text in ("0.1", f"1.{1:020}")] == [0.1, Decimal(f"1.{1:020}")]
+
+
+def test_semicolons_divide_an_array_of_boxes():
+    row = Rows(dict[str, list[str | None]]).row([("all", 1020, "{(1,1),(0,0);NULL;(2,2),(0,0)}")])
+    assert row == {"all": ["(1,1),(0,0)", None, "(2,2),(0,0)"]}

@@ -114,13 +114,13 @@ impl<'a> Field<'a> {
 }
 
 /// Divides an array such as `{1,NULL,"a b"}` into its elements. Inner arrays stay as they are.
-fn elements(array: &str) -> Option<Vec<Option<String>>> {
+fn elements(array: &str, delimiter: char) -> Option<Vec<Option<String>>> {
     // Bounds other than the default come first: `[0:1]={1,2}`.
     let array = if array.starts_with('[') { array.split_once('=')?.1 } else { array };
     let inner = array.strip_prefix('{')?.strip_suffix('}')?;
     let (mut elements, mut element) = (Vec::new(), String::new());
     let (mut depth, mut in_quotes, mut was_quoted) = (0_u32, false, false);
-    let mut characters = inner.chars().chain((!inner.is_empty()).then_some(','));
+    let mut characters = inner.chars().chain((!inner.is_empty()).then_some(delimiter));
     while let Some(character) = characters.next() {
         match character {
             '\\' => element.extend((depth > 0).then_some('\\').into_iter().chain(characters.next())),
@@ -128,7 +128,7 @@ fn elements(array: &str) -> Option<Vec<Option<String>>> {
                 (in_quotes, was_quoted) = (!in_quotes, true);
                 element.extend((depth > 0).then_some('"'));
             }
-            ',' if !in_quotes && depth == 0 => {
+            _ if character == delimiter && !in_quotes && depth == 0 => {
                 elements.push(Some(std::mem::take(&mut element)).filter(|text| was_quoted || text != "NULL"));
                 was_quoted = false;
             }
@@ -232,7 +232,9 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         if self.0.is_json() || text.ends_with(']') {
             return json!(self.deserialize_seq(visitor));
         }
-        let elements = elements(text).ok_or_else(|| Error::custom("it is not an array"))?;
+        let has_boxes = self.0.type_id == Type::BOX_ARRAY.oid() && Rules::of_batch() >= Rules::Second;
+        let elements =
+            elements(text, if has_boxes { ';' } else { ',' }).ok_or_else(|| Error::custom("it is not an array"))?;
         let is_nested = text.ends_with("}}");
         let type_id = match Type::from_oid(self.0.type_id).as_ref().map(Type::kind) {
             Some(Kind::Array(element)) if !is_nested => element.oid(),
@@ -293,5 +295,16 @@ impl IntoDeserializer<'_, Error> for Reader<'_> {
 
     fn into_deserializer(self) -> Self {
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn semicolons_divide_an_array_of_boxes() {
+        let field = Field { name: "all", type_id: Type::BOX_ARRAY.oid(), value: Value::Text("{(1,1),(0,0);NULL}") };
+        assert_eq!(value::<Vec<Option<String>>>(field).unwrap(), [Some("(1,1),(0,0)".into()), None]);
     }
 }

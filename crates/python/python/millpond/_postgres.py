@@ -35,6 +35,8 @@ _IDS: dict[type, dict[int, int]] = {
 }
 _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in ids.items() for one in pair}
 _IN_ARRAY = re.compile(r'[{}]|"(?:[^"\\]|\\.)*"|[^{},]+', re.DOTALL)
+_BOXES = 1020
+_IN_BOXES = re.compile(r"[{}]|[^{};]+")
 _INTERVAL = re.compile(r"P(?:(-?\d+)D)?T?(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?")
 
 
@@ -60,10 +62,10 @@ _OF_TEXT: dict[type, _parse.Parse] = {
 }
 
 
-def _array(text: str, element: _parse.Parse) -> Any:
+def _array(text: str, element: _parse.Parse, tokens: re.Pattern[str]) -> Any:
     lists: list[list[Any]] = [[]]
     # Bounds other than the default come first: `[0:1]={1,2}`.
-    for token in _IN_ARRAY.findall(text, text.index("{")):
+    for token in tokens.findall(text, text.index("{")):
         if token == "{":
             lists.append([])
         elif token == "}":
@@ -107,7 +109,8 @@ class _Column:
         else:
             cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
         if is_array:
-            return _array(text, functools.partial(self._scalar, str if self._wanted is str else cls))
+            tokens = _IN_BOXES if type_id == _BOXES else _IN_ARRAY
+            return _array(text, functools.partial(self._scalar, str if self._wanted is str else cls), tokens)
         return self._scalar(cls, text)
 
     def _scalar(self, cls: type, text: str) -> Any:
