@@ -14,8 +14,9 @@ use millpond_connector::{Error, ErrorKind, Result};
 use object_store::path::Path as Key;
 use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 
-use crate::location::{Location, without_secrets};
+use crate::location::Location;
 use crate::requests::Requests;
+use crate::urls::without_secrets;
 
 /// Maximum size of an object, which is written with a single request.
 const SIZE_LIMIT_BYTES: usize = 1 << 30;

@@ -28,6 +28,7 @@ mod shipper;
 mod sink;
 #[cfg(feature = "tables")]
 mod table;
+mod urls;
 
 #[cfg(feature = "delta")]
 pub use delta::{Delta, DeltaSink};

@@ -9,43 +9,12 @@ use object_store::path::Path;
 use crate::requests::failed;
 #[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
 use crate::settings::environment;
+use crate::urls::{HIDDEN, split};
 
 /// A bucket or a file system, and a prefix in it.
 pub(crate) struct Location {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) prefix: Path,
-}
-
-/// Splits a URL into its scheme, the bucket or server, and the path.
-fn split(url: &str) -> Option<(&str, &str, &str)> {
-    let (scheme, rest) = url.split_once("://")?;
-    let (place, path) = rest.split_once('/').unwrap_or((rest, ""));
-    (!place.is_empty()).then_some((scheme, place, path))
-}
-
-/// Stands for a secret in a URL.
-const HIDDEN: &str = "(hidden secret)";
-
-/// Hides a login, and a query with a key or a signature. [`Location::open`] refuses a URL that had one.
-pub(crate) fn without_secrets(url: String) -> String {
-    let Some((scheme, rest)) = url.split_once(":/").filter(|(scheme, _)| *scheme != "file") else { return url };
-    let rest = rest.trim_start_matches('/');
-    // A secret may contain slashes, and so end this part early.
-    let place = rest.split('/').next().unwrap_or_default();
-    let has_port = scheme == "hdfs"
-        && !place.contains('@')
-        && place.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok());
-    let has_password = !has_port && place.split('@').next().is_some_and(|login| login.contains(':'));
-    let is_secret = |query: &str| {
-        ["sig=", "signature=", "secret", "key=", "token="].iter().any(|name| query.to_lowercase().contains(name))
-    };
-    match (rest.rsplit_once('@'), rest.split_once('?')) {
-        (Some((_, address)), _) if has_password => {
-            format!("{scheme}://{HIDDEN}@{}", address.split('?').next().unwrap_or_default())
-        }
-        (_, Some((address, query))) if is_secret(query) => format!("{scheme}://{address}?{HIDDEN}"),
-        _ => url,
-    }
 }
 
 /// Returns an absolute path without `..`, which a key cannot have. The end of the path need not exist.
@@ -136,6 +105,7 @@ impl Location {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::urls::without_secrets;
 
     #[test]
     fn a_secret_in_a_url_is_refused_and_never_shown() {

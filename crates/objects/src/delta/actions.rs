@@ -4,9 +4,8 @@ use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_ms_to_date
 use serde_json::{Value, json};
 
 use super::paths;
-use crate::table::data::DataFile;
 use crate::table::scalar::{Partition, Scalar};
-use crate::table::{Layout, now_ms};
+use crate::table::{DataFile, Layout, now_ms};
 
 pub(super) fn commit_info(operation: &str, is_blind_append: bool) -> Value {
     json!({"commitInfo": {

@@ -1,24 +1,25 @@
 //! [`DeltaSink`]: appends to a table of Delta Lake, by its protocol (`PROTOCOL.md` of delta-io/delta).
 //!
 //! - `actions` is what commits consist of, and `paths` how files are named
-//! - `snapshot` reads and extends the log, `replay` interprets it, and `checkpoint` has its summaries
-//! - `protocol` decides whether a table can be written
+//! - `snapshot` reads and extends the log, `replay` interprets it, and `checkpoint` has its summaries, which consist of `rows`
+//! - `protocol` decides whether a table can be written, and `plan` how
 //! - `upkeep` compacts, writes checkpoints and deletes old files, on a thread of its own
 
 mod actions;
 mod checkpoint;
 mod interval;
 mod paths;
+mod plan;
 mod protocol;
 mod replay;
+mod rows;
 mod snapshot;
 mod upkeep;
 
 use std::time::Duration;
 
-use arrow_schema::DataType;
+use millpond_connector::Result;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
-use millpond_connector::{Error, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -27,7 +28,7 @@ use self::snapshot::Snapshot;
 use self::upkeep::Upkeep;
 use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::{Commit, Definition, Layout, Log, Marks, now_ms, schema};
+use crate::table::{Commit, Definition, Layout, Log, Marks, now_ms};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
 /// Appends a stream to a Delta table, exactly once. [`TableSink`] has the settings.
@@ -102,39 +103,8 @@ struct DeltaLog {
 }
 
 impl DeltaLog {
-    /// Returns the layout, and the actions that create the table or add columns.
     fn plan(&self, shape: &Shape) -> Result<(Layout, Vec<Value>)> {
-        let is_new = self.snapshot.version.is_none();
-        let (protocol, mut metadata) = match is_new {
-            true => protocol::create(&self.definition)?,
-            false => (self.snapshot.state.protocol.clone(), self.snapshot.state.metadata.clone()),
-        };
-        let before = protocol::check(&protocol, &metadata)?;
-        let mut after = before.clone();
-        let fields = schema::merge(&mut protocol::Words, &mut after, &shape.fields, "")?;
-        let names = schema::elements(&metadata["partitionColumns"]).iter().filter_map(Value::as_str);
-        let names: Vec<String> = names.map(str::to_owned).collect();
-        let partition_by = schema::partition_columns(&fields, &names, &self.definition.partition_by)?;
-        for ((at, _), name) in partition_by.iter().zip(&names) {
-            let field = &fields[*at];
-            if field.name() != name || matches!(field.data_type(), DataType::Binary | DataType::Decimal128(..)) {
-                let advice = "for Delta, choose a column of text, whole numbers, bools, dates or timestamps, without a transform";
-                return Err(Error::configuration(format!("cannot partition by `{name}`: {advice}")));
-            }
-        }
-        let positions: Vec<usize> = partition_by.iter().map(|(at, _)| *at).collect();
-        let stored: Vec<usize> = (0..fields.len()).filter(|at| !positions.contains(at)).collect();
-        if stored.is_empty() {
-            return Err(Error::configuration("the records need a column that is no partition column"));
-        }
-        let protocol = protocol::upgraded(&protocol, &fields).or(is_new.then_some(protocol));
-        let mut changes = Vec::from_iter(protocol.map(|protocol| json!({"protocol": protocol})));
-        if after != before {
-            metadata["schemaString"] = after.to_string().into();
-            changes.push(json!({"metaData": metadata}));
-        }
-        let non_empty = positions.into_iter().filter(|at| !fields[*at].is_nullable()).collect();
-        Ok((Layout { fields, partition_by, stored, non_empty }, changes))
+        plan::plan(self.snapshot.version.map(|_| &self.snapshot.state), &self.definition, shape)
     }
 }
 

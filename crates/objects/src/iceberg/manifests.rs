@@ -13,11 +13,10 @@ use super::avro::Datum::{self, Array, Bool, Bytes, Null, Number};
 use super::avro::{self, Record};
 use super::metadata::{Metadata, Plan, id_of, url_of};
 use crate::files::ObjectFiles;
-use crate::table::data::DataFile;
 use crate::table::scalar::{Scalar, Statistics};
 use crate::table::schema::elements;
 use crate::table::transform::{decimal_bytes, shortest_bytes};
-use crate::table::{now_ms, random, unsupported};
+use crate::table::{DataFile, now_ms, random, unsupported};
 
 /// Default of `commit.manifest.min-count-to-merge`.
 const MERGE_MANIFESTS: u64 = 100;

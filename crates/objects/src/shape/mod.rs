@@ -2,6 +2,7 @@
 
 mod convert;
 mod decimal;
+mod uuids;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +16,8 @@ use millpond_connector::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 
 use self::convert::{Conversion, collected};
+pub(crate) use self::uuids::{UUID, uuid_mark};
 use crate::parquet::named;
-
-pub(crate) const UUID: DataType = DataType::FixedSizeBinary(16);
-
-/// Returns the metadata that tells a field of UUIDs from one of other bytes.
-pub(crate) fn uuid_mark() -> (String, String) {
-    (arrow_schema::extension::EXTENSION_TYPE_NAME_KEY.into(), "arrow.uuid".into())
-}
 
 fn failed(error: impl Into<millpond_connector::BoxError>) -> Error {
     Error::new(ErrorKind::Program, "cannot convert a column").with_source(error)

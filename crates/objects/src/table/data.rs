@@ -5,13 +5,12 @@ use std::path::Path;
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
-use millpond_connector::error::BoxError;
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, ErrorKind, Result};
 use parquet::arrow::ArrowWriter;
 
 use super::scalar::{Partition, Statistics, split};
-use super::{Layout, Log};
+use super::{DataFile, Layout, Log, failed};
 use crate::files::ObjectFiles;
 use crate::parquet::{COLUMNS_BYTES, frames, options};
 use crate::shape::Shape;
@@ -20,16 +19,6 @@ use crate::shape::Shape;
 const BUFFER_LIMIT_BYTES: usize = 256 << 20;
 /// Number of leading columns with statistics, as in Delta.
 const STATISTICS_LIMIT: usize = 32;
-
-/// A file that is written, but not committed.
-pub(crate) struct DataFile {
-    /// Relative to the table.
-    pub(crate) path: String,
-    pub(crate) partition: Partition,
-    pub(crate) bytes: i64,
-    pub(crate) rows: i64,
-    pub(crate) statistics: Vec<Statistics>,
-}
 
 /// A Parquet file that is built in memory.
 pub(crate) struct NewFile {
@@ -124,8 +113,4 @@ pub(super) fn write(
 pub(crate) fn check_exists(files: &ObjectFiles, path: &str) -> Result<()> {
     let gone = || Error::new(ErrorKind::Retry, format!("another program has deleted {path} before its commit"));
     files.open(Path::new(path), 0..0)?.map(drop).ok_or_else(gone)
-}
-
-pub(crate) fn failed(error: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::Program, "cannot write a file of the table").with_source(error)
 }

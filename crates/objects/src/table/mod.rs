@@ -5,25 +5,24 @@
 //!
 //! - `sink` is what programs configure
 //! - `writer` fences, and appends each shipment once
-//! - `schema` matches the columns of staged records with those of a table
+//! - `schema` matches the columns of staged records with those of a table, and `layout` describes the result
 //! - `data` writes Parquet files, and `scalar` finds their statistics and, with `transform`, their partitions
 
 pub(crate) mod data;
+mod layout;
 pub(crate) mod scalar;
 pub(crate) mod schema;
 pub(crate) mod sink;
+#[cfg_attr(not(feature = "iceberg"), allow(dead_code, reason = "Delta has only the identity"))]
 pub(crate) mod transform;
 pub(crate) mod writer;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use arrow_schema::Fields;
 use millpond_connector::{Error, ErrorKind, Result};
 
-use self::data::DataFile;
+pub(crate) use self::layout::{DataFile, Definition, Layout, failed, unsupported};
 use self::scalar::Partition;
-use self::transform::Transform;
 use crate::files::ObjectFiles;
 use crate::shape::Shape;
 
@@ -53,26 +52,6 @@ impl Marks {
         [("", self.batch_ms), ("/epoch", self.epoch), ("/fence", self.fence)]
             .map(|(suffix, value)| (format!("{writer}{suffix}"), value))
     }
-}
-
-/// What the program says about its table.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Definition {
-    pub(crate) partition_by: Vec<String>,
-    pub(crate) properties: BTreeMap<String, String>,
-}
-
-/// How records are written to a table.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Layout {
-    /// The columns of the records, with the types of the table.
-    pub(crate) fields: Fields,
-    /// Positions of the partition columns, each with its transform.
-    pub(crate) partition_by: Vec<(usize, Transform)>,
-    /// Positions of the columns that files contain.
-    pub(crate) stored: Vec<usize>,
-    /// Positions of the required columns in which an empty text would become null.
-    pub(crate) non_empty: Vec<usize>,
 }
 
 /// One commit of a writer.
@@ -131,10 +110,4 @@ pub(crate) fn random() -> Result<u128> {
 #[expect(clippy::disallowed_methods, reason = "other programs and the store compare it with their clocks")]
 pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
-}
-
-pub(crate) fn unsupported(feature: &str) -> Error {
-    Error::configuration(format!(
-        "the table uses {feature}, which this sink does not support. Write to a table without it"
-    ))
 }

@@ -12,9 +12,8 @@ use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::{DataType, FieldRef};
 use millpond_connector::Result;
 
-use super::Layout;
-use super::data::failed;
 use super::transform::Transform;
+use super::{Layout, failed};
 
 /// Longer texts are not recorded as bounds, because every reader loads all bounds.
 const BOUND_LIMIT_BYTES: usize = 64;

@@ -1,7 +1,5 @@
 //! [`Transform`]: derives a partition value from a column, by Iceberg's specification.
 
-#![cfg_attr(not(feature = "iceberg"), allow(dead_code, reason = "Delta has only the identity"))]
-
 use std::borrow::Cow;
 use std::fmt;
 

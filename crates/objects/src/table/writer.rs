@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond_connector::sink::{Records, SinkStart};
 use millpond_connector::{Error, ErrorKind, Result};
 
-use super::data::{self, DataFile};
-use super::{Commit, Layout, Log, Marks, UNCOMMITTED_LIMIT_MS, now_ms, race};
+use super::{Commit, DataFile, Layout, Log, Marks, UNCOMMITTED_LIMIT_MS, data, now_ms, race};
 use crate::files::ObjectFiles;
 use crate::format::{Stage, Table};
 use crate::parquet::frames;

@@ -1,30 +1,18 @@
-//! The calls of Kinesis that the source makes, with their answers and errors.
+//! The calls of Kinesis that the source makes.
 
 use std::sync::Arc;
 
-use base64::Engine;
 use millpond_connector::{Error, ErrorKind};
 use millpond_objects::aws::AwsClient;
-use serde::de::{DeserializeOwned, Error as _};
-use serde::{Deserialize, Deserializer};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+
+use super::answers::{Cause, ListedShard, Records, Shards, cause, parse_arn};
 
 /// Maximum length of an answer in an error.
 const SHOWN: usize = 300;
 /// Maximum number of pages in a list of shards. A page has up to 1,000.
 const PAGES_LIMIT: usize = 1000;
-
-/// Why a call has failed.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Cause {
-    Throttled,
-    /// Iterators and tokens are valid for five minutes.
-    Expired,
-    Missing,
-    Invalid,
-    Denied,
-    Other,
-}
 
 pub(super) enum Failure {
     Call(Cause, String),
@@ -38,91 +26,12 @@ impl From<Error> for Failure {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ListedShard {
-    pub(super) shard_id: String,
-    parent_shard_id: Option<String>,
-    adjacent_parent_shard_id: Option<String>,
-    sequence_number_range: Range,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Range {
-    starting_sequence_number: String,
-    ending_sequence_number: Option<String>,
-}
-
-impl ListedShard {
-    /// Returns the name of its position. A stream that was deleted and created again has the same ids, but other numbers.
-    pub(super) fn partition(&self) -> String {
-        format!("{} {}", self.shard_id, self.sequence_number_range.starting_sequence_number)
-    }
-
-    pub(super) fn parents(&self) -> impl Iterator<Item = &String> {
-        self.parent_shard_id.iter().chain(&self.adjacent_parent_shard_id)
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.sequence_number_range.ending_sequence_number.is_some()
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Shards {
-    shards: Option<Vec<ListedShard>>,
-    next_token: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Records {
-    pub(super) records: Vec<Record>,
-    pub(super) next_shard_iterator: Option<String>,
-    pub(super) millis_behind_latest: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Record {
-    #[serde(deserialize_with = "digits")]
-    pub(super) sequence_number: String,
-    pub(super) partition_key: Option<String>,
-    #[serde(deserialize_with = "base64")]
-    pub(super) data: Vec<u8>,
-    approximate_arrival_timestamp: Option<f64>,
-}
-
-impl Record {
-    pub(super) fn arrival_ms(&self) -> Option<u64> {
-        self.approximate_arrival_timestamp.map(|seconds| (seconds * 1000.0).round() as u64)
-    }
-}
-
-fn digits<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
-    let text = String::deserialize(input)?;
-    let is_valid = (1..=129).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    if is_valid { Ok(text) } else { Err(D::Error::custom("an invalid sequence number")) }
-}
-
-fn base64<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
-    base64::engine::general_purpose::STANDARD.decode(String::deserialize(input)?).map_err(D::Error::custom)
-}
-
 /// Where an iterator begins.
 pub(super) enum Seek<'a> {
     Oldest,
     Time(u64),
     At(&'a str),
     After(&'a str),
-}
-
-/// Returns the region and the name in `arn:aws:kinesis:REGION:ACCOUNT:stream/NAME`.
-pub(super) fn parse_arn(stream: &str) -> Option<(&str, &str)> {
-    let ["arn", _, "kinesis", region, _, resource] = stream.split(':').collect::<Vec<_>>()[..] else { return None };
-    Some((region, resource.strip_prefix("stream/")?))
 }
 
 /// A client of one stream.
@@ -213,28 +122,5 @@ impl Api {
             _ => "",
         };
         Failure::Call(cause, format!("{action} of stream {}: {what}{advice}", self.name))
-    }
-}
-
-/// Classifies an error by its type alone, because its message has names that the user has chosen.
-fn cause(answer: &[u8]) -> Cause {
-    let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
-    // The protocol allows `namespace#Type:address`.
-    let name = answer["__type"].as_str().and_then(|name| name.split(':').next()?.rsplit('#').next());
-    match name.unwrap_or_default().trim_end_matches("Exception") {
-        "ProvisionedThroughputExceeded" | "LimitExceeded" | "Throttling" | "KMSThrottling" => Cause::Throttled,
-        "ExpiredIterator" | "ExpiredNextToken" => Cause::Expired,
-        "ResourceNotFound" => Cause::Missing,
-        "InvalidArgument" | "Validation" => Cause::Invalid,
-        "AccessDenied"
-        | "NotAuthorized"
-        | "OptInRequired"
-        | "UnrecognizedClient"
-        | "InvalidClientTokenId"
-        | "InvalidSignature"
-        | "IncompleteSignature"
-        | "ExpiredToken" => Cause::Denied,
-        name if name.starts_with("KMS") => Cause::Denied,
-        _ => Cause::Other,
     }
 }

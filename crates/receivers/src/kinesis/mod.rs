@@ -1,7 +1,9 @@
 //! [`KinesisSource`]: the shards of a Kinesis stream, each with a position of its own.
 //!
-//! `reader` schedules the shards, `shard` reads one, `api` makes the calls, and `position` is what is stored.
+//! `reader` schedules the shards, `shard` reads one, `api` makes the calls, `answers` parses their results, and
+//! `position` is what is stored.
 
+mod answers;
 mod api;
 mod position;
 mod reader;
@@ -16,7 +18,8 @@ use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_local::{Receiver, ReceiverHandle, ReceiverSource};
 use millpond_objects::aws::AwsClient;
 
-use self::api::{Api, parse_arn};
+use self::answers::parse_arn;
+use self::api::Api;
 use self::position::Origin;
 use crate::policy::{self, RECORD_LIMIT_BYTES};
 

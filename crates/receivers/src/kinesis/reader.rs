@@ -12,7 +12,8 @@ use millpond_connector::Result;
 use millpond_connector::clock::Clock;
 
 use super::KinesisSource;
-use super::api::{Api, Cause, Failure, ListedShard};
+use super::answers::{Cause, ListedShard};
+use super::api::{Api, Failure};
 use super::position::{Origin, Position};
 use super::shard::{Shard, Stream, THROTTLED};
 use crate::policy::{self, Access, Handle};

@@ -9,7 +9,8 @@ use millpond_connector::source::OwnedRecord;
 use millpond_connector::{BatchTime, Result};
 
 use super::KinesisSource;
-use super::api::{Api, Cause, Failure, ListedShard, Records, Seek};
+use super::answers::{Cause, ListedShard, Records};
+use super::api::{Api, Failure, Seek};
 use super::position::{HOUR_MS, Origin, Position, SHORTEST_RETENTION_MS};
 use crate::policy::{self, Access, GROUP_BYTES, Handle};
 

@@ -1,0 +1,49 @@
+//! Descriptions of a table and its data files, and the errors that both formats report.
+
+use std::collections::BTreeMap;
+
+use arrow_schema::Fields;
+use millpond_connector::{BoxError, Error, ErrorKind};
+
+use super::scalar::{Partition, Statistics};
+use super::transform::Transform;
+
+/// What the program says about its table.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Definition {
+    pub(crate) partition_by: Vec<String>,
+    pub(crate) properties: BTreeMap<String, String>,
+}
+
+/// How records are written to a table.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Layout {
+    /// The columns of the records, with the types of the table.
+    pub(crate) fields: Fields,
+    /// Positions of the partition columns, each with its transform.
+    pub(crate) partition_by: Vec<(usize, Transform)>,
+    /// Positions of the columns that files contain.
+    pub(crate) stored: Vec<usize>,
+    /// Positions of the required columns in which an empty text would become null.
+    pub(crate) non_empty: Vec<usize>,
+}
+
+/// A file that is written, but not committed.
+pub(crate) struct DataFile {
+    /// Relative to the table.
+    pub(crate) path: String,
+    pub(crate) partition: Partition,
+    pub(crate) bytes: i64,
+    pub(crate) rows: i64,
+    pub(crate) statistics: Vec<Statistics>,
+}
+
+pub(crate) fn unsupported(feature: &str) -> Error {
+    Error::configuration(format!(
+        "the table uses {feature}, which this sink does not support. Write to a table without it"
+    ))
+}
+
+pub(crate) fn failed(error: impl Into<BoxError>) -> Error {
+    Error::new(ErrorKind::Program, "cannot write a file of the table").with_source(error)
+}
