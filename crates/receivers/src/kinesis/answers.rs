@@ -1,4 +1,6 @@
 //! Parses the answers and errors of Kinesis, and the ARN of a stream.
+//!
+//! The client limits an answer to 32 MiB, and `serde_json` its values to 128 levels. A sequence number has at most 129 digits.
 
 use base64::Engine;
 use serde::de::Error as _;
@@ -76,7 +78,9 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn arrival_ms(&self) -> Option<u64> {
-        self.approximate_arrival_timestamp.map(|seconds| (seconds * 1000.0).round() as u64)
+        self.approximate_arrival_timestamp
+            .map(|seconds| (seconds * 1000.0).round() as u64)
+            .filter(|ms| i64::try_from(*ms).is_ok())
     }
 }
 
@@ -93,7 +97,9 @@ fn base64<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<u8>, D::Error> {
 /// Returns the region and the name in `arn:aws:kinesis:REGION:ACCOUNT:stream/NAME`.
 pub(super) fn parse_arn(stream: &str) -> Option<(&str, &str)> {
     let ["arn", _, "kinesis", region, _, resource] = stream.split(':').collect::<Vec<_>>()[..] else { return None };
-    Some((region, resource.strip_prefix("stream/")?))
+    // The region becomes part of the name of a host.
+    let is_region = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    is_region.then_some((region, resource.strip_prefix("stream/")?))
 }
 
 /// Classifies an error by its type alone, because its message has names that the user has chosen.
