@@ -112,6 +112,8 @@ mod tests {
         for url in [
             "s3a://id:sesame@shop/in",
             "s3://id:12/sesame@x@shop",
+            "s3://ada@home:sesame@shop",
+            "az://shop?sig=a:b@sesame",
             "s3a:/id:sesame@shop",
             "hdfs://ada:sesame@name:8020",
             "az://shop/in?sv=1&sig=sesame",

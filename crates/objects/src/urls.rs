@@ -16,14 +16,18 @@ pub(crate) fn without_secrets(url: String) -> String {
     let rest = rest.trim_start_matches('/');
     // A secret may contain slashes, and so end this part early.
     let place = rest.split('/').next().unwrap_or_default();
-    let has_port = scheme == "hdfs"
-        && !place.contains('@')
-        && place.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok());
-    let has_password = !has_port && place.split('@').next().is_some_and(|login| login.contains(':'));
+    // The name of a user may contain `@`, but `container@account:443` is no login.
+    let has_password = place.rsplit_once(':').is_some_and(|(before, port)| {
+        let may_have_port =
+            (scheme == "hdfs" && !before.contains('@')) || (before.contains('@') && !before.contains(':'));
+        !may_have_port || port.parse::<u16>().is_err()
+    });
     let is_secret = |query: &str| {
         ["sig=", "signature=", "secret", "key=", "token="].iter().any(|name| query.to_lowercase().contains(name))
     };
     match (rest.rsplit_once('@'), rest.split_once('?')) {
+        // The last `@` can be part of either secret.
+        (_, Some((_, query))) if has_password && is_secret(query) => format!("{scheme}://{HIDDEN}"),
         (Some((_, address)), _) if has_password => {
             format!("{scheme}://{HIDDEN}@{}", address.split('?').next().unwrap_or_default())
         }
