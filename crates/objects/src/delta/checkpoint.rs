@@ -65,8 +65,11 @@ pub(super) fn read(files: &ObjectFiles, path: &str, has_files: bool, apply: &mut
         ProjectionMask::roots(file.parquet_schema(), kinds.filter_map(|kind| file.schema().index_of(kind).ok()));
     for rows in file.with_projection(columns).build().map_err(|error| unreadable(path, error))? {
         let rows = rows.map_err(|error| unreadable(path, error))?;
-        for (field, column) in rows.schema().fields().iter().zip(rows.columns()) {
-            (0..column.len()).for_each(|row| apply(field.name(), value_at(column, row)));
+        for kind in &fields() {
+            let Some(column) = rows.column_by_name(kind.name()) else { continue };
+            for row in 0..column.len() {
+                apply(kind.name(), value_at(kind, column, row).map_err(|error| unreadable(path, error))?);
+            }
         }
     }
     Ok(())

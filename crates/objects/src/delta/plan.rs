@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::protocol;
 use super::replay::State;
 use crate::shape::Shape;
-use crate::table::{Definition, Layout, schema};
+use crate::table::{Definition, Layout, malformed, schema};
 
 /// Returns the layout, and the actions that create the table or add columns.
 pub(super) fn plan(table: Option<&State>, definition: &Definition, shape: &Shape) -> Result<(Layout, Vec<Value>)> {
@@ -19,9 +19,10 @@ pub(super) fn plan(table: Option<&State>, definition: &Definition, shape: &Shape
     let before = protocol::check(&protocol, &metadata)?;
     let mut after = before.clone();
     let fields = schema::merge(&mut protocol::Words, &mut after, &shape.fields, "")?;
-    let names = schema::elements(&metadata["partitionColumns"]).iter().filter_map(Value::as_str);
-    let names: Vec<String> = names.map(str::to_owned).collect();
-    let partition_by = schema::partition_columns(&fields, &names, &definition.partition_by)?;
+    let names = serde_json::from_value::<Option<Vec<String>>>(metadata["partitionColumns"].clone());
+    let names = names.map_err(|_| malformed("`partitionColumns` is no list of names"))?.unwrap_or_default();
+    let columns = schema::parse_partitions(&fields, &names);
+    let partition_by = schema::partition_columns(&fields, &columns, &definition.partition_by)?;
     for ((at, _), name) in partition_by.iter().zip(&names) {
         let field = &fields[*at];
         if field.name() != name || matches!(field.data_type(), DataType::Binary | DataType::Decimal128(..)) {

@@ -1,4 +1,6 @@
 //! The columns of a checkpoint, and its rows as JSON.
+//!
+//! Only these columns are converted, which limits an action to three levels. The file has at most 1 GiB.
 
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
@@ -26,29 +28,38 @@ pub(super) fn fields() -> Fields {
     ])
 }
 
-pub(super) fn value_at(column: &dyn Array, row: usize) -> Value {
-    let all = |column: &dyn Array| (0..column.len()).map(|row| value_at(column, row)).collect::<Vec<_>>();
-    match column.data_type() {
-        _ if column.is_null(row) => Value::Null,
-        DataType::Boolean => column.as_boolean().value(row).into(),
-        DataType::Int32 => column.as_primitive::<Int32Type>().value(row).into(),
-        DataType::Int64 => column.as_primitive::<Int64Type>().value(row).into(),
-        DataType::Utf8 => column.as_string::<i32>().value(row).into(),
-        DataType::List(_) => all(&column.as_list::<i32>().value(row)).into(),
-        DataType::Map(..) => {
+/// Returns a value of a column that corresponds to `known`.
+///
+/// Fails if the value has another type. To skip it could lose the marks of a writer, or let a cleanup delete a live file.
+pub(super) fn value_at(known: &Field, column: &dyn Array, row: usize) -> Result<Value, String> {
+    use DataType::{Boolean, Int32, Int64, List, Map, Null, Struct, Utf8};
+    let texts = |column: &dyn Array| {
+        let text = Field::new(known.name(), Utf8, true);
+        (0..column.len()).map(|row| value_at(&text, column, row)).collect::<Result<Vec<_>, _>>()
+    };
+    Ok(match (known.data_type(), column.data_type()) {
+        (_, found) if *found == Null || column.is_null(row) => Value::Null,
+        (Boolean, Boolean) => column.as_boolean().value(row).into(),
+        (Int32 | Int64, Int32) => column.as_primitive::<Int32Type>().value(row).into(),
+        (Int32 | Int64, Int64) => column.as_primitive::<Int64Type>().value(row).into(),
+        (Utf8, Utf8) => column.as_string::<i32>().value(row).into(),
+        (List(_), List(_)) => texts(&column.as_list::<i32>().value(row))?.into(),
+        (Map(..), Map(..)) => {
             let entries = column.as_map().value(row);
-            all(entries.column(0))
-                .iter()
-                .map(|key| key.as_str().unwrap_or_default())
-                .zip(all(entries.column(1)))
-                .collect()
+            let keys = texts(entries.column(0))?;
+            keys.iter().map(|key| key.as_str().unwrap_or_default()).zip(texts(entries.column(1))?).collect()
         }
-        DataType::Struct(fields) => {
-            let columns = fields.iter().map(|field| field.name()).zip(column.as_struct().columns());
-            // Optional copies of other fields.
-            let columns = columns.filter(|(name, _)| !name.ends_with("_parsed"));
-            columns.map(|(name, column)| (name, value_at(column, row))).filter(|(_, value)| !value.is_null()).collect()
+        (Struct(parts), Struct(found)) => {
+            let mut object = serde_json::Map::new();
+            for (field, column) in found.iter().zip(column.as_struct().columns()) {
+                let Some((_, part)) = parts.find(field.name()) else { continue };
+                let value = value_at(part, column, row)?;
+                if !value.is_null() {
+                    object.insert(part.name().clone(), value);
+                }
+            }
+            object.into()
         }
-        _ => Value::Null,
-    }
+        (wanted, found) => return Err(format!("column `{}` is {found} instead of {wanted}", known.name())),
+    })
 }

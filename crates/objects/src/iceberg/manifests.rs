@@ -32,6 +32,7 @@ const REPLACED_LIMIT: usize = 20;
 const STATUS: i64 = 0;
 const EXISTING: i64 = 0;
 const ADDED: i64 = 1;
+const DELETED: i64 = 2;
 const SEQUENCE: i64 = 3;
 const FILE_SEQUENCE: i64 = 4;
 const DATA_FILE: i64 = 2;
@@ -203,7 +204,7 @@ impl<'a> NewSnapshot<'a> {
         }
         manifests.retain(|manifest| own(manifest).is_none_or(|path| !paths.contains(&path)));
         for path in paths {
-            entries.extend(self.read(&path)?);
+            entries.extend(self.read(&path)?.into_iter().filter(|entry| number(entry, STATUS) != DELETED));
         }
         entries.iter_mut().for_each(|entry| drop(entry.insert(STATUS, Number(EXISTING))));
         Ok(entries)

@@ -1,13 +1,18 @@
 //! [`Metadata`]: what the catalog says about a table, and whether this sink can write it.
+//!
+//! It has at most 256 MiB, like every answer of the catalog, and `serde_json` limits it to 128 levels.
+
+use std::collections::BTreeSet;
 
 use arrow_schema::{DataType, Field, Fields};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
+use super::{avro, ids};
 use crate::shape::Shape;
-use crate::table::schema::{self, Dialect, Slot, elements};
+use crate::table::schema::{self, Dialect, PartitionColumn, Slot, elements};
 use crate::table::transform::Transform;
-use crate::table::{Definition, Layout, unsupported};
+use crate::table::{Definition, Layout, malformed, unsupported};
 
 pub(super) struct Metadata(pub(super) Value);
 
@@ -58,25 +63,35 @@ impl Metadata {
             return Err(unsupported("`encryption.key-id`"));
         }
         self.folder("data").and(self.folder("metadata"))?;
+        let current = &table["current-snapshot-id"];
+        if !current.is_null() && *current != -1 && self.snapshot().is_null() {
+            return Err(malformed(&format!("its current snapshot {current} is missing")));
+        }
         let mut schema = find(&table["schemas"], "schema-id", &table["current-schema-id"]).clone();
         let mut words =
             Words { last_id: table["last-column-id"].as_i64().unwrap_or(0), schemas: elements(&table["schemas"]) };
         let fields = schema::merge(&mut words, &mut schema, &shape.fields, "")?;
         if table["last-column-id"] != words.last_id {
+            ids::check_last(table)?;
             let ids = elements(&table["schemas"]).iter().filter_map(|schema| schema["schema-id"].as_i64());
             schema["schema-id"] = ids.max().unwrap_or(0).saturating_add(1).into();
         }
-        let mut names = Vec::new();
+        ids::check_schema(&schema)?;
+        ids::check_spec(self.partition_spec())?;
+        check_partition_names(self.partition_spec())?;
+        let mut columns = Vec::new();
         for field in elements(&self.partition_spec()["fields"]) {
             let transform = field["transform"].as_str().and_then(Transform::parse);
             let transform =
                 transform.ok_or_else(|| unsupported(&format!("the partition transform {}", field["transform"])))?;
             // The records may still have an earlier name of the column.
-            let own = fields.iter().find(|own| field["source-id"] == id_of(own)).map(|own| own.name().as_str());
+            let at = fields.iter().position(|own| field["source-id"] == id_of(own));
+            let own = at.map(|at| fields[at].name().as_str());
             let name = own.or(find(&schema["fields"], "id", &field["source-id"])["name"].as_str());
-            names.push(transform.call(name.ok_or_else(|| unsupported("a nested partition column"))?));
+            let text = transform.call(name.ok_or_else(|| unsupported("a nested partition column"))?);
+            columns.push(PartitionColumn { text, transform, at });
         }
-        let partition_by = schema::partition_columns(&fields, &names, &definition.partition_by)?;
+        let partition_by = schema::partition_columns(&fields, &columns, &definition.partition_by)?;
         check_partitions(&fields, &partition_by)?;
         let layout = Layout { stored: (0..fields.len()).collect(), fields, partition_by, non_empty: Vec::new() };
         Ok(Plan { layout, schema, last_id: words.last_id })
@@ -95,6 +110,19 @@ fn check_partitions(fields: &Fields, columns: &[(usize, Transform)]) -> Result<(
     )))
 }
 
+/// Refuses names that a manifest cannot have.
+fn check_partition_names(spec: &Value) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    let mut names = elements(&spec["fields"]).iter().map(|field| field["name"].as_str().unwrap_or_default());
+    match names.find(|name| name.is_empty() || !seen.insert(avro::escaped(name))) {
+        Some("") => Err(malformed("a partition field has no name")),
+        Some(name) => {
+            Err(Error::configuration(format!("two partition fields are called `{name}`: rename one, or its column")))
+        }
+        None => Ok(()),
+    }
+}
+
 fn find<'a>(list: &'a Value, key: &str, id: &Value) -> &'a Value {
     elements(list).iter().find(|element| element[key] == *id).unwrap_or(&Value::Null)
 }
@@ -103,7 +131,8 @@ fn find<'a>(list: &'a Value, key: &str, id: &Value) -> &'a Value {
 pub(super) fn new_table(definition: &Definition, shape: &Shape) -> Result<Value> {
     let mut schema = schema::empty();
     let fields = schema::merge(&mut Words { last_id: 0, schemas: &[] }, &mut schema, &shape.fields, "")?;
-    let columns = schema::partition_columns(&fields, &definition.partition_by, &[])?;
+    let columns =
+        schema::partition_columns(&fields, &schema::parse_partitions(&fields, &definition.partition_by), &[])?;
     check_partitions(&fields, &columns)?;
     let spec = columns.into_iter().zip(1000..).map(|((at, transform), id)| {
         let column = fields[at].name();
@@ -119,6 +148,7 @@ pub(super) fn new_table(definition: &Definition, shape: &Shape) -> Result<Value>
     let mut properties = json!({"format-version": "2", "write.metadata.delete-after-commit.enabled": "true"});
     definition.properties.iter().for_each(|(key, value)| properties[key] = value.as_str().into());
     let spec = json!({"spec-id": 0, "fields": Value::from_iter(spec)});
+    check_partition_names(&spec)?;
     Ok(json!({"schema": schema, "partition-spec": spec, "properties": properties, "stage-create": false}))
 }
 

@@ -4,11 +4,12 @@
 //! snapshot, on the condition that no other snapshot came first. A fence is therefore a snapshot without new files.
 //!
 //! - `catalog` sends the requests
-//! - `metadata` reads what the catalog says about a table
+//! - `metadata` reads what the catalog says about a table, and `ids` checks the numbers in it
 //! - `manifests` lists data files, in the format of `avro`
 
 mod avro;
 mod catalog;
+mod ids;
 mod manifests;
 mod metadata;
 

@@ -47,3 +47,9 @@ pub(crate) fn unsupported(feature: &str) -> Error {
 pub(crate) fn failed(error: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::Program, "cannot write a file of the table").with_source(error)
 }
+
+pub(crate) fn malformed(what: &str) -> Error {
+    Error::configuration(format!(
+        "the metadata of the table is malformed: {what}. Restore it, or write to another table"
+    ))
+}

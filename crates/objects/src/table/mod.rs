@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millpond_connector::{Error, ErrorKind, Result};
 
-pub(crate) use self::layout::{DataFile, Definition, Layout, failed, unsupported};
+pub(crate) use self::layout::{DataFile, Definition, Layout, failed, malformed, unsupported};
 use self::scalar::Partition;
 use crate::files::ObjectFiles;
 use crate::shape::Shape;

@@ -2,6 +2,8 @@
 //!
 //! Delta and Iceberg both write schemas as JSON, with other words. The JSON is changed in place, which keeps comments and
 //! whatever else other programs have put there.
+//!
+//! `serde_json` limits a schema to 128 levels. A decimal has 1 to 38 digits, and a `fixed` 1 to 65,535 bytes.
 
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use arrow_schema::{DataType, Field, Fields, TimeUnit};
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
+use super::malformed;
 use super::transform::Transform;
 use crate::shape::{UUID, uuid_mark};
 
@@ -55,7 +58,10 @@ pub(crate) fn elements(array: &Value) -> &[Value] {
 /// Adds missing fields to `schema`, and returns `wanted` as they are written. `path` precedes their names in messages.
 pub(crate) fn merge(dialect: &mut dyn Dialect, schema: &mut Value, wanted: &Fields, path: &str) -> Result<Fields> {
     let fields = schema.get_mut("fields").and_then(Value::as_array_mut);
-    let fields = fields.ok_or_else(|| Error::configuration("the schema of the table is malformed"))?;
+    let fields = fields.ok_or_else(|| malformed("its schema lacks a list of fields"))?;
+    if let Some(field) = fields.iter().find(|field| !field["name"].is_string() || field["type"].is_null()) {
+        return Err(malformed(&format!("the column {field} lacks a name or a type")));
+    }
     let name_of = |field: &Value| field["name"].as_str().unwrap_or_default().to_owned();
     let (mut written, mut filled) = (Vec::new(), Vec::new());
     for field in wanted {
@@ -177,27 +183,43 @@ fn type_name(dialect: &dyn Dialect, data: &DataType) -> String {
     name.to_owned()
 }
 
+/// A partition column that is not checked yet.
+pub(crate) struct PartitionColumn {
+    /// As a program names it.
+    pub(crate) text: String,
+    pub(crate) transform: Transform,
+    /// Its position in the records, if they have it.
+    pub(crate) at: Option<usize>,
+}
+
+pub(crate) fn parse_partitions(fields: &Fields, texts: &[String]) -> Vec<PartitionColumn> {
+    let parse = |text: &String| {
+        let call = Transform::parse_call(text).filter(|_| fields.find(text).is_none());
+        let (transform, name) = call.unwrap_or((Transform::Identity, text));
+        PartitionColumn { text: text.clone(), transform, at: fields.find(name).map(|(at, _)| at) }
+    };
+    texts.iter().map(parse).collect()
+}
+
 /// Returns positions and transforms of a table's partition columns. `wanted` are those of the program, if it names any.
 pub(crate) fn partition_columns(
     fields: &Fields,
-    of_table: &[String],
+    of_table: &[PartitionColumn],
     wanted: &[String],
 ) -> Result<Vec<(usize, Transform)>> {
-    let parse = |text: &String| {
-        let call = Transform::parse_call(text).filter(|_| fields.find(text).is_none());
-        call.map_or((Transform::Identity, text.clone()), |(transform, name)| (transform, name.to_owned()))
-    };
-    if !wanted.is_empty() && !wanted.iter().map(parse).eq(of_table.iter().map(parse)) {
-        let what = format!("the table is partitioned by {of_table:?}, not by {wanted:?}: change `partition_by`");
+    let meaning = |column: &PartitionColumn| (column.at, column.transform);
+    if !wanted.is_empty() && !parse_partitions(fields, wanted).iter().map(meaning).eq(of_table.iter().map(meaning)) {
+        let texts = Vec::from_iter(of_table.iter().map(|column| &column.text));
+        let what = format!("the table is partitioned by {texts:?}, not by {wanted:?}: change `partition_by`");
         return Err(Error::configuration(what));
     }
     let mut columns = Vec::new();
-    for text in of_table {
+    for &PartitionColumn { ref text, transform, at } in of_table {
         let refused = |why: &str| Error::configuration(format!("cannot partition by `{text}`: {why}"));
-        let (transform, name) = parse(text);
         let unknown =
             || refused("the records have no such column. Iceberg's transforms look like `day(at)` or `bucket(16, id)`");
-        let (at, field) = fields.find(&name).ok_or_else(unknown)?;
+        let at = at.ok_or_else(unknown)?;
+        let field = &fields[at];
         if transform.result(field.data_type()).is_none() {
             return Err(refused(&format!(
                 "the column is {}. Choose another one, or set its `column_type`",

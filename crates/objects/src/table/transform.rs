@@ -31,7 +31,7 @@ impl fmt::Display for Transform {
 }
 
 impl Transform {
-    /// Parses the form in a table's metadata, such as `bucket[16]`.
+    /// Parses the form in a table's metadata, such as `bucket[16]`. The number is from 1 to `i32::MAX`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         use Transform::{Bucket, Day, Hour, Identity, Month, Truncate, Void, Year};
         let width = text.split(['[', ']']).nth(1).and_then(|width| width.parse().ok()).unwrap_or(1).max(1);
