@@ -121,6 +121,11 @@ mod kafka {
     }
 }
 
+// What those of `millpond-objects` need.
+
+mod objects;
+use objects::{files, shape, table};
+
 // What those of `millpond-console` need.
 
 #[path = "../../../crates/console/src/http.rs"]

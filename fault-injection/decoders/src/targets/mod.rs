@@ -7,6 +7,7 @@ mod kafka;
 mod log;
 mod logins;
 mod manifests;
+mod metadata;
 mod object_files;
 mod postgres;
 mod protocols;
@@ -44,6 +45,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "tables", run: tables::run },
     Target { name: "logins", run: logins::run },
     Target { name: "registry", run: registry::run },
+    Target { name: "metadata", run: metadata::run },
 ];
 
 /// Returns the target with this name.
