@@ -26,13 +26,17 @@ pub(super) fn run(input: &[u8]) {
         1 => drop(watched(bytes, |mut bytes| protocol::read_message(&mut bytes))),
         2 => {
             // The library believes each length up to this limit, and two bytes make a record.
-            within(FLAT_BYTES + apache_avro::util::max_allocation_bytes(64 << 10) + 512 * bytes.len(), bytes, |bytes| {
-                let mut input = protocol::Input(bytes);
-                if option % 2 == 1 {
-                    input.handshake()?;
-                }
-                input.call()
-            });
+            within(
+                FLAT_BYTES + apache_avro::util::max_allocation_bytes(64 << 10) + 512 * bytes.len(),
+                bytes,
+                |bytes| {
+                    let mut input = protocol::Input(bytes);
+                    if option % 2 == 1 {
+                        input.handshake()?;
+                    }
+                    input.call()
+                },
+            );
         }
         3 => {
             stable(bytes, Position::decode, |position| position.encode().into());
