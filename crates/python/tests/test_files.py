@@ -172,3 +172,18 @@ def test_a_lost_file_can_be_skipped(read, tmp_path):
 def test_a_wrong_option_is_named(options):
     with pytest.raises(ValueError, match=next(iter(options))):
         mp.FileSource("in", **options)
+
+
+@pytest.mark.parametrize(
+    ("text", "why"), [("a\nb", "Its end is incomplete"), ("a\n" * 100_000, "has a backlog")], ids=["end", "many"]
+)
+def test_a_stop_warns_of_what_it_leaves_in_a_file(tmp_path, caplog, text, why):
+    (tmp_path / "in").mkdir()
+    app, seen = mp.StreamingContext("app", directory=tmp_path / "pond", batch_interval=0.05), []
+    source = mp.FileSource(tmp_path / "in", existing_files=True, batch_limit_bytes=10)
+    app.source("in", source).for_each_batch(lambda batch, _: seen.extend(batch))
+    with (tmp_path / "in/export").open("w") as file:
+        print(text, end="", file=file, flush=True)
+        with app.start():
+            until("a line", lambda: seen)
+    until("the warning", lambda: why in caplog.text and "in/export" in caplog.text)

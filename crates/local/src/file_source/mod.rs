@@ -374,7 +374,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn stop_receiving(&mut self, _: std::time::Duration) -> Result<()> {
-        self.running()?.is_receiving = false;
+        self.running()?.stop_receiving();
         Ok(())
     }
 

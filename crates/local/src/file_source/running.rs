@@ -63,7 +63,7 @@ pub(super) struct Running {
     pub(super) parked: Parked,
     pub(super) planned: PlannedBatches,
     pub(super) report: Report,
-    pub(super) is_receiving: bool,
+    is_receiving: bool,
 }
 
 impl Running {
@@ -157,6 +157,19 @@ impl Running {
         let until_ms = *self.load_ms.get_or_insert_with(|| self.clock.wall_ms());
         let waits = |entry: &Entry| entry.rest != Rest::Unfinished && entry.live.due_ns / 1_000_000 <= until_ms;
         self.listed.is_some() && !self.queue.iter().any(|number| waits(&self.ledger.entries[*number]))
+    }
+
+    /// Warns of records that are left, because the results of a short run would otherwise look complete.
+    pub(super) fn stop_receiving(&mut self) {
+        self.is_receiving = false;
+        let mut waiting = self.queue.iter().map(|number| &self.ledger.entries[*number]);
+        let Some(entry) = waiting.find(|entry| self.has_backlog || entry.rest == Rest::Unfinished) else { return };
+        let why = match entry.rest {
+            Rest::Unfinished => "Its end is incomplete, such as a line without a line end, and waits for `quiet_time`",
+            _ => "The source has a backlog",
+        };
+        let path = self.place.full(&entry.file.path);
+        tracing::warn!("the pipeline stops before it has read all of {path:?}. {why}. The next start reads the rest");
     }
 
     pub(super) fn has_pending(&self) -> bool {
