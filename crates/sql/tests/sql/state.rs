@@ -159,7 +159,9 @@ fn queries_over_state_are_limited_in_time_and_release_their_files() {
     };
     let await_release = || wait_until(LIMIT, "closed files", || Ok((!has_open_files()).then_some(()))).unwrap();
     let tables = StateTables::new(pond.directory()).unwrap().timeout(Duration::MAX);
-    let abandoned = tables.query(ENDLESS).unwrap();
+    // It reads the state in each round. A query that no longer needs the files closes them at once.
+    let rounds = "with recursive t as (select 1 as n union all select n from t, counts) select count(*) from t";
+    let abandoned = tables.query(rounds).unwrap();
     assert!(has_open_files());
     drop(abandoned);
     await_release();
