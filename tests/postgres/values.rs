@@ -111,6 +111,42 @@ fn a_value_is_written_for_the_type_of_its_column() {
 }
 
 #[test]
+fn values_with_the_same_text_keep_their_own_meanings() {
+    let database = Database::with("SELECT");
+    let stored = |column: &str, records| database.after(database.create(&format!("v {column}")), records);
+    let mut own_row = Records::new();
+    own_row.push(None, Some(b"[1,2]"));
+    let found = [
+        stored("bytea", field("[1,2]")),
+        stored("bytea", field(Datum::from("[]"))),
+        stored("bytea[]", field(["[1]"])),
+        stored("bytea", field(json!([1, 2]))),
+        stored("bytea", own_row),
+        stored("jsonb", field(Some(Value::Null))),
+        stored("jsonb", field(None::<Value>)),
+        stored("text", field(Some(Value::Null))),
+    ];
+    assert_eq!(found, [r"\x5b312c325d", r"\x5b5d", r#"{"\\x5b315d"}"#, r"\x0102", r"\x0102", "null", "", ""]);
+}
+
+#[test]
+fn a_list_that_would_change_its_meaning_is_refused() {
+    let database = Database::with("SELECT");
+    let mixed = datum(&[Token::List(2), Token::Int(90), Token::Record("timedelta"), Token::Int(1)]);
+    let cases = [
+        ("bytea", field([1, 256]), "numbers from 0 to 255"),
+        ("bytea", field(vec![-1_i8]), "numbers from 0 to 255"),
+        ("bytea[]", field([[1, 256]]), "numbers from 0 to 255"),
+        ("interval[]", field(mixed), "Make each a timedelta"),
+    ];
+    for (column, records, advice) in cases {
+        let refusal = database.after(database.create(&format!("v {column}")), records);
+        assert!(refusal.contains("column `v` of table t") && refusal.contains(advice), "{refusal}");
+        assert_eq!(database.query("SELECT count(*) FROM t").trim(), "0");
+    }
+}
+
+#[test]
 fn digests_stay_those_of_the_releases_and_ignore_the_order_of_hash_maps() {
     let mut released = Records::new();
     released.push(None, Some(b"\\N\t[null]\t123\t90\t0"));

@@ -63,7 +63,7 @@ pub(crate) struct Column {
     pub(crate) types: Vec<u32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
-    /// Warns that it drops the offsets of times.
+    /// Warns of what its type does to values, such as dropping the offsets of times.
     pub(crate) warning: Once,
 }
 
@@ -324,13 +324,13 @@ mod tests {
                 warning: Once::new(),
             };
             let mut out = Vec::new();
-            crate::values::write(value.as_bytes(), &[], &column, &mut out);
+            crate::values::write(value.as_bytes(), &[crate::rows::note::mark::LIST], &column, &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
         assert_eq!(converted("[1, null ,[2.50]] ", Form::Plain, true), r#"{"1",NULL,{"2.50"}}"#);
         assert_eq!(converted(r#"["a \\"b\\" \\\\","c\\n"]"#, Form::Plain, true), r#"{"a \\"b\\" \\\\","c\n"}"#);
         assert_eq!(converted("[1,254]", Form::Bytes, false), r"\\x01fe");
-        assert_eq!(converted("[1,256]", Form::Bytes, false), "[1,256]");
+        assert_eq!(converted("[1.5]", Form::Bytes, false), "[1.5]");
         for other in ["[0:1]={1,2}", "[1,]", "[1", r#"["\\u0000"]"#] {
             assert_eq!(converted(other, Form::Plain, true), other);
         }

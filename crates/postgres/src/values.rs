@@ -5,7 +5,7 @@ use std::slice::Iter;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{Kind, Type};
 
 use crate::rows::note::mark;
 use crate::rows::{NULL, escape};
@@ -25,6 +25,7 @@ pub(crate) enum Form {
     Bytes,
     Interval,
     Timestamp,
+    Range,
 }
 
 impl Form {
@@ -34,6 +35,7 @@ impl Form {
             Type::BYTEA => Form::Bytes,
             Type::INTERVAL => Form::Interval,
             Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Timestamp,
+            other if matches!(other.kind(), Kind::Range(_)) => Form::Range,
             _ => return None,
         })
     }
@@ -62,34 +64,49 @@ pub(crate) fn may_be_for(value: &[u8], column: &Column) -> bool {
 }
 
 /// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
-pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) {
-    if column.types.contains(&Type::TIMESTAMP.oid()) && has_offset(value) {
-        column.warning.call_once(|| {
-            tracing::warn!(
-                "column `{}` is a timestamp without a zone, so Postgres keeps the local time of its values and drops their \
-                 offsets. Make it a timestamptz, or convert the values to UTC",
-                column.name
-            );
-        });
+/// Returns a reason if Postgres would accept the value with another meaning.
+pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    let is_list = marks.contains(&mark::LIST);
+    if !column.warning.is_completed()
+        && let Some(surprise) = surprise(value, is_list, column)
+    {
+        column.warning.call_once(|| tracing::warn!("column `{}` is {surprise}", column.name));
     }
+    let timedeltas = marks.iter().filter(|letter| **letter == mark::MICROSECONDS).count();
     // The mark of a list's type is its first.
     let mut writer = Writer {
         form: column.form,
         is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
         is_word: marks.first() == Some(&mark::WORD),
-        is_microseconds: marks.contains(&mark::MICROSECONDS),
+        timedeltas: (timedeltas > 0).then_some(timedeltas),
         marks: marks.iter(),
+        refusal: None,
     };
     let rewritten = match value {
-        NULL => (writer.is_json && column.is_not_null).then(|| "null".to_owned()),
+        NULL => (writer.is_json && (column.is_not_null || marks.contains(&mark::JSON_NULL))).then(|| "null".to_owned()),
         _ if column.is_array => writer.array(&unescape(value), 1),
-        _ if column.form == Form::Plain || marks.contains(&mark::LIST) && column.form == Form::Json => None,
-        _ => writer.single(&unescape(value)),
+        _ if column.form == Form::Plain || is_list && column.form == Form::Json => None,
+        _ => writer.single(&unescape(value), is_list),
     };
     let start = out.len();
     if rewritten.is_none_or(|text| escape(&text, out).is_err()) {
         out.truncate(start);
         out.extend_from_slice(value);
+    }
+    writer.refusal.map_or(Ok(()), Err)
+}
+
+/// Describes a column that gives the value a meaning which only some programs intend.
+fn surprise(value: &[u8], is_list: bool, column: &Column) -> Option<&'static str> {
+    match column.form {
+        Form::Timestamp if column.types.contains(&Type::TIMESTAMP.oid()) && has_offset(value) => Some(
+            "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets. Make it a \
+             timestamptz, or convert the values to UTC",
+        ),
+        Form::Range if is_list && !column.is_array && value.ends_with(b"]") => {
+            Some("a range, which includes both ends of a pair. To choose the bounds, write a text such as `[1,5)`")
+        }
+        _ => None,
     }
 }
 
@@ -102,9 +119,11 @@ struct Writer<'a> {
     form: Form,
     is_json: bool,
     is_word: bool,
-    is_microseconds: bool,
+    /// How many numbers of microseconds are still to come, if the value has any.
+    timedeltas: Option<usize>,
     /// The marks after that of the last `null`.
     marks: Iter<'a, u8>,
+    refusal: Option<&'static str>,
 }
 
 /// A `TimeDelta` is a list of these, and a `Duration` a struct.
@@ -117,15 +136,22 @@ struct Seconds {
 
 impl Writer<'_> {
     /// Returns `None` if the text stays as it is.
-    fn single(&self, text: &str) -> Option<String> {
+    fn single(&mut self, text: &str, is_list: bool) -> Option<String> {
         let is_document =
             || text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
         match self.form {
             Form::Json if self.is_json || self.is_word && !is_document() => serde_json::to_string(text).ok(),
-            Form::Bytes => serde_json::from_str::<Vec<u8>>(text).ok().map(|bytes| hex(&bytes)),
+            Form::Bytes if is_list => serde_json::from_str::<Vec<u8>>(text).ok().map(|bytes| hex(&bytes)).or_else(|| {
+                serde_json::from_str::<Vec<i128>>(text).ok()?;
+                self.refuse("a list for a bytea needs numbers from 0 to 255. Convert it to bytes, or make the column an array")
+            }),
             // With days, as Python counts them.
-            Form::Interval if self.is_microseconds => {
+            Form::Interval if self.timedeltas.is_some() => {
                 let us: i128 = text.parse().ok()?;
+                self.timedeltas = self.timedeltas?.checked_sub(1);
+                if self.timedeltas.is_none() {
+                    return self.refuse("a list has numbers without a unit beside a timedelta. Make each a timedelta");
+                }
                 Some(format!("{} days {}", us.div_euclid(DAY_US), hours(us.rem_euclid(DAY_US) * 1000)))
             }
             Form::Interval => {
@@ -136,8 +162,13 @@ impl Writer<'_> {
             Form::Timestamp => {
                 Some(text.strip_suffix(']')?.split_once('[').filter(|(time, _)| !time.is_empty())?.0.into())
             }
-            Form::Json | Form::Plain => None,
+            Form::Bytes | Form::Json | Form::Plain | Form::Range => None,
         }
+    }
+
+    fn refuse(&mut self, why: &'static str) -> Option<String> {
+        self.refusal = Some(why);
+        None
     }
 
     /// Returns the literal of an array, or `None` if `json` is no list.
@@ -160,10 +191,14 @@ impl Writer<'_> {
 
     fn element(&mut self, json: &str, dimension: usize) -> Option<String> {
         let text = match json.as_bytes().first()? {
-            b'n' => return Some(self.marks.find_map(instead_of_null).unwrap_or("NULL").into()),
+            b'n' => {
+                return Some(
+                    self.marks.find_map(|letter| instead_of_null(*letter, self.is_json)).unwrap_or("NULL").into(),
+                );
+            }
             _ if self.is_json => json.into(),
-            b'"' => serde_json::from_str(json).ok().map(|text: String| self.single(&text).unwrap_or(text))?,
-            first => match (self.form != Form::Json).then(|| self.single(json)).flatten() {
+            b'"' => serde_json::from_str(json).ok().map(|text: String| self.single(&text, false).unwrap_or(text))?,
+            first => match (self.form != Form::Json).then(|| self.single(json, *first == b'[')).flatten() {
                 None if *first == b'[' => return self.array(json, dimension + 1),
                 text => text.unwrap_or_else(|| json.into()),
             },
@@ -172,9 +207,10 @@ impl Writer<'_> {
     }
 }
 
-fn instead_of_null(letter: &u8) -> Option<&'static str> {
-    match *letter {
-        mark::NULL => Some("NULL"),
+fn instead_of_null(letter: u8, is_json: bool) -> Option<&'static str> {
+    match letter {
+        mark::JSON_NULL if is_json => Some("\"null\""),
+        mark::NULL | mark::JSON_NULL => Some("NULL"),
         mark::NAN => Some("NaN"),
         mark::INFINITY => Some("Infinity"),
         mark::NEGATIVE_INFINITY => Some("-Infinity"),

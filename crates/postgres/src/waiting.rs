@@ -110,7 +110,7 @@ impl Waiting {
                 copies.push((plan.target.clone(), Vec::new()));
                 copies.len() - 1
             });
-            run.write(plan, columns, &mut copies[at].1);
+            run.write(plan, &options.table, columns, &mut copies[at].1)?;
         }
         Ok(copies)
     }
@@ -125,14 +125,15 @@ impl Run {
         })
     }
 
-    fn write(&self, plan: &Plan, columns: &[Column], out: &mut Vec<u8>) {
+    fn write(&self, plan: &Plan, table: &str, columns: &[Column], out: &mut Vec<u8>) -> Result<(), String> {
         let targets = || plan.sources.iter().zip(plan.target.filled.iter().map(|at| &columns[*at]));
         let is_plain = |(source, column): (&Source, &Column)| {
             matches!(source, Source::Value(_)) && column.form == Form::Plain && !column.is_array
         };
         let has_none = self.layout.contains(&note::layout::NONE);
         if !has_none && targets().all(is_plain) {
-            return out.extend_from_slice(&self.rows);
+            out.extend_from_slice(&self.rows);
+            return Ok(());
         }
         let (mut texts, mut letters, mut start) = (Vec::new(), Vec::new(), 0);
         for row in self.rows.split_inclusive(|byte| *byte == b'\n') {
@@ -147,20 +148,25 @@ impl Run {
             let marks = marks.take_while(move |mark| mark.0 == start);
             for (number, (source, column)) in targets().enumerate() {
                 out.extend((number > 0).then_some(b'\t'));
+                let refused = |why| format!("cannot write to column `{}` of table {table}: {why}", column.name);
                 match *source {
                     Source::Null => out.extend_from_slice(NULL),
                     Source::Delta(at) => {
                         values::write(&[b"[", texts[at], b",", texts[at + 1], b"]"].concat(), &[], column, out)
+                            .map_err(refused)?
                     }
                     Source::Value(at) => {
                         letters.clear();
                         letters.extend(marks.clone().filter(|mark| usize::from(mark.1) == at).map(|mark| mark.2));
-                        values::write(texts[at], &letters, column, out);
+                        // Without a note, any value may be a list.
+                        letters.extend(self.layout.is_empty().then_some(note::mark::LIST));
+                        values::write(texts[at], &letters, column, out).map_err(refused)?;
                     }
                 }
             }
             out.push(b'\n');
             start += row.len();
         }
+        Ok(())
     }
 }

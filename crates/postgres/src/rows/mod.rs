@@ -42,7 +42,15 @@ pub struct Rows;
 
 impl<T: Serialize> Encode<T, ValueOnly> for Rows {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
-        let mut row = Row::default();
+        Rows::encode_with(record, false, out)
+    }
+}
+
+impl Rows {
+    /// With `is_json`, each value is written as a `serde_json::Value` is. It is for Python, which has no such type.
+    #[doc(hidden)]
+    pub fn encode_with<T: Serialize>(record: &T, is_json: bool, out: &mut Records) -> Result<()> {
+        let mut row = Row { is_json, ..Row::default() };
         put(&mut row, None, record)
             .map_err(|error| Error::new(ErrorKind::Program, format!("cannot encode a record as a row: {error}")))?;
         if row.names.is_empty() {
@@ -64,6 +72,8 @@ struct Row {
     marks: Vec<[u8; 3]>,
     /// Whether this is no row, and only collects the marks of a list's elements.
     is_list: bool,
+    /// Whether values of all types count as a `serde_json::Value`.
+    is_json: bool,
 }
 
 impl Row {
@@ -88,6 +98,10 @@ impl Row {
         self.marks.extend(letters.into_iter().map(|letter| [low, high, letter]));
     }
 
+    fn text_mark(&self, type_name: &str) -> Option<u8> {
+        if self.is_json { Some(mark::JSON) } else { note::text_mark(type_name) }
+    }
+
     fn letters(&self) -> impl Iterator<Item = u8> {
         self.marks.iter().map(|[.., letter]| *letter)
     }
@@ -96,7 +110,7 @@ impl Row {
 /// Appends a value: as columns if it has no name and consists of fields, else as one column.
 fn put<T: Serialize + ?Sized>(row: &mut Row, name: Option<&str>, value: &T) -> Result<(), Failed> {
     let of = type_name::<T>();
-    match value.serialize(Column { row, name, of }) {
+    match value.serialize(Column { row, name, of, is_some: false }) {
         Err(Failed::Nested) if row.is_list => Ok(()),
         Err(Failed::Nested) => {
             let json = json_of(value).map_err(|error| Failed::Other(error.to_string()))?;
@@ -106,7 +120,7 @@ fn put<T: Serialize + ?Sized>(row: &mut Row, name: Option<&str>, value: &T) -> R
                 if json.contains("null") || note::is_datum(of) {
                     put(&mut list, None, value)?;
                 }
-                row.mark(note::text_mark(of).into_iter().chain([mark::LIST]).chain(list.letters()));
+                row.mark(row.text_mark(of).into_iter().chain([mark::LIST]).chain(list.letters()));
             }
             escape(&json, row.column(name))
         }
@@ -164,6 +178,7 @@ struct Column<'r, 'n> {
     name: Option<&'n str>,
     /// The name of the value's type.
     of: &'static str,
+    is_some: bool,
 }
 
 impl<'r> Column<'r, '_> {
@@ -232,7 +247,7 @@ impl<'r> ser::Serializer for Column<'r, '_> {
         if self.row.is_list {
             return Ok(());
         }
-        self.row.mark(note::text_mark(self.of));
+        self.row.mark(self.row.text_mark(self.of));
         escape(value, self.row.column(self.name))
     }
 
@@ -241,7 +256,8 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_none(self) -> Result<(), Failed> {
-        let Column { row, name, of } = self;
+        let Column { row, name, of, .. } = self;
+        row.mark(row.is_json.then_some(mark::JSON));
         row.mark(row.is_list.then_some(mark::NULL));
         row.column(name).extend_from_slice(NULL);
         if name.is_none() && !row.is_list {
@@ -256,12 +272,14 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Failed> {
-        value.serialize(Column { of: type_name::<T>(), ..self })
+        value.serialize(Column { of: type_name::<T>(), is_some: true, ..self })
     }
 
     fn serialize_unit(self) -> Result<(), Failed> {
-        self.row.mark(note::text_mark(self.of));
-        Column { of: "()", ..self }.serialize_none()
+        let null = if self.is_some { mark::JSON_NULL } else { mark::NULL };
+        self.row.mark(self.row.text_mark(self.of).into_iter().chain([null]));
+        self.row.column(self.name).extend_from_slice(NULL);
+        Ok(())
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Result<(), Failed> {
@@ -274,7 +292,7 @@ impl<'r> ser::Serializer for Column<'r, '_> {
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<(), Failed> {
         self.row.mark((name == "timedelta").then_some(mark::MICROSECONDS));
-        self.serialize_some(value)
+        value.serialize(Column { of: type_name::<T>(), ..self })
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -401,7 +419,7 @@ impl SerializeMap for Entries<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
-        let mut column = Row::default();
+        let mut column = Row { is_json: self.row.is_json, ..Row::default() };
         put(&mut column, Some(&self.name), value)?;
         self.columns.insert(std::mem::take(&mut self.name), column);
         Ok(())

@@ -34,6 +34,8 @@ pub(crate) mod mark {
     pub(crate) const LIST: u8 = b'l';
     // A list has one of these for each `null` among its elements.
     pub(crate) const NULL: u8 = b'0';
+    /// `Some(Value::Null)`, also outside a list.
+    pub(crate) const JSON_NULL: u8 = b'o';
     pub(crate) const NAN: u8 = b'n';
     pub(crate) const INFINITY: u8 = b'+';
     pub(crate) const NEGATIVE_INFINITY: u8 = b'-';
