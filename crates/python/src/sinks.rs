@@ -25,10 +25,10 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         "json" => Format::Json,
         "csv" => Format::Csv,
         "datum" => Format::Datum,
-        _ => Format::Rows,
+        _ => Format::Rows { is_json: sink.flag("json_values")? },
     };
     let publisher = Publisher::new(match format {
-        Format::Csv | Format::Rows => "ROWS",
+        Format::Csv | Format::Rows { .. } => "ROWS",
         _ if sink.flag("own_json")? => "OWN_JSON",
         _ if sink.part("value_format")?.is_some() => "ROWS",
         _ => "FIELDS",
@@ -152,7 +152,9 @@ enum Format {
     /// Each record is a pair, whose value becomes JSON.
     KeyedJson,
     Csv,
-    Rows,
+    Rows {
+        is_json: bool,
+    },
     /// For a sink in Python, which gets the records back.
     Datum,
 }
@@ -207,7 +209,7 @@ impl Encoder {
             (Format::Json | Format::KeyedJson, _) => (None, Some(to_json(record)?.into())),
             (Format::Datum, _) => (None, Some(record.as_bytes().into())),
             (Format::Csv, _) => return CsvCells.encode(record, out),
-            (Format::Rows, _) => return Rows.encode(record, out),
+            (Format::Rows { is_json }, _) => return Rows::encode_with(record, is_json, out),
         };
         let written = key.iter().fold(out.record(), RecordWriter::key);
         let written = value.iter().fold(written, RecordWriter::value);

@@ -128,6 +128,25 @@ def test_each_type_arrives_as_its_value_in_python_alone_and_in_an_array(shop, tm
         copied(tmp_path, source, store, 6)
 
 
+@pytest.mark.parametrize("as_text", [False, True])
+def test_a_copy_of_a_table_keeps_its_json(shop, tmp_path, caplog, as_text):
+    documents = ['"123"', "123", '"dark"', '"[1]"', "[1]", "[[1], [2, 3]]", '{"a": "1"}', '""', "true", '"null"', "null"]
+    rows = ", ".join(f"({id}, '{one}', ARRAY[nullif('{one}'::jsonb, 'null'), '7'], '{one}')" for id, one in enumerate(documents))
+    psql(
+        shop,
+        f"""CREATE TABLE t (id int PRIMARY KEY, setting jsonb NOT NULL, history jsonb[], note text);
+        CREATE TABLE copy (LIKE t); INSERT INTO t VALUES {rows}""",
+    )
+    app = mp.StreamingContext("copy", directory=tmp_path, batch_interval=0.02)
+    changes = app.source("t", mp.PostgresSource(shop, "t"), dict[str, str | None] if as_text else dict)
+    sink = mp.PostgresSink(shop, "copy", json_values=not as_text)
+    changes.flat_map(lambda change: [change.row] if change.row else []).sink("copy", sink)
+    with app.start():
+        until("the copy", lambda: len(psql(shop, "TABLE copy")) == len(documents))
+    assert psql(shop, "TABLE copy ORDER BY id") == psql(shop, "TABLE t ORDER BY id")
+    assert [f"column setting has {what}" in caplog.text for what in ("a JSON string", "JSON's null")] == [not as_text] * 2
+
+
 @dataclass(frozen=True)
 class Plain:
     id: UUID

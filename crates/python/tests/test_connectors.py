@@ -407,11 +407,15 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     assert stored("clocks", "utc timestamp, berlin timestamp", times) == ["2026-03-01 11:00:00|2026-03-01 11:00:00"]
     until("the warning", lambda: "column `berlin` is a timestamp without a zone" in caplog.text)
     assert "column `utc`" not in caplog.text
+    assert stored("ranges", "chosen int4range, pair int4range", {"chosen": "[1,5]", "pair": (1, 5)}) == ["[1,6)|[1,6)"]
+    until("the warning", lambda: "column `pair` is a range, which includes both ends" in caplog.text)
+    assert "column `chosen`" not in caplog.text
     span = timedelta(seconds=90)
     columns, values, texts = zip(
         ("interval", span, "00:01:30"),
         ("interval[]", [-span, None], '{"-1 days +23:58:30",NULL}'),
         ("bigint", span, "90000000"),
+        ("bytea", "[1]", r"\x5b315d"),
         ("timestamptz", datetime(2026, 3, 1, 11, tzinfo=ZoneInfo("Europe/Berlin")), "2026-03-01 10:00:00+00"),
         ("numeric[]", [Decimal("1.50"), 10**20 + 1, 10**40], f"{{1.50,{10**20 + 1},{10**40}}}"),
         ("float8[]", [float("nan"), float("inf"), 0.12379999458789825], "{NaN,Infinity,0.12379999458789825}"),

@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _libraries, _loss, _parse, _rows, _typed, _types
+from millpond import _codec, _details, _libraries, _loss, _parse, _rows, _typed, _types
 from millpond.errors import _Document
 
 Cell = tuple[str, int, str | None]
@@ -37,6 +37,10 @@ _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in id
 _IN_ARRAY = re.compile(r'[{}]|"(?:[^"\\]|\\.)*"|[^{},]+', re.DOTALL)
 _BOXES = 1020
 _IN_BOXES = re.compile(r"[{}]|[^{};]+")
+_AMBIGUOUS: dict[type, str] = {
+    str: "a JSON string, which becomes a str. A PostgresSink needs json_values=True to write it as a string again",
+    type(None): "JSON's null, which becomes None, as NULL does",
+}
 _INTERVAL = re.compile(r"P(?:(-?\d+)D)?T?(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?")
 
 
@@ -91,7 +95,7 @@ class _Column:
     def read(self, cell: Cell, is_key: bool = False) -> Any:
         name, type_id, text = cell
         try:
-            value = None if text is None else self._plain(type_id, text)
+            value = None if text is None else self._plain(name, type_id, text)
             if is_key and text is not None and self._number is float and self._wanted is Any and type_id in _IDS[_Document]:
                 value = json.loads(text, parse_float=_exact)
             # A library checks the whole row, after the validators of the class.
@@ -99,7 +103,7 @@ class _Column:
         except (TypeError, ValueError) as error:
             raise ValueError(f"column {name}: {str(error).replace('the record', 'the value', 1)}") from error
 
-    def _plain(self, type_id: int, text: str) -> Any:
+    def _plain(self, column: str, type_id: int, text: str) -> Any:
         if self._wanted is str and not self._is_list:
             return text
         if type_id in _KINDS:
@@ -110,15 +114,18 @@ class _Column:
             cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
         if is_array:
             tokens = _IN_BOXES if type_id == _BOXES else _IN_ARRAY
-            return _array(text, functools.partial(self._scalar, str if self._wanted is str else cls), tokens)
-        return self._scalar(cls, text)
+            return _array(text, functools.partial(self._scalar, column, str if self._wanted is str else cls), tokens)
+        return self._scalar(column, cls, text)
 
-    def _scalar(self, cls: type, text: str) -> Any:
+    def _scalar(self, column: str, cls: type, text: str) -> Any:
         """A value that Python lacks, such as the date `infinity`, stays text."""
         try:
-            return json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
+            value = json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
             return text
+        if cls is _Document and self._wanted is Any and type(value) in _AMBIGUOUS:
+            _details.warn_once(f"column {column} has {_AMBIGUOUS[type(value)]}. To keep its JSON text, annotate it as str | None")
+        return value
 
 
 def _exact(text: str) -> float | Decimal:

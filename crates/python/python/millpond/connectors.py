@@ -259,6 +259,8 @@ class PostgresSink(Sink):
 
     None in place of a tuple or an object is NULL in each of its columns. None does not show which these are, so name them: those of
     tuples in `columns`, and those of an object that may be missing in `optional_columns`.
+
+    A `str` for a JSON column must contain JSON. With `json_values`, it becomes a JSON string instead, as a `PostgresSource` has read it.
     """
 
     def __init__(
@@ -273,6 +275,7 @@ class PostgresSink(Sink):
         server_timeout: Duration | None = None,
         statement_timeout: Duration | None = None,
         cursor_table: str | None = None,
+        json_values: bool = False,
     ) -> None:
         self._arguments = {
             "kind": "postgres",
@@ -286,4 +289,5 @@ class PostgresSink(Sink):
             "server_timeout": milliseconds(server_timeout, "server_timeout"),
             "statement_timeout": milliseconds(statement_timeout, "statement_timeout"),
             "cursor_table": cursor_table,
+            "json_values": json_values,
         }
