@@ -83,6 +83,8 @@ fn a_value_is_written_for_the_type_of_its_column() {
         ("interval", field(90), "00:01:30"),
         ("span", field(TimeDelta::milliseconds(-1500)), "-00:00:01.5"),
         ("interval[]", field([Duration::from_secs(90_000)]), "{25:00:00}"),
+        ("interval[]", field(vec![Some(TimeDelta::seconds(3)), None]), "{00:00:03,NULL}"),
+        ("interval[]", field([[1, 2]]), "{{00:00:01,00:00:02}}"),
         ("float8[]", field(floats), "{{NaN,NULL},{-Infinity,0.9372848283829921}}"),
         ("float4[]", field([f32::INFINITY, 0.1]), "{Infinity,0.1}"),
         ("numeric[]", field(vec![i128::MIN]), "{-170141183460469231731687303715884105728}"),
@@ -137,13 +139,30 @@ fn a_list_that_would_change_its_meaning_is_refused() {
         ("bytea", field([1, 256]), "numbers from 0 to 255"),
         ("bytea", field(vec![-1_i8]), "numbers from 0 to 255"),
         ("bytea[]", field([[1, 256]]), "numbers from 0 to 255"),
+        ("bytea", field([Some(1), None]), "numbers from 0 to 255"),
+        ("bytea", field([1.5]), "numbers from 0 to 255"),
+        ("bytea[]", field([[Some(1), None]]), "numbers from 0 to 255"),
         ("interval[]", field(mixed), "Make each a timedelta"),
+        ("interval", field("[1,2]"), "is no interval"),
+        ("interval", field(vec![1, 2]), "is no interval"),
+        ("interval", field((1, 2)), "is no interval"),
+        ("interval", field(json!([1, 2])), "is no interval"),
+        ("interval", field([5]), "is no interval"),
+        ("interval", field([TimeDelta::seconds(5)]), "is no interval"),
+        ("interval", field(datum(&[Token::List(1), Token::Record("timedelta"), Token::Int(1)])), "is no interval"),
+        ("interval", field(json!({"days": 5})), "is no interval"),
+        ("interval[]", field([json!({"days": 5})]), "is no interval"),
+        ("interval[]", field(["[1,2]"]), "is no interval"),
     ];
-    for (column, records, advice) in cases {
-        let refusal = database.after(database.create(&format!("v {column}")), records);
-        assert!(refusal.contains("column `v` of table t") && refusal.contains(advice), "{refusal}");
-        assert_eq!(database.query("SELECT count(*) FROM t").trim(), "0");
+    let mut unexplained = Vec::new();
+    for (number, (column, records, advice)) in cases.into_iter().enumerate() {
+        let outcome = database.after(database.create(&format!("v {column}")), records);
+        let is_empty = database.query("SELECT count(*) FROM t").trim() == "0";
+        if !(is_empty && outcome.contains("column `v` of table t") && outcome.contains(advice)) {
+            unexplained.push((number, outcome));
+        }
     }
+    assert_eq!(unexplained, []);
 }
 
 #[test]

@@ -21,7 +21,8 @@ const NUMBER: &str = "millpond_number";
 const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> '' OR a.attidentity = 'a' AND a.attname::text <> ALL ($2), \
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = a.attrelid AND \
-                       adnum = a.attnum AND pg_get_expr(adbin, adrelid) ~ '^[^'']*([(]|CURRENT_|LOCALTIME)') \
+                       adnum = a.attnum AND pg_get_expr(adbin, adrelid) ~ '^[^'']*([(]|CURRENT_|LOCALTIME)'), \
+                       EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
@@ -101,7 +102,10 @@ impl Table {
         let rows = session.run(&what, session.client().query(COLUMNS, &[name, &keys]))?;
         let column = |row: &tokio_postgres::Row| Column {
             name: row.get(0),
-            form: row.get::<_, Vec<u32>>(1).into_iter().find_map(Form::of).unwrap_or(Form::Plain),
+            form: match row.get("is_range") {
+                true => Form::Range,
+                false => row.get::<_, Vec<u32>>(1).into_iter().find_map(Form::of).unwrap_or(Form::Plain),
+            },
             is_array: row.get(2),
             is_generated: row.get(3),
             is_not_null: row.get(4),
@@ -330,7 +334,7 @@ mod tests {
         assert_eq!(converted("[1, null ,[2.50]] ", Form::Plain, true), r#"{"1",NULL,{"2.50"}}"#);
         assert_eq!(converted(r#"["a \\"b\\" \\\\","c\\n"]"#, Form::Plain, true), r#"{"a \\"b\\" \\\\","c\n"}"#);
         assert_eq!(converted("[1,254]", Form::Bytes, false), r"\\x01fe");
-        assert_eq!(converted("[1.5]", Form::Bytes, false), "[1.5]");
+        assert_eq!(converted("[true]", Form::Bytes, false), "[true]");
         for other in ["[0:1]={1,2}", "[1,]", "[1", r#"["\\u0000"]"#] {
             assert_eq!(converted(other, Form::Plain, true), other);
         }

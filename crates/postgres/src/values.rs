@@ -5,11 +5,12 @@ use std::slice::Iter;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio_postgres::types::{Kind, Type};
+use tokio_postgres::types::Type;
 
 use crate::rows::note::mark;
 use crate::rows::{NULL, escape};
 use crate::table::Column;
+use Unwritten::{Refused, Stays};
 
 /// Maximum number of dimensions of an array in Postgres.
 const DIMENSION_LIMIT: usize = 6;
@@ -35,7 +36,6 @@ impl Form {
             Type::BYTEA => Form::Bytes,
             Type::INTERVAL => Form::Interval,
             Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Timestamp,
-            other if matches!(other.kind(), Kind::Range(_)) => Form::Range,
             _ => return None,
         })
     }
@@ -78,22 +78,28 @@ pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u
         form: column.form,
         is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
         is_word: marks.first() == Some(&mark::WORD),
+        is_typed: marks.contains(&mark::TYPED),
+        is_array: column.is_array,
         timedeltas: (timedeltas > 0).then_some(timedeltas),
         marks: marks.iter(),
-        refusal: None,
     };
     let rewritten = match value {
-        NULL => (writer.is_json && (column.is_not_null || marks.contains(&mark::JSON_NULL))).then(|| "null".to_owned()),
+        NULL if writer.is_json && (column.is_not_null || marks.contains(&mark::JSON_NULL)) => Ok("null".to_owned()),
+        NULL => Err(Stays),
         _ if column.is_array => writer.array(&unescape(value), 1),
-        _ if column.form == Form::Plain || is_list && column.form == Form::Json => None,
+        _ if column.form == Form::Plain || is_list && column.form == Form::Json => Err(Stays),
         _ => writer.single(&unescape(value), is_list),
     };
     let start = out.len();
-    if rewritten.is_none_or(|text| escape(&text, out).is_err()) {
-        out.truncate(start);
-        out.extend_from_slice(value);
+    match rewritten {
+        Err(Refused(why)) => return Err(why),
+        Ok(text) if escape(&text, out).is_ok() => {}
+        _ => {
+            out.truncate(start);
+            out.extend_from_slice(value);
+        }
     }
-    writer.refusal.map_or(Ok(()), Err)
+    Ok(())
 }
 
 /// Describes a column that gives the value a meaning which only some programs intend.
@@ -106,8 +112,17 @@ fn surprise(value: &[u8], is_list: bool, column: &Column) -> Option<&'static str
         Form::Range if is_list && !column.is_array && value.ends_with(b"]") => {
             Some("a range, which includes both ends of a pair. To choose the bounds, write a text such as `[1,5)`")
         }
+        Form::Bytes if is_list && !column.is_array && value.starts_with(b"[") && !is_numbers(&value[1..]) => {
+            Some("a bytea, which stores a list of anything but bytes as its JSON text. Make it an array or a jsonb")
+        }
         _ => None,
     }
+}
+
+/// Returns whether the rest of a list in JSON is empty, or has numbers and nothing else but `null`.
+fn is_numbers(rest: &[u8]) -> bool {
+    rest == b"]"
+        || rest.iter().any(u8::is_ascii_digit) && rest.iter().all(|byte| b"0123456789+-.e, null]".contains(byte))
 }
 
 /// Returns whether a text has a time whose offset from UTC is not zero.
@@ -115,15 +130,22 @@ fn has_offset(text: &[u8]) -> bool {
     text.windows(6).any(|part| matches!(part, [b'+' | b'-', _, _, b':', _, _]) && !part.ends_with(b"00:00"))
 }
 
+/// Why a value gets no new text.
+enum Unwritten {
+    Stays,
+    Refused(&'static str),
+}
+
 struct Writer<'a> {
     form: Form,
     is_json: bool,
     is_word: bool,
+    is_typed: bool,
+    is_array: bool,
     /// How many numbers of microseconds are still to come, if the value has any.
     timedeltas: Option<usize>,
     /// The marks after that of the last `null`.
     marks: Iter<'a, u8>,
-    refusal: Option<&'static str>,
 }
 
 /// A `TimeDelta` is a list of these, and a `Duration` a struct.
@@ -135,76 +157,81 @@ struct Seconds {
 }
 
 impl Writer<'_> {
-    /// Returns `None` if the text stays as it is.
-    fn single(&mut self, text: &str, is_list: bool) -> Option<String> {
-        let is_document =
-            || text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
+    fn single(&mut self, text: &str, is_list: bool) -> Result<String, Unwritten> {
         match self.form {
-            Form::Json if self.is_json || self.is_word && !is_document() => serde_json::to_string(text).ok(),
-            Form::Bytes if is_list => serde_json::from_str::<Vec<u8>>(text).ok().map(|bytes| hex(&bytes)).or_else(|| {
-                serde_json::from_str::<Vec<i128>>(text).ok()?;
-                self.refuse("a list for a bytea needs numbers from 0 to 255. Convert it to bytes, or make the column an array")
-            }),
-            // With days, as Python counts them.
-            Form::Interval if self.timedeltas.is_some() => {
-                let us: i128 = text.parse().ok()?;
-                self.timedeltas = self.timedeltas?.checked_sub(1);
-                if self.timedeltas.is_none() {
-                    return self.refuse("a list has numbers without a unit beside a timedelta. Make each a timedelta");
-                }
-                Some(format!("{} days {}", us.div_euclid(DAY_US), hours(us.rem_euclid(DAY_US) * 1000)))
+            Form::Json if self.is_json || self.is_word && !is_document(text) => {
+                serde_json::to_string(text).or(Err(Stays))
             }
-            Form::Interval => {
-                let Seconds { secs, nanos } = serde_json::from_str(text).ok()?;
-                Some(hours(i128::from(secs) * SECOND_NS + i128::from(nanos)))
-            }
+            Form::Bytes if is_list => match serde_json::from_str::<Vec<u8>>(text) {
+                Ok(bytes) => Ok(hex(&bytes)),
+                Err(_) if text.as_bytes().strip_prefix(b"[").is_some_and(is_numbers) => Err(Refused(
+                    "a list for a bytea needs numbers from 0 to 255. Convert it to bytes, or make the column an array",
+                )),
+                Err(_) => Err(Stays),
+            },
+            Form::Interval => self.interval(text, is_list),
             // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
-            Form::Timestamp => {
-                Some(text.strip_suffix(']')?.split_once('[').filter(|(time, _)| !time.is_empty())?.0.into())
-            }
-            Form::Bytes | Form::Json | Form::Plain | Form::Range => None,
+            Form::Timestamp => match text.split_once('[') {
+                Some((time, zone)) if !time.is_empty() && zone.ends_with(']') => Ok(time.into()),
+                _ => Err(Stays),
+            },
+            Form::Bytes | Form::Json | Form::Plain | Form::Range => Err(Stays),
         }
     }
 
-    fn refuse(&mut self, why: &'static str) -> Option<String> {
-        self.refusal = Some(why);
-        None
+    fn interval(&mut self, text: &str, is_list: bool) -> Result<String, Unwritten> {
+        if let (Some(left), Ok(us)) = (&mut self.timedeltas, text.parse::<i128>()) {
+            let mixed = Refused("a list has numbers without a unit beside a timedelta. Make each a timedelta");
+            *left = left.checked_sub(1).ok_or(mixed)?;
+            // With days, as Python counts them.
+            return Ok(format!("{} days {}", us.div_euclid(DAY_US), hours(us.rem_euclid(DAY_US) * 1000)));
+        }
+        match serde_json::from_str(text) {
+            Ok(Seconds { secs, nanos }) if is_list && self.is_typed || text.starts_with('{') => {
+                Ok(hours(i128::from(secs) * SECOND_NS + i128::from(nanos)))
+            }
+            _ if is_list && self.is_array || !is_document(text) => Err(Stays),
+            // Postgres would skip the brackets, and read a number as seconds.
+            _ => Err(Refused("a list or a map is no interval. Write a duration, or a text such as `5 days`")),
+        }
     }
 
-    /// Returns the literal of an array, or `None` if `json` is no list.
-    fn array(&mut self, json: &str, dimension: usize) -> Option<String> {
-        let mut rest = json.strip_prefix('[').filter(|_| dimension <= DIMENSION_LIMIT)?.trim();
+    /// Returns the literal of an array, if `json` is a list.
+    fn array(&mut self, json: &str, dimension: usize) -> Result<String, Unwritten> {
+        let mut rest = json.strip_prefix('[').filter(|_| dimension <= DIMENSION_LIMIT).ok_or(Stays)?.trim();
         let mut out = String::from("{");
         while rest != "]" {
             if out.len() > 1 {
-                rest = rest.strip_prefix(',')?.trim_start();
+                rest = rest.strip_prefix(',').ok_or(Stays)?.trim_start();
                 out.push(',');
             }
             let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
-            values.next()?.ok()?;
+            values.next().and_then(Result::ok).ok_or(Stays)?;
             let (element, after) = rest.split_at(values.byte_offset());
             out += &self.element(element, dimension)?;
             rest = after.trim_start();
         }
-        Some(out + "}")
+        Ok(out + "}")
     }
 
-    fn element(&mut self, json: &str, dimension: usize) -> Option<String> {
-        let text = match json.as_bytes().first()? {
-            b'n' => {
-                return Some(
-                    self.marks.find_map(|letter| instead_of_null(*letter, self.is_json)).unwrap_or("NULL").into(),
-                );
-            }
-            _ if self.is_json => json.into(),
-            b'"' => serde_json::from_str(json).ok().map(|text: String| self.single(&text, false).unwrap_or(text))?,
-            first => match (self.form != Form::Json).then(|| self.single(json, *first == b'[')).flatten() {
-                None if *first == b'[' => return self.array(json, dimension + 1),
-                text => text.unwrap_or_else(|| json.into()),
-            },
+    fn element(&mut self, json: &str, dimension: usize) -> Result<String, Unwritten> {
+        if json == "null" {
+            return Ok(self.marks.find_map(|letter| instead_of_null(*letter, self.is_json)).unwrap_or("NULL").into());
+        }
+        let (is_text, is_list) = (json.starts_with('"') && !self.is_json, json.starts_with('[') && !self.is_json);
+        let text: String = if is_text { serde_json::from_str(json).or(Err(Stays))? } else { json.into() };
+        let rewritten = if is_text || self.form != Form::Json { self.single(&text, is_list) } else { Err(Stays) };
+        let text = match rewritten {
+            Err(Stays) if is_list => return self.array(json, dimension + 1),
+            Err(Stays) => text,
+            other => other?,
         };
-        Some(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")))
+        Ok(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")))
     }
+}
+
+fn is_document(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 fn instead_of_null(letter: u8, is_json: bool) -> Option<&'static str> {

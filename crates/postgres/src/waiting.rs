@@ -152,8 +152,8 @@ impl Run {
                 match *source {
                     Source::Null => out.extend_from_slice(NULL),
                     Source::Delta(at) => {
-                        values::write(&[b"[", texts[at], b",", texts[at + 1], b"]"].concat(), &[], column, out)
-                            .map_err(refused)?
+                        let pair = [b"[", texts[at], b",", texts[at + 1], b"]"].concat();
+                        values::write(&pair, &[note::mark::LIST, note::mark::TYPED], column, out).map_err(refused)?;
                     }
                     Source::Value(at) => {
                         letters.clear();

@@ -410,6 +410,13 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     assert stored("ranges", "chosen int4range, pair int4range", {"chosen": "[1,5]", "pair": (1, 5)}) == ["[1,6)|[1,6)"]
     until("the warning", lambda: "column `pair` is a range, which includes both ends" in caplog.text)
     assert "column `chosen`" not in caplog.text
+    types = "CREATE TYPE floats AS RANGE (subtype = float8); CREATE DOMAIN prices AS floats"
+    subprocess.run(["psql", "-Xq", postgres, "-c", types], check=True)
+    record = {"own": (1, 5), "domain": [1, 5], "texts": ["a"], "octets": [1]}
+    assert stored("own", "own floats, domain prices, texts bytea, octets bytea", record) == [r"[1,5]|[1,5]|\x5b2261225d|\x01"]
+    warnings = ("`own` is a range", "`domain` is a range", "`texts` is a bytea")
+    until("the warnings", lambda: all(warning in caplog.text for warning in warnings))
+    assert "column `octets`" not in caplog.text
     span = timedelta(seconds=90)
     columns, values, texts = zip(
         ("interval", span, "00:01:30"),

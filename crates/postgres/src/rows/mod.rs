@@ -5,6 +5,7 @@
 //! [`note`] lets the sink rewrite the row when it knows the columns.
 
 pub(crate) mod note;
+mod row;
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use serde::ser::{
 
 use crate::values::hex;
 use note::{layout, mark};
+use row::Row;
 
 pub(crate) const NULL: &[u8] = b"\\N";
 
@@ -50,7 +52,7 @@ impl Rows {
     /// With `is_json`, each value is written as a `serde_json::Value` is. It is for Python, which has no such type.
     #[doc(hidden)]
     pub fn encode_with<T: Serialize>(record: &T, is_json: bool, out: &mut Records) -> Result<()> {
-        let mut row = Row { is_json, ..Row::default() };
+        let mut row = Row::reused(is_json);
         put(&mut row, None, record)
             .map_err(|error| Error::new(ErrorKind::Program, format!("cannot encode a record as a row: {error}")))?;
         if row.names.is_empty() {
@@ -58,52 +60,8 @@ impl Rows {
         }
         let names = row.is_named.then_some(&row.names[..]);
         out.push_noted(names, &row.values, &[&row.layout, &[0], row.marks.as_flattened()]);
+        row.keep();
         Ok(())
-    }
-}
-
-#[derive(Default)]
-struct Row {
-    names: Vec<u8>,
-    values: Vec<u8>,
-    is_named: bool,
-    count: u16,
-    layout: Vec<u8>,
-    marks: Vec<[u8; 3]>,
-    /// Whether this is no row, and only collects the marks of a list's elements.
-    is_list: bool,
-    /// Whether values of all types count as a `serde_json::Value`.
-    is_json: bool,
-}
-
-impl Row {
-    /// Begins the next column.
-    fn column(&mut self, name: Option<&str>) -> &mut Vec<u8> {
-        if !self.names.is_empty() {
-            self.values.push(b'\t');
-        }
-        if let Some(name) = name {
-            self.is_named = true;
-            self.names.extend_from_slice(name.as_bytes());
-        }
-        self.names.push(0);
-        self.layout.push(layout::VALUE);
-        self.count = self.count.wrapping_add(1);
-        &mut self.values
-    }
-
-    /// Marks the next column.
-    fn mark(&mut self, letters: impl IntoIterator<Item = u8>) {
-        let [low, high] = self.count.to_le_bytes();
-        self.marks.extend(letters.into_iter().map(|letter| [low, high, letter]));
-    }
-
-    fn text_mark(&self, type_name: &str) -> Option<u8> {
-        if self.is_json { Some(mark::JSON) } else { note::text_mark(type_name) }
-    }
-
-    fn letters(&self) -> impl Iterator<Item = u8> {
-        self.marks.iter().map(|[.., letter]| *letter)
     }
 }
 
@@ -120,7 +78,9 @@ fn put<T: Serialize + ?Sized>(row: &mut Row, name: Option<&str>, value: &T) -> R
                 if json.contains("null") || note::is_datum(of) {
                     put(&mut list, None, value)?;
                 }
-                row.mark(row.text_mark(of).into_iter().chain([mark::LIST]).chain(list.letters()));
+                row.mark(
+                    row.text_mark(of).into_iter().chain([mark::LIST]).chain(note::list_mark(of)).chain(list.letters()),
+                );
             }
             escape(&json, row.column(name))
         }

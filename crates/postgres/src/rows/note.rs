@@ -32,6 +32,8 @@ pub(crate) mod mark {
     /// Numbers are microseconds.
     pub(crate) const MICROSECONDS: u8 = b'm';
     pub(crate) const LIST: u8 = b'l';
+    /// The list comes from a type such as `TimeDelta`, so a pair in it can be seconds and nanoseconds.
+    pub(crate) const TYPED: u8 = b't';
     // A list has one of these for each `null` among its elements.
     pub(crate) const NULL: u8 = b'0';
     /// `Some(Value::Null)`, also outside a list.
@@ -78,6 +80,12 @@ pub(super) fn text_mark(type_name: &str) -> Option<u8> {
         return None;
     }
     Some(if innermost.ends_with("serde_json::value::Value") { mark::JSON } else { mark::WORD })
+}
+
+/// Returns the mark for a list that a type of its own has written, unlike a `Vec`, an array or a tuple of numbers.
+pub(super) fn list_mark(type_name: &str) -> Option<u8> {
+    let is_named = type_name.rsplit('<').next().is_some_and(|innermost| innermost.contains("::"));
+    (is_named && text_mark(type_name) == Some(mark::WORD)).then_some(mark::TYPED)
 }
 
 pub(super) fn is_datum(type_name: &str) -> bool {

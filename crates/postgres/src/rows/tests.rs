@@ -86,3 +86,13 @@ fn the_name_of_a_type_shows_what_is_missing() {
     assert_eq!([layout::<&str>(), layout::<std::borrow::Cow<str>>(), layout::<Vec<(u8, Visits)>>()], ["v"; 3]);
     assert_eq!(layout::<Box<(u8, Option<[String; 2]>, HashMap<u8, u8>, (Visits,), ())>>(), "-(0(00)?(?)0)");
 }
+
+#[test]
+fn a_row_has_nothing_of_the_one_before() {
+    let mut out = Records::new();
+    Rows.encode(&("a", f64::NAN), &mut out).unwrap();
+    Rows::encode_with(&Visits::default(), true, &mut out).unwrap();
+    Rows.encode(&("a", f64::NAN), &mut out).unwrap();
+    let rows: Vec<_> = out.iter().map(|row| (row.key(), row.value(), row.note())).collect();
+    assert_eq!(rows[0], rows[2]);
+}
