@@ -192,8 +192,8 @@ impl PartitionedLog for Numbered {
     }
 }
 
-#[derive(Default)]
-struct Partitioned(Numbered, Numbers);
+/// The function chooses the partition of a number.
+struct Partitioned(Numbered, Numbers, fn(u64) -> usize);
 
 impl SourceHarness for Partitioned {
     type Source = PartitionedSource<Numbered, Utf8>;
@@ -205,12 +205,18 @@ impl SourceHarness for Partitioned {
 
     fn give(&mut self, count: usize) -> Vec<String> {
         let numbers = self.1.next(count);
-        numbers.iter().for_each(|number| self.0.0.lock().unwrap()[*number as usize % 3].push(*number));
+        numbers.iter().for_each(|number| self.0.0.lock().unwrap()[self.2(*number)].push(*number));
         numbers.iter().map(u64::to_string).collect()
     }
 }
 
 #[test]
 fn a_partitioned_log() {
-    source::run(Partitioned::default);
+    source::run(|| Partitioned(Numbered::default(), Numbers::default(), |number| number as usize % 3));
+}
+
+#[test]
+fn a_partitioned_log_whose_small_partitions_get_their_minimum() {
+    let skewed = |number| 2_u64.saturating_sub(number / 3) as usize;
+    source::run(|| Partitioned(Numbered::default(), Numbers::default(), skewed));
 }

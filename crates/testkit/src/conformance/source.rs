@@ -170,7 +170,7 @@ pub fn planning_a_batch_again_changes_nothing<H: SourceHarness>(harness: H) {
 }
 
 /// With a record limit, batches stay within it, and all records arrive. A receiver may exceed the limit, because it
-/// takes whole blocks.
+/// takes whole blocks. A partition whose share of the limit is zero may still give one record.
 pub fn a_limit_on_records_is_kept<H: SourceHarness>(harness: H) {
     let mut world = World::new(harness);
     let mut source = world.started();
@@ -181,7 +181,8 @@ pub fn a_limit_on_records_is_kept<H: SourceHarness>(harness: H) {
         let request = world.request(Some(7));
         let plan = source.plan(&request).expect("a plan");
         if source.replay() == Replay::ByPosition {
-            assert!(plan.records <= 7, "{} records", plan.records);
+            let other_partitions = plan.positions.len().saturating_sub(1) as u64;
+            assert!(plan.records <= 7 + other_partitions, "a plan has {} records under a limit of 7", plan.records);
         }
         world.log_plan(&request, &plan);
         world.take(read(&mut source, &plan).concat());
