@@ -236,6 +236,37 @@ fn t12_a_changed_type_of_state_shows_both_and_is_migrated_with_a_version_step() 
 }
 
 #[test]
+fn a_further_migration_rolls_a_type_back_from_either_version() {
+    for versions in [[1, 1, 3], [1, 2, 3]] {
+        let (bench, queue) = (Bench::new(), queue_of(Vec::<Vec<u64>>::new()));
+        for version in versions {
+            queue.push(vec![5]);
+            let running = bench.start(|graph| {
+                let euros = graph.source("in", source(&queue)).map(|n| (0_u8, n));
+                let to_cents = |euros: u64| euros as i64 * 100;
+                if version == 2 {
+                    let add =
+                        euros.update_active_by_key("sum", move |new, old| Some(old.unwrap_or(0) + to_cents(new.sum())));
+                    let cents = add.schema(2, to_cents);
+                    cents.map(|(key, cents)| (key, cents as u64 / 100)).sink("out", bench.collection.sink());
+                } else {
+                    let mut sums =
+                        euros.update_active_by_key("sum", |new, old: Option<u64>| Some(old.unwrap_or(0) + new.sum()));
+                    if version == 3 {
+                        sums = sums.schema(2, to_cents).schema(3, |cents: i64| cents as u64 / 100);
+                    }
+                    sums.sink("out", bench.collection.sink());
+                }
+                Ok(())
+            });
+            bench.tick(&running);
+            running.stop_gracefully().expect("it stops");
+        }
+        assert_eq!(bench.outputs::<(u8, u64)>("out", 3).concat(), [(0, 5), (0, 10), (0, 15)], "{versions:?}");
+    }
+}
+
+#[test]
 fn a_changed_type_of_keys_is_refused_instead_of_leaving_the_state_behind() {
     let bench = Bench::new();
     let queue = queue_of(vec![vec![1_u64]]);
