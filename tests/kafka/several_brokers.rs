@@ -114,6 +114,35 @@ fn et27_no_batch_is_confirmed_while_a_leader_does_not_answer() {
     confirm(&mut input, paused_ms);
 }
 
+/// Each client is told a random broker for its questions, and for a moment that can be the dead one.
+#[test]
+fn sources_and_sinks_start_right_after_a_broker_has_died() {
+    let cluster = cluster();
+    let (brokers, third) = (cluster.broker(1).bootstrap_servers(), cluster.broker(3));
+    cluster.create_topic_on("sudden", &[&[1]], &[]).expect("a topic");
+    write(brokers, "sudden", 0, "a");
+    let names = Vec::from_iter((0..5).map(|number| format!("sudden{number}")));
+    for name in &names {
+        let cursors = format!("{name}.millpond-cursor");
+        cluster.create_topic_on(&cursors, &[&[1]], &[("cleanup.policy", "compact")]).expect("a topic");
+    }
+    cluster.wait_in_sync().expect("all replicas");
+    third.kill().expect("a kill");
+    // The clients would find out by themselves after five minutes.
+    let limit = Duration::from_secs(60);
+    std::thread::scope(|scope| {
+        for name in &names {
+            scope.spawn(move || {
+                let source = KafkaSource::subscribe(brokers, ["sudden"]).setting("client.id", name).utf8();
+                assert_eq!(Input::start(source.broker_timeout(limit)).expect("a source").take(1), ["a"]);
+            });
+            let sink = KafkaSink::to(brokers, "sudden").setting("client.id", name).broker_timeout(limit);
+            scope.spawn(move || assert_eq!(Output::new(name, "out", sink).open().expect("a sink"), 0));
+        }
+    });
+    third.restart().expect("a restart");
+}
+
 #[test]
 fn the_cursor_topic_has_as_many_replicas_as_the_output() {
     let cluster = cluster();

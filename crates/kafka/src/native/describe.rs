@@ -15,6 +15,9 @@ use rdkafka::types::RDKafkaRespErr;
 
 use crate::position::TopicId;
 
+/// How long a request waits for its answer before the client asks which brokers there are.
+const TURN_MS: i32 = 500;
+
 /// Description of a topic by the cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicInfo {
@@ -80,13 +83,19 @@ pub(super) fn ask<C: ClientContext>(
         (options, AnswerQueue(rd::rd_kafka_queue_new(handle)))
     };
     request(handle, options.0, queue.0);
-    // SAFETY: the queue is alive. The answer arrives within the request's own limit; the extra second covers the
-    // delivery.
-    let event = unsafe { rd::rd_kafka_queue_poll(queue.0, limit_ms + 1000) };
-    if event.is_null() {
-        return Err(KafkaError::AdminOp(Code::OperationTimedOut));
-    }
-    let answer = Answer(event);
+    // The answer arrives within the request's own limit; the extra second covers the delivery.
+    let mut turns = 0..=(limit_ms + 1000) / TURN_MS;
+    let answer = loop {
+        turns.next().ok_or(KafkaError::AdminOp(Code::OperationTimedOut))?;
+        // SAFETY: the queue is alive.
+        let event = unsafe { rd::rd_kafka_queue_poll(queue.0, TURN_MS) };
+        if !event.is_null() {
+            break Answer(event);
+        }
+        // librdkafka waits for the broker that the last metadata called the controller, even if it has died since. New metadata
+        // names a live one. If there is none, the request times out.
+        let _ = describe_cluster(client, Duration::from_millis(TURN_MS as u64));
+    };
     // SAFETY: the event lives as long as `answer`.
     outcome(unsafe { rd::rd_kafka_event_error(answer.0) }).map(|()| answer)
 }
