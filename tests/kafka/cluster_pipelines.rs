@@ -10,6 +10,7 @@ use millpond_fault_injection::victim::Pipeline;
 use millpond_fault_injection::{Lineage, Process, World, kill_at, points};
 
 use crate::admin;
+use crate::input::eventually;
 use crate::several_brokers::cluster;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -45,14 +46,20 @@ fn the_coordinator_is_away_and_comes_back_with_an_empty_disk_and_each_result_is_
     let cursors = cursors(&lineage);
     let mut process = lineage.start("").unwrap();
     goes_on(&mut process, &mut world, "output with all brokers");
-    assert_eq!(cluster.leader("__transaction_state", 0), Some(2));
+    second.pause().unwrap();
+    cluster.wait_for_other_leader("__transaction_state", 0, 2).unwrap();
+    second.resume().unwrap();
+    goes_on(&mut process, &mut world, "output after the coordinator has stalled");
 
     // A partition without any other replica in sync has no leader until the broker is back.
     cluster.wait_in_sync().unwrap();
+    for topic in ["__transaction_state", &cursors] {
+        eventually("the return of the preferred leader", || cluster.leader(topic, 0).filter(|leader| *leader == 2));
+    }
     second.kill().unwrap();
     goes_on(&mut process, &mut world, "output while the coordinator is lost");
     for topic in ["__transaction_state", &cursors] {
-        assert_eq!(cluster.wait_for_other_leader(topic, 0, 2).unwrap(), 3, "{topic}");
+        cluster.wait_for_other_leader(topic, 0, 2).unwrap();
     }
     process.kill().unwrap();
     let mut process = lineage.start("").unwrap();

@@ -52,6 +52,8 @@ impl KafkaCluster {
                 .setting("transaction.state.log.replication.factor", "3")
                 .setting("transaction.state.log.min.isr", "2")
                 .setting("min.insync.replicas", "2")
+                // A broker that stalls on a busy machine loses its partitions, by default for up to five minutes.
+                .setting("leader.imbalance.check.interval.seconds", "1")
         };
         let first = builder().start()?;
         let (second, third) = thread::scope(|scope| {
