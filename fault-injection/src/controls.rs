@@ -124,12 +124,7 @@ impl Scenario {
         }
         let mut lineage = broken(Lineage::new(setup), rule);
         match self {
-            Scenario::OpenTransactions => {
-                // The first transactions have no output. Which one has depends on how soon input arrives.
-                for hit in [2, 3, 4, 5, 6] {
-                    kill_at(&mut lineage, &mut world, Point::new("before-commit", hit), "")?;
-                }
-            }
+            Scenario::OpenTransactions => open_transactions(&mut lineage, &mut world, proxy)?,
             Scenario::LateCommit => late_commit(&mut lineage, &mut world, proxy)?,
             Scenario::Frozen => {
                 inflict("frozen-past-the-transaction-timeout", &mut lineage, &mut world, broker, seed)?;
@@ -263,6 +258,18 @@ fn inflict(name: &str, lineage: &mut Lineage, world: &mut dyn World, broker: &Ka
         recovery_points: points::RECOVERY,
         limit: 2 * PATIENCE,
     })
+}
+
+/// Kills processes before a commit. The first one has output in its transaction, however long its input takes to arrive.
+fn open_transactions(lineage: &mut Lineage, world: &mut Kafka, proxy: &Proxy) -> Result<()> {
+    world.feed()?;
+    proxy.trap_from(&world.newest_line());
+    proxy.keep_back_and_refuse(Request::EndTransaction);
+    let mut process = lineage.start("")?;
+    process.wait_while_alive(chaos::LIMIT, "a commit with output", || Ok(proxy.has_caught()))?;
+    process.kill()?;
+    proxy.calm();
+    [2, 3].into_iter().try_for_each(|hit| kill_at(lineage, world, Point::new("before-commit", hit), ""))
 }
 
 /// Delays a commit request, which the client then repeats. It arrives when a later transaction is open, with its output
