@@ -1,6 +1,7 @@
 //! Values keep their meaning in every type of column, and missing parts of a record move no other value.
 
 use std::collections::HashMap;
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use chrono::TimeDelta;
@@ -132,8 +133,35 @@ fn values_with_the_same_text_keep_their_own_meanings() {
 }
 
 #[test]
-fn a_list_that_would_change_its_meaning_is_refused() {
+fn wrapped_durations_numeric_dates_and_json_as_bytes_keep_their_meanings() {
+    #[derive(Clone, Copy, Serialize)]
+    #[serde(transparent)]
+    struct Wait(TimeDelta);
+    let (database, wait) = (Database::with("SELECT"), Wait(TimeDelta::milliseconds(1500)));
+    let cases = [
+        ("v interval", field(wait), "00:00:01.5"),
+        ("v interval[]", field([[wait], [wait]]), "{{00:00:01.5},{00:00:01.5}}"),
+        ("v interval, n int", encoded(&[(wait,)]), "00:00:01.5|"),
+        ("v interval[]", field([HoursMinutes(1, 30)]), "{{00:00:01,00:00:30}}"),
+        ("v date", field(20_260_102), "2026-01-02"),
+        ("v date", field((2026, 1, 2)), "2026-01-02"),
+        ("v date", field("2026-01-02T00:30:00+01:00[Europe/Berlin]"), "2026-01-02"),
+        ("v bytea", field(["\\"]), r"\x5b225c5c225d"),
+        ("v bytea", field(json!({"\\": 1})), r"\x7b225c5c223a317d"),
+        ("v bytea[]", field([json!({"\n": 1})]), r#"{"\\x7b225c6e223a317d"}"#),
+        ("v bytea", field(r"\x41"), r"\x41"),
+    ];
+    let outcomes = cases.map(|(columns, records, right)| (database.after(database.create(columns), records), right));
+    assert!(outcomes.iter().all(|(found, right)| found == right), "{outcomes:#?}");
+}
+
+#[derive(Serialize)]
+struct HoursMinutes(i64, i32);
+
+#[test]
+fn a_value_that_would_change_its_meaning_is_refused() {
     let database = Database::with("SELECT");
+    let timedelta = [Token::Record("timedelta"), Token::Int(120_000)];
     let mixed = datum(&[Token::List(2), Token::Int(90), Token::Record("timedelta"), Token::Int(1)]);
     let cases = [
         ("bytea", field([1, 256]), "numbers from 0 to 255"),
@@ -142,7 +170,7 @@ fn a_list_that_would_change_its_meaning_is_refused() {
         ("bytea", field([Some(1), None]), "numbers from 0 to 255"),
         ("bytea", field([1.5]), "numbers from 0 to 255"),
         ("bytea[]", field([[Some(1), None]]), "numbers from 0 to 255"),
-        ("interval[]", field(mixed), "Make each a timedelta"),
+        ("interval[]", field(mixed), "Make each a duration"),
         ("interval", field("[1,2]"), "is no interval"),
         ("interval", field(vec![1, 2]), "is no interval"),
         ("interval", field((1, 2)), "is no interval"),
@@ -153,6 +181,21 @@ fn a_list_that_would_change_its_meaning_is_refused() {
         ("interval", field(json!({"days": 5})), "is no interval"),
         ("interval[]", field([json!({"days": 5})]), "is no interval"),
         ("interval[]", field(["[1,2]"]), "is no interval"),
+        ("interval", field(HoursMinutes(1, 30)), "is no interval"),
+        ("interval", field(Box::new((1_i64, 30_i32))), "is no interval"),
+        ("interval", field([NonZeroU8::MIN; 2]), "is no interval"),
+        ("interval[]", field((TimeDelta::seconds(5), (1, 2))), "Make each a duration"),
+        ("interval[]", field(TimeDelta::seconds(5)), "Put it into a list"),
+        ("bytea[]", field(vec![1_u8, 2]), "Put the bytes into a list"),
+        ("bytea[]", field([-0.5]), "Put the bytes into a list"),
+        ("timestamptz", field(1_700_000_101), "counts from an epoch"),
+        ("timestamp[]", field([1_700_000_101]), "counts from an epoch"),
+        ("date", field("1700000101"), "counts from an epoch"),
+        ("date", field((2, 1, 2026)), "begin with the year"),
+        ("timestamp", field((12, 30, 15)), "begin with the year"),
+        ("time", field(datum(&timedelta)), "a duration is no date"),
+        ("timetz[]", field(datum(&[Token::List(1), timedelta[0], timedelta[1]])), "a duration is no date"),
+        ("date", field(TimeDelta::new(2026, 145)), "a duration is no date"),
     ];
     let mut unexplained = Vec::new();
     for (number, (column, records, advice)) in cases.into_iter().enumerate() {

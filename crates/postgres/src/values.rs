@@ -25,7 +25,9 @@ pub(crate) enum Form {
     Json,
     Bytes,
     Interval,
-    Timestamp,
+    /// With or without a time.
+    Date,
+    Time,
     Range,
 }
 
@@ -35,7 +37,8 @@ impl Form {
             Type::JSON | Type::JSONB => Form::Json,
             Type::BYTEA => Form::Bytes,
             Type::INTERVAL => Form::Interval,
-            Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Timestamp,
+            Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Date,
+            Type::TIME | Type::TIMETZ => Form::Time,
             _ => return None,
         })
     }
@@ -66,30 +69,29 @@ pub(crate) fn may_be_for(value: &[u8], column: &Column) -> bool {
 /// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
 /// Returns a reason if Postgres would accept the value with another meaning.
 pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) -> Result<(), &'static str> {
-    let is_list = marks.contains(&mark::LIST);
-    if !column.warning.is_completed()
-        && let Some(surprise) = surprise(value, is_list, column)
-    {
-        column.warning.call_once(|| tracing::warn!("column `{}` is {surprise}", column.name));
-    }
-    let timedeltas = marks.iter().filter(|letter| **letter == mark::MICROSECONDS).count();
+    let is_nested = marks.contains(&mark::NESTED);
+    let count = |mark| Some(marks.iter().filter(|letter| **letter == mark).count()).filter(|count| *count > 0);
     // The mark of a list's type is its first.
     let mut writer = Writer {
-        form: column.form,
+        column,
         is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
         is_word: marks.first() == Some(&mark::WORD),
-        is_typed: marks.contains(&mark::TYPED),
-        is_array: column.is_array,
-        timedeltas: (timedeltas > 0).then_some(timedeltas),
+        is_nested,
+        timedeltas: count(mark::MICROSECONDS),
+        deltas: count(mark::DELTA),
         marks: marks.iter(),
     };
     let rewritten = match value {
         NULL if writer.is_json && (column.is_not_null || marks.contains(&mark::JSON_NULL)) => Ok("null".to_owned()),
         NULL => Err(Stays),
         _ if column.is_array => writer.array(&unescape(value), 1),
-        _ if column.form == Form::Plain || is_list && column.form == Form::Json => Err(Stays),
-        _ => writer.single(&unescape(value), is_list),
+        _ if column.form == Form::Plain || is_nested && column.form == Form::Json => Err(Stays),
+        _ if marks.contains(&mark::LIST) => writer.single(&unescape(value), Shape::List),
+        _ => writer.single(&unescape(value), if is_nested { Shape::Other } else { Shape::Text }),
     };
+    if column.form == Form::Interval && rewritten.is_ok() && writer.deltas > Some(0) {
+        return Err("a duration is no array. Put it into a list, or make the column an interval");
+    }
     let start = out.len();
     match rewritten {
         Err(Refused(why)) => return Err(why),
@@ -102,32 +104,24 @@ pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u
     Ok(())
 }
 
-/// Describes a column that gives the value a meaning which only some programs intend.
-fn surprise(value: &[u8], is_list: bool, column: &Column) -> Option<&'static str> {
-    match column.form {
-        Form::Timestamp if column.types.contains(&Type::TIMESTAMP.oid()) && has_offset(value) => Some(
-            "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets. Make it a \
-             timestamptz, or convert the values to UTC",
-        ),
-        Form::Range if is_list && !column.is_array && value.ends_with(b"]") => {
-            Some("a range, which includes both ends of a pair. To choose the bounds, write a text such as `[1,5)`")
-        }
-        Form::Bytes if is_list && !column.is_array && value.starts_with(b"[") && !is_numbers(&value[1..]) => {
-            Some("a bytea, which stores a list of anything but bytes as its JSON text. Make it an array or a jsonb")
-        }
-        _ => None,
-    }
-}
-
-/// Returns whether the rest of a list in JSON is empty, or has numbers and nothing else but `null`.
-fn is_numbers(rest: &[u8]) -> bool {
-    rest == b"]"
-        || rest.iter().any(u8::is_ascii_digit) && rest.iter().all(|byte| b"0123456789+-.e, null]".contains(byte))
+/// Returns whether JSON has numbers, and nothing else but `null` and the commas and the end of a list.
+fn is_numbers(json: &str) -> bool {
+    json.bytes().any(|byte| byte.is_ascii_digit()) && json.bytes().all(|byte| b"0123456789+-.e, null]".contains(&byte))
 }
 
 /// Returns whether a text has a time whose offset from UTC is not zero.
-fn has_offset(text: &[u8]) -> bool {
-    text.windows(6).any(|part| matches!(part, [b'+' | b'-', _, _, b':', _, _]) && !part.ends_with(b"00:00"))
+fn has_offset(text: &str) -> bool {
+    let offset = text.split_once(':').and_then(|(_, time)| time.split_once(['+', '-']));
+    offset.is_some_and(|(_, offset)| offset.trim_start_matches(['0', ':']).starts_with(char::is_numeric))
+}
+
+/// What the text of a value, or of an element, stands for.
+#[derive(Clone, Copy, PartialEq)]
+enum Shape {
+    Text,
+    List,
+    /// Any other JSON.
+    Other,
 }
 
 /// Why a value gets no new text.
@@ -137,13 +131,14 @@ enum Unwritten {
 }
 
 struct Writer<'a> {
-    form: Form,
+    column: &'a Column,
     is_json: bool,
     is_word: bool,
-    is_typed: bool,
-    is_array: bool,
+    is_nested: bool,
     /// How many numbers of microseconds are still to come, if the value has any.
     timedeltas: Option<usize>,
+    /// The same for pairs of seconds and nanoseconds.
+    deltas: Option<usize>,
     /// The marks after that of the last `null`.
     marks: Iter<'a, u8>,
 }
@@ -153,44 +148,118 @@ struct Writer<'a> {
 #[serde(deny_unknown_fields)]
 struct Seconds {
     secs: i64,
-    nanos: u32,
+    nanos: i32,
 }
 
 impl Writer<'_> {
-    fn single(&mut self, text: &str, is_list: bool) -> Result<String, Unwritten> {
-        match self.form {
-            Form::Json if self.is_json || self.is_word && !is_document(text) => {
+    fn single(&mut self, text: &str, shape: Shape) -> Result<String, Unwritten> {
+        match self.column.form {
+            Form::Json if shape == Shape::Text && (self.is_json || self.is_word && !is_document(text)) => {
                 serde_json::to_string(text).or(Err(Stays))
             }
-            Form::Bytes if is_list => match serde_json::from_str::<Vec<u8>>(text) {
+            Form::Bytes => self.bytes(text, shape),
+            Form::Interval => self.interval(text, shape == Shape::List),
+            // The list is another dimension.
+            _ if shape == Shape::List && self.column.is_array => Err(Stays),
+            Form::Date | Form::Time => self.moment(text),
+            Form::Range if shape == Shape::List && text.ends_with(']') => {
+                self.warn(
+                    "a range, which includes both ends of a pair. To choose the bounds, write a text such as `[1,5)`",
+                );
+                Err(Stays)
+            }
+            Form::Json | Form::Plain | Form::Range => Err(Stays),
+        }
+    }
+
+    /// Describes a column that gives the value a meaning which only some programs intend.
+    fn warn(&self, surprise: &str) {
+        self.column.warning.call_once(|| tracing::warn!("column `{}` is {surprise}", self.column.name));
+    }
+
+    fn bytes(&self, text: &str, shape: Shape) -> Result<String, Unwritten> {
+        match shape {
+            Shape::List => match serde_json::from_str::<Vec<u8>>(text) {
                 Ok(bytes) => Ok(hex(&bytes)),
-                Err(_) if text.as_bytes().strip_prefix(b"[").is_some_and(is_numbers) => Err(Refused(
+                Err(_) if text.strip_prefix('[').is_some_and(is_numbers) => Err(Refused(
                     "a list for a bytea needs numbers from 0 to 255. Convert it to bytes, or make the column an array",
                 )),
-                Err(_) => Err(Stays),
+                Err(_) if self.column.is_array || !self.is_nested => Err(Stays),
+                Err(_) => {
+                    self.warn("a bytea, which stores a list of anything but bytes as its JSON text. Make it an array or a jsonb");
+                    Ok(hex(text.as_bytes()))
+                }
             },
-            Form::Interval => self.interval(text, is_list),
-            // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
-            Form::Timestamp => match text.split_once('[') {
-                Some((time, zone)) if !time.is_empty() && zone.ends_with(']') => Ok(time.into()),
-                _ => Err(Stays),
-            },
-            Form::Bytes | Form::Json | Form::Plain | Form::Range => Err(Stays),
+            Shape::Other if is_numbers(text) => Err(Refused(
+                "a number is no element of a bytea[]. Put the bytes into a list, or make the column a bytea",
+            )),
+            // Postgres would read the backslashes of JSON as its own escapes.
+            Shape::Other => Ok(hex(text.as_bytes())),
+            Shape::Text => {
+                if !text.starts_with("\\x") && text.contains('\\') {
+                    self.warn(
+                        "a bytea, which reads the backslashes of a text as escapes. To keep them, convert it to bytes",
+                    );
+                }
+                Err(Stays)
+            }
+        }
+    }
+
+    /// Postgres skips brackets in a date or a time, and guesses what its numbers mean.
+    fn moment(&self, text: &str) -> Result<String, Unwritten> {
+        if self.timedeltas.or(self.deltas).is_some() {
+            return Err(Refused("a duration is no date or time. Add it to one, or make the column an interval"));
+        }
+        if self.column.form == Form::Date {
+            let date = text.trim_start_matches(['[', ' ']).as_bytes();
+            let digits = date.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            match (digits, &date[digits..]) {
+                (9.., [] | [b'.' | b']', ..]) => {
+                    return Err(Refused("a number that counts from an epoch has no unit. Convert it to a date or a time"));
+                }
+                (1..=2, [b',', ..]) if text.starts_with('[') => {
+                    return Err(Refused("a list for a date must begin with the year. Convert it to a date"));
+                }
+                (1..=2, [_, b'0'..=b'9', ..]) => self.warn(
+                    "given dates that do not begin with the year, so the server's DateStyle decides which number is the \
+                     month. Parse them, or write them as `2026-12-31`",
+                ),
+                _ => {}
+            }
+        }
+        let drops_offset = |of: Type| self.column.types.contains(&of.oid()) && has_offset(text);
+        if drops_offset(Type::TIMESTAMP) {
+            self.warn(
+                "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets. Make it a \
+                 timestamptz, or convert the values to UTC",
+            );
+        } else if drops_offset(Type::TIME) {
+            self.warn("a time without a zone, so Postgres drops the offsets of its values. Make it a timetz");
+        }
+        // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
+        match text.split_once('[') {
+            Some((time, zone)) if !time.is_empty() && zone.ends_with(']') => Ok(time.into()),
+            _ => Err(Stays),
         }
     }
 
     fn interval(&mut self, text: &str, is_list: bool) -> Result<String, Unwritten> {
+        const MIXED: Unwritten = Refused("a list has numbers without a unit beside a duration. Make each a duration");
         if let (Some(left), Ok(us)) = (&mut self.timedeltas, text.parse::<i128>()) {
-            let mixed = Refused("a list has numbers without a unit beside a timedelta. Make each a timedelta");
-            *left = left.checked_sub(1).ok_or(mixed)?;
+            *left = left.checked_sub(1).ok_or(MIXED)?;
             // With days, as Python counts them.
             return Ok(format!("{} days {}", us.div_euclid(DAY_US), hours(us.rem_euclid(DAY_US) * 1000)));
         }
-        match serde_json::from_str(text) {
-            Ok(Seconds { secs, nanos }) if is_list && self.is_typed || text.starts_with('{') => {
-                Ok(hours(i128::from(secs) * SECOND_NS + i128::from(nanos)))
+        let seconds = serde_json::from_str(text);
+        let ns = seconds.map(|Seconds { secs, nanos }| i128::from(secs) * SECOND_NS + i128::from(nanos));
+        match (ns, &mut self.deltas) {
+            (Ok(ns), _) if text.starts_with('{') => Ok(hours(ns)),
+            (Ok(ns), Some(left)) if is_list => {
+                *left = left.checked_sub(1).ok_or(MIXED)?;
+                Ok(hours(ns))
             }
-            _ if is_list && self.is_array || !is_document(text) => Err(Stays),
+            _ if is_list && self.column.is_array || !is_document(text) => Err(Stays),
             // Postgres would skip the brackets, and read a number as seconds.
             _ => Err(Refused("a list or a map is no interval. Write a duration, or a text such as `5 days`")),
         }
@@ -218,11 +287,14 @@ impl Writer<'_> {
         if json == "null" {
             return Ok(self.marks.find_map(|letter| instead_of_null(*letter, self.is_json)).unwrap_or("NULL").into());
         }
-        let (is_text, is_list) = (json.starts_with('"') && !self.is_json, json.starts_with('[') && !self.is_json);
-        let text: String = if is_text { serde_json::from_str(json).or(Err(Stays))? } else { json.into() };
-        let rewritten = if is_text || self.form != Form::Json { self.single(&text, is_list) } else { Err(Stays) };
-        let text = match rewritten {
-            Err(Stays) if is_list => return self.array(json, dimension + 1),
+        let shape = match json.as_bytes() {
+            [b'"', ..] if !self.is_json => Shape::Text,
+            [b'[', ..] if !self.is_json => Shape::List,
+            _ => Shape::Other,
+        };
+        let text: String = if shape == Shape::Text { serde_json::from_str(json).or(Err(Stays))? } else { json.into() };
+        let text = match self.single(&text, shape) {
+            Err(Stays) if shape == Shape::List => return self.array(json, dimension + 1),
             Err(Stays) => text,
             other => other?,
         };

@@ -153,7 +153,7 @@ impl Run {
                     Source::Null => out.extend_from_slice(NULL),
                     Source::Delta(at) => {
                         let pair = [b"[", texts[at], b",", texts[at + 1], b"]"].concat();
-                        values::write(&pair, &[note::mark::LIST, note::mark::TYPED], column, out).map_err(refused)?;
+                        values::write(&pair, &[note::mark::LIST, note::mark::DELTA], column, out).map_err(refused)?;
                     }
                     Source::Value(at) => {
                         letters.clear();

@@ -75,13 +75,14 @@ fn put<T: Serialize + ?Sized>(row: &mut Row, name: Option<&str>, value: &T) -> R
             let json = String::from_utf8_lossy(&json);
             if json.starts_with('[') {
                 let mut list = Row { is_list: true, ..Row::default() };
-                if json.contains("null") || note::is_datum(of) {
+                let begins_with_pair = |part: &str| part.matches([',', ']']).take(2).eq([",", "]"]);
+                // Other lists have no marks to collect.
+                if json.contains("null") || note::is_datum(of) || json.split('[').any(begins_with_pair) {
                     put(&mut list, None, value)?;
                 }
-                row.mark(
-                    row.text_mark(of).into_iter().chain([mark::LIST]).chain(note::list_mark(of)).chain(list.letters()),
-                );
+                row.mark(row.text_mark(of).into_iter().chain([mark::LIST]).chain(list.letters()));
             }
+            row.mark([mark::NESTED]);
             escape(&json, row.column(name))
         }
         outcome => outcome,
@@ -163,7 +164,7 @@ impl<'r> Column<'r, '_> {
             return Err(Failed::Nested);
         }
         self.row.layout.push(open);
-        Ok(Fields { row: self.row, of: self.of })
+        Ok(Fields { row: self.row, rest_of_delta: None })
     }
 }
 
@@ -270,7 +271,9 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Fields<'r>, Failed> {
-        self.fields(b'(')
+        // The durations of `chrono` and `time` write such a tuple without being one. A wrapper can hide their names.
+        let rest_of_delta = (!self.of.contains('(')).then_some(&["i64", "i32"][..]);
+        Ok(Fields { rest_of_delta, ..self.fields(b'(')? })
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Fields<'r>, Failed> {
@@ -309,13 +312,15 @@ impl<'r> ser::Serializer for Column<'r, '_> {
 /// The fields of a struct, or the elements of a tuple, as columns.
 struct Fields<'r> {
     row: &'r mut Row,
-    of: &'static str,
+    /// The types of the elements that must still come, if this may be a `TimeDelta`.
+    rest_of_delta: Option<&'static [&'static str]>,
 }
 
 impl Fields<'_> {
     fn end_tuple(self) -> Result<(), Failed> {
+        let is_delta = matches!(self.rest_of_delta, Some([]));
+        self.row.mark((is_delta && self.row.is_list).then_some(mark::DELTA));
         let letters = &mut self.row.layout;
-        let is_delta = note::is_delta(self.of) && letters.ends_with(&[b'(', layout::VALUE, layout::VALUE]);
         if is_delta {
             letters.truncate(letters.len() - 3);
         }
@@ -345,6 +350,7 @@ macro_rules! elements {
             type Error = Failed;
 
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
+                self.rest_of_delta = self.rest_of_delta.and_then(|rest| rest.strip_prefix(&[type_name::<T>()]));
                 put(self.row, None, value)
             }
 

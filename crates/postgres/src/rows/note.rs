@@ -32,8 +32,10 @@ pub(crate) mod mark {
     /// Numbers are microseconds.
     pub(crate) const MICROSECONDS: u8 = b'm';
     pub(crate) const LIST: u8 = b'l';
-    /// The list comes from a type such as `TimeDelta`, so a pair in it can be seconds and nanoseconds.
-    pub(crate) const TYPED: u8 = b't';
+    /// The text is JSON that stands for a list or for a value with fields.
+    pub(crate) const NESTED: u8 = b'{';
+    /// A list has one of these for each pair of seconds and nanoseconds that it is or contains.
+    pub(crate) const DELTA: u8 = b'D';
     // A list has one of these for each `null` among its elements.
     pub(crate) const NULL: u8 = b'0';
     /// `Some(Value::Null)`, also outside a list.
@@ -82,18 +84,8 @@ pub(super) fn text_mark(type_name: &str) -> Option<u8> {
     Some(if innermost.ends_with("serde_json::value::Value") { mark::JSON } else { mark::WORD })
 }
 
-/// Returns the mark for a list that a type of its own has written, unlike a `Vec`, an array or a tuple of numbers.
-pub(super) fn list_mark(type_name: &str) -> Option<u8> {
-    let is_named = type_name.rsplit('<').next().is_some_and(|innermost| innermost.contains("::"));
-    (is_named && text_mark(type_name) == Some(mark::WORD)).then_some(mark::TYPED)
-}
-
 pub(super) fn is_datum(type_name: &str) -> bool {
     type_name.trim_start_matches('&').starts_with("millpond_connector::datum::")
-}
-
-pub(super) fn is_delta(type_name: &str) -> bool {
-    type_name.trim_end_matches('>').ends_with("chrono::time_delta::TimeDelta")
 }
 
 /// Appends the layout of a missing value of this type.
@@ -122,7 +114,7 @@ pub(super) fn missing(type_name: &str, out: &mut Vec<u8>) {
         return out.push(layout::MISSING_STRUCT);
     }
     out.push(match is_single {
-        true if is_delta(name) && !name.ends_with('>') => layout::MISSING_DELTA,
+        true if name == "chrono::time_delta::TimeDelta" => layout::MISSING_DELTA,
         true => layout::MISSING_VALUE,
         false => layout::MISSING_UNKNOWN,
     });
