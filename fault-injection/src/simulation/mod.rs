@@ -24,13 +24,18 @@ mod start;
 mod world;
 
 use std::fmt;
+use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, Once};
+use std::sync::{Mutex, Once, mpsc};
+use std::time::Duration;
 
 use millpond::sink::{Cursor, Sink};
 
 pub use cluster::{cases, requests_per_second};
 pub use scheduler::{Scheduler, point};
+
+/// Real time for one run. The scheduler's own limit cannot end a step that blocks.
+const RUN_LIMIT: Duration = Duration::from_secs(600);
 
 /// The external system that sinks write to.
 pub trait Outside {
@@ -145,10 +150,16 @@ impl Subject {
 
     fn play(self, seed: u64, logs: bool) -> (Result<Outcome, Broken>, Vec<String>) {
         arm();
-        let (outcome, events) = match self {
+        let run = || match self {
             Subject::Application => world::run(seed, logs),
             Subject::Cluster => cluster::run(seed, logs),
         };
+        let (outcome, events) = watched(RUN_LIMIT, run, || {
+            let broken = Broken { subject: self, seed, what: format!("the run has not ended after {RUN_LIMIT:?}") };
+            // A thread cannot be stopped, and a test's captured output would end with the process.
+            let _ = writeln!(std::io::stderr(), "{broken}");
+            std::process::exit(1)
+        });
         (outcome.map_err(|what| Broken { subject: self, seed, what }), events)
     }
 
@@ -174,6 +185,15 @@ impl Subject {
     }
 }
 
+/// Calls `on_overdue` on another thread if `run` takes longer than `limit`.
+fn watched<T>(limit: Duration, run: impl FnOnce() -> T, on_overdue: impl FnOnce() + Send) -> T {
+    std::thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || (ended.recv_timeout(limit) == Err(mpsc::RecvTimeoutError::Timeout)).then(on_overdue));
+        run()
+    })
+}
+
 /// Makes a simulated process able to die at every failpoint. Threads without a simulation ignore them.
 fn arm() {
     static ARMED: Once = Once::new();
@@ -186,4 +206,16 @@ fn arm() {
             });
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_run_that_blocks_is_reported() {
+        let (report, reported) = mpsc::channel();
+        assert_eq!(watched(RUN_LIMIT, || 7, || report.send("early").unwrap()), 7);
+        assert_eq!(watched(Duration::ZERO, || reported.recv(), || report.send("overdue").unwrap()), Ok("overdue"));
+    }
 }
