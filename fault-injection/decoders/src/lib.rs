@@ -28,12 +28,17 @@ pub use targets::{TARGETS, Target, target};
 
 // The decoding modules of `millpond-engine`, with its module tree.
 
+#[path = "../../../crates/engine/src/answers.rs"]
+mod answers;
+
 #[path = "../../../crates/engine/src/engine"]
 mod engine {
     pub(crate) mod base {
         pub(crate) mod manifest;
     }
     pub(crate) mod stored {
+        mod names;
+        pub(crate) mod record;
         pub(crate) mod status_file;
     }
 }
@@ -47,6 +52,9 @@ mod rdd {
 
 #[path = "../../../crates/engine/src/stream"]
 mod stream {
+    pub(crate) mod delivery {
+        pub(crate) mod label;
+    }
     mod fingerprint;
     pub(crate) mod state {
         pub(crate) mod time_rows;

@@ -14,6 +14,7 @@ mod protocols;
 mod registry;
 mod sources;
 mod tables;
+mod tasks;
 mod text_files;
 
 /// A decoder, or several related ones selected by the first byte of the input.
@@ -46,6 +47,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "logins", run: logins::run },
     Target { name: "registry", run: registry::run },
     Target { name: "metadata", run: metadata::run },
+    Target { name: "tasks", run: tasks::run },
 ];
 
 /// Returns the target with this name.

@@ -23,6 +23,7 @@ use millpond_connector::time::BatchTime;
 use millpond_state::{LocalSnapshotStore, Manifest, SnapshotFile, SnapshotStore};
 use millpond_wal::durable::{create_private, delete, failed};
 
+use super::names::{of_checkpoint, prefix};
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::aside::{at_low_priority, on_threads};
 
@@ -72,16 +73,6 @@ pub(crate) struct Uploaded {
     pub(crate) batch: BatchTime,
     pub(crate) bytes: u64,
     pub(crate) took: Duration,
-}
-
-/// Returns the beginning of the names of all objects of a run.
-pub(crate) fn prefix(run: &[u8; 16]) -> String {
-    run.iter().map(|byte| format!("{byte:02x}")).chain([".".to_owned()]).collect()
-}
-
-/// Returns the batch of the checkpoint with this name.
-pub(crate) fn batch_of(name: &str) -> Option<BatchTime> {
-    name.strip_suffix(".checkpoint")?.rsplit('.').next()?.parse().ok().map(BatchTime::from_ms)
 }
 
 impl Checkpoints {
@@ -243,7 +234,7 @@ impl Stored {
     pub(crate) fn new(run: &[u8; 16], manifest: &Manifest, known: impl Fn(&str) -> Option<String>) -> Stored {
         let object =
             |file: &SnapshotFile| (file.name.clone(), known(&file.name).unwrap_or_else(|| prefix(run) + &file.name));
-        let name = format!("{}{:020}.checkpoint", prefix(run), manifest.batch);
+        let name = of_checkpoint(run, manifest.batch);
         Stored { name, manifest: manifest.clone(), objects: manifest.files.iter().map(object).collect() }
     }
 

@@ -4,6 +4,7 @@ pub(crate) mod checkpoints;
 pub(crate) mod directory;
 pub(crate) mod history;
 pub(crate) mod journal;
+pub(crate) mod names;
 pub(crate) mod record;
 pub(crate) mod refusals;
 pub(crate) mod rescale;

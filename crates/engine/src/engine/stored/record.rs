@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::checkpoints::batch_of;
+use super::names::batch_of;
 use crate::answers::{Answers, Pieces};
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::cluster::{Task, TaskLog};

@@ -28,14 +28,20 @@ impl<'a> Labelled<'a> {
         };
         let read = match *kind {
             RECORD => codec::take(&mut rest).map(|sender| Labelled::Record(Some(sender), rest)),
-            END => codec::take(&mut rest).and_then(|(sender, shuffles)| {
-                let report = if rest.is_empty() { Vec::new() } else { codec::take(&mut rest)? };
+            END => codec::take(&mut rest).and_then(|sender| {
+                let shuffles = take_numbers(&mut rest)?;
+                let report = if rest.is_empty() { Vec::new() } else { take_numbers(&mut rest)? };
                 Some(Labelled::End(sender, shuffles, report))
             }),
             _ => return Err(Error::newer_format("a record of a shuffle", format_args!("label {kind}"))),
         };
         read.ok_or_else(|| Error::new(ErrorKind::Program, "a record of a shuffle ends inside its label"))
     }
+}
+
+/// Reads a list without reserving the length that it claims.
+fn take_numbers(bytes: &mut &[u8]) -> Option<Vec<u64>> {
+    (0..codec::take::<u64>(bytes)?).map(|_| codec::take(bytes)).collect()
 }
 
 /// Returns what precedes the value of a record.

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use super::OldTask;
 use crate::engine::base::manifest::Manifest;
-use crate::engine::stored::checkpoints::{Checkpoints, batch_of};
+use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::names::batch_of;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::engine::stored::refusals::SINK;
 use millpond_connector::cluster::TaskStorage;
