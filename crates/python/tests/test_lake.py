@@ -19,7 +19,7 @@ import duckdb_extension_delta
 import millpond as mp
 import pydantic
 import pytest
-from conftest import server_of
+from conftest import server_of, until
 
 
 @functools.cache
@@ -176,3 +176,23 @@ def test_an_offset_can_have_seconds(tmp_path):
     rows = [{"at": datetime(1890, 1, 1, tzinfo=ZoneInfo(zone))} for zone in ("Europe/Berlin", "Africa/Monrovia")]
     write(tmp_path, mp.DeltaSink(tmp_path / "table", {"at": datetime}), *rows)
     assert read(f"delta_scan('{tmp_path}/table') ORDER BY 1") == rows
+
+
+def test_unions_of_exact_numbers_and_of_texts_have_no_quotes(tmp_path):
+    sink = mp.DeltaSink(tmp_path / "t", {"sum": int | Decimal, "id": str | UUID | Color, "day": date | datetime | None})
+    write(tmp_path, sink, (0, "a", date(2026, 1, 2)), (Decimal("1.5"), UUID(int=1), None), (2, Color.RED, None))
+    rows = [tuple(row.values()) for row in read(f"delta_scan('{tmp_path}/t') ORDER BY sum")]
+    assert rows == [(0, "a", "2026-01-02"), (Decimal("1.5"), str(UUID(int=1)), None), (2, "RED", None)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"), [("date", "31-12-25"), ("local_timestamp", "25-12-31T10:00:00"), ("timestamp", " 5-1-3 10:00:00Z")]
+)
+def test_a_year_needs_four_digits(tmp_path, kind, text):
+    with pytest.raises(mp.Error, match="such as 2026-05-06"):
+        write(tmp_path, mp.DeltaSink(tmp_path / "t", {"at": str}, column_types={"at": kind}), {"at": text})
+
+
+def test_milliseconds_that_look_like_seconds_are_reported(tmp_path, caplog):
+    write(tmp_path, mp.DeltaSink(tmp_path / "t", {"at": int}, column_types={"at": "timestamp"}), {"at": 1_700_000_000})
+    until("the warning", lambda: "column `at` takes milliseconds" in caplog.text)

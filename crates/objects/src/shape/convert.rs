@@ -1,6 +1,7 @@
 //! Converts texts and milliseconds into the decimals, dates, times and UUIDs of a table, also inside lists, maps and structs.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Date32Type, Decimal128Type, Int64Type, Time64MicrosecondType, TimestampMicrosecondType};
@@ -20,6 +21,9 @@ use super::{UUID, failed};
 const DATES_MS: std::ops::RangeInclusive<i64> =
     DateTime::<Utc>::MIN_UTC.timestamp_millis()..=DateTime::<Utc>::MAX_UTC.timestamp_millis();
 
+/// As seconds these are the years 2001 to 2096, and as milliseconds five weeks of 1970.
+const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
+
 /// Returns the field in which values of `own` are collected until they are converted for `to`.
 pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
     let data = match (own.data_type(), to.data_type()) {
@@ -38,6 +42,8 @@ pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
 
 #[derive(Clone, Copy)]
 pub(super) struct Conversion<'a> {
+    /// The name of the outermost column.
+    pub(super) name: &'a str,
     /// The type that the program has asked for.
     pub(super) declared: &'a Field,
     pub(super) to: &'a Field,
@@ -56,6 +62,10 @@ impl Conversion<'_> {
         }
         let elements = |declared, to, values| Conversion { declared, to, is_present: &|_| true, ..self }.apply(values);
         let text = |row| column.as_string::<i32>().value(row);
+        // chrono would read `31-12-25` as a date in the year 31.
+        let dated = |row| {
+            Some(text(row)).filter(|text| self.is_committed || !matches!(text.trim_start().find('-'), Some(1..=3)))
+        };
         let nulls = column.nulls().cloned();
         match (self.declared.data_type(), self.to.data_type()) {
             (DataType::List(declared), DataType::List(to)) => {
@@ -87,13 +97,16 @@ impl Conversion<'_> {
                 })
             }
             (_, DataType::Date32) => self.each::<Date32Type>(column, "a date such as 2026-05-06", &|row| {
-                text(row).parse().ok().map(Date32Type::from_naive_date)
+                dated(row)?.parse().ok().map(Date32Type::from_naive_date)
             }),
             (_, DataType::Time64(_)) => self.each::<Time64MicrosecondType>(column, "a time such as 13:00:14", &|row| {
                 let time = text(row).parse::<NaiveTime>().ok()? - NaiveTime::MIN;
                 time.num_microseconds().filter(|_| time.num_days() == 0)
             }),
             _ if column.data_type().is_integer() => {
+                if column.as_primitive::<Int64Type>().values().iter().any(|ms| LIKE_SECONDS.contains(ms)) {
+                    warn_of_seconds(self.name);
+                }
                 self.each::<TimestampMicrosecondType>(column, "a time in ms", &|row| {
                     let ms = column.as_primitive::<Int64Type>().value(row);
                     ms.checked_mul(1000).filter(|_| self.is_committed || DATES_MS.contains(&ms))
@@ -101,7 +114,8 @@ impl Conversion<'_> {
             }
             (_, DataType::Timestamp(_, None)) => {
                 let parse = |row| {
-                    let time = text(row).parse::<NaiveDateTime>().or_else(|_| text(row).replacen(' ', "T", 1).parse());
+                    let time =
+                        dated(row)?.parse::<NaiveDateTime>().or_else(|_| text(row).replacen(' ', "T", 1).parse());
                     Some(time.ok()?.and_utc().timestamp_micros())
                 };
                 self.each::<TimestampMicrosecondType>(
@@ -112,10 +126,12 @@ impl Conversion<'_> {
             }
             _ => {
                 // The name of a zone may follow in brackets.
-                let instant = |row| {
-                    text(row).strip_suffix(']').and_then(|text| text.split_once('[')).map_or(text(row), |parts| parts.0)
+                let parse = |row| {
+                    let text = dated(row)?;
+                    instant_us(
+                        text.strip_suffix(']').and_then(|text| text.split_once('[')).map_or(text, |parts| parts.0),
+                    )
                 };
-                let parse = |row| instant_us(instant(row));
                 self.each::<TimestampMicrosecondType>(
                     column,
                     "a time with an offset, such as 2026-05-06T13:00:14Z. Add one, or make the column a local timestamp",
@@ -160,6 +176,14 @@ impl Conversion<'_> {
     }
 }
 
+/// Warns once for each name.
+fn warn_of_seconds(column: &str) {
+    static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if WARNED.lock().is_ok_and(|mut warned| warned.insert(column.into())) {
+        tracing::warn!("column `{column}` takes milliseconds, and gets a time in 1970. Multiply seconds by 1000");
+    }
+}
+
 /// Returns the microseconds since 1970. Early offsets of most zones have seconds, which chrono does not parse.
 fn instant_us(text: &str) -> Option<i64> {
     let (text, offset_seconds) = match *text.as_bytes() {
@@ -179,7 +203,8 @@ mod tests {
     fn cents(text: &str, is_committed: bool) -> Option<i128> {
         let to = &Field::new("price", DataType::Decimal128(6, 2), true);
         let column: ArrayRef = Arc::new(StringArray::from(vec![text]));
-        let converted = Conversion { declared: to, to, is_committed, is_present: &|_| true }.apply(&column);
+        let converted =
+            Conversion { name: to.name(), declared: to, to, is_committed, is_present: &|_| true }.apply(&column);
         Some(converted.ok()?.as_primitive::<Decimal128Type>().value(0))
     }
 

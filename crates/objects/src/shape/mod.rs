@@ -137,7 +137,8 @@ impl Rows {
         }
         let mut columns = Vec::new();
         for ((declared, to), column) in self.declared.iter().zip(&self.fields).zip(self.builder.finish()?.columns()) {
-            let conversion = Conversion { declared, to, is_committed: self.is_committed, is_present: &|_| true };
+            let conversion =
+                Conversion { name: to.name(), declared, to, is_committed: self.is_committed, is_present: &|_| true };
             columns.push(conversion.apply(column).map_err(|error| error.context(format!("column `{}`", to.name())))?);
         }
         RecordBatch::try_new(Arc::new(Schema::new(self.fields.clone())), columns).map_err(failed)

@@ -22,6 +22,7 @@ _PLAIN: dict[Any, str] = {bool: "bool", int: "int64", float: "float64", bytes: "
 _PLAIN |= {str: "text", time: "time", datetime: "timestamp", date: "date", UUID: "uuid"}
 _OF_PYDANTIC = {"NaiveDatetime": "local_timestamp", "PastDate": "date", "FutureDate": "date", "EmailStr": "text"}
 _OF_PYDANTIC |= dict.fromkeys(["AwareDatetime", "PastDatetime", "FutureDatetime"], "timestamp")
+_WITH_TEXT = (str, UUID, Decimal, date, time, datetime)
 _STORED = ("bool", "int32", "int64", "float32", "float64", "text", "bytes", "json")
 _CONVERTED = re.compile(r"(timestamp|local_timestamp|date|time|uuid)|decimal\((\d\d?), ?(\d\d?)\)")
 _DEFAULT_SCALE = 18
@@ -43,7 +44,7 @@ class Columns:
     def _field(self, name: str, annotation: Any, path: tuple[str | None, ...]) -> Field:
         options = [one for option in _rows.options_of(annotation) for one in _literals(option)]
         present = list(dict.fromkeys(one for one in options if one is not type(None) and not _codec.is_unset(one)))
-        only = present[0] if len(present) == 1 else float if set(present) == {int, float} else Any
+        only = present[0] if len(present) == 1 else _common(present)
         field = (name, *self._type(only, annotation, path))
         return (name, "optional", [field]) if set(present) != set(options) or only in (Any, object) else field
 
@@ -93,6 +94,13 @@ class Columns:
         if changed is named:
             return row
         return changed if is_named else (*changed.values(), *row[len(names) :]) if is_list else changed[names[0]]
+
+
+def _common(types: list[Any]) -> Any:
+    """Returns the type of a column for a union."""
+    if types and all(one in _WITH_TEXT or isinstance(one, enum.EnumMeta) or _codec.is_text_class(one) for one in types):
+        return str
+    return next((wide for wide in (float, Decimal) if set(types) == {int, wide}), Any)
 
 
 def _decimal(path: tuple[str | None, ...], scale: int | None, value: Any) -> Any:

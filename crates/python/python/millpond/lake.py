@@ -6,6 +6,7 @@ name, and tuples by position. Classes, lists and dicts can nest. A value of any 
 `column_types` replaces the type of a column, or of a field such as `lines.price`: `int32`, `float32`, `text`, `json`,
 `timestamp`, `local_timestamp`, `date`, `time`, `uuid` or `decimal(12, 2)`. In an existing table, `text` fits the last six too. By
 default a `datetime` needs a zone, and a `Decimal` has 20 digits before the point and 18 after it, or those of its field in pydantic.
+An `int` for a timestamp counts milliseconds, and a `timedelta` is stored as microseconds.
 """
 
 from __future__ import annotations

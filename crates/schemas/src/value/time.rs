@@ -75,8 +75,21 @@ impl Time {
                 (text.parse().map(|time: DateTime<chrono::Utc>| time.naive_utc()), "a timestamp with a zone")
             }
         };
-        let time = time.map_err(|_| value.is_no(wanted))?.and_utc();
+        // chrono would read `31-12-25` as a date in the year 31.
+        let has_short_year = matches!(text.trim_start().find('-'), Some(1..=3));
+        let time = time.ok().filter(|_| !has_short_year).ok_or_else(|| value.is_no(wanted))?.and_utc();
         let ns = i128::from(time.timestamp()) * i128::from(Time::SECOND) + i128::from(time.timestamp_subsec_nanos());
         Ok(Time { kind, count: ns.div_euclid(unit_ns.into()), unit_ns })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_year_needs_four_digits() {
+        let is_date = |text: &str| Time::of(&Value::Text(text.into()), (TimeKind::Date, Time::SECOND)).is_ok();
+        assert_eq!(["31-12-25", "0031-12-25", "-0001-01-01"].map(is_date), [false, true, true]);
     }
 }
