@@ -190,7 +190,7 @@ fn a_value_that_would_change_its_meaning_is_refused() {
         ("bytea[]", field([-0.5]), "Put the bytes into a list"),
         ("timestamptz", field(1_700_000_101), "counts from an epoch"),
         ("timestamp[]", field([1_700_000_101]), "counts from an epoch"),
-        ("date", field("1700000101"), "counts from an epoch"),
+        ("date", field(" 1700000101 "), "counts from an epoch"),
         ("date", field((2, 1, 2026)), "begin with the year"),
         ("timestamp", field((12, 30, 15)), "begin with the year"),
         ("time", field(datum(&timedelta)), "a duration is no date"),

@@ -111,8 +111,14 @@ fn is_numbers(json: &str) -> bool {
 
 /// Returns whether a text has a time whose offset from UTC is not zero.
 fn has_offset(text: &str) -> bool {
-    let offset = text.split_once(':').and_then(|(_, time)| time.split_once(['+', '-']));
-    offset.is_some_and(|(_, offset)| offset.trim_start_matches(['0', ':']).starts_with(char::is_numeric))
+    let Some((_, time)) = text.split_once(':') else { return false };
+    let is_zone = |word: &str| {
+        !["", "Z", "UTC", "GMT", "AM", "PM", "AD", "BC"].iter().any(|other| word.eq_ignore_ascii_case(other))
+    };
+    match time.split_once(['+', '-']) {
+        Some((_, offset)) => offset.trim_start_matches(['0', ':']).starts_with(char::is_numeric),
+        None => time.split(|letter: char| !letter.is_ascii_alphabetic()).any(is_zone),
+    }
 }
 
 /// What the text of a value, or of an element, stands for.
@@ -212,7 +218,7 @@ impl Writer<'_> {
             return Err(Refused("a duration is no date or time. Add it to one, or make the column an interval"));
         }
         if self.column.form == Form::Date {
-            let date = text.trim_start_matches(['[', ' ']).as_bytes();
+            let date = text.trim().trim_start_matches('[').as_bytes();
             let digits = date.iter().take_while(|byte| byte.is_ascii_digit()).count();
             match (digits, &date[digits..]) {
                 (9.., [] | [b'.' | b']', ..]) => {

@@ -417,11 +417,15 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     warnings = ("`own` is a range", "`domain` is a range", "`texts` is a bytea")
     until("the warnings", lambda: all(warning in caplog.text for warning in warnings))
     assert "column `octets`" not in caplog.text
-    record = {"iso": "2026-04-03", "hex": b"\\", "day": "03/04/2026", "noon": "12:00+02", "share": r"\\a"}
+    record = {"iso": "2026-04-03", "hex": b"\\", "day": "03/04/2026", "noon": "12:00 EST", "share": r"\\a"}
     assert stored("guessed", "iso date, hex bytea, day date, noon time, share bytea", record) == [
         r"2026-04-03|\x5c|2026-03-04|12:00:00|\x5c61"
     ]
-    guesses = ("`day` is given dates that do not begin with the year", "`noon` is a time without a zone", "`share` is a bytea, which reads")
+    guesses = (
+        "`day` is given dates that do not begin with the year",
+        "`noon` is a time without a zone",
+        "`share` is a bytea, which reads",
+    )
     until("the warnings", lambda: all(warning in caplog.text for warning in guesses))
     assert "column `iso`" not in caplog.text and "column `hex`" not in caplog.text
     for number, (column, value, advice) in enumerate(
