@@ -16,7 +16,7 @@ import msgspec
 import pydantic
 import pytest
 from conftest import PACKAGE, server_of, until
-from millpond._postgres import Rows
+from millpond._postgres import Rows, patched
 from test_lake import database
 from test_own_connectors import Memory, copied, copying
 
@@ -241,3 +241,60 @@ def test_keys_of_json_keep_their_digits():
 def test_semicolons_divide_an_array_of_boxes():
     row = Rows(dict[str, list[str | None]]).row([("all", 1020, "{(1,1),(0,0);NULL;(2,2),(0,0)}")])
     assert row == {"all": ["(1,1),(0,0)", None, "(2,2),(0,0)"]}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "type_id", "text", "value"),
+    [
+        (int, 1560, "0101", 5),
+        (list[Decimal], 1563, "{11,100}", [3, 4]),
+        (str, 1560, "0101", "0101"),
+        (list[str], 4451, "{[1,3),(5,)}", ["[1,3)", "(5,)"]),
+        (list[str], 70_000, '{["a b",c],[d,e)}', ['["a b",c]', "[d,e)"]),
+        (list[str], 1009, "{[1,3)}", ["[1", "3)"]),
+    ],
+)
+def test_bits_are_binary_and_a_multirange_is_a_list_of_ranges(annotation, type_id, text, value):
+    assert Rows(dict[str, annotation]).row([("v", type_id, text)]) == {"v": value}
+
+
+@pytest.mark.parametrize(("annotation", "type_id"), [(float, 1700), (object, 3802)])
+def test_a_number_does_not_become_infinite(annotation, type_id):
+    with pytest.raises(ValueError, match=r"column v: .* too large for a float"):
+        Rows(dict[str, annotation]).row([("v", type_id, f"{10**400}.5")])
+
+
+def test_a_field_without_a_column_and_a_number_without_a_unit_are_reported(caplog):
+    class Call(NamedTuple):
+        length: timedelta
+        Caller: str = "?"
+
+    assert Rows(Call).row([("length", 23, "30"), ("caller", 25, "ann")]) == (timedelta(microseconds=30), "?")
+    assert "no column for Call.Caller" in caplog.text and "column length counts as microseconds" in caplog.text
+
+
+@pytest.mark.parametrize("columns", [{"likes": 1}, {"likes": 1, "size": 0}])
+def test_no_field_is_derived_from_a_value_that_was_converted_twice(columns):
+    @dataclass
+    class Post:
+        likes: int
+        body: str
+        size: int = 0
+
+        def __post_init__(self):
+            self.body = self.body.replace("&", "&amp;")
+            self.size = len(self.body) + self.likes
+
+    assert patched(Post(0, "a"), columns, ["body"]) == Post(1, "a")
+    with pytest.raises(ValueError, match=r"Post\.size.*REPLICA IDENTITY FULL"):
+        patched(Post(0, "&"), columns, ["body"])
+
+
+def test_a_value_that_comes_from_the_table_instead_of_the_log_is_reported(shop, tmp_path, caplog):
+    psql(shop, "CREATE TABLE t (id int PRIMARY KEY, large text); ALTER TABLE t ALTER large SET STORAGE EXTERNAL")
+    psql(shop, "INSERT INTO t VALUES (1, repeat('a', 9000)), (2, repeat('b', 9000))")
+    store, source = Memory(), mp.PostgresSource(shop, "t")
+    copied(tmp_path, source, store, 4)
+    psql(shop, "UPDATE t SET id = -id")
+    assert [change.row["large"][0] for change in copied(tmp_path, source, store, 8)[4:] if change.row] == ["a", "b"]
+    until("one warning", lambda: caplog.text.count("Set REPLICA IDENTITY FULL") == 1)

@@ -105,6 +105,32 @@ impl<'a> Field<'a> {
         Ok(if is_timestamp { text.replacen(' ', "T", 1).replace("+00", "Z").into() } else { text.into() })
     }
 
+    /// Returns the text for a field that is a number.
+    fn digits(&self) -> Result<Cow<'a, str>> {
+        let text = self.text()?;
+        if !self.is(&[Type::BIT, Type::VARBIT]) || Rules::of_batch() < Rules::Second {
+            return Ok(text.into());
+        }
+        let number = u128::from_str_radix(text, 2).map(|number| number.to_string().into());
+        number.map_err(|_| Error::custom("a number has 1 to 128 bits. Read them into a String"))
+    }
+
+    /// Returns the ranges of a multirange such as `{[1,3),[5,7)}`. An array would have them in quotes.
+    fn ranges(&self) -> Option<Vec<Option<String>>> {
+        let inner = self.text().ok()?.strip_prefix('{')?.strip_suffix('}')?;
+        let is_array = || Type::from_oid(self.type_id).is_some_and(|of| matches!(of.kind(), Kind::Array(_)));
+        if !inner.starts_with(['[', '(']) || is_array() || Rules::of_batch() < Rules::Second {
+            return None;
+        }
+        let mut in_quotes = false;
+        let ends_range = |letter| {
+            in_quotes ^= letter == '"';
+            !in_quotes && matches!(letter, ']' | ')')
+        };
+        let ranges = inner.split_inclusive(ends_range).map(|range| range.trim_start_matches(','));
+        ranges.map(|range| range.contains(',').then(|| Some(range.into()))).collect()
+    }
+
     fn bytes(&self) -> Result<Vec<u8>> {
         let digits = self.text()?.strip_prefix("\\x");
         let byte = |digits: &str, at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
@@ -161,10 +187,15 @@ macro_rules! json {
 }
 
 macro_rules! numbers {
-    ($($method:ident $visit:ident $type:ty),*) => {$(
+    ($($method:ident $visit:ident $type:ident $(unless $overflows:ident)?),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             let invalid = |error| Error::custom(format_args!("it does not fit {}: {error}", stringify!($type)));
-            visitor.$visit(self.0.text()?.parse::<$type>().map_err(invalid)?)
+            let digits = self.0.digits()?;
+            let number = digits.parse::<$type>().map_err(invalid)?;
+            $(if number.$overflows() && digits.contains(char::is_numeric) && Rules::of_batch() >= Rules::Second {
+                return Err(Error::custom(concat!("it is too large for ", stringify!($type), ". Read it into a String")));
+            })?
+            visitor.$visit(number)
         }
     )*};
 }
@@ -187,7 +218,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
     numbers! {
         deserialize_i8 visit_i8 i8, deserialize_i16 visit_i16 i16, deserialize_i32 visit_i32 i32, deserialize_i64 visit_i64 i64,
         deserialize_u8 visit_u8 u8, deserialize_u16 visit_u16 u16, deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64,
-        deserialize_i128 visit_i128 i128, deserialize_u128 visit_u128 u128, deserialize_f32 visit_f32 f32, deserialize_f64 visit_f64 f64
+        deserialize_i128 visit_i128 i128, deserialize_u128 visit_u128 u128,
+        deserialize_f32 visit_f32 f32 unless is_infinite, deserialize_f64 visit_f64 f64 unless is_infinite
     }
 
     forward_to_deserialize_any! { char unit unit_struct identifier }
@@ -233,8 +265,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
             return json!(self.deserialize_seq(visitor));
         }
         let has_boxes = self.0.type_id == Type::BOX_ARRAY.oid() && Rules::of_batch() >= Rules::Second;
-        let elements =
-            elements(text, if has_boxes { ';' } else { ',' }).ok_or_else(|| Error::custom("it is not an array"))?;
+        let elements = self.0.ranges().or_else(|| elements(text, if has_boxes { ';' } else { ',' }));
+        let elements = elements.ok_or_else(|| Error::custom("it is not an array"))?;
         let is_nested = text.ends_with("}}");
         let type_id = match Type::from_oid(self.0.type_id).as_ref().map(Type::kind) {
             Some(Kind::Array(element)) if !is_nested => element.oid(),
@@ -306,5 +338,26 @@ mod tests {
     fn semicolons_divide_an_array_of_boxes() {
         let field = Field { name: "all", type_id: Type::BOX_ARRAY.oid(), value: Value::Text("{(1,1),(0,0);NULL}") };
         assert_eq!(value::<Vec<Option<String>>>(field).unwrap(), [Some("(1,1),(0,0)".into()), None]);
+    }
+
+    fn read<T: DeserializeOwned>(of: &Type, text: &str) -> Option<T> {
+        value(Field { name: "v", type_id: of.oid(), value: Value::Text(text) }).ok()
+    }
+
+    #[test]
+    fn bits_are_binary() {
+        assert_eq!((read(&Type::BIT, "0101"), read(&Type::VARBIT_ARRAY, "{11}")), (Some(5_u8), Some([3.0])));
+        assert_eq!(Rules::First.apply(|| read(&Type::BIT, "0101")).0, Some(101));
+    }
+
+    #[test]
+    fn a_multirange_is_a_list_of_ranges() {
+        assert_eq!(read::<Vec<String>>(&Type::INT4MULTI_RANGE, "{[1,3),(5,)}").unwrap(), ["[1,3)", "(5,)"]);
+        assert_eq!(read::<Vec<String>>(&Type::TEXT_ARRAY, "{[1,3)}").unwrap(), ["[1", "3)"]);
+    }
+
+    #[test]
+    fn a_number_does_not_become_infinite() {
+        assert_eq!(["1e+300", "Infinity"].map(|text| read(&Type::FLOAT8, text)), [None, Some(f32::INFINITY)]);
     }
 }

@@ -4,6 +4,7 @@ import dataclasses
 import functools
 import importlib
 import json
+import math
 import re
 import typing
 from collections.abc import Mapping
@@ -37,6 +38,10 @@ _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in id
 _IN_ARRAY = re.compile(r'[{}]|"(?:[^"\\]|\\.)*"|[^{},]+', re.DOTALL)
 _BOXES = 1020
 _IN_BOXES = re.compile(r"[{}]|[^{};]+")
+_BITS = range(1560, 1564)
+_BOUND = r'(?:"[^"]*"|[^][(),"])*'
+_RANGE = rf"[(\[]{_BOUND},{_BOUND}[])]"
+_MULTIRANGE = re.compile(rf"{{(?:{_RANGE},?)+}}")
 _AMBIGUOUS: dict[type, str] = {
     str: "a JSON string, which becomes a str. A PostgresSink needs json_values=True to write it as a string again",
     type(None): "JSON's null, which becomes None, as NULL does",
@@ -90,13 +95,13 @@ class _Column:
         cls = typing.get_origin(leaf) or leaf
         self._wanted: Any = _Document if cls in _parse.MAPS or _types.is_record(cls) or _types.is_typed_dict(cls) else cls
         has_decimals = Decimal in _libraries.reachable(annotation, [])
-        self._number: Any = float if not has_decimals else Decimal if library else _libraries.Number
+        self._number: Any = _finite if not has_decimals else Decimal if library else _libraries.Number
 
     def read(self, cell: Cell, is_key: bool = False) -> Any:
         name, type_id, text = cell
         try:
             value = None if text is None else self._plain(name, type_id, text)
-            if is_key and text is not None and self._number is float and self._wanted is Any and type_id in _IDS[_Document]:
+            if is_key and text is not None and self._number is _finite and self._wanted is Any and type_id in _IDS[_Document]:
                 value = json.loads(text, parse_float=_exact)
             # A library checks the whole row, after the validators of the class.
             return value if self._library and not is_key else self._values.parse(value)
@@ -108,10 +113,16 @@ class _Column:
             return text
         if type_id in _KINDS:
             cls, is_array = _KINDS[type_id]
+        elif self._is_list and _MULTIRANGE.fullmatch(text):
+            return re.findall(_RANGE, text)
         elif self._is_list and text.endswith("]"):
             cls, is_array = _Document, False
         else:
             cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
+        if type_id in _BITS and self._wanted in (int, float, Decimal):
+            text = re.sub("[01]+", lambda bits: str(int(bits[0], 2)), text)
+        elif cls is int and self._wanted is timedelta and not self._library:
+            _details.warn_once(f"column {column} counts as microseconds of a timedelta. For another unit, annotate it as int")
         if is_array:
             tokens = _IN_BOXES if type_id == _BOXES else _IN_ARRAY
             return _array(text, functools.partial(self._scalar, column, str if self._wanted is str else cls), tokens)
@@ -123,9 +134,17 @@ class _Column:
             value = json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
             return text
+        if cls is Decimal and self._wanted is float and value.is_finite():
+            _finite(text)
         if cls is _Document and self._wanted is Any and type(value) in _AMBIGUOUS:
             _details.warn_once(f"column {column} has {_AMBIGUOUS[type(value)]}. To keep its JSON text, annotate it as str | None")
         return value
+
+
+def _finite(text: str) -> float:
+    if math.isinf(number := float(text)):
+        raise TypeError("a number is too large for a float. Annotate it as Decimal")
+    return number
 
 
 def _exact(text: str) -> float | Decimal:
@@ -148,6 +167,7 @@ class Rows:
         _types.describe(cls)  # This registers its classes.
         library, hints = _libraries.library_of(cls), _types.field_hints(annotation)
         self._columns = {column: _Column(hints.get(name, Any), library) for column, name in _fields(cls).items()}
+        self._names = set(_fields(cls).values())
         self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None)
         self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
         self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
@@ -163,7 +183,14 @@ class Rows:
         return {cell[0]: self._columns.get(cell[0], self._other).read(cell) for cell in cells if self.takes(cell[0])}
 
     def row(self, cells: list[Cell]) -> Any:
-        return _maker(self._class)(self.columns(cells))
+        row = _maker(self._class)(columns := self.columns(cells))
+        if len(columns) < len(self._names):
+            for name in self._names.difference(map(_fields(self._class).get, columns)):
+                _details.warn_once(
+                    f"the table has no column for {self._class.__name__}.{name}, which keeps its default. "
+                    "Names without quotes are lowercase in Postgres, and generated columns are not captured"
+                )
+        return row
 
 
 def _hashable(value: Any) -> Any:
@@ -213,9 +240,24 @@ def patched(old: Any, columns: Mapping[str, Any], omitted: list[str]) -> Any:
         raise ValueError(f"Postgres has omitted {', '.join(omitted)}, but the stored row lacks a value. {advice}") from error
     row = _maker(cls)({**columns, **kept})
     # A validator must not change a value twice.
+    twice = {column: getattr(row, name) for column, name in names.items()}
+    if any(map(_may_differ, twice.values(), kept.values())):
+        again, from_columns = _maker(cls)({**columns, **twice}), set(map(_fields(cls).get, columns))
+        for name in _codec.fields_of(cls) or ():
+            other = again if name in from_columns else old
+            if name not in names.values() and _may_differ(getattr(row, name, None), getattr(other, name, None)):
+                raise ValueError(
+                    f"{cls.__name__}.{name} may depend on a value that Postgres has omitted, and that its class has changed. "
+                    "Make it a property, or set REPLICA IDENTITY FULL and copy the table again"
+                )
     is_struct = _libraries.library_of(cls) == "msgspec"
     force = importlib.import_module("msgspec.structs").force_setattr if is_struct else object.__setattr__
     for column, name in names.items():
         if name in (_codec.fields_of(cls) or ()) and getattr(row, name) is not kept[column]:
             force(row, name, kept[column])
     return row
+
+
+def _may_differ(one: Any, other: Any) -> bool:
+    """Comparisons fail for NaN and for numpy's arrays."""
+    return one is not other and (one == other) is not True and repr(one) != repr(other)

@@ -4,6 +4,7 @@ mod checks;
 mod relations;
 
 use std::collections::BTreeMap;
+use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -40,6 +41,7 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         transaction: Transaction::default(),
         relations: BTreeMap::new(),
         findings: tables.iter().map(|_| None).collect(),
+        warnings: tables.iter().map(|_| Once::new()).collect(),
         counts_all: source.is_list || tables[0].is_partitioned,
     };
     (0..tables.len()).try_for_each(|at| capture.survey(at))?;
@@ -115,6 +117,8 @@ struct Capture<'a> {
     relations: BTreeMap<u32, Relation>,
     /// For each table, a survey that waits until the log reaches its position.
     findings: Vec<Option<(Lsn, Findings)>>,
+    /// For each table, warns of values that do not come from the log.
+    warnings: Vec<Once>,
     /// Whether the changes of other relations count too, because the next connection may capture another set of them.
     counts_all: bool,
 }
@@ -237,6 +241,14 @@ impl Capture<'_> {
             let present = self.server.read(table, &table.compare("=", &key_texts(&key)?), 1)?;
             if let Some((_, present)) = present.rows.first() {
                 row = complete(&row, present)?;
+                self.warnings[relation.table].call_once(|| {
+                    tracing::warn!(
+                        table = table.label,
+                        "an update has changed a primary key, and the log omits a large value, so it is read from the \
+                         table. Until later changes arrive, it can be too new, or belong to another row that has taken \
+                         the key. Set REPLICA IDENTITY FULL to get the exact value"
+                    );
+                });
             }
         }
         let kind = if is_update && moved_from.is_none() { Kind::Update } else { Kind::Insert };
