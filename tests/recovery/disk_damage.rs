@@ -87,8 +87,10 @@ fn one_flipped_bit_a_cut_or_a_missing_file_of_each_kind_has_the_outcome_that_was
             let outcome_is = |text: &str| matches!(&outcome, Err(Stopped::WithError(said)) if said.contains(text));
             let well = match expected {
                 Outcome::GoesOn => outcome.is_ok(),
-                Outcome::OlderTakesOver(text) if !in_older => {
-                    outcome.is_ok() || outcome_is(text) && killed.run().is_ok()
+                Outcome::OlderTakesOver(_) if !in_older && outcome.is_ok() => true,
+                // A process that does not read the damaged part writes further checkpoints, which share the file.
+                Outcome::OlderTakesOver(text) if !in_older && !oldest_manifest_names(&place, &file) => {
+                    outcome_is(text) && killed.run().is_ok()
                 }
                 Outcome::Refused(text) | Outcome::OlderTakesOver(text) => {
                     outcome_is(text) && is_refused(killed.run(), text)
