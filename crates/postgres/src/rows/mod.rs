@@ -10,6 +10,7 @@ mod row;
 use std::any::type_name;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use millpond_connector::sink::{Encode, Records, ValueOnly};
 use millpond_connector::{BoxError, Error, ErrorKind, Result, json};
@@ -291,7 +292,8 @@ impl<'r> ser::Serializer for Column<'r, '_> {
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Entries<'r>, Failed> {
-        Ok(Entries { row: self.fields(b'{')?.row, name: String::new(), columns: BTreeMap::new() })
+        let row = self.fields(b'{')?.row;
+        Ok(Entries { unsorted: Row::reused(row.is_json), row, name: String::new(), columns: BTreeMap::new() })
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Fields<'r>, Failed> {
@@ -368,7 +370,9 @@ elements! { SerializeSeq serialize_element, SerializeTuple serialize_element, Se
 struct Entries<'r> {
     row: &'r mut Row,
     name: String,
-    columns: BTreeMap<String, Row>,
+    unsorted: Row,
+    /// Where `unsorted` has the text and the marks of each column.
+    columns: BTreeMap<String, [Range<usize>; 2]>,
 }
 
 impl SerializeMap for Entries<'_> {
@@ -385,17 +389,21 @@ impl SerializeMap for Entries<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Failed> {
-        let mut column = Row { is_json: self.row.is_json, ..Row::default() };
-        put(&mut column, Some(&self.name), value)?;
-        self.columns.insert(std::mem::take(&mut self.name), column);
+        let all = &mut self.unsorted;
+        // A first column has no tab before it.
+        all.names.clear();
+        let (text, marks) = (all.values.len(), all.marks.len());
+        put(all, Some(&self.name), value)?;
+        self.columns.insert(std::mem::take(&mut self.name), [text..all.values.len(), marks..all.marks.len()]);
         Ok(())
     }
 
     fn end(self) -> Result<(), Failed> {
-        for (name, value) in self.columns {
-            self.row.mark(value.letters());
-            self.row.column(Some(&name)).extend_from_slice(&value.values);
+        for (name, [text, marks]) in self.columns {
+            self.row.mark(self.unsorted.marks[marks].iter().map(|[.., letter]| *letter));
+            self.row.column(Some(&name)).extend_from_slice(&self.unsorted.values[text]);
         }
+        self.unsorted.keep();
         self.row.layout.push(b'}');
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The buffers in which a row is put together.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 
 use super::note::{self, layout, mark};
 
@@ -8,8 +8,8 @@ use super::note::{self, layout, mark};
 const KEPT_LIMIT_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// Saves each record from growing four buffers from nothing.
-    static KEPT: Cell<Row> = Cell::default();
+    /// Saves each record from growing four buffers from nothing. A record needs one row, and another for its maps.
+    static KEPT: RefCell<Vec<Row>> = RefCell::default();
 }
 
 #[derive(Default)]
@@ -29,7 +29,8 @@ pub(super) struct Row {
 impl Row {
     /// Returns an empty row, with the buffers that this thread has [kept](Row::keep).
     pub(super) fn reused(is_json: bool) -> Row {
-        let Row { mut names, mut values, mut layout, mut marks, .. } = KEPT.take();
+        let Row { mut names, mut values, mut layout, mut marks, .. } =
+            KEPT.with_borrow_mut(Vec::pop).unwrap_or_default();
         [&mut names, &mut values, &mut layout].into_iter().for_each(Vec::clear);
         marks.clear();
         Row { names, values, layout, marks, is_json, ..Row::default() }
@@ -37,7 +38,7 @@ impl Row {
 
     pub(super) fn keep(self) {
         if self.names.capacity() + self.values.capacity() <= KEPT_LIMIT_BYTES {
-            KEPT.set(self);
+            KEPT.with_borrow_mut(|kept| kept.push(self));
         }
     }
 
