@@ -43,9 +43,10 @@ test: setup-test test-scripts clippy ## all tests: Rust, SQL and Python, against
 test-long: ## the same tests with more random cases and kills; DEPTH=10 times as many
 	MILLPOND_DEPTH=$(or $(DEPTH),10) $(MAKE) test
 
-# conda-forge's version 14 lacks the ICU collation that one test needs.
+# conda-forge's version 14 lacks the ICU collation that one test needs. Two others publish a schema, which needs version 15.
 test-postgres-versions: setup-prebuilt+postgres ## the Postgres suites on the oldest and the newest supported server
-	MILLPOND_POSTGRES_VERSION=14 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres -- --skip in_its_collation
+	MILLPOND_POSTGRES_VERSION=14 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres -- --skip in_its_collation \
+		--skip leaves_its_publication_and_returns --skip in_a_publication_of_its_schema
 	MILLPOND_POSTGRES_VERSION=18 $(LINT) $(CARGO) test --workspace --all-features --test capture --test postgres
 
 test-alerts: setup-test ## pipelines in trouble make Prometheus fire the alerts; takes a minute
