@@ -128,7 +128,8 @@ impl<'a> Field<'a> {
             !in_quotes && matches!(letter, ']' | ')')
         };
         let ranges = inner.split_inclusive(ends_range).map(|range| range.trim_start_matches(','));
-        ranges.map(|range| range.contains(',').then(|| Some(range.into()))).collect()
+        let is_range = |text: &str| text.starts_with(['[', '(']) && text.ends_with([']', ')']) && text.contains(',');
+        ranges.map(|range| is_range(range).then(|| Some(range.into()))).collect()
     }
 
     fn bytes(&self) -> Result<Vec<u8>> {
@@ -354,6 +355,8 @@ mod tests {
     fn a_multirange_is_a_list_of_ranges() {
         assert_eq!(read::<Vec<String>>(&Type::INT4MULTI_RANGE, "{[1,3),(5,)}").unwrap(), ["[1,3)", "(5,)"]);
         assert_eq!(read::<Vec<String>>(&Type::TEXT_ARRAY, "{[1,3)}").unwrap(), ["[1", "3)"]);
+        let of_own_type = Field { name: "v", type_id: 70_000, value: Value::Text("{(a,b}") };
+        assert_eq!(value::<Vec<String>>(of_own_type).unwrap(), ["(a", "b"]);
     }
 
     #[test]
