@@ -27,6 +27,13 @@ pub(super) enum Value<'a> {
     Text(&'a str),
 }
 
+impl Value<'_> {
+    /// Returns the text of a value in a key, which always has one.
+    pub(super) fn to_text(self) -> String {
+        if let Value::Text(text) = self { text.to_owned() } else { String::new() }
+    }
+}
+
 /// A value with its column.
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
@@ -157,8 +164,7 @@ impl Layout {
 
 /// Returns the values of an encoded key.
 pub(super) fn key_texts(key: &[u8]) -> Result<Vec<String>> {
-    let text = |field: Field<'_>| if let Value::Text(text) = field.value { text.to_owned() } else { String::new() };
-    Ok(fields(key)?.into_iter().map(text).collect())
+    Ok(fields(key)?.into_iter().map(|field| field.value.to_text()).collect())
 }
 
 /// Fills the omitted values of an encoded row from another version of it. A column that `other` lacks was dropped, and is left

@@ -137,6 +137,18 @@ impl Wire {
         Err(server_error(&body))
     }
 
+    /// Returns the next message of the log that has arrived.
+    pub(super) fn take_data(&mut self) -> Result<Option<Bytes>> {
+        while let Some((tag, body)) = self.take()? {
+            match tag {
+                b'd' => return Ok(Some(body)),
+                b'c' | b'C' => return Err(retry("the server has ended the replication")),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
     /// Blocks until the next message.
     pub(super) fn next(&mut self) -> Result<(u8, Bytes)> {
         loop {

@@ -1,7 +1,7 @@
 //! Change data capture against real servers. `psql` writes the tables and judges the results.
 //!
 //! - `support` has the database and the pipeline that most tests share
-//! - `changes`, `copy` and `types` check the records, and `gaps` and `access` what can go wrong
+//! - `changes`, `moves`, `copy` and `types` check the records, and `gaps` and `access` what can go wrong
 //! - `partitions` and `several` check more than one relation, and `unlogged` what the log does not show
 //! - `writable` checks that the application can still write its table
 //! - `tables` checks joins, also in a cluster
@@ -12,6 +12,7 @@ mod changes;
 mod copy;
 mod gaps;
 mod killed;
+mod moves;
 mod partitions;
 mod round_trip;
 mod several;

@@ -1,6 +1,8 @@
 //! One connection of the source: turns the messages of the log into records, and acknowledges what is stored.
 
+mod ahead;
 mod checks;
+mod moves;
 mod relations;
 
 use std::collections::BTreeMap;
@@ -8,17 +10,19 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use millpond_connector::Result;
 use millpond_connector::source::OwnedRecord;
+use millpond_connector::{Error, Result};
 
+use self::ahead::Ahead;
 use self::relations::{Relation, remove_at};
 use super::catalog::{Server, Table};
 use super::group::Group;
 use super::pgoutput::{self, Message, malformed};
 use super::position::{Lsn, Position};
-use super::record::{Column, Header, Kind, Layout, Value, complete, key_texts, size_bytes};
+use super::record::{Column, Header, Kind, Layout, Value, size_bytes};
 use super::survey::Findings;
-use super::{Handle, PostgresSource, login, retry, slot};
+use super::wire::Wire;
+use super::{Handle, PostgresSource, login, slot};
 
 /// Time between two acknowledgements. The position of an idle table is stored as often, so that the slot follows the log.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +41,10 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         server,
         tables,
         handle,
+        wire,
+        ahead: Ahead::default(),
+        failure: None,
+        writer_end: None,
         group: Group::new(handle, server, tables, position)?,
         transaction: Transaction::default(),
         relations: BTreeMap::new(),
@@ -53,19 +61,7 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
     };
     let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
     while !handle.is_stopped() {
-        wire.fill()?;
-        while let Some(message) = wire.take().transpose() {
-            if wire.lacks_object {
-                // The publication did not exist at this point of the log, so the slot can never pass it.
-                capture.group.store_gap(0..tables.len())?;
-            }
-            let (tag, body) = message?;
-            match tag {
-                b'd' => capture.receive(pgoutput::parse(&body)?)?,
-                b'c' | b'C' => return Err(retry("the server has ended the replication")),
-                _ => {}
-            }
-        }
+        capture.receive_some()?;
         let Transaction { is_open, commit, time_ms, .. } = capture.transaction;
         let is_time = acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;
         let ends_load = |at: &Position| !at.is_copying() && backlog_end.is_some_and(|end| at.lsn >= end);
@@ -77,12 +73,12 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
             backlog_end = None;
         }
         if is_time {
-            wire.acknowledge(capture.group.stored.lsn)?;
+            capture.wire.acknowledge(capture.group.stored.lsn)?;
             let age = (SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms)).elapsed().unwrap_or_default();
             let behind = if is_open || commit != newest_commit { age } else { Duration::ZERO };
             handle.report_behind(behind);
             // The copy waits for each of its marks.
-            wire.set_backlog(behind > BACKLOG_AGE && !capture.group.position.is_copying());
+            capture.wire.set_backlog(behind > BACKLOG_AGE && !capture.group.position.is_copying());
             (acknowledged, newest_commit) = (Instant::now(), commit);
         }
         if checked.elapsed() >= CHECK_INTERVAL {
@@ -90,7 +86,7 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
             checked = Instant::now();
         }
     }
-    wire.acknowledge(capture.group.stored.lsn)
+    capture.wire.acknowledge(capture.group.stored.lsn)
 }
 
 /// The transaction that is being received, or the last one.
@@ -105,6 +101,8 @@ struct Transaction {
     stored_changes: u64,
     bytes: u64,
     is_divided: bool,
+    /// Whether it was reported for a value from the table that the log could not confirm.
+    is_unchecked: bool,
     is_mark: bool,
 }
 
@@ -112,6 +110,12 @@ struct Capture<'a> {
     server: &'a Server<'a>,
     tables: &'a [Table],
     handle: &'a Handle,
+    wire: Wire,
+    ahead: Ahead,
+    /// The error of the server that follows the messages in `ahead`.
+    failure: Option<Error>,
+    /// The transaction that was last searched in the log, and a position after its commit.
+    writer_end: Option<(u32, Lsn)>,
     group: Group<'a>,
     transaction: Transaction,
     relations: BTreeMap<u32, Relation>,
@@ -124,6 +128,32 @@ struct Capture<'a> {
 }
 
 impl Capture<'_> {
+    /// Handles one message that was read ahead, or else those that arrive until one of them needs to read ahead.
+    fn receive_some(&mut self) -> Result<()> {
+        if let Some(body) = self.ahead.pop() {
+            return self.receive(pgoutput::parse(&body)?);
+        }
+        let mut is_first = true;
+        while self.ahead.bytes == 0 {
+            let body = self.failure.take().map_or_else(|| self.wire.take_data(), Err);
+            if self.wire.lacks_object {
+                // The publication did not exist at this point of the log, so the slot can never pass it.
+                self.group.store_gap(0..self.tables.len())?;
+            }
+            match body? {
+                Some(body) => {
+                    let message = pgoutput::parse(&body)?;
+                    self.ahead.follow(&message);
+                    self.receive(message)?;
+                }
+                None if is_first => self.wire.fill()?,
+                None => break,
+            }
+            is_first = false;
+        }
+        Ok(())
+    }
+
     fn receive(&mut self, message: Message<'_>) -> Result<()> {
         let position = &mut self.group.position;
         match message {
@@ -207,23 +237,25 @@ impl Capture<'_> {
                 None => return self.gap(at, "has a change without its primary key in the log"),
             }
         }
-        let records = self.records(&self.relations[&id], is_update, old, new)?;
+        let records = self.records(id, is_update, old, new)?;
         self.make_room(records.iter().flatten().map(size_bytes).sum())?;
         records.into_iter().flatten().try_for_each(|record| self.group.add_change(at, record, self.transaction.xid))
     }
 
     /// Returns the delete and the write of a row. An update of the primary key has both.
     fn records<'m>(
-        &self,
-        relation: &Relation,
+        &mut self,
+        id: u32,
         is_update: bool,
         old: Option<Vec<Value<'m>>>,
         new: Option<Vec<Value<'m>>>,
     ) -> Result<[Option<OwnedRecord>; 2]> {
+        let relation = &self.relations[&id];
+        let header = self.header(relation.table, Kind::Delete);
         let fits = |layout: &&Layout| old.iter().chain(&new).all(|values| values.len() == layout.columns.len());
         let layout = relation.layout.as_ref().filter(fits).ok_or_else(malformed)?;
         let old_key = old.as_ref().map(|old| layout.encode(&layout.key, old));
-        let delete = |key| self.header(relation.table, Kind::Delete).record(key, &[]);
+        let delete = |key| header.record(key, &[]);
         let Some(mut new) = new else { return Ok([old_key.map(delete), None]) };
         for (new, old) in new.iter_mut().zip(old.iter().flatten()) {
             // The old row has NULL for each column that it does not carry, and an omitted value is never NULL.
@@ -234,25 +266,10 @@ impl Capture<'_> {
         let (key, mut row) = (layout.encode(&layout.key, &new), layout.encode(&layout.kept, &new));
         let moved_from = old_key.filter(|old| *old != key);
         if moved_from.is_some() && layout.kept.iter().any(|at| new[*at] == Value::Omitted) {
-            // The omitted values are in the state of another key, perhaps on another machine, so they come from the table. If
-            // they have changed since, or the row is gone, that change is still to come in the log.
-            self.server.wait_until_visible(&[self.transaction.xid])?;
-            let table = &self.tables[relation.table];
-            let present = self.server.read(table, &table.compare("=", &key_texts(&key)?), 1)?;
-            if let Some((_, present)) = present.rows.first() {
-                row = complete(&row, present)?;
-                self.warnings[relation.table].call_once(|| {
-                    tracing::warn!(
-                        table = table.label,
-                        "an update has changed a primary key, and the log omits a large value, so it is read from the \
-                         table. Until later changes arrive, it can be too new, or belong to another row that has taken \
-                         the key. Set REPLICA IDENTITY FULL to get the exact value"
-                    );
-                });
-            }
+            row = self.complete_moved(id, &key, row)?;
         }
         let kind = if is_update && moved_from.is_none() { Kind::Update } else { Kind::Insert };
-        Ok([moved_from.map(delete), Some(self.header(relation.table, kind).record(key, &row))])
+        Ok([moved_from.map(delete), Some(Header { kind, ..header }.record(key, &row))])
     }
 
     fn truncate(&mut self, ids: &[u32]) -> Result<()> {
