@@ -1,6 +1,8 @@
 //! Converts values from Postgres's text format. The Rust type decides how, so domains and types of extensions work too.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
 
 use millpond_connector::json::Documents;
 use millpond_connector::rules::Rules;
@@ -105,14 +107,19 @@ impl<'a> Field<'a> {
         Ok(if is_timestamp { text.replacen(' ', "T", 1).replace("+00", "Z").into() } else { text.into() })
     }
 
-    /// Returns the text for a field that is a number.
-    fn digits(&self) -> Result<Cow<'a, str>> {
+    /// Returns the text for a field that is a number. Bits count as decimal digits, because stored keys depend on that.
+    fn digits(&self) -> Result<&'a str> {
+        static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        let is_new = || WARNED.lock().is_ok_and(|mut warned| warned.insert(self.name.into()));
         let text = self.text()?;
-        if !self.is(&[Type::BIT, Type::VARBIT]) || Rules::of_batch() < Rules::Second {
-            return Ok(text.into());
+        if self.is(&[Type::BIT, Type::VARBIT]) && text.len() > 1 && is_new() {
+            tracing::warn!(
+                "column {} has bits, which a number takes as decimal digits: 0101 is 101. To get 5, read them into a \
+                 String, and call from_str_radix",
+                self.name
+            );
         }
-        let number = u128::from_str_radix(text, 2).map(|number| number.to_string().into());
-        number.map_err(|_| Error::custom("a number has 1 to 128 bits. Read them into a String"))
+        Ok(text)
     }
 
     /// Returns the ranges of a multirange such as `{[1,3),[5,7)}`. An array would have them in quotes.
@@ -346,9 +353,9 @@ mod tests {
     }
 
     #[test]
-    fn bits_are_binary() {
-        assert_eq!((read(&Type::BIT, "0101"), read(&Type::VARBIT_ARRAY, "{11}")), (Some(5_u8), Some([3.0])));
-        assert_eq!(Rules::First.apply(|| read(&Type::BIT, "0101")).0, Some(101));
+    fn a_key_of_bits_is_the_number_that_released_versions_have_stored() {
+        let field = Field { name: "id", type_id: Type::BIT.oid(), value: Value::Text("0101") };
+        assert_eq!((key::<u8>(vec![field]).unwrap(), read(&Type::VARBIT_ARRAY, "{11}")), (101, Some([11.0])));
     }
 
     #[test]
