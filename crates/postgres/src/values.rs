@@ -24,6 +24,8 @@ pub(crate) enum Form {
     Plain,
     Json,
     Bytes,
+    /// The type `"char"`, with quotes.
+    Byte,
     Interval,
     /// With or without a time.
     Date,
@@ -36,6 +38,7 @@ impl Form {
         Some(match Type::from_oid(type_id)? {
             Type::JSON | Type::JSONB => Form::Json,
             Type::BYTEA => Form::Bytes,
+            Type::CHAR => Form::Byte,
             Type::INTERVAL => Form::Interval,
             Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Date,
             Type::TIME | Type::TIMETZ => Form::Time,
@@ -174,7 +177,11 @@ impl Writer<'_> {
                 );
                 Err(Stays)
             }
-            Form::Json | Form::Plain | Form::Range => Err(Stays),
+            Form::Byte if text.len() > 1 => {
+                self.warn("a \"char\", which keeps only one byte of each value. Make it a text");
+                Err(Stays)
+            }
+            Form::Byte | Form::Json | Form::Plain | Form::Range => Err(Stays),
         }
     }
 
@@ -233,6 +240,8 @@ impl Writer<'_> {
                 ),
                 _ => {}
             }
+        } else if is_numbers(text) {
+            self.warn("a time, which reads the number 1230 as 12:30. Convert a count of seconds to a time");
         }
         let drops_offset = |of: Type| self.column.types.contains(&of.oid()) && has_offset(text);
         if drops_offset(Type::TIMESTAMP) {

@@ -428,6 +428,11 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     )
     until("the warnings", lambda: all(warning in caplog.text for warning in guesses))
     assert "column `iso`" not in caplog.text and "column `hex`" not in caplog.text
+    record = {"one": "a", "clock": "12:30", "cut": "ab", "cuts": ["ab"], "count": 1230, "counts": [123000.5]}
+    columns = 'one "char", clock time, cut "char", cuts "char"[], count time, counts time[]'
+    assert stored("shortened", columns, record) == ["a|12:30:00|a|{a}|12:30:00|{12:30:00.5}"]
+    until("the warnings", lambda: all(f"column `{name}` is" in caplog.text for name in ("cut", "cuts", "count", "counts")))
+    assert "column `one`" not in caplog.text and "column `clock`" not in caplog.text
     for number, (column, value, advice) in enumerate(
         [
             ("timestamptz", 1_700_000_101, "counts from an epoch"),
