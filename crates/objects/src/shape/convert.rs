@@ -104,7 +104,8 @@ impl Conversion<'_> {
                 time.num_microseconds().filter(|_| time.num_days() == 0)
             }),
             _ if column.data_type().is_integer() => {
-                if column.as_primitive::<Int64Type>().values().iter().any(|ms| LIKE_SECONDS.contains(ms)) {
+                let values = column.as_primitive::<Int64Type>().values();
+                if !self.is_committed && values.iter().any(|ms| LIKE_SECONDS.contains(ms)) {
                     warn_of_seconds(self.name);
                 }
                 self.each::<TimestampMicrosecondType>(column, "a time in ms", &|row| {

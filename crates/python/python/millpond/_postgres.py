@@ -168,6 +168,7 @@ class Rows:
         library, hints = _libraries.library_of(cls), _types.field_hints(annotation)
         self._columns = {column: _Column(hints.get(name, Any), library) for column, name in _fields(cls).items()}
         self._names = set(_fields(cls).values())
+        self._reported: set[str] | None = None
         self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None)
         self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
         self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
@@ -184,7 +185,8 @@ class Rows:
 
     def row(self, cells: list[Cell]) -> Any:
         row = _maker(self._class)(columns := self.columns(cells))
-        if len(columns) < len(self._names):
+        if len(columns) < len(self._names) and columns.keys() != self._reported:
+            self._reported = set(columns)
             for name in self._names.difference(map(_fields(self._class).get, columns)):
                 _details.warn_once(
                     f"the table has no column for {self._class.__name__}.{name}, which keeps its default. "
