@@ -216,7 +216,16 @@ def test_state_without_a_sink_is_followed_on_many_partitions_and_idle_tasks_have
     produce(brokers, "followed-in", ["a", "b"])
     owner.says("saw a."), owner.says("saw b.")
     follower, producer = start(program, brokers, "followed", "follower"), Producer({"bootstrap.servers": brokers})
-    follower.says("saw a."), follower.says("saw b.")
+
+    def follows_all():
+        """The follower never sees the records that are in the checkpoint from which it starts."""
+        unseen = [partition for partition in range(32) if f"saw probe {partition}." not in follower.said()]
+        for partition in unseen:
+            producer.produce("followed-in", f"probe {partition}", partition=partition)
+        assert producer.flush(60) == 0
+        return not unseen
+
+    follower.until("a record of each partition", follows_all)
     for round in range(5):
         for partition in range(32):
             producer.produce("followed-in", str(round), partition=partition)
