@@ -144,7 +144,8 @@ fn two_applications_with_one_transactional_id_shut_each_other_out_and_lose_nothi
         (0..2).map(|n| Kafka::new(broker, Pipeline::KafkaCount, 43 + n).unwrap()).collect();
     // Transactions that a killed process left open under the shared id last until their timeout of one minute. An id in
     // the first checkpoint is known to the next start, which would end them immediately.
-    let patient = |world: &Kafka<'_>| Lineage::new(world.setup()).patience(Duration::from_secs(180));
+    let setup = |world: &Kafka<'_>| Setup { wait_for_broker_ms: 120_000, ..world.setup() };
+    let patient = |world: &Kafka<'_>| Lineage::new(setup(world)).patience(Duration::from_secs(180));
     let mut lineages: Vec<Lineage> = worlds.iter().map(patient).collect();
     lineages.iter_mut().for_each(|lineage| lineage.setup_mut().transactional_id = Some(id.clone()));
     worlds.iter_mut().for_each(|world| world.feed().unwrap());
