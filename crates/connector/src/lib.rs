@@ -15,6 +15,7 @@ pub mod codec;
 pub mod controls;
 pub mod datum;
 mod deprecated;
+pub mod doubt;
 pub mod error;
 pub mod failpoints;
 pub mod files;
@@ -37,6 +38,7 @@ mod task;
 pub mod time;
 
 pub use datum::Datum;
+pub use doubt::Doubt;
 pub use error::{BoxError, Error, ErrorKind, Result};
 pub use needs::{Need, Needs};
 pub use size::{gibibytes, mebibytes};

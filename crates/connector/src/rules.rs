@@ -23,6 +23,8 @@ pub enum Rules {
     First,
     /// JSON keeps its digits, and hash maps are written in a fixed order.
     Second,
+    /// Plans record the edition, and Python's classes convert their own input.
+    Third,
 }
 
 thread_local! {
@@ -32,7 +34,7 @@ thread_local! {
 
 impl Rules {
     /// The rules of the batches that this release plans.
-    pub const NEWEST: Rules = Rules::Second;
+    pub const NEWEST: Rules = Rules::Third;
 
     /// Returns the rules of the batch that this thread computes, or the newest rules if it computes none.
     #[inline]

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::access::Access;
 use crate::http::{Request, Response};
 use crate::page;
-use crate::status::{NotableKey, PassedOverFiles, Phase, Status};
+use crate::status::{NotableKey, PassedOverFiles, Phase, ShownDoubt, Status};
 use crate::summary::Summary;
 use crate::verdict::Verdict;
 use crate::words::duration;
@@ -28,6 +28,11 @@ pub trait Application: Send + Sync + 'static {
 
     /// Returns the largest and the busiest keys. Called with [`status`](Application::status). Default: none.
     fn notable_keys(&self) -> Vec<NotableKey> {
+        Vec::new()
+    }
+
+    /// Returns the doubts since the start. Called with [`status`](Application::status). Default: none.
+    fn doubts(&self) -> Vec<ShownDoubt> {
         Vec::new()
     }
 
@@ -149,6 +154,7 @@ struct Shown {
     summary: Summary,
     passed_over: Vec<PassedOverFiles>,
     notable_keys: Vec<NotableKey>,
+    doubts: Vec<ShownDoubt>,
 }
 
 impl Console {
@@ -278,8 +284,10 @@ impl Console {
         let json = match &self.subject {
             Subject::Application(application) => {
                 let status = application.status();
+                let (summary, doubts) = (Summary::of(&status), application.doubts());
                 serde_json::to_string(&Shown {
-                    summary: Summary::of(&status),
+                    summary: Summary { verdict: summary.verdict.with_doubts(&doubts), ..summary },
+                    doubts,
                     status,
                     passed_over: application.passed_over(),
                     notable_keys: application.notable_keys(),

@@ -288,6 +288,24 @@ pub enum ProblemKind {
     Lost,
 }
 
+/// A guess, a drop or a lossy conversion, with its count since the start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShownDoubt {
+    /// Its stable name.
+    pub name: String,
+    /// The source, operator or sink.
+    pub place: String,
+    /// How often it has occurred.
+    pub count: u64,
+    /// What happened the first time.
+    pub detail: String,
+    /// The ways out.
+    pub remedy: String,
+    /// The program allows it, so it does not affect the verdict.
+    pub is_allowed: bool,
+}
+
 /// A start of the process, or a recovery inside it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

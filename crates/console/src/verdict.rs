@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Phase, ProblemKind, Role, Status};
+use crate::status::{Phase, ProblemKind, Role, ShownDoubt, Status};
 use crate::summary::Summary;
 use crate::words::{count, duration};
 
@@ -29,6 +29,24 @@ pub struct Verdict {
     pub title: String,
     /// One sentence, which names the cause if there is one.
     pub sentence: String,
+}
+
+impl Verdict {
+    /// Adds the doubts that the program has not allowed. They come first if nothing else is wrong.
+    #[doc(hidden)]
+    pub fn with_doubts(self, doubts: &[ShownDoubt]) -> Verdict {
+        let mut open = doubts.iter().filter(|doubt| !doubt.is_allowed);
+        let Some(ShownDoubt { name, place, .. }) = open.next() else { return self };
+        let more = match open.count() {
+            0 => String::new(),
+            more => format!(", and {more} more"),
+        };
+        let doubted = format!("Results are in doubt: {name} at `{place}`{more}.");
+        match self.level {
+            Level::Good => verdict(Level::Warning, "results in doubt", format!("{doubted} {}", self.sentence)),
+            _ => Verdict { sentence: format!("{}. {doubted}", self.sentence.trim_end_matches('.')), ..self },
+        }
+    }
 }
 
 /// How good or bad the state of an application is.

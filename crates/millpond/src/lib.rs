@@ -12,6 +12,7 @@
 //!
 #![doc = include_str!("../features.md")]
 
+pub use millpond_connector::doubt::{Doubt, RaisedDoubt};
 pub use millpond_connector::{
     BatchTime, BoxError, Datum, Error, ErrorKind, Need, Needs, Result, datum, failpoints, gibibytes, json, mebibytes,
     milliseconds, minutes, seconds,
@@ -123,8 +124,8 @@ pub mod prelude {
     pub use crate::sink::{FileSink, at_least_once};
     pub use crate::source::{FileSource, MalformedRecord};
     pub use crate::{
-        BatchContext, BatchTime, DStream, Graph, Rdd, Running, State, StreamingContext, TextFile, Values, gibibytes,
-        mebibytes, milliseconds, minutes, seconds,
+        BatchContext, BatchTime, DStream, Doubt, Graph, Rdd, Running, State, StreamingContext, TextFile, Values,
+        gibibytes, mebibytes, milliseconds, minutes, seconds,
     };
     #[cfg(feature = "kafka")]
     pub use millpond_kafka::{KafkaConnection, KafkaSink, KafkaSource, KafkaTopic};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond::source::FedRecord;
-use millpond::{BatchTime, Builder, Error, Graph, Result, Running, StreamingContext};
+use millpond::{BatchTime, Builder, Error, Graph, RaisedDoubt, Result, Running, StreamingContext};
 use millpond_engine::testing::{Feed, TestHooks};
 use serde::Serialize;
 use serde_json::Value;
@@ -79,6 +79,8 @@ pub struct TestPond {
     fed: BTreeSet<String>,
     /// Number of values already returned by sink.
     shown: BTreeMap<String, usize>,
+    /// The doubts of the runs that have ended.
+    doubts: Vec<RaisedDoubt>,
 }
 
 impl TestPond {
@@ -164,6 +166,7 @@ impl TestPond {
             input: BTreeMap::new(),
             fed: BTreeSet::new(),
             shown: BTreeMap::new(),
+            doubts: Vec::new(),
         };
         if let Err(error) = pond.start() {
             panic!("cannot start the pipeline: {error}");
@@ -360,7 +363,7 @@ impl TestPond {
         self.clock.advance(self.interval);
         let outcome = running.await_committed(next, LIMIT);
         if running.context_state() == millpond::ContextState::Stopped {
-            self.running = None;
+            self.crash();
         }
         let fed = std::mem::take(&mut self.fed);
         if let Err(error) = outcome {
@@ -424,10 +427,8 @@ impl TestPond {
     /// assert_eq!(pond.output("out"), ["first", "second"]);
     /// ```
     pub fn crash(&mut self) -> &mut Self {
-        if let Some(running) = self.running.take() {
-            // A failed context has already stopped.
-            let _ = running.stop();
-        }
+        // A failed context has already stopped.
+        let _ = self.end(Running::stop);
         self
     }
 
@@ -448,7 +449,13 @@ impl TestPond {
     /// # Ok::<(), millpond::Error>(())
     /// ```
     pub fn stop_gracefully(&mut self) -> Result<()> {
-        self.running.take().map_or(Ok(()), |running| running.stop_gracefully())
+        self.end(Running::stop_gracefully)
+    }
+
+    fn end(&mut self, stop: fn(&Running) -> Result<()>) -> Result<()> {
+        let stopped = self.running.as_ref().map_or(Ok(()), stop);
+        (self.doubts, self.running) = (self.doubts(), None);
+        stopped
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path};
 
+use crate::doubt::Doubt;
 use crate::error::{Error, Result};
 
 /// Checks a local path or pattern of a program. `what` names the setting, such as "the directory of a file sink".
@@ -15,7 +16,7 @@ use crate::error::{Error, Result};
 ///
 /// # Errors
 /// [`Configuration`](crate::ErrorKind::Configuration) if the path is empty, or begins with `~`, a variable such as `$HOME`, or the
-/// scheme of a URL. If a directory of that very name exists, it may hold the program's data, so this only logs a warning.
+/// scheme of a URL. If a directory of that very name exists, it may hold the program's data, so that is only a doubt.
 pub fn check_local_path(path: &Path, what: &str) -> Result<()> {
     check_below(Path::new(""), path, what)
 }
@@ -37,11 +38,7 @@ fn check_below(current: &Path, path: &Path, what: &str) -> Result<()> {
         return Ok(());
     };
     if current.join(first).exists() {
-        tracing::warn!(
-            "{what} is in a local directory that is named `{first}`. If that is intended, begin the path with `./`. Otherwise \
-             stop the program, move the data and correct the path"
-        );
-        return Ok(());
+        return Doubt::LITERAL_PATH.raise(format!("{what} is in a local directory that is named `{first}`"));
     }
     Err(Error::configuration(format!(
         "{what} begins with `{first}`, {mistake}, or `./{first}` for a directory of this name"

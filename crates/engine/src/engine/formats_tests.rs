@@ -10,6 +10,7 @@ use super::base::plan_rules;
 use super::stored::record::TaskRecord;
 use crate::stream::Fingerprint;
 use millpond_connector::BatchTime;
+use millpond_connector::doubt::{Doubt, Edition};
 use millpond_connector::log::{BatchPlan, LogEntry};
 use millpond_connector::rules::Rules;
 use millpond_connector::source::{BlockId, PartitionPosition};
@@ -81,15 +82,28 @@ fn the_bytes_are_those_of_the_page() {
 const RULES: &str = "\
 06 00 00 00 2f 72 75 6c 65 73                    # the name /rules
 00 00 00 00 00 00 00 00                          # no records
-01 00 00 00 02                                   # the second rules
+02 00 00 00 03 02                                # the third rules, with edition 2
 00 00 00 00 00 00 00 00 00 00 00 00              # no blocks, positions or watermark";
+
+fn plan_with(rules: Rules, edition: &Edition) -> BatchPlan {
+    let time = BatchTime::from_ms(1000);
+    BatchPlan { first: time, last: time, sources: Vec::from_iter(plan_rules::entry(rules, edition)), chain: 0 }
+}
+
+#[test]
+fn a_plan_has_the_rules_of_the_oldest_member_and_the_edition_once_all_know_it() {
+    let edition = Edition { number: 2, allowed: vec![(Doubt::UNESCAPED_TEXT, "out".into())], ..Edition::default() };
+    let plan = |oldest| plan_with(plan_rules::shared_with(oldest), &edition);
+    assert!(plan(0).sources.is_empty());
+    assert_eq!(plan(2).sources[0].plan.read, [2]);
+    assert_eq!(plan(3).sources[0].plan.read, b"\x03\x02\xffunescaped_text\xffout");
+    assert_eq!(plan_rules::of(&plan(2)).ok(), Some((Rules::Second, Edition::default())));
+    assert_eq!(plan_rules::of(&plan(200)).ok(), Some((Rules::NEWEST, edition)));
+}
 
 #[test]
 fn a_new_plan_has_the_newest_rules_as_documented() {
-    let time = BatchTime::from_ms(1000);
-    let plan =
-        BatchPlan { first: time, last: time, sources: Vec::from_iter(plan_rules::entry(Rules::NEWEST)), chain: 0 };
-    assert_eq!(plan_rules::of(&plan).ok(), Some(Rules::NEWEST));
+    let plan = plan_with(Rules::NEWEST, &Edition { number: 2, ..Edition::default() });
     let bytes = LogEntry::Plan(plan).encode();
     check("the rules of a plan", &bytes[20..bytes.len() - 8], RULES);
 }

@@ -9,6 +9,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use millpond_connector::doubt::{Doubt, Doubts};
+
 /// A named counter for the functions of a pipeline, which counts exactly once per committed batch: task retries,
 /// replays and killed processes do not count twice. Created by [`Graph::accumulator`](crate::Graph::accumulator).
 /// Clones refer to the same counter.
@@ -26,6 +28,7 @@ struct Shared {
     pending: AtomicI64,
     /// Value after the newest committed batch.
     value: AtomicI64,
+    doubts: Doubts,
 }
 
 /// Additions of one attempt.
@@ -47,7 +50,8 @@ thread_local! {
 
 impl Accumulator {
     pub(crate) fn new(name: Arc<str>) -> Self {
-        Accumulator { shared: Arc::new(Shared { name, pending: AtomicI64::new(0), value: AtomicI64::new(0) }) }
+        let doubts = Doubts::here().at(name.clone());
+        Accumulator { shared: Arc::new(Shared { name, doubts, pending: AtomicI64::new(0), value: AtomicI64::new(0) }) }
     }
 
     /// Returns the name.
@@ -82,10 +86,10 @@ impl Accumulator {
                 }
             }
             Taker::Muted => {}
-            Taker::None => tracing::warn!(
-                accumulator = %self.shared.name,
-                n,
-                "something was added outside of the functions of a pipeline: it belongs to no batch and is not counted"
+            Taker::None => self.shared.doubts.note(
+                Doubt::STRAY_ADDITION,
+                1,
+                "something was added outside of the functions of a pipeline: it belongs to no batch and is not counted",
             ),
         });
     }

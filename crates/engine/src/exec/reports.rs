@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::waits::Waits;
+use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::rules::Rules;
 
 /// The reports of all tasks since the last call of [`TaskReports::take`].
@@ -26,7 +27,7 @@ pub(crate) struct Reported {
     pub(crate) second_attempts: u64,
     /// Zero unless the tasks of a cluster share the threads.
     pub(crate) waits: Waits,
-    /// The rules of the batch. `None` for data sets, which have no plan.
+    /// The rules of the batch. `None` between batches.
     rules: Option<Rules>,
     /// A search computes the batch, and expects it to fail.
     trial: Option<Trial>,
@@ -34,6 +35,9 @@ pub(crate) struct Reported {
     hidden: Arc<[Arc<str>]>,
     /// The first change that was passed to [`Rules::cannot_keep`].
     pub(crate) not_kept: Option<&'static str>,
+    pub(crate) raised: Vec<RaisedDoubt>,
+    /// Takes the doubts of the tasks.
+    doubts: Doubts,
 }
 
 /// How a search computes a batch.
@@ -85,9 +89,14 @@ impl TaskReports {
         self.lock().hidden.contains(operator)
     }
 
-    /// Sets the rules of all tasks until the next call of [`take`](Self::take).
-    pub(crate) fn begin(&self, rules: Rules) {
-        self.lock().rules = Some(rules);
+    /// Sets the rules and the doubts of all tasks until the next call of [`take`](Self::take).
+    pub(crate) fn begin(&self, rules: Rules, doubts: Doubts) {
+        let mut reported = self.lock();
+        (reported.rules, reported.doubts) = (Some(rules), doubts);
+    }
+
+    pub(crate) fn doubts(&self) -> Doubts {
+        self.lock().doubts.clone()
     }
 
     pub(super) fn rules(&self) -> Rules {

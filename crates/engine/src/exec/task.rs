@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::accumulator;
 use super::reports::{EventTime, TaskReport, TaskReports};
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
@@ -89,6 +90,7 @@ impl Task {
                 if let Some(report) = &mut *self.report.borrow_mut() {
                     report.lap(current.as_ref());
                 }
+                Doubts::enter(operator);
                 *current = Some(operator.clone());
             }
         }
@@ -129,8 +131,9 @@ impl Task {
 
     /// Runs the task's work, then applies or undoes its effects. Returns false if another attempt counts.
     pub(crate) fn attempt(self, work: impl FnOnce(&Task) -> Result<()>) -> Result<bool, Failed> {
-        let (outcome, added) = accumulator::stage(|| guard::call(Place::Task, || work(&self)));
-        let outcome = outcome.and_then(|outcome| outcome);
+        let doubts = self.reports.as_ref().map_or_else(Doubts::here, |reports| reports.doubts());
+        let ((outcome, raised), added) =
+            accumulator::stage(|| doubts.watch(|| guard::call(Place::Task, || work(&self))?));
         let (effects, key) = (self.effects.take(), super::blame::take_key());
         let lost = match outcome {
             Ok(()) => !self.claims(),
@@ -139,6 +142,7 @@ impl Task {
         let counts = outcome.is_ok() && !lost;
         if counts {
             added.keep();
+            doubts.keep(raised);
         }
         let ended = guard::call(Place::TaskEnd, || {
             if counts {

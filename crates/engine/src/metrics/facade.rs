@@ -24,7 +24,7 @@ pub(super) fn describe(families: &[&Family]) {
 }
 
 fn labels(family: &Family, application: &Arc<str>, label: &Arc<str>) -> Vec<Label> {
-    let own = family.label.map(|name| Label::new(name, Arc::clone(label)));
+    let own = family.pairs(label).map(|(name, value)| Label::new(name, value.to_owned()));
     [Label::new("application", Arc::clone(application))].into_iter().chain(own).collect()
 }
 

@@ -11,27 +11,35 @@ pub(crate) enum Kind {
     Summary,
 }
 
-/// A metric. Each of its series has the label `application`, and one with a label of its own if `label` names one.
+/// A metric. Each of its series has the label `application`, and its own `labels`.
 #[derive(Debug)]
 pub(crate) struct Family {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    pub(crate) label: Option<&'static str>,
+    pub(crate) labels: &'static [&'static str],
     pub(crate) help: &'static str,
 }
 
+/// Separates the values of several labels. Only the last value may contain it.
+pub(super) const AND: char = ' ';
+
+impl Family {
+    /// Returns the name and the value of each own label of a series.
+    pub(super) fn pairs<'v>(&self, values: &'v str) -> impl Iterator<Item = (&'static str, &'v str)> {
+        self.labels.iter().copied().zip(values.splitn(self.labels.len(), AND))
+    }
+}
+
 macro_rules! families {
-    ($($constant:ident: $kind:ident $name:literal $($label:literal)?, $help:literal;)*) => {
+    ($($constant:ident: $kind:ident $name:literal $($label:literal)*, $help:literal;)*) => {
         $(
             #[doc = $help]
             pub(crate) static $constant: Family =
-                Family { name: $name, kind: Kind::$kind, label: families!(@label $($label)?), help: $help };
+                Family { name: $name, kind: Kind::$kind, labels: &[$($label),*], help: $help };
         )*
         /// All metrics.
         pub(crate) static ALL: &[&Family] = &[$(&$constant),*];
     };
-    (@label) => { None };
-    (@label $label:literal) => { Some($label) };
 }
 
 families! {
@@ -47,6 +55,8 @@ families! {
     SINK_DURATION: Summary "millpond_sink_duration_seconds" "sink",
         "Time that a sink took per batch to write and commit the output.";
     OPERATOR_RECORDS: Counter "millpond_operator_records_total" "operator", "Records that an operator received.";
+    DOUBTS: Counter "millpond_doubts_total" "doubt" "place", "Guesses, drops and lossy conversions that the program has not allowed.";
+    ALLOWED_DOUBTS: Counter "millpond_allowed_doubts_total" "doubt" "place", "Doubts that the program allows.";
     UNMATCHED_RECORDS: Counter "millpond_unmatched_records_total" "operator",
         "Records that join_table dropped, because their keys had no row.";
     SKIPPED_RECORDS: Counter "millpond_skipped_records_total" "source", "Records that an order or dead_letters has left out.";

@@ -18,6 +18,7 @@ pub(crate) use events::{Gauges, OperatorState};
 use families::{Family, Kind};
 
 use crate::fork::ForkMutex;
+use millpond_connector::doubt::Doubts;
 
 /// Upper bounds of the buckets of all histograms, in seconds.
 const BUCKETS: [f64; 13] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
@@ -25,6 +26,7 @@ const BUCKETS: [f64; 13] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 /// The metrics of one context.
 pub(crate) struct Metrics {
     application: Arc<str>,
+    pub(crate) doubts: Doubts,
     series: ForkMutex<BTreeMap<&'static str, Series>>,
 }
 
@@ -50,17 +52,34 @@ struct Distribution {
 
 impl Metrics {
     /// Creates the metrics of an application. Those without a label of their own are there from the start.
-    pub(crate) fn new(application: &str) -> Self {
+    pub(crate) fn new(application: &str, doubts: Doubts) -> Self {
         #[cfg(feature = "metrics")]
         facade::describe(families::ALL);
-        let metrics = Metrics { application: application.into(), series: ForkMutex::default() };
-        families::ALL.iter().filter(|family| family.label.is_none()).for_each(|family| metrics.register(family, ""));
+        let metrics = Metrics { application: application.into(), doubts, series: ForkMutex::default() };
+        families::ALL.iter().filter(|family| family.labels.is_empty()).for_each(|family| metrics.register(family, ""));
         metrics
     }
 
     /// Returns all series in the Prometheus text format.
     pub(crate) fn prometheus(&self) -> String {
+        self.copy_doubts();
         prometheus::render(&self.application, self.lock().values())
+    }
+
+    /// Raises the counters of doubts to what the context has counted.
+    fn copy_doubts(&self) {
+        for raised in self.doubts.raised() {
+            let family = if raised.is_allowed { &families::ALLOWED_DOUBTS } else { &families::DOUBTS };
+            let mut _added = 0;
+            let _label = self.change(family, &format!("{}{}{}", raised.doubt, families::AND, raised.place), |value| {
+                if let Value::Number(number) = value {
+                    _added = raised.count.saturating_sub(*number as u64);
+                    *number += _added as f64;
+                }
+            });
+            #[cfg(feature = "metrics")]
+            facade::add(family, &self.application, &_label, _added);
+        }
     }
 
     /// Makes a series visible with the value 0, so that its first change is an increase and not the first value.

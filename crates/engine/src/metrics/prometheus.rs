@@ -53,11 +53,8 @@ fn line(out: &mut String, name: &str, suffix: &str, labels: &str, value: f64) {
 }
 
 fn labels(application: &str, family: &Family, label: &Arc<str>) -> String {
-    let application = escaped(application);
-    match family.label {
-        Some(name) => format!("application=\"{application}\",{name}=\"{}\"", escaped(label)),
-        None => format!("application=\"{application}\""),
-    }
+    let pairs = [("application", application)].into_iter().chain(family.pairs(label));
+    Vec::from_iter(pairs.map(|(name, value)| format!("{name}=\"{}\"", escaped(value)))).join(",")
 }
 
 fn escaped(label: &str) -> String {

@@ -184,4 +184,19 @@ mod tests {
         }
         assert_eq!(of("kafka source").difference(&of("receiver source topics a")).len(), 1);
     }
+
+    #[test]
+    fn a_difference_names_what_was_removed_changed_and_added() {
+        let of = |parts: &[(&str, &str)]| {
+            Fingerprint(parts.iter().map(|(name, what)| ((*name).to_owned(), (*what).to_owned())).collect())
+        };
+        let was = of(&[("a", "kafka source"), ("b", "sink of a"), ("c", "sink of a")]);
+        let is = of(&[("a", "kafka source"), ("b", "sink of d"), ("d", "queue source")]);
+        let difference = is.difference(&was).join("\n");
+        assert_eq!(
+            difference,
+            "`b` was sink of a, is now sink of d\n`c` (sink of a) was removed\n`d` (queue source) was added"
+        );
+        assert!(is.difference(&is).is_empty());
+    }
 }

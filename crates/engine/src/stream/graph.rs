@@ -12,6 +12,7 @@ use super::{AnyOperator, AnySource, Fingerprint, Output, PartInfo, Readable};
 use crate::batch::{BatchContext, Identities};
 use crate::exec::Accumulator;
 use millpond_connector::cluster::TaskStorage;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
 use millpond_connector::sink::{IntoSink, Sink};
@@ -83,6 +84,8 @@ pub(crate) struct Replace {
 /// The parts of a graph that the engine runs.
 #[derive(Default)]
 pub(crate) struct GraphParts {
+    pub(crate) doubts: Doubts,
+    pub(super) outlets: super::outlets::Outlets,
     pub(crate) sources: Vec<Box<dyn AnySource>>,
     pub(crate) operators: Vec<Arc<dyn AnyOperator>>,
     /// The operators whose state can be read from outside.
@@ -181,6 +184,9 @@ impl Graph<'_> {
             return Err(Error::configuration(
                 "no output operations registered: a stream is computed only where it ends in a sink, for_each_rdd or print",
             ));
+        }
+        if parts.outside.dead_letters.get().is_none() {
+            parts.outlets.demand_choices();
         }
         Ok(parts)
     }
@@ -472,25 +478,5 @@ impl Graph<'_> {
 impl fmt::Debug for Graph<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.described.parts.borrow().fingerprint.0.iter()).finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_difference_names_what_was_removed_changed_and_added() {
-        let of = |parts: &[(&str, &str)]| {
-            Fingerprint(parts.iter().map(|(name, what)| ((*name).to_owned(), (*what).to_owned())).collect())
-        };
-        let was = of(&[("a", "kafka source"), ("b", "sink of a"), ("c", "sink of a")]);
-        let is = of(&[("a", "kafka source"), ("b", "sink of d"), ("d", "queue source")]);
-        let difference = is.difference(&was).join("\n");
-        assert_eq!(
-            difference,
-            "`b` was sink of a, is now sink of d\n`c` (sink of a) was removed\n`d` (queue source) was added"
-        );
-        assert!(is.difference(&is).is_empty());
     }
 }

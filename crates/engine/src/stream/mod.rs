@@ -18,6 +18,7 @@ mod join;
 mod keyed;
 mod map_with_state;
 mod narrow;
+mod outlets;
 mod output;
 mod outside;
 mod parts;

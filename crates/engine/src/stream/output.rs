@@ -218,6 +218,9 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
     ) {
         self.needs_complete_results();
         let has_tombstones = sink.takes_tombstones();
+        if has_tombstones {
+            self.graph.with_parts(|parts| parts.outlets.needs_removals(&self.upstream));
+        }
         let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
         let keep_values = keep_values.then_some(to_value);
         let output =

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use millpond_connector::cluster::{SHARDS, task_of_shard};
 use millpond_connector::codec::KeyCodec;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_state::hash;
 use serde::Serialize;
 
@@ -151,14 +152,14 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         DStream { scope, merge, ..operator(self) }
     }
 
-    /// Warns if a shuffle or a gather would get the same records from every task. Programs may rely on that, so it is not refused.
-    pub(super) fn warn_of_repetitions(&self) {
-        if let Some(source) = self.lineage.repeats.as_ref().filter(|_| self.graph.task_number() == 0) {
-            tracing::warn!(
-                "every task reads all of `{source}`, so the records of `{}` arrive once from each task. To get them once, use \
-                 graph.source(..) instead of source_for_every_task(..). To accept this, add .per_task() before the shuffle or gather",
+    /// Raises a doubt if a shuffle or a gather would get the same records from every task.
+    pub(super) fn doubt_repetitions(&self) {
+        if let Some(source) = &self.lineage.repeats {
+            let detail = format!(
+                "every task reads all of `{source}`, so the records of `{}` arrive once from each task",
                 self.label
             );
+            Doubts::here().at(source.clone()).note(Doubt::REPEATED_RECORDS, 1, detail);
         }
     }
 
@@ -194,12 +195,12 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Returns the scope after a shuffle. Refuses results of single tasks that no operator could complete after it.
     pub(super) fn scope_of_shuffled(&self) -> Scope {
         if let Scope::Partial(label, Pieces::Apart | Pieces::Together) = &self.scope {
-            if self.merge.is_none() && self.graph.task_number() == 0 {
-                tracing::warn!(
-                    "`{}` gets what `{label}` has combined in each task, and not one result for a key. If that matters, add \
-                     .shuffle(\"by-key\") before `{label}`. If not, add .per_task() there",
+            if self.merge.is_none() {
+                let detail = format!(
+                    "`{}` gets what `{label}` has combined in each task, and not one result for a key",
                     self.label
                 );
+                Doubts::here().at(label.clone()).note(Doubt::PARTIAL_RESULTS, 1, detail);
             }
             return Scope::Partial(label.clone(), Pieces::Together);
         }

@@ -10,6 +10,7 @@ use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
 use crate::rdd::{Rdd, SourceRdd};
 use millpond_connector::Need;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
@@ -100,12 +101,14 @@ struct Typed<S: Source> {
     surveys: bool,
     source: UserCode<S>,
     events: Option<SourceEvents>,
+    doubts: Doubts,
 }
 
 impl<S: Source> Typed<S> {
     fn new(name: Arc<str>, source: S) -> Self {
         let (kind, replay) = (source.kind(), source.replay());
         Typed {
+            doubts: Doubts::here().at(name.clone()),
             name,
             kind,
             replay,
@@ -117,7 +120,7 @@ impl<S: Source> Typed<S> {
     }
 
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut S) -> Result<R>) -> Result<R> {
-        self.source.call(place, run).map_err(broken)?
+        self.doubts.run(|| self.source.call(place, run).map_err(broken)?)
     }
 
     /// Reports the error of a call that cannot return one.
@@ -164,11 +167,13 @@ impl<S: Source> AnySource for Typed<S> {
         });
     }
     fn is_loaded(&mut self) -> bool {
-        let is_loaded = self.source.call(Place::SourcePlan, Source::is_loaded);
+        let is_loaded = self.doubts.run(|| self.source.call(Place::SourcePlan, Source::is_loaded));
         self.report(is_loaded)
     }
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
-        if let Err(error) = self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)) {
+        if let Err(error) =
+            self.doubts.run(|| self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)))
+        {
             tracing::warn!(source = %self.name, %error, "a source could not fetch ahead");
         }
     }
@@ -192,6 +197,7 @@ impl<S: Source> AnySource for Typed<S> {
         let Some(plan) = plan else {
             return Ok(Arc::new(NoInput(if self.surveys { Surveyed::LeftOut } else { Surveyed::Never })));
         };
+        Doubts::enter(&self.name);
         // A failed read can be retried: the log has the plan.
         let partitions = self.source.call(Place::SourceRead, |source| source.read(plan))??;
         let surveyed = plan.watermark_ms.filter(|_| self.surveys).map_or(Surveyed::Never, Surveyed::AsOf);

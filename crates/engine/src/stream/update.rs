@@ -2,6 +2,8 @@
 
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
+use millpond_connector::doubt::{Doubt, Doubts};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_state::KeyBytes;
@@ -208,8 +210,15 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, O)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
         let (scope, repeats) = (self.scope.combined(), f.others.is_some());
+        let needs_removals = self.graph.with_parts(|parts| parts.outlets.omits_removals(name));
         let mut updated = self.keyed_operator(name, kind, None, move |batch, _| {
-            Ok(UpdateRdd { batch, f: f.clone(), output, scratch: scratch.clone() })
+            Ok(UpdateRdd {
+                batch,
+                f: f.clone(),
+                output,
+                scratch: scratch.clone(),
+                needs_removals: needs_removals.clone(),
+            })
         });
         if repeats {
             updated.lineage.begins_at(&updated.label);
@@ -235,6 +244,7 @@ struct UpdateRdd<K, V, S: Value, O> {
     f: Arc<Functions<K, V, S>>,
     output: Output<K, S, O>,
     scratch: Arc<Scratch>,
+    needs_removals: Arc<AtomicBool>,
 }
 
 /// Reusable tables, so that tasks do not grow new ones; at most one per concurrent task.
@@ -365,6 +375,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         state.load_misses()?;
 
         let room = chunk_len::<(K, S)>();
+        let mut omitted = 0;
         let mut keys = keys.into_iter();
         // When every key is visited, collect them during the visit: changed states may not be readable afterwards.
         let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some())
@@ -387,7 +398,9 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                     gathered.add(KeyBytes::encode_with(state.key_codec(), key)?.as_bytes(), updated.clone())
                 })?;
             }
+            let changed = updated.kept.len() + updated.removed.len();
             let made = (self.output)(updated);
+            omitted += changed - made.len();
             if !made.is_empty() {
                 out(made)?;
                 task.enter(&self.batch.label);
@@ -412,6 +425,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                         task.enter(&self.batch.label);
                     }
                 }
+                omitted += usize::from(updated.is_none());
                 visited.put(updated);
                 Ok::<_, Error>(())
             })?;
@@ -425,6 +439,10 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                 None => Gathered::new(&self.batch.label, self.batch.env.partitions).all(&mut state, |state| state)?,
             };
             snapshots.set(partition, gathered);
+        }
+        if omitted > 0 && self.needs_removals.load(Ordering::Relaxed) {
+            let detail = "a state is removed, but the sink gets no tombstone, so its readers keep the last value";
+            Doubts::here().at(self.batch.label.clone()).raise(Doubt::MISSING_TOMBSTONE, omitted as u64, detail)?;
         }
         Ok((state, times))
     }

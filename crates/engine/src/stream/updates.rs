@@ -95,7 +95,7 @@ pub struct Updates<'a, K, V, S: Value> {
 pub struct Updated<K, S> {
     pub(super) kept: Vec<(K, S)>,
     /// The keys that had a state, and have none now.
-    removed: Vec<K>,
+    pub(super) removed: Vec<K>,
 }
 
 impl<K, S> Updated<K, S> {

@@ -1,12 +1,30 @@
 //! What a test reads from a pond: the output of its sinks, the progress, the clock and the directory.
 
-use millpond::{BatchTime, Progress, Running};
+use millpond::{BatchTime, Progress, RaisedDoubt, Running};
 use serde_json::Value;
 
 use super::{KeyValue, TestPond};
 use crate::{Collection, ManualClock, Output, OutputBatches};
 
 impl TestPond {
+    /// Returns the doubts of all runs so far, including the allowed ones. Replaced sources and sinks raise none of their own.
+    ///
+    /// ```
+    /// # fn f(pond: &mut millpond_testkit::TestPond) {
+    /// assert_eq!(pond.tick().doubts(), []);
+    /// # }
+    /// ```
+    pub fn doubts(&self) -> Vec<RaisedDoubt> {
+        let mut all = self.doubts.clone();
+        for more in self.running.iter().flat_map(Running::doubts) {
+            match all.iter_mut().find(|known| (known.doubt, &known.place) == (more.doubt, &more.place)) {
+                Some(known) => known.count += more.count,
+                None => all.push(more),
+            }
+        }
+        all
+    }
+
     /// Returns everything that the named sink has committed so far, before encoding.
     ///
     /// Compare it with values that have the same serde representation, in any order.

@@ -1,8 +1,9 @@
-//! Records in each plan by which [`Rules`] its batch is computed (docs/formats.md, "Entries of the log").
+//! Records in each plan by which [`Rules`] and edition its batch is computed (docs/formats.md, "Entries of the log").
 //!
 //! The rules take the place of a last source without records. They thus reach every log and follower that the plan
-//! reaches, and a release that does not know them can still continue after a rollback.
+//! reaches.
 
+use millpond_connector::doubt::Edition;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::{BatchPlan, SourcePlan};
 use millpond_connector::rules::Rules;
@@ -11,25 +12,40 @@ use millpond_connector::source::Plan;
 /// No source can have this name.
 pub(crate) const NAME: &str = "/rules";
 
-/// The number of the newest rules, in plans and heartbeats.
-pub(crate) const NEWEST: u8 = 2;
+/// The rules by their numbers in plans and heartbeats, from 1 on.
+const ALL: [Rules; 3] = [Rules::First, Rules::Second, Rules::Third];
 
-/// Returns the entry that ends the sources of a new plan. The first rules have none.
-pub(crate) fn entry(rules: Rules) -> Option<SourcePlan> {
-    (rules > Rules::First)
-        .then(|| SourcePlan { source: NAME.into(), plan: Plan { read: vec![NEWEST], ..Plan::default() } })
+/// The number of the newest rules.
+pub(crate) const NEWEST: u8 = ALL.len() as u8;
+
+/// Returns the newest rules that both this release and a member with this number know.
+pub(crate) fn shared_with(number: u8) -> Rules {
+    ALL[usize::from(number.clamp(1, NEWEST)) - 1]
 }
 
-/// Returns the rules of the release that made a plan.
+/// Returns the entry that ends the sources of a new plan. The first rules have none, and the second no edition.
+pub(crate) fn entry(rules: Rules, edition: &Edition) -> Option<SourcePlan> {
+    let mut read = vec![ALL.partition_point(|known| *known <= rules) as u8];
+    if rules >= Rules::Third {
+        read.extend(edition.encode());
+    }
+    (rules > Rules::First).then(|| SourcePlan { source: NAME.into(), plan: Plan { read, ..Plan::default() } })
+}
+
+/// Returns the rules and the edition with which a plan was made.
 ///
 /// # Errors
-/// Fails if that release is newer than this one.
-pub(crate) fn of(plan: &BatchPlan) -> Result<Rules> {
-    match plan.sources.last().filter(|last| last.source == NAME).map(|last| &*last.plan.read) {
-        None => Ok(Rules::First),
-        Some([2]) => Ok(Rules::Second),
-        Some(newer) => {
-            Err(Error::newer_format(format_args!("the plan of batch {}", plan.last), format_args!("rules {newer:?}")))
-        }
-    }
+/// Fails if they are newer than this release.
+pub(crate) fn of(plan: &BatchPlan) -> Result<(Rules, Edition)> {
+    let Some(last) = plan.sources.last().filter(|last| last.source == NAME) else {
+        return Ok((Rules::First, Edition::default()));
+    };
+    let read = &*last.plan.read;
+    let known = match read {
+        [number @ 2..=NEWEST, edition @ ..] => Edition::decode(edition).map(|edition| (shared_with(*number), edition)),
+        _ => None,
+    };
+    known.ok_or_else(|| {
+        Error::newer_format(format_args!("the plan of batch {}", plan.last), format_args!("rules {read:?}"))
+    })
 }

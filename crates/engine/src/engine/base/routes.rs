@@ -11,6 +11,7 @@ use super::manifest::{Manifest, SinkState};
 use super::settings::Settings;
 use crate::stream::{Fingerprint, GraphParts, keys_have_moved};
 use millpond_connector::codec::Shaped;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// The routes take the place of a sink that the program no longer has, so a release that does not know them keeps them.
@@ -147,10 +148,10 @@ impl Routes {
             match (was_by_key, is_by_key, now.kind_of(name)) {
                 (true, true, _) => {
                     if by_key.is_none() && was != is {
-                        tracing::warn!(
-                            "the shuffles before `{name}` have changed. If it had per_task() before it, its keys now reach other tasks \
-                             than those with their state: go back to that program. The older release has not recorded this"
+                        let detail = format!(
+                            "the shuffles before `{name}` have changed, and the older release has not recorded whether it had per_task() before it"
                         );
+                        Doubts::here().at(*name).note(Doubt::CHANGED_SHUFFLES, 1, detail);
                     }
                     false
                 }
@@ -171,19 +172,19 @@ impl Routes {
     }
 }
 
-/// Warns of state whose task follows from a function of the program, which another version may have changed unseen.
-pub(crate) fn warn_of_key_functions(parts: &GraphParts) {
+/// Reports state whose task follows from a function of the program, which another version may have changed unseen.
+pub(crate) fn doubt_key_functions(parts: &GraphParts) {
     let shuffles = Routes::of(parts).shuffles;
     let operators = parts.operators.iter().filter_map(|operator| operator.name().split('/').next());
     let is_per_task =
         |name: &&str| parts.key_shape(name).is_some() && !parts.homes.contains_key(*name) && !shuffles.contains(*name);
     for name in BTreeSet::from_iter(operators.filter(is_per_task)) {
         if let Some(shuffle) = parts.fingerprint.ways_to(name, &shuffles).into_values().flatten().flatten().next() {
-            tracing::warn!(
+            let detail = format!(
                 "another version of the program continues `{name}`, whose state stays in each task because of per_task(). If it \
-                 computes the keys of shuffle `{shuffle}` in another way, records now reach other tasks than those with their state: \
-                 go back to the former keys"
+                 computes the keys of shuffle `{shuffle}` in another way, records now reach other tasks than those with their state"
             );
+            parts.doubts.at(name).note(Doubt::CHANGED_KEY_FUNCTION, 1, detail);
         }
     }
 }

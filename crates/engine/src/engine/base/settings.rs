@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use millpond_connector::doubt::{Doubts, Edition};
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};
 
@@ -26,6 +27,7 @@ const USUAL_MEMORY_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) application: String,
+    pub(crate) edition: Edition,
     pub(crate) directory: Option<PathBuf>,
     pub(crate) batch_interval: Duration,
     pub(crate) checkpoint_interval: Option<Duration>,
@@ -66,6 +68,7 @@ impl Settings {
     pub(crate) fn new(application: &str) -> Self {
         Settings {
             application: application.to_owned(),
+            edition: Edition::default(),
             directory: None,
             batch_interval: Duration::from_secs(1),
             checkpoint_interval: None,
@@ -95,6 +98,11 @@ impl Settings {
             full_disk_wait: Duration::from_secs(300),
             unsaved_limit: Duration::from_millis(100),
         }
+    }
+
+    /// Creates the doubts of a process with these settings.
+    pub(crate) fn doubts(&self) -> Doubts {
+        Doubts::new(self.edition.clone()).at(&*self.application)
     }
 
     pub(crate) fn interval_ms(&self) -> u64 {
@@ -154,6 +162,7 @@ impl Settings {
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
+        self.edition.validate()?;
         let check = |fine: bool, message: String| if fine { Ok(()) } else { Err(Error::configuration(message)) };
         let (interval, checkpoint) = (self.interval_ms(), self.batch_interval.as_nanos() % 1_000_000);
         check(

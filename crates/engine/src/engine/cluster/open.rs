@@ -160,7 +160,8 @@ impl Builder<InCluster> {
         let Builder { settings, clock, hooks, listeners, runtime, cluster: InCluster { storage, predecessor }, .. } =
             self;
         let storage = storage?;
-        settings.validate()?;
+        let doubts = settings.doubts();
+        doubts.run(|| settings.validate())?;
         directory::path_of(&settings)?;
         let (count, shards) = (storage.count, u32::from(SHARDS));
         if !(1..=shards).contains(&count) {
@@ -185,6 +186,7 @@ impl Builder<InCluster> {
         }
         let mut resources = Resources { throttle: self.resources.throttle, ..Resources::shared(&settings)? };
         resources.throttle.check()?;
+        resources.doubts = Some(doubts.clone());
         resources.handover_timeout = storage.member.handover_timeout;
         if let Some((application, before)) = predecessor {
             let before = before?;
@@ -218,7 +220,7 @@ impl Builder<InCluster> {
         };
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
-        let parts = described(&mut settings, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
+        let parts = described(&mut settings, &doubts, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
         let MemberSettings { followers, standbys, directory_retention, .. } = tasks.storage.member;
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
@@ -337,7 +339,7 @@ pub(super) struct Tasks {
     pub(super) after_commit: Vec<Arc<dyn crate::stream::AfterCommit>>,
     /// Which task has a key, by operator.
     pub(super) homes: BTreeMap<String, Home>,
-    resources: Resources,
+    pub(super) resources: Resources,
     listeners: Vec<(&'static str, Shared)>,
     unsaved_limit: Option<Duration>,
     #[cfg(feature = "console")]

@@ -91,7 +91,7 @@ impl Process {
                 ProcessLinks {
                     log,
                     version,
-                    has_older_member: false.into(),
+                    oldest_rules: plan_rules::NEWEST.into(),
                     turn: bounded(1),
                     runtime: runtime.clone(),
                 },
@@ -219,7 +219,7 @@ impl Process {
                 break;
             }
         }
-        self.shared.links.set_older_member(self.shared.lock().roster.has_member_before(self.me.rules));
+        self.shared.links.set_oldest_rules(self.shared.lock().roster.oldest_rules(self.me.rules));
         Ok(())
     }
 

@@ -187,10 +187,10 @@ impl Roster {
             && !self.expects_death_within(me.timeout_ms / 2)
     }
 
-    /// Returns whether a process does not know these rules. One that has just died counts, because it may start again.
-    pub(super) fn has_member_before(&self, rules: u8) -> bool {
+    /// Returns the lowest number of rules, at most `own`. A process that has just died counts, because it may start again.
+    pub(super) fn oldest_rules(&self, own: u8) -> u8 {
         let counts = |seen: &&Seen| (1..=seen.alive_until_ms.saturating_add(FORGET_MS)).contains(&self.now_ms);
-        self.members.values().filter(counts).any(|seen| seen.heartbeat.rules < rules)
+        self.members.values().filter(counts).map(|seen| seen.heartbeat.rules).fold(own, u8::min)
     }
 
     /// Removes a process that has been dead for long, and returns its id.

@@ -4,6 +4,7 @@ pub(crate) mod builder;
 pub(crate) mod check;
 #[cfg(feature = "console")]
 pub(crate) mod console;
+mod edition;
 pub(crate) mod exit;
 mod futures;
 pub(crate) mod live_state;
@@ -35,6 +36,7 @@ use console::ConsoleSettings;
 use live_state::{Links, Queue};
 use millpond_connector::clock::SystemClock;
 use millpond_connector::cluster::TaskStorage;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::Place;
 use millpond_connector::log::BatchLog;
@@ -113,12 +115,13 @@ impl Builder {
         #[cfg(feature = "console")]
         let console = self.console;
         let Builder { mut settings, clock, mut hooks, listeners, runtime, resources, .. } = self;
-        settings.validate()?;
+        let doubts = resources.doubts.as_ref().map_or_else(|| settings.doubts(), Doubts::of_task);
+        doubts.run(|| settings.validate())?;
         let replace_log = hooks.log.take();
         settings.full_disk_wait = hooks.full_disk_wait.unwrap_or(settings.full_disk_wait);
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
-        let parts = described(&mut settings, storage, Replace::of(hooks), describe)?;
+        let parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
@@ -144,7 +147,7 @@ impl Builder {
         });
         let bus = Arc::new(Bus::default());
         listeners.into_iter().try_for_each(|(name, listener)| bus.add(name, listener))?;
-        let metrics = Arc::new(Metrics::new(&settings.application));
+        let metrics = Arc::new(Metrics::new(&settings.application, doubts));
         metrics.describe(
             &parts.named,
             clock.now_ms(),
@@ -181,13 +184,14 @@ impl Builder {
 /// Has a program describe its pipeline, and checks it.
 pub(crate) fn described(
     settings: &mut Settings,
+    doubts: &Doubts,
     storage: Option<&TaskStorage>,
     replace: Replace,
     describe: DescribeOnce<'_>,
 ) -> Result<GraphParts> {
     let graph = Graph::new(replace, settings.batch_interval, storage);
-    describe(&graph)?;
-    let mut parts = graph.finish()?;
+    let mut parts = doubts.run(|| describe(&graph).and_then(|()| graph.finish()))?;
+    parts.doubts = doubts.clone();
     check_guarantees(&parts)?;
     if let Some(storage) = storage {
         refusals::prepare(storage, &mut parts)?;

@@ -66,7 +66,8 @@ impl Driver {
             has_break: self.turn.has_break(),
             rules: self.resources.control.rules(),
         };
-        let plan = self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, limits.rules);
+        let plan =
+            self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, limits.rules, &self.settings.edition);
         fail::fail_point!("plan-appended");
         let waits = self.reporting.on_full_disk(self.clock.now_ms());
         let logged = match self.journal.append(&plan, &self.clock.runtime, self.settings.full_disk_wait, &waits) {
@@ -86,20 +87,29 @@ impl Driver {
         Ok(Event::Planned { plan: planned, waiting: self.clock.is_stopping() && self.inputs.have_pending() })
     }
 
-    pub(super) fn job(&mut self, batch: BatchTime, targets: Vec<Arc<OutputTarget>>) -> Result<Job> {
+    /// Returns the job that computes a batch. That of a trial writes to no sink.
+    pub(super) fn job(&mut self, batch: BatchTime, is_trial: bool) -> Result<Job> {
         let no_plan = || Error::new(ErrorKind::Restart, format!("batch {batch} has no plan"));
         let plan = self.journal.plans.get(batch).ok_or_else(no_plan)?;
         let times = BatchTimes { first: plan.first, last: plan.last, interval_ms: self.settings.interval_ms() };
-        let rules = plan_rules::of(plan)?;
-        let (read, not_kept) = rules.apply(|| self.inputs.read(plan));
+        let (rules, edition) = plan_rules::of(plan)?;
+        let doubts = &self.reporting.observer.metrics().doubts;
+        let targets = if is_trial {
+            self.outputs.sinks.iter().map(|_| OutputTarget::new(None)).collect()
+        } else {
+            // A sink gets only what it has not committed.
+            let of_sinks = doubts.of_batch(edition.clone(), false);
+            self.outputs.targets(self.mailbox.incarnation, batch, self.positions_after(batch), &of_sinks)
+        };
+        let doubts = doubts.of_batch(edition, self.is_following() || batch <= self.fixed_until());
+        let ((read, raised), not_kept) = rules.apply(|| doubts.watch(|| self.inputs.read(plan)));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
-        Ok(Job { incarnation, store, times, rules, not_kept, inputs, empty, targets })
+        Ok(Job { incarnation, store, times, rules, not_kept, doubts, raised, inputs, empty, targets })
     }
 
     fn compute(&mut self, batch: BatchTime) -> Result<()> {
-        let job =
-            self.job(batch, self.outputs.targets(self.mailbox.incarnation, batch, self.positions_after(batch)))?;
+        let job = self.job(batch, false)?;
         *self.contacts.outside.occasion() = self.occasion(batch);
         let is_new = batch > self.machine.committed && !self.is_following();
         if let Some(plan) = self.journal.plans.get(batch).filter(|_| is_new) {
@@ -120,7 +130,7 @@ impl Driver {
     pub(super) fn computed(&mut self, report: Computed) -> Event {
         let (has_answers, mut differing) = self.take_answers();
         match report {
-            Computed::Batch { batch, digests, added, over_limit, unread, reported, state } => {
+            Computed::Batch { batch, digests, added, over_limit, unread, mut reported, state } => {
                 let took = self.state.computing_for(self.clock.now());
                 self.reporting.computed(batch, took);
                 tracing::debug!(%batch, ?took, "computed");
@@ -147,6 +157,9 @@ impl Driver {
                     || !differing.is_empty()
                     || has_answers && self.journal.plans.answer_bytes() > self.settings.limits.output;
                 let added = self.state.totals.computed(batch, &added, self.machine.committed);
+                if batch > self.machine.committed && !self.is_following() {
+                    self.reporting.observer.raised(batch, std::mem::take(&mut reported.raised));
+                }
                 self.reporting.observer.computed(batch, added, *reported, self.clock.now_ms());
                 if let Some(state) = state {
                     self.reporting.state(state);
@@ -195,9 +208,9 @@ impl Driver {
     ) -> Result<Vec<Arc<str>>> {
         self.outputs.computed(batch, digests, not_kept);
         self.check_followed(batch)?;
-        let rules = self.journal.plans.get(batch).map_or(Ok(Rules::NEWEST), plan_rules::of)?;
+        let rules = self.journal.plans.get(batch).map(plan_rules::of).transpose()?;
         // In a cluster, the last owner may have continued a later checkpoint of the older release than this process has.
-        let may_be_older = rules < Rules::NEWEST || self.member.is_some();
+        let may_be_older = rules.is_some_and(|(rules, _)| rules < Rules::NEWEST) || self.member.is_some();
         let checked = self.outputs.check_digests(batch, &self.journal.checkpoint(), self.accepts(batch), may_be_older);
         checked.inspect_err(|_| self.advise_to_accept())
     }

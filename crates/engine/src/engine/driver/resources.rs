@@ -13,6 +13,7 @@ use crate::engine::task::join::Joining;
 use crate::engine::task::throttle::Throttle;
 use crate::exec::Pool;
 use millpond_connector::cluster::TaskStorage;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::Result;
 
 /// The default is for a context that runs alone.
@@ -30,6 +31,8 @@ pub(crate) struct Resources {
     pub(crate) handover_timeout: Duration,
     /// The application that this one continues with other tasks.
     pub(crate) predecessor: Option<Arc<Predecessor>>,
+    /// Those of the whole process.
+    pub(crate) doubts: Option<Doubts>,
     /// What the process wants of the task. Each task has its own.
     pub(crate) control: Arc<Control>,
     /// Where the task keeps what outlives this machine.

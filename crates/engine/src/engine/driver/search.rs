@@ -14,7 +14,7 @@ use super::Driver;
 use crate::answers::Answers;
 use crate::engine::parts::workers::Computed;
 use crate::rdd::{Probe, Skipped, Strand};
-use crate::stream::{Occasion, OutputTarget};
+use crate::stream::Occasion;
 
 /// Maximum duration of the search in one batch.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -218,8 +218,7 @@ impl Search<'_> {
 
     fn compute_one(&mut self, trial: Trial, occasion: Occasion) -> Result<Option<Error>> {
         let driver = &mut *self.driver;
-        let targets = driver.outputs.sinks.iter().map(|_| OutputTarget::new(None)).collect();
-        let job = driver.job(occasion.batch, targets)?;
+        let job = driver.job(occasion.batch, true)?;
         *driver.contacts.outside.occasion() =
             Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
         let report = driver.state.try_batch(job, trial);

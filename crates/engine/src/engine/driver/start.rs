@@ -70,10 +70,11 @@ impl Opened {
         let Opened { clock, status, bus, metrics, observer, .. } = self;
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
-        let (mut journal, found) = Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime)?;
+        let (mut journal, found) =
+            parts.doubts.run(|| Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime))?;
         journal.run = resources.control.with_version(journal.run);
         if journal.runs.last().is_some_and(|run| resources.control.is_other_version(*run)) {
-            routes::warn_of_key_functions(&parts);
+            routes::doubt_key_functions(&parts);
         }
         let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;

@@ -8,6 +8,7 @@ use crossbeam_channel::Sender;
 use super::orders::{Order, OrderQueue, Saving, Waiting};
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::settings::Settings;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::sink::{Cursor, Records, Sink, SinkStart, SourcePositions};
@@ -52,6 +53,8 @@ pub(crate) struct NamedSink {
     /// How long it has worked since its last commit.
     pub(crate) busy: Duration,
     pub(crate) at_work: AtWork,
+    /// With the edition of the batch that it has written last.
+    pub(crate) doubts: Doubts,
 }
 
 pub(crate) struct Committer {
@@ -109,9 +112,9 @@ impl Committer {
 impl NamedSink {
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut dyn Sink) -> Result<R>) -> Result<R> {
         self.at_work.set(Some((self.name.clone(), Instant::now())));
-        let outcome = self.sink.call(place, |sink| run(&mut **sink));
+        let outcome = self.doubts.at(self.name.clone()).run(|| self.sink.call(place, |sink| run(&mut **sink))?);
         self.at_work.set(None);
-        outcome?
+        outcome
     }
 
     /// Like [`call`](NamedSink::call), but adds the sink and the batch to the error.
@@ -141,7 +144,8 @@ impl<F: Fn(Outcome)> Work<F> {
     fn carry_out(&mut self, order: Order) -> bool {
         match order {
             Order::Write { .. } | Order::Commit { .. } if self.failed => {}
-            Order::Write { incarnation, batch, of, sink, records, positions, room: _room } => {
+            Order::Write { incarnation, batch, of, sink, records, positions, room: _room, doubts } => {
+                self.sinks[sink].doubts = doubts;
                 if let Err(error) = self.write(batch, of, sink, records, &positions) {
                     self.failed = true;
                     (self.report)(Outcome { incarnation, batch, result: Err(error), busy: Vec::new() });
@@ -170,8 +174,7 @@ impl<F: Fn(Outcome)> Work<F> {
             }
             Order::Finish { answer } => {
                 let finish = |named: &mut NamedSink| {
-                    let finished =
-                        named.sink.call(Place::SinkClose, |sink| sink.finish()).and_then(|finished| finished);
+                    let finished = named.call(Place::SinkClose, |sink| sink.finish());
                     finished.map_err(|error| error.context(format!("sink `{}`", named.name)))
                 };
                 let _ = answer.send(self.sinks.iter_mut().try_for_each(finish));

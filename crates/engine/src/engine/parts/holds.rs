@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use crate::engine::base::settings::Settings;
 use crate::stream::{AnySource, TableJoins, Waiting};
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::Result;
 use millpond_connector::log::Budget;
 
 /// A task counts as down if its rows are not confirmed for this time and [`SILENT_BATCHES`] batch intervals.
@@ -18,6 +20,7 @@ pub(crate) struct Holds {
     tables: Vec<(TableJoins, Progress)>,
     silent_ms: u64,
     is_aligned: bool,
+    pub(super) doubts: Doubts,
 }
 
 /// How far a table has come since the sources were started. All times are those of batches.
@@ -43,9 +46,9 @@ pub(crate) struct Moment {
 }
 
 impl Holds {
-    pub(crate) fn new(tables: Vec<TableJoins>, settings: &Settings) -> Self {
+    pub(crate) fn new(tables: Vec<TableJoins>, settings: &Settings, doubts: Doubts) -> Self {
         let silent_ms = SILENT_MS + SILENT_BATCHES * settings.interval_ms();
-        let mut holds = Holds { tables: Vec::new(), silent_ms, is_aligned: settings.align_ms.is_some() };
+        let mut holds = Holds { tables: Vec::new(), silent_ms, is_aligned: settings.align_ms.is_some(), doubts };
         for mut table in tables.into_iter().filter(|table| table.waiting != Waiting::Never) {
             // A source cannot wait for itself, not even through other tables.
             table.of_streams.retain(|stream| !holds.depend_on(&table.of_rows, *stream));
@@ -78,14 +81,15 @@ impl Holds {
     }
 
     /// Asks the sources of tables how far their plans have come.
-    pub(crate) fn update(&mut self, sources: &mut [Box<dyn AnySource>], moment: Moment) {
+    pub(crate) fn update(&mut self, sources: &mut [Box<dyn AnySource>], moment: Moment) -> Result<()> {
         let Moment { batch_ms, now_ms, has_reports } = moment;
         for (TableJoins { name, waiting, of_rows, load, .. }, progress) in &mut self.tables {
             for number in &*of_rows - &progress.loaded_sources {
                 let source = &mut sources[number];
                 let is_aligned = self.is_aligned && *waiting == Waiting::UnlessAligned && source.next_time().is_some();
                 if is_aligned {
-                    tracing::warn!(table = %name, "with align_sources, a join misses rows that are newer than its record. Choose loaded_first() or without_waiting() on the table");
+                    let detail = "with align_sources, a join misses rows that are newer than its record";
+                    self.doubts.at(name.clone()).raise(Doubt::ALIGNED_TABLE, 1, detail)?;
                 }
                 if is_aligned || source.is_loaded() {
                     progress.loaded_sources.insert(number);
@@ -113,6 +117,7 @@ impl Holds {
                 tracing::warn!(table = %name, waits_for, "joined streams wait until their table is loaded. To join with the rows so far, call without_waiting() on the table");
             }
         }
+        Ok(())
     }
 
     /// Divides the memory for received records among this many sources.

@@ -17,6 +17,7 @@ use crate::engine::base::plans::Plans;
 use crate::engine::base::settings::Settings;
 use crate::stream::{AnySource, GraphParts, Input, Withheld};
 use millpond_connector::clock::Clock;
+use millpond_connector::doubt::{Doubt, Edition};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, SourcePlan, Unplanned};
 use millpond_connector::rules::Rules;
@@ -101,7 +102,7 @@ impl Inputs {
         saved_records: u64,
     ) -> Self {
         let sources = std::mem::take(&mut parts.sources);
-        let holds = Holds::new(std::mem::take(&mut parts.tables), settings);
+        let holds = Holds::new(std::mem::take(&mut parts.tables), settings, parts.doubts.clone());
         let in_flight = parts.in_flight.iter().copied().min();
         let max_open = parts.after_commit.iter().filter_map(|part| Some(part.open_calls()?.limit as u64)).min();
         Inputs {
@@ -198,7 +199,7 @@ impl Inputs {
         self.budgets.all.iter().for_each(|budget| budget.set_breaks(limits.has_break));
         let batch_ms = self.begun.as_ref().map_or(time, |begun| begun.extent.last).as_ms();
         let moment = Moment { batch_ms, now_ms: until.as_ms(), has_reports: limits.rules > Rules::First };
-        self.holds.update(&mut self.sources, moment);
+        self.holds.update(&mut self.sources, moment)?;
         let mut plan = match self.begun.take() {
             Some(begun) => begun,
             None => {
@@ -265,10 +266,11 @@ impl Inputs {
             if is_held && plan.records == 0 {
                 plan.watermark_ms = WITHHELD;
             } else if is_held {
-                tracing::warn!(source = %source.name(), "a source has ignored a max_records of 0, so its first records are joined before their table is loaded");
+                let detail = "the source has ignored a max_records of 0, so its first records are joined before their table is loaded";
+                self.holds.doubts.at(source.name().clone()).raise(Doubt::UNHELD_SOURCE, plan.records, detail)?;
             }
             sources.insert(number, SourcePlan { source: source.name().to_string(), plan });
-            self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment });
+            self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment })?;
         }
         Ok(())
     }
@@ -462,9 +464,9 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
-    pub(crate) fn chained(self, chain: u64, rules: Rules) -> BatchPlan {
+    pub(crate) fn chained(self, chain: u64, rules: Rules, edition: &Edition) -> BatchPlan {
         let UnloggedPlan { extent, sources } = self;
-        let sources = sources.into_values().chain(plan_rules::entry(rules)).collect();
+        let sources = sources.into_values().chain(plan_rules::entry(rules, edition)).collect();
         let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
         plan.chain = plan.chain_from(chain);
         plan

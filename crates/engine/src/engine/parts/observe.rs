@@ -10,6 +10,7 @@ use crate::listen::{
 };
 use crate::rate::{Backpressure, RateController};
 use crate::stream::AnySource;
+use millpond_connector::doubt::RaisedDoubt;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::printable;
@@ -28,6 +29,8 @@ pub(crate) struct Observer {
     under_way: BTreeMap<BatchTime, UnderWay>,
     /// By source; empty without rate control.
     rates: Vec<RateController>,
+    /// The newest batch whose doubts are counted.
+    doubted: Option<BatchTime>,
 }
 
 struct UnderWay {
@@ -59,7 +62,7 @@ impl Observer {
             receives: Arc::default(),
         };
         let sources = sources.iter().enumerate().map(|(number, source)| watch(number, &**source)).collect();
-        Ok(Observer { metrics, bus, sources, under_way: BTreeMap::new(), rates })
+        Ok(Observer { metrics, bus, sources, under_way: BTreeMap::new(), rates, doubted: None })
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -140,6 +143,14 @@ impl Observer {
             }
             under_way.info.accumulators = accumulators;
             under_way.info.computed_ms = Some(now_ms);
+        }
+    }
+
+    /// Counts the doubts of a batch, unless a recovery has computed it again.
+    pub(crate) fn raised(&mut self, batch: BatchTime, raised: Vec<RaisedDoubt>) {
+        if self.doubted < Some(batch) {
+            self.doubted = Some(batch);
+            self.metrics.doubts.keep(raised);
         }
     }
 

@@ -12,12 +12,14 @@ use crate::engine::base::rules::Stored;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::refusals::SINK;
 use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::guard::Place;
 use millpond_connector::sink::{Cursor, Digest, Guarantee, Records, Shared, SourcePositions};
 use millpond_connector::time::BatchTime;
 
 pub(crate) struct Outputs {
+    doubts: Doubts,
     pub(crate) sinks: Vec<SinkInfo>,
     pub(crate) committer: Committer,
     /// Data shared by the sinks, kept across recoveries.
@@ -64,7 +66,7 @@ impl SinkInfo {
         entry: SinkEntry,
         manifest: &Manifest,
         introduced: &[String],
-        machine_dependent: &[Arc<str>],
+        parts: &GraphParts,
         at_work: &AtWork,
     ) -> Result<(SinkInfo, NamedSink)> {
         let about = entry
@@ -85,12 +87,15 @@ impl SinkInfo {
             has_returned: kept.is_some_and(|kept| kept.absent),
             chain: kept.map_or(0, |kept| kept.digest),
             not_kept: not_kept_before(kept),
-            is_machine_dependent: machine_dependent.contains(&entry.name),
+            is_machine_dependent: parts.machine_dependent.contains(&entry.name),
             uncommitted_records: 0,
         };
         let SinkEntry { name, sink, .. } = entry;
         let at_work = at_work.clone();
-        Ok((info, NamedSink { name, sink, shares, begun: None, busy: Duration::ZERO, at_work }))
+        Ok((
+            info,
+            NamedSink { name, sink, shares, begun: None, busy: Duration::ZERO, at_work, doubts: parts.doubts.clone() },
+        ))
     }
 
     /// Returns whether the sink stores a cursor; at-least-once sinks do not.
@@ -119,7 +124,7 @@ impl Outputs {
         let mut sinks = Vec::with_capacity(entries.len());
         let mut named = Vec::with_capacity(entries.len());
         for entry in entries {
-            let (info, sink) = SinkInfo::of(entry, manifest, introduced, &parts.machine_dependent, at_work)?;
+            let (info, sink) = SinkInfo::of(entry, manifest, introduced, parts, at_work)?;
             sinks.push(info);
             named.push(sink);
         }
@@ -128,6 +133,7 @@ impl Outputs {
         let report = move |outcome| reporter.send(Message::Outcome(outcome));
         let committer = Committer::start(runtime, named, settings, report)?;
         Ok(Outputs {
+            doubts: parts.doubts.clone(),
             sinks,
             committer,
             shared: Arc::default(),
@@ -143,12 +149,14 @@ impl Outputs {
         incarnation: u64,
         batch: BatchTime,
         positions: Vec<SourcePositions>,
+        doubts: &Doubts,
     ) -> Vec<Arc<OutputTarget>> {
         let (queue, positions): (_, Arc<[SourcePositions]>) = (self.committer.queue(), positions.into());
         let target = |(number, sink): (usize, &SinkInfo)| {
-            let Some(queue) = queue.clone().filter(|_| sink.is_to_commit(batch)) else {
+            let Some(mut queue) = queue.clone().filter(|_| sink.is_to_commit(batch)) else {
                 return OutputTarget::new(None);
             };
+            queue.doubts = doubts.clone();
             let positions = positions.clone();
             let write = move |of, records| queue.write(incarnation, batch, of, number, records, positions.clone());
             OutputTarget::new(Some(Box::new(write)))
@@ -183,11 +191,17 @@ impl Outputs {
                 differing.extend((sink.chain != cursor.digest).then(|| sink.name.clone()));
                 sink.chain = cursor.digest;
             } else if sink.is_machine_dependent && sink.chain != cursor.digest {
-                tracing::warn!(sink = %sink.name, %batch, "replayed output differs from committed output, which stays as it is: the sink follows a model whose results depend on the CPU");
+                let detail = format!(
+                    "replayed output differs from committed output of batch {batch}, which stays as it is: the sink follows a model whose results depend on the CPU"
+                );
+                self.doubts.at(sink.name.clone()).note(Doubt::REPLAY_ON_OTHER_CPU, 1, detail);
                 sink.chain = cursor.digest;
             } else if let Some(change) = sink.not_kept.filter(|_| may_be_older && sink.chain != cursor.digest) {
                 // The replayed chain continues, so that another replay can still check the batches that follow.
-                tracing::warn!(sink = %sink.name, %batch, change, "replayed output differs from what an older release has committed, which stays as it is");
+                let detail = format!(
+                    "replayed output differs from what an older release has committed for batch {batch}, which stays as it is: {change}"
+                );
+                self.doubts.at(sink.name.clone()).note(Doubt::REPLAY_BY_OTHER_RULES, 1, detail);
             } else {
                 stored.check_digest(&sink.name, cursor, sink.chain)?;
             }
@@ -214,8 +228,8 @@ impl Outputs {
     pub(crate) fn record(&self, incarnation: u64, batch: BatchTime, records: Records, positions: Vec<SourcePositions>) {
         let Some((sink, _)) = self.records().filter(|_| !records.is_empty()) else { return };
         // They are small, and the driver must not wait for the sinks.
-        let (positions, room) = (positions.into(), Room::none());
-        self.committer.order(Order::Write { incarnation, batch, of: batch, sink, records, positions, room });
+        let (positions, room, doubts) = (positions.into(), Room::none(), self.doubts.clone());
+        self.committer.order(Order::Write { incarnation, batch, of: batch, sink, records, positions, room, doubts });
     }
 
     /// Commits records for other machines outside of any batch, and waits. `cursor` repeats the newest committed one.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::exec::Trial;
 use crossbeam_channel::{Receiver, Sender};
+use millpond_connector::doubt::Doubts;
 use millpond_state::{Frozen, SnapshotStore, StateStore};
 
 use super::accumulator_totals::Totals;
@@ -32,6 +33,7 @@ const SAVE_LIMIT: Duration = Duration::from_secs(1);
 pub(crate) struct ProgramState {
     pub(crate) directory: Directory,
     operators: Vec<Arc<dyn AnyOperator>>,
+    doubts: Doubts,
     pub(crate) totals: Totals,
     store: Option<StateStore>,
     /// Size of the newest checkpoint's files.
@@ -86,6 +88,7 @@ impl ProgramState {
         Ok(ProgramState {
             directory,
             operators: std::mem::take(&mut parts.operators),
+            doubts: parts.doubts.clone(),
             totals: Totals::new(parts.accumulators.clone().into(), &manifest.accumulators),
             store: None,
             stored_bytes: 0,
@@ -105,6 +108,10 @@ impl ProgramState {
     /// Opens the state of the newest checkpoint, which must be that of `batch`. Operators in `renamed`, pairs of old and
     /// new name, keep their state.
     pub(crate) fn open(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {
+        self.doubts.clone().run(|| self.open_operators(batch, renamed))
+    }
+
+    fn open_operators(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {
         let (store, manifest, snapshot) = self.directory.open_state()?;
         self.stored_bytes = snapshot.manifest().bytes();
         if manifest.batch != batch {
@@ -122,6 +129,7 @@ impl ProgramState {
             }
         }
         for operator in &self.operators {
+            Doubts::enter(&operator.name().split('/').next().unwrap_or_default().into());
             // This may migrate stored values.
             let opened = guard::call(Place::OpenState, || operator.open(&store));
             opened.map_err(|error| error.context(format!("operator `{}`", operator.name())))??;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
+use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_state::{Frozen, StateStore};
 
 use super::mailbox::Message;
@@ -54,6 +55,9 @@ pub(crate) struct Job {
     pub(crate) rules: Rules,
     /// The rule that a source could not keep when it read the plan.
     pub(crate) not_kept: Option<&'static str>,
+    pub(crate) doubts: Doubts,
+    /// What the sources have raised when they read the plan.
+    pub(crate) raised: Vec<RaisedDoubt>,
     pub(crate) inputs: Vec<Input>,
     /// Inputs for a batch without records.
     pub(crate) empty: Vec<Input>,
@@ -181,7 +185,7 @@ impl BatchRunner {
     }
 
     fn batch(&self, job: Job, listener_clock: Option<ListenerClock>, trial: Option<Trial>) -> Computed {
-        let Job { store, times, rules, not_kept, inputs, empty, targets, .. } = job;
+        let Job { store, times, rules, not_kept, doubts, raised, inputs, empty, targets, .. } = job;
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
         let outputs = BatchOutputs { targets };
@@ -189,14 +193,19 @@ impl BatchRunner {
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
         store.hold_changes(self.is_several(times));
-        self.executor.reports.begin(rules);
         self.executor.reports.on_failure(trial, &self.hidden);
         // Dropping the batch's data can run user code too, so it happens inside.
-        let (outcome, outside_tasks) =
-            rules.apply(|| caught(|| self.compute(times, inputs, empty, &outputs, listener_clock)));
+        let compute = || {
+            let doubts = Doubts::here();
+            doubts.keep(raised);
+            self.executor.reports.begin(rules, doubts);
+            caught(|| self.compute(times, inputs, empty, &outputs, listener_clock))
+        };
+        let ((outcome, raised), outside_tasks) = rules.apply(|| doubts.watch(compute));
         self.executor.reports.not_kept(not_kept.or(outside_tasks));
         store.computed(times.last.as_ms());
-        let reported = self.executor.reports.take();
+        let mut reported = self.executor.reports.take();
+        reported.raised = raised;
         self.metrics.tasks(reported.retries, reported.second_attempts);
         match outcome {
             Ok(()) => Computed::Batch {

@@ -15,6 +15,7 @@ use crate::engine::base::rules::{self, Stored};
 use crate::engine::base::settings::Settings;
 use crate::stream::{Fingerprint, GraphParts};
 use millpond_connector::controls;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, LogEntry, WholePlan};
 use millpond_connector::source::BlockId;
@@ -108,9 +109,8 @@ impl Journal {
         parts.fingerprint.check_placements(&manifest.fingerprint)?;
         rules::check_settings(&manifest.fingerprint, &parts.fingerprint)?;
         for (table, source) in parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles) {
-            tracing::warn!(
-                "the new table `{table}` lacks the rows that `{source}` has read already. If it needs them, give it a source with a new name"
-            );
+            let detail = format!("the new table `{table}` lacks the rows that `{source}` has read already");
+            parts.doubts.at(table).raise(Doubt::INCOMPLETE_TABLE, 1, detail)?;
         }
         rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
         let journal = Journal {

@@ -1,6 +1,7 @@
 //! Checksummed chunks of values, the content of an object file. See "Object files" in docs/formats.md.
 
 use millpond_connector::codec::{self, Conversion, IgnoredFields, Shape, Special, Structure};
+use millpond_connector::doubt::{Doubt, Doubts};
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::Path;
@@ -163,12 +164,9 @@ pub(crate) fn read_values<T: DeserializeOwned>(
         }
         if count == 0 {
             if saved.ignored.is_some_and(|ignored| ignored.has_skipped()) {
-                tracing::warn!(
-                    "{} has too many different fields to check that {} reads each. If a field was removed or renamed \
-                     since, the values lack it. {WAY_OUT}",
-                    path.display(),
-                    std::any::type_name::<T>()
-                );
+                let (path, read) = (path.display(), std::any::type_name::<T>());
+                let detail = format!("{path} has too many different fields to check that {read} reads each");
+                Doubts::here().at("object_file").raise(Doubt::UNCHECKED_FIELDS, 1, detail)?;
             }
             let mut more = Vec::new();
             file.by_ref().take(1).read_to_end(&mut more).map_err(|error| failed("read", path, error))?;

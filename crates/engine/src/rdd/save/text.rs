@@ -5,6 +5,7 @@ use std::fmt::{Display, Write};
 use super::super::Rdd;
 use super::staging::Part;
 use crate::exec::Task;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// The same as those of text sinks. The backslash must come first.
@@ -16,13 +17,15 @@ pub(super) fn write_part<T: Display + Send + 'static, const IS_ESCAPED: bool>(
     part: Part,
 ) -> Result<()> {
     let (mut text, mut broken) = (String::new(), 0_u64);
+    let doubts = Doubts::here().at(rdd.label("save_as_text_file"));
+    let is_escaped = IS_ESCAPED || doubts.prevents(Doubt::UNESCAPED_TEXT);
     part.write(|out| {
         let mut write = |record: &T| {
             text.clear();
             write!(text, "{record}")
                 .map_err(|_| Error::new(ErrorKind::Program, "the `Display` of a record has failed"))?;
             for (character, escape) in ESCAPES {
-                if IS_ESCAPED && text.contains(character) {
+                if is_escaped && text.contains(character) {
                     text = text.replace(character, escape);
                 }
             }
@@ -31,12 +34,5 @@ pub(super) fn write_part<T: Display + Send + 'static, const IS_ESCAPED: bool>(
         };
         rdd.op.compute(task.partition, task, &mut |chunk| chunk.iter().try_for_each(&mut write))
     })?;
-    if broken > 0 {
-        tracing::warn!(
-            operator = %rdd.label("save_as_text_file"),
-            records = broken,
-            "a record contains a line break, so readers see several. Use save_as_escaped_text_file, or on a stream save_as_escaped_text_files"
-        );
-    }
-    Ok(())
+    doubts.raise(Doubt::UNESCAPED_TEXT, broken, "a record contains a line break, so readers see several")
 }

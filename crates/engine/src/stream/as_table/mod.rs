@@ -11,7 +11,7 @@ mod joins;
 mod keyed;
 mod readers;
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,7 @@ use super::scope::Scope;
 use super::state::{Part, Stateful, Types, WindowValues};
 use super::table_load::{TableJoins, TableLoad, Waiting};
 use crate::rdd::{Key, Rdd, Value, shuffle};
+use millpond_connector::doubt::Doubt;
 use millpond_connector::source::{TableChange, TableEdit};
 
 /// The newest version of each row, by primary key. [`DStream::as_table`] creates it.
@@ -238,8 +239,8 @@ impl<K, R: Value> std::fmt::Debug for MaterializedTable<'_, K, R> {
 }
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
-    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row. It counts them in the
-    /// metric `millpond_unmatched_records_total`, and warns of the first one.
+    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row. That is the doubt
+    /// [`UNMATCHED_RECORDS`](Doubt::UNMATCHED_RECORDS), which you can allow at the name of the table.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -248,9 +249,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, R))> {
-        let joined = self
-            .with_rows(table, Some(Arc::new(Once::new())))
-            .flat_map(|(key, (value, row))| Some((key, (value, row?))));
+        let place: Arc<str> = format!("{}:{}", table.place.label, self.label).into();
+        self.graph.with_parts(|parts| parts.outlets.drops(place.clone(), Doubt::UNMATCHED_RECORDS, readers::DROPS));
+        let joined = self.with_rows(table, Some(place)).flat_map(|(key, (value, row))| Some((key, (value, row?))));
         joined.in_scope(Scope::WholeKeys)
     }
 
@@ -274,17 +275,17 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     fn with_rows<R: Value>(
         self,
         table: &MaterializedTable<'g, K, R>,
-        warning: Option<Arc<Once>>,
+        drops_at: Option<Arc<str>>,
     ) -> DStream<'g, (K, (V, Option<R>))> {
         self.graph.with_parts(|parts| parts.tables[table.number].of_streams.extend(&self.lineage.sources));
-        self.with_rows_now(table, warning)
+        self.with_rows_now(table, drops_at)
     }
 
     /// Like `with_rows`, without waiting for the table.
     fn with_rows_now<R: Value>(
         self,
         table: &MaterializedTable<'g, K, R>,
-        warning: Option<Arc<Once>>,
+        drops_at: Option<Arc<str>>,
     ) -> DStream<'g, (K, (V, Option<R>))> {
         let label: Arc<str> = format!("{}.join_table", self.label).into();
         self.needs_the_same_tasks(&table.place, &label);
@@ -298,8 +299,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let (node, operator) = (self.node(), table.operator.clone());
         let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
             let records = shuffle(node.rdd(run)?, &label, Some(operator.state.key_codec()));
-            let (label, warning) = (label.clone(), warning.clone());
-            Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label, warning }))
+            let (label, drops_at) = (label.clone(), drops_at.clone());
+            Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label, drops_at }))
         });
         stream.in_scope(Scope::WholeKeys)
     }

@@ -1,6 +1,6 @@
 //! What reads a table in a batch: its differences, and joins. Both see the state before the batch and the batch's edits.
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use super::Difference;
 use super::batch::TableBatch;
@@ -8,6 +8,7 @@ use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Key, KeyedExchange, Out, Value, in_chunks};
 use crate::stream::state::look_up;
 use millpond_connector::codec;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::source::chunk_len;
 
@@ -67,27 +68,21 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
     }
 }
 
+pub(super) const DROPS: &str = "join_table drops records whose keys have no row";
+
 pub(super) struct Joined<K, V, R> {
     pub(super) table: Arc<TableBatch<K, R>>,
     pub(super) records: Arc<KeyedExchange<K, V>>,
     pub(super) label: Arc<str>,
-    /// Set if the records without a row are dropped next.
-    pub(super) warning: Option<Arc<Once>>,
+    /// The place of the doubt, if the records without a row are dropped next.
+    pub(super) drops_at: Option<Arc<str>>,
 }
 
 impl<K, V, R> Joined<K, V, R> {
-    fn report(&self, task: &Task, unmatched: u64) {
-        let Some(warning) = &self.warning else { return };
+    fn report(&self, task: &Task, unmatched: u64) -> Result<()> {
+        let Some(place) = &self.drops_at else { return Ok(()) };
         task.unmatched(&self.label, unmatched);
-        if unmatched > 0 {
-            warning.call_once(|| {
-                tracing::warn!(
-                    operator = %self.label, table = %self.table.name, batch = %task.batch,
-                    "join_table drops records whose keys have no row. A record may have overtaken its row, or the two sides may have \
-                     different keys. To keep such records, use left_join_table. millpond_unmatched_records_total counts them"
-                );
-            });
-        }
+        Doubts::here().at(place.clone()).raise(Doubt::UNMATCHED_RECORDS, unmatched, DROPS)
     }
 }
 
@@ -112,8 +107,7 @@ impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joine
             (record.key, (record.value, stored.map(|stored| stored.row.clone())))
         });
         in_chunks(joined, &mut |chunk| out(chunk).map(|()| task.enter(&self.label)))?;
-        self.report(task, unmatched);
-        Ok(())
+        self.report(task, unmatched)
     }
 
     fn retryable(&self) -> bool {

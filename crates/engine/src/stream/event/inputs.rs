@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::rules::Rules;
 use millpond_state::{Operator, PartitionGuard};
 
-use super::Seldom;
 use super::mark::Mark;
 use super::reading::{Reading, Report};
 use super::safeguards::{OfSource, Safeguards, confirm};
-use super::watermarks::{InSilence, Watermarks};
+use super::watermarks::{InSilence, Silences, Watermarks};
 use crate::exec::{Effect, Task};
 use crate::rdd::{RddEnv, Value};
 use crate::stream::state::{PartitionKeys, Salts, Stateful};
@@ -43,7 +43,6 @@ pub(super) struct MarkSource {
     /// Only a source uses them.
     pub(super) settings: Watermarks,
     pub(super) reading: Read,
-    warned: Seldom,
 }
 
 /// Where the records of a stream come from.
@@ -56,7 +55,7 @@ pub(super) struct Origin {
 
 impl Origin {
     pub(super) fn new(name: Arc<str>, kind: InputKind, settings: Watermarks, reading: Read) -> Self {
-        Origin { source: Arc::new(MarkSource { name, kind, settings, reading, warned: Seldom::default() }), held_ms: 0 }
+        Origin { source: Arc::new(MarkSource { name, kind, settings, reading }), held_ms: 0 }
     }
 
     /// Returns the origin of records whose watermarks are reported, by other tasks or by an operator.
@@ -101,7 +100,7 @@ impl Inputs {
         graph: &Graph<'_>,
         name: &str,
         origins: Vec<Origin>,
-        in_silence: InSilence,
+        in_silence: Silences,
     ) -> impl Fn(&BatchRun) -> Result<Inputs> + use<> {
         let state = Stateful::<Safeguards>::new::<(u8, u32)>(format!("{name}/safeguards").into(), "watermark");
         // Other tasks have other partitions.
@@ -113,13 +112,22 @@ impl Inputs {
             let (readings, guards) = (origins.iter().map(read).collect::<Result<_>>()?, state.operator()?);
             Ok(Inputs {
                 readings,
-                in_silence,
+                in_silence: in_silence.in_batch(),
                 env: run.env.clone(),
                 salts: salts.clone(),
                 is_missed: run.is_missed,
                 guards,
             })
         }
+    }
+
+    pub(super) fn describe_late(&self, behind_ms: u64, late_by_pacing: u64) -> String {
+        // Late records do not carry their partition. The one with the oldest record is the likely cause.
+        let oldest = self.readings.iter().filter_map(|(_, reading)| reading.oldest()).min();
+        let named = oldest.filter(|(_, partition)| !partition.is_empty());
+        let from = named.map(|(_, partition)| format!(", probably from partition {partition}")).unwrap_or_default();
+        let cause = if late_by_pacing > 0 { ", which silence has advanced" } else { "" };
+        format!("records came too late{from}, up to {behind_ms} ms behind the watermark{cause}")
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -166,10 +174,9 @@ impl Inputs {
     ) -> &'s OfSource {
         let (operator, batch) = (&source.name, self.env.batch);
         let guards = guards.sources.entry(operator.to_string()).or_default();
-        if let Some(furthest_ms) = mark.advance(guards, source.settings, self.in_silence, reading, batch.as_ms())
-            && source.warned.is_due(batch.as_ms())
-        {
-            tracing::warn!(%operator, %batch, furthest_ms, "records are so far ahead of those after them that they do not advance the watermark. Check the clock of their producer");
+        if mark.advance(guards, source.settings.in_batch(operator), self.in_silence, reading, batch.as_ms()).is_some() {
+            let detail = "records are so far ahead of those after them that they do not advance the watermark";
+            Doubts::here().at(operator.clone()).note(Doubt::WRONG_CLOCK, 1, detail);
         }
         guards
     }

@@ -11,6 +11,7 @@ use super::rules::{Call, CallOf, Made, Rules};
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::controls;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::chunk_len;
 use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot};
@@ -86,7 +87,10 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         graph.add_operator(noted.clone());
         let (lates, rules) = (Lates::of::<(K, V)>(name), Arc::new(rules));
         let (of_records, settings) = (lates.clone(), rules.settings());
-        let inputs = Inputs::register(&graph, name, origins.clone(), in_silence);
+        let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
+        graph.with_parts(|parts| {
+            parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
+        });
         let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
         let progress = has_tasks.then(|| Progress::register(&graph, name));
         let sources = origins.iter().filter(|origin| origin.is_source()).count();
@@ -314,17 +318,12 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         Ok(())
     }
 
-    fn warn(&self, task: &Task, late: &[Late<(K, V)>], late_by_pacing: u64) {
-        if let Some(latest_ms) = late.iter().map(|late| late.watermark_ms.saturating_sub(late.time_ms)).max()
-            && !self.lates.are_split()
-            && self.lates.warned.is_due(task.batch.as_ms())
-        {
-            let (operator, batch, records) = (&self.batch.label, task.batch, late.len());
-            // Late records do not carry their partition. The one with the oldest record is the likely cause.
-            let oldest = self.inputs.readings.iter().filter_map(|(_, reading)| reading.oldest()).min();
-            let partition = oldest.map_or("", |(_, partition)| partition);
-            tracing::warn!(%operator, %batch, partition, records, late_by_pacing, behind_watermark_ms = latest_ms, "records came too late. To count such records, let the watermark wait longer: Watermarks::bounded_out_of_orderness, or stand_still for those that are late by pacing. To keep them, use split_late");
-        }
+    fn report_dropped(&self, late: &[Late<(K, V)>], late_by_pacing: u64) -> Result<()> {
+        let behind_ms = late.iter().map(|late| late.watermark_ms.saturating_sub(late.time_ms)).max();
+        behind_ms.filter(|_| !self.lates.are_split()).map_or(Ok(()), |behind_ms| {
+            let detail = self.inputs.describe_late(behind_ms, late_by_pacing);
+            Doubts::here().at(self.lates.operator.clone()).raise(Doubt::LATE_RECORDS, late.len() as u64, detail)
+        })
     }
 }
 
@@ -376,7 +375,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         let late = self.add(&mut state, buckets, &mut call, &mut agenda, &mut output)?;
         let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
         let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
-        self.warn(task, &late, late_by_pacing);
+        self.report_dropped(&late, late_by_pacing)?;
         let (watermark_ms, late_records) = (noted.watermark_ms, late.len() as u64);
         task.event_time(EventTime {
             operator: label.clone(),

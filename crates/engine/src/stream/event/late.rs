@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::{EventStream, Seldom};
+use super::EventStream;
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
 use crate::stream::{BatchRun, DStream};
@@ -25,7 +25,6 @@ pub struct Late<T> {
 pub(super) struct Lates {
     memo: OnceLock<usize>,
     pub(super) operator: Arc<str>,
-    pub(super) warned: Seldom,
     /// The type of the records, for messages.
     pub(super) records: &'static str,
 }
@@ -46,12 +45,7 @@ impl<T: Send + 'static> LateRecords<T> {
 
 impl Lates {
     pub(super) fn of<T>(operator: &str) -> Arc<Self> {
-        Arc::new(Lates {
-            memo: OnceLock::new(),
-            operator: operator.into(),
-            warned: Seldom::default(),
-            records: std::any::type_name::<T>(),
-        })
+        Arc::new(Lates { memo: OnceLock::new(), operator: operator.into(), records: std::any::type_name::<T>() })
     }
 
     /// Returns whether the program reads the late records, so that none is dropped.
@@ -123,6 +117,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             }
             Some(lates) => lates.memo.set(memo).err().map(|_| "they are split off already".to_owned()),
         };
+        self.lates.iter().for_each(|lates| graph.with_parts(|parts| parts.outlets.splits(&lates.operator)));
         if let Some(problem) = problem {
             graph.fail(format!("split_late() of `{label}`: {problem}"));
         }

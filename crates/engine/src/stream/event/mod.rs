@@ -42,7 +42,7 @@ mod window;
 mod with_state;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[cfg(feature = "calendar")]
 pub use calendar::Period;
@@ -60,12 +60,13 @@ use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
 use inputs::{InputKind, Origin};
 use late::Lates;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{BoxError, Result};
 use millpond_connector::sink::{EncodedSink, IntoSink, Records};
 use millpond_connector::source::Division;
 use millpond_connector::time::BatchTime;
 use neighbours::Times;
-use watermarks::{END_MS, InSilence};
+use watermarks::{END_MS, Silences};
 
 /// A stream whose records have the times at which they happened.
 ///
@@ -75,23 +76,9 @@ use watermarks::{END_MS, InSilence};
 pub struct EventStream<'g, T> {
     records: DStream<'g, (u64, T)>,
     origins: Vec<Origin>,
-    in_silence: InSilence,
+    in_silence: Silences,
     /// Set directly behind an operator that can find records late.
     lates: Option<Arc<Lates>>,
-}
-
-/// Limits how often a warning about records is repeated.
-#[derive(Default)]
-struct Seldom(AtomicU64);
-
-impl Seldom {
-    const EVERY_MS: u64 = 10_000;
-
-    /// Returns whether the last warning is long enough ago.
-    fn is_due(&self, batch_ms: u64) -> bool {
-        let next = |next_ms| (next_ms <= batch_ms).then_some(batch_ms.saturating_add(Seldom::EVERY_MS));
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
-    }
 }
 
 /// Kafka refuses records from more than an hour ahead. Brokers have clocks of their own.
@@ -124,7 +111,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         watermarks: Watermarks,
     ) -> EventStream<'g, T> {
         let name = self.graph.name(name, "event_time", &watermarks.describe(), &self.upstream);
-        let in_silence = watermarks.in_silence();
+        let in_silence = Silences(vec![(name.clone(), watermarks)]);
         let Some(FromSource { number: source, division, parts }) = self.source else {
             self.graph.fail(format!(
                 "event_time of `{}`: it has to be called directly on what graph.source() returned",
@@ -135,8 +122,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             });
             return EventStream { records, origins: Vec::new(), in_silence, lates: None };
         };
-        if watermarks.paces_by_default() {
-            tracing::warn!(event_time = %name, "if all input is silent, the watermark advances at the pace of the batches, so records after a pause can be late. Choose stand_still() or keep_pace() on the Watermarks; in Python, in_silence=\"stand_still\" or \"keep_pace\"");
+        if watermarks.in_batch(&name).paces_by_default() {
+            let detail = "if all input is silent, the watermark advances at the pace of the batches, so records after a pause can be late";
+            Doubts::here().at(name.clone()).note(Doubt::PACED_WATERMARK, 1, detail);
         }
         self.graph.with_parts(|parts| parts.sources[source].survey_partitions());
         let memo = self.graph.next_memo();
@@ -152,7 +140,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         };
         let (node, label, time_ms) = (self.node(), name.clone(), Arc::new(time_ms));
         let upstream = self.as_upstream().operator(name.clone());
-        let (warned, knows_unit) = (Arc::<Seldom>::default(), Arc::<AtomicBool>::default());
+        let knows_unit = Arc::<AtomicBool>::default();
         let records = DStream::new(self.graph, name.clone(), upstream, move |run| {
             let rdd = TimedRdd {
                 parent: node.rdd(run)?,
@@ -160,7 +148,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 reading: reading(run)?,
                 latest_ms: watermarks.latest_ms(run.env.batch.as_ms()),
                 label: label.clone(),
-                warned: warned.clone(),
                 knows_unit: knows_unit.clone(),
             };
             Ok(Rdd::new(run.env.clone(), rdd))
@@ -180,23 +167,17 @@ struct TimedRdd<T, F> {
     /// Later times do not advance the watermark.
     latest_ms: u64,
     label: Arc<str>,
-    warned: Arc<Seldom>,
-    /// The first time was checked.
+    /// Some times have looked right, so others are wrong clocks, and no wrong unit.
     knows_unit: Arc<AtomicBool>,
 }
 
-impl<T, F> TimedRdd<T, F> {
-    /// Warns if the first time would be recent in another unit.
-    fn check_unit(&self, time: u64, batch_ms: u64) {
-        const TEN_YEARS_MS: u64 = 10 * 365 * 86_400_000;
-        let units =
-            [("seconds", time.saturating_mul(1000)), ("microseconds", time / 1000), ("nanoseconds", time / 1_000_000)];
-        let is_recent = |time_ms: u64| time_ms.abs_diff(batch_ms) < TEN_YEARS_MS;
-        if let Some((unit, _)) = units.into_iter().find(|(_, time_ms)| is_recent(*time_ms) && !is_recent(time)) {
-            let operator = &self.label;
-            tracing::warn!(%operator, time, "the times of event_time look like {unit}. They have to be in ms since 1970");
-        }
-    }
+/// Returns the other unit in which a time would be recent. The clock of a test, near 1970, says nothing.
+fn other_unit(time: u64, batch_ms: u64) -> Option<&'static str> {
+    const TEN_YEARS_MS: u64 = 10 * 365 * 86_400_000;
+    let units =
+        [("seconds", time.saturating_mul(1000)), ("microseconds", time / 1000), ("nanoseconds", time / 1_000_000)];
+    let is_recent = |time_ms: u64| time_ms.abs_diff(batch_ms) < TEN_YEARS_MS;
+    units.into_iter().find(|(_, ms)| is_recent(*ms) && !is_recent(time) && !is_recent(0)).map(|(unit, _)| unit)
 }
 
 impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for TimedRdd<T, F> {
@@ -209,31 +190,38 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, T)>) -> Result<()> {
-        let (mut oldest_ms, mut times, mut ahead, mut furthest_ms) = (u64::MAX, Times::default(), 0_u64, 0);
+        let (mut oldest_ms, mut times, mut ahead) = (u64::MAX, Times::default(), 0_u64);
+        let (batch_ms, mut records, mut unit) = (task.batch.as_ms(), 0, None);
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
-            if let Some(first) = chunk.first().filter(|_| !self.knows_unit.swap(true, Ordering::Relaxed)) {
-                self.check_unit((self.time_ms)(first), task.batch.as_ms());
-            }
+            records += chunk.len() as u64;
             let timed = chunk.into_iter().map(|record| {
                 let time_ms = (self.time_ms)(&record).min(END_MS);
                 oldest_ms = oldest_ms.min(time_ms);
                 if time_ms <= self.latest_ms {
                     times.push(time_ms);
                 } else {
-                    (ahead, furthest_ms) = (ahead + 1, furthest_ms.max(time_ms));
+                    ahead += 1;
                 }
                 (time_ms, record)
             });
-            out(timed.collect())
+            let timed = Vec::from_iter(timed);
+            for (time_ms, _) in timed.iter().take_while(|_| !self.knows_unit.load(Ordering::Relaxed)) {
+                unit = other_unit(*time_ms, batch_ms);
+                self.knows_unit.fetch_or(unit.is_none(), Ordering::Relaxed);
+            }
+            out(timed)
         })?;
         times.oldest_ms = Some(oldest_ms).filter(|oldest_ms| *oldest_ms < u64::MAX);
         self.reading.note(partition, times);
-        if ahead > 0 && self.warned.is_due(task.batch.as_ms()) {
-            let (operator, batch) = (&self.label, task.batch);
-            tracing::warn!(%operator, %batch, records = ahead, furthest_ms, "records are so far ahead of their batch that they do not advance the watermark. Check that their times are in ms since 1970, or raise at_most_ahead");
+        let doubts = Doubts::here().at(self.label.clone());
+        match unit.filter(|_| !self.knows_unit.load(Ordering::Relaxed)) {
+            Some(unit) => doubts.raise(Doubt::TIME_UNIT, records, format!("the times of event_time look like {unit}")),
+            None => {
+                let detail = "records are so far ahead of their batch that they do not advance the watermark";
+                doubts.raise(Doubt::WRONG_CLOCK, ahead, detail)
+            }
         }
-        Ok(())
     }
 
     fn retryable(&self) -> bool {
@@ -374,7 +362,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
                 None => origins.push(new),
             }
         }
-        let in_silence = self.in_silence.max(other.in_silence);
+        let in_silence = Silences([self.in_silence.0, other.in_silence.0].concat());
         EventStream { records: self.records.union(other.records), origins, in_silence, lates: None }
     }
 

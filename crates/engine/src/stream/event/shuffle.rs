@@ -105,7 +105,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
         let Shuffle { sink, source } = storage.log.shuffle(name);
 
         let (inputs, state) =
-            (Inputs::register(&graph, name, self.origins, self.in_silence), Progress::register(&graph, name));
+            (Inputs::register(&graph, name, self.origins, self.in_silence.clone()), Progress::register(&graph, name));
         let report = move |run: &Arc<BatchRun>| {
             if run.is_missed {
                 return Ok(Rdd::nothing(run.env.clone()));

@@ -1,6 +1,9 @@
 //! The settings of watermarks.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use millpond_connector::doubt::{Doubt, Doubts};
 
 /// How the watermark of a stream follows the times of its records.
 ///
@@ -32,6 +35,16 @@ pub(super) enum InSilence {
     StandsStill {
         grace_ms: u64,
     },
+}
+
+/// The name and the settings of each `event_time` before a stream.
+#[derive(Clone)]
+pub(super) struct Silences(pub(super) Vec<(Arc<str>, Watermarks)>);
+
+impl Silences {
+    pub(super) fn in_batch(&self) -> InSilence {
+        self.0.iter().map(|(name, settings)| settings.in_batch(name).in_silence()).fold(InSilence::KeepsPace, Ord::max)
+    }
 }
 
 /// The end of event time. Sums of a time and two durations do not overflow.
@@ -96,7 +109,7 @@ impl Watermarks {
     }
 
     /// Advances the watermark at the pace of the batches while all partitions are idle. The last windows close and timers fire, but
-    /// records that a producer sends after a pause can be late. This is the default, with a warning unless you choose it.
+    /// records that a producer sends after a pause can be late. This is the default before edition 2.
     ///
     /// ```
     /// use millpond::event::Watermarks;
@@ -147,6 +160,12 @@ impl Watermarks {
     /// Returns whether silence advances the watermark although the program has not asked for that.
     pub(super) fn paces_by_default(self) -> bool {
         self.stands_still.is_none() && self.idle_after_ms.is_some()
+    }
+
+    /// Returns the settings of the `event_time` with this name, with the default of the current batch's edition.
+    pub(super) fn in_batch(self, name: &Arc<str>) -> Self {
+        let is_safe = self.paces_by_default() && Doubts::here().at(name.clone()).prevents(Doubt::PACED_WATERMARK);
+        if is_safe { self.stand_still() } else { self }
     }
 
     /// Describes the settings, for the fingerprint.

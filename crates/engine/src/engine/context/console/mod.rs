@@ -5,8 +5,9 @@ mod watched;
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
+use millpond_connector::doubt::RaisedDoubt;
 use millpond_console::{Access, Console, Request, Response, Server};
 
 use self::problems::Problems;
@@ -70,13 +71,7 @@ impl ConsoleSettings {
     /// and does not count as unset either: it was meant to protect the console.
     fn token(&self) -> Option<String> {
         match std::env::var_os(TOKEN_VARIABLE).map(|token| token.to_string_lossy().into_owned()) {
-            Some(token) if token.trim().is_empty() && self.token.is_some() => {
-                static WARNING: Once = Once::new();
-                WARNING.call_once(|| {
-                    tracing::warn!("{TOKEN_VARIABLE} is empty, so the console needs the token of console_token")
-                });
-                self.token.clone()
-            }
+            Some(token) if token.trim().is_empty() && self.token.is_some() => self.token.clone(),
             variable => variable.or_else(|| self.token.clone()),
         }
     }
@@ -93,6 +88,12 @@ impl ConsoleSettings {
 
     /// Starts a server if the program or the environment sets an address.
     pub(crate) fn listen(&self, console: Console, settings: &Settings) -> Result<Option<Server>> {
+        if !self.is_of_task
+            && self.token.is_some()
+            && std::env::var(TOKEN_VARIABLE).is_ok_and(|token| token.trim().is_empty())
+        {
+            tracing::warn!("{TOKEN_VARIABLE} is empty, so the console needs the token of console_token");
+        }
         match (&self.address, std::env::var(ADDRESS_VARIABLE)) {
             _ if self.is_of_task => Ok(None),
             (Some(address), _) => serve(address, console, settings).map(Some),
@@ -169,4 +170,16 @@ impl Running {
     pub fn console(&self) -> Console {
         self.console.get().expect("every context with threads of its own has a console").clone()
     }
+}
+
+pub(crate) fn shown_doubts(raised: Vec<RaisedDoubt>) -> Vec<millpond_console::ShownDoubt> {
+    let shown = |RaisedDoubt { doubt, place, count, detail, remedy, is_allowed, .. }| millpond_console::ShownDoubt {
+        name: doubt.name().into(),
+        place,
+        count,
+        detail,
+        remedy,
+        is_allowed,
+    };
+    raised.into_iter().map(shown).collect()
 }

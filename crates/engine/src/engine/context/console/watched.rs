@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_console::{
     Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, NotableKey, Partition, PassedOverFiles, Phase,
-    Role, Stage, Start, StateOfOperator, Status, Wait,
+    Role, ShownDoubt, Stage, Start, StateOfOperator, Status, Wait,
 };
 
 use super::Problems;
@@ -152,6 +152,10 @@ impl Application for Watched {
             unit: format!("{:?}", found.measure).to_lowercase(),
         };
         self.status.read().stored.iter().flat_map(|state| &state.notable).map(shown).collect()
+    }
+
+    fn doubts(&self) -> Vec<ShownDoubt> {
+        super::shown_doubts(self.metrics.doubts.raised())
     }
 
     fn metrics(&self) -> String {

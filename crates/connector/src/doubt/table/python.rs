@@ -1,0 +1,3 @@
+//! The doubts about Python's values and annotations.
+
+doubts! {}

@@ -1,0 +1,3 @@
+//! The doubts of Kafka, Postgres, receivers and table formats.
+
+doubts! {}

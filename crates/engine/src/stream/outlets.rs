@@ -1,0 +1,44 @@
+//! The operators that can drop something, and whether the program takes it. That is known only when the graph is complete.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use millpond_connector::doubt::{Doubt, Doubts};
+
+#[derive(Default)]
+pub(crate) struct Outlets {
+    /// The places that drop records, each with its doubt and what it drops.
+    dropping: Vec<(Arc<str>, Doubt, &'static str)>,
+    /// The operators whose output lacks removed keys. The flag is set if a sink with tombstones reads them.
+    removing: Vec<(Arc<str>, Arc<AtomicBool>)>,
+}
+
+impl Outlets {
+    pub(super) fn drops(&mut self, place: Arc<str>, doubt: Doubt, detail: &'static str) {
+        self.dropping.push((place, doubt, detail));
+    }
+
+    /// Notes that the program reads what a place would drop.
+    pub(super) fn splits(&mut self, place: &str) {
+        self.dropping.retain(|(dropping, ..)| **dropping != *place);
+    }
+
+    /// Returns a flag that says whether a sink needs the removals of this operator.
+    pub(super) fn omits_removals(&mut self, operator: &str) -> Arc<AtomicBool> {
+        let is_needed = Arc::<AtomicBool>::default();
+        self.removing.push((operator.into(), is_needed.clone()));
+        is_needed
+    }
+
+    pub(super) fn needs_removals(&self, upstream: &[Arc<str>]) {
+        let read = self.removing.iter().filter(|(operator, _)| upstream.contains(operator));
+        read.for_each(|(_, is_needed)| is_needed.store(true, Ordering::Relaxed));
+    }
+
+    /// Refuses the drops that the edition prevents. For a program without dead letters, which would stop at the first one.
+    pub(super) fn demand_choices(&self) {
+        for (place, doubt, detail) in &self.dropping {
+            Doubts::here().at(place.clone()).foresee(*doubt, detail);
+        }
+    }
+}
