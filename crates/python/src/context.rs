@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use millpond::objects::ObjectFiles;
 use millpond::{Builder, Cluster, Error, ErrorKind, Graph, InCluster, Result, StateBackend, StreamingContext};
+use millpond_connector::doubt::{Doubt, Doubts, Language};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -35,7 +36,11 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     }
     let open = |builder: Builder| {
         let builder = rig.into_iter().fold(builder, |builder, rig| rig.attach(builder));
-        py.detach(|| busy(|| builder.open(&describe)))
+        let describe = |graph: &Graph<'_>| {
+            rig.inspect(|rig| rig.report_to(Doubts::here()));
+            describe(graph)
+        };
+        py.detach(|| busy(|| builder.open(describe)))
     };
     let context = match open(builder(&settings).map_err(raise)?) {
         // A Rust program without the feature `rocksdb` has created the directory.
@@ -80,6 +85,10 @@ fn has_state_in_memory(settings: &Arguments<'_>) -> bool {
 
 fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     let mut builder = StreamingContext::builder(&settings.text("application")?).directory(settings.text("directory")?);
+    builder = settings.set(builder.language(Language::Python), "edition", Builder::edition)?;
+    for (doubt, place) in settings.get::<Vec<(String, String)>>("allowed")? {
+        builder = builder.allow(Doubt::named(&doubt)?, &place);
+    }
     builder = settings.set_duration(builder, "batch_interval", Builder::batch_interval)?;
     builder = settings.set_duration(builder, "checkpoint_interval", Builder::checkpoint_interval)?;
     builder = settings.set_duration(builder, "graceful_stop_timeout", Builder::graceful_stop_timeout)?;

@@ -90,7 +90,7 @@ pub(crate) fn result_of(encoder: &mut Encoder, result: &Bound<'_, PyAny>) -> Res
 /// Turns an exception into an error of the engine, which shows the arguments of the call and the user's line.
 #[cold]
 pub(crate) fn failed(py: Python<'_>, error: PyErr, arguments: &[(&str, &Datum)]) -> Error {
-    let object = |datum| convert::old_object(py, datum).ok();
+    let object = |datum| convert::shown_object(py, datum);
     explained(py, error, arguments.iter().filter_map(|(name, datum)| Some((*name, object(datum)?))).collect())
 }
 

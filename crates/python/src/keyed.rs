@@ -11,8 +11,8 @@ use crate::function::{Function, explained, failed, or_fail, result_of};
 use crate::gil::attach;
 use crate::graph::{self, Stream, Streams};
 use crate::keys::{self, KeyType, Pairs};
-use crate::migrations;
 use crate::reducer::Reducer;
+use crate::{doubts, migrations};
 
 pub(crate) fn apply<'g, K: KeyType>(
     operator: &str,
@@ -140,10 +140,13 @@ fn seeded<'g, K: KeyType, S: Value, T: Send + 'static>(
 ) -> Result<DStream<'g, T>> {
     let Some(pairs) = node.optional::<Vec<Bound<'_, PyAny>>>("initial_state")? else { return Ok(stream) };
     let (mut states, mut encoder) = (Vec::new(), Encoder::default());
-    for pair in pairs {
-        let (key, value) = keys::split::<K>(&result_of(&mut encoder, &pair)?)?;
-        states.push((key, state(value)?));
-    }
+    doubts::of_node(node)?.run(|| {
+        for pair in pairs {
+            let (key, value) = keys::split::<K>(&result_of(&mut encoder, &pair)?)?;
+            states.push((key, state(value)?));
+        }
+        Ok(())
+    })?;
     Ok(stream.initial_state(states))
 }
 
@@ -180,7 +183,7 @@ fn update(
     let (py, state) = (function.py(), state.unwrap_or_default());
     let values = convert::list(py, values).map_err(|error| failed(py, error, &[("key", &key())]))?;
     let updated = convert::object(py, &state).and_then(|state| function.call1((&values, state))).map_err(|error| {
-        let [key, state] = [&key(), &state].map(|datum| convert::old_object(py, datum).ok());
+        let [key, state] = [&key(), &state].map(|datum| convert::shown_object(py, datum));
         let shown = [("key", key), ("values", Some(values.into_any())), ("state", state)];
         explained(py, error, shown.into_iter().filter_map(|(name, object)| Some((name, object?))).collect())
     })?;

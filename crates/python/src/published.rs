@@ -7,15 +7,16 @@ use std::sync::{PoisonError, RwLock};
 
 use millpond::datum::{DEPTH_LIMIT, Reader, Token, Writer};
 use millpond::{Datum, Error, ErrorKind, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 
 use crate::convert::{self, Encoder};
-use crate::details;
 use crate::function::{failed, raised};
 use crate::gil::attach;
+use crate::{details, doubts};
 
 /// The name of a record with the JSON that a class has written for itself.
 const OWN_JSON: &str = "json";
@@ -23,13 +24,20 @@ const OWN_JSON: &str = "json";
 pub(crate) struct Publisher {
     /// The name of a table in `millpond._publish`.
     writers: &'static str,
-    /// By the names of a record: whether its class has a say in the output. Other records need no GIL.
-    has_say: RwLock<HashMap<String, bool>>,
+    /// By the names of a record.
+    classes: RwLock<HashMap<String, Class>>,
+}
+
+/// `millpond._publish.Class`.
+#[derive(Clone, Copy, FromPyObject)]
+struct Class {
+    has_say: bool,
+    needs_own_json: bool,
 }
 
 impl Publisher {
     pub(crate) fn new(writers: &'static str) -> Self {
-        Publisher { writers, has_say: RwLock::default() }
+        Publisher { writers, classes: RwLock::default() }
     }
 
     #[inline]
@@ -48,24 +56,33 @@ impl Publisher {
     }
 
     fn ask_classes<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
+        let mut has_say = false;
         for names in value.records().filter(|names| names.contains(':')) {
-            if self.has_say(names)? {
-                return self.with_writers(|writers| {
-                    let object = convert::object(writers.py(), value)?;
-                    Encoder::with(writers).datum(&object).map(Cow::Owned)
-                });
+            let class = self.class(names)?;
+            has_say |= class.has_say;
+            if class.needs_own_json {
+                let name = names.split([':', '\0']).nth(1).unwrap_or(names);
+                let detail = "cannot read the JSON that the sink writes for it, because it has its own form for fields, tags, \
+                              durations or bytes";
+                Doubts::here().part(name).raise(Doubt::NEEDS_OWN_JSON, 1, format_args!("{name} {detail}"))?;
             }
         }
-        Ok(Cow::Borrowed(value))
+        if !has_say {
+            return Ok(Cow::Borrowed(value));
+        }
+        self.with_writers(|writers| {
+            let object = convert::object(writers.py(), value)?;
+            Encoder::with(writers).datum(&object).map(Cow::Owned)
+        })
     }
 
-    fn has_say(&self, names: &str) -> Result<bool> {
-        if let Some(known) = self.has_say.read().unwrap_or_else(PoisonError::into_inner).get(names) {
+    fn class(&self, names: &str) -> Result<Class> {
+        if let Some(known) = self.classes.read().unwrap_or_else(PoisonError::into_inner).get(names) {
             return Ok(*known);
         }
-        let has_say = self.with_writers(|writers| writers.call_method1("has_say", (names,))?.extract())?;
-        self.has_say.write().unwrap_or_else(PoisonError::into_inner).insert(names.to_owned(), has_say);
-        Ok(has_say)
+        let class = self.with_writers(|writers| writers.call_method1("class_of", (names,))?.extract())?;
+        self.classes.write().unwrap_or_else(PoisonError::into_inner).insert(names.to_owned(), class);
+        Ok(class)
     }
 
     fn with_writers<R>(&self, call: impl FnOnce(Bound<'_, PyAny>) -> PyResult<R>) -> Result<R> {
@@ -143,11 +160,15 @@ impl Formatter for VerbatimBytes {
     }
 }
 
-/// Returns a value as the sinks write it in JSON, or as a test feeds it to a source.
+/// Returns a value as the sinks write it in JSON, or as a test feeds it to a source. It raises no doubt.
 #[pyfunction]
 #[pyo3(signature = (value, is_fed = false))]
 pub(crate) fn json(value: &Bound<'_, PyAny>, is_fed: bool) -> PyResult<String> {
-    let (publisher, stored) = (Publisher::new(if is_fed { "FED" } else { "FIELDS" }), Encoder::default().datum(value)?);
-    let json = publisher.form_of(&stored).and_then(|value| to_json(&value));
-    Ok(String::from_utf8(json.map_err(|error| raised(value.py(), &error))?)?)
+    let json = || {
+        let (publisher, stored) =
+            (Publisher::new(if is_fed { "FED" } else { "FIELDS" }), Encoder::default().datum(value)?);
+        let json = publisher.form_of(&stored).and_then(|value| to_json(&value));
+        Ok(String::from_utf8(json.map_err(|error| raised(value.py(), &error))?)?)
+    };
+    doubts::deferred(json).0
 }

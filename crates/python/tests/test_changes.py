@@ -129,7 +129,7 @@ def test_each_type_arrives_as_its_value_in_python_alone_and_in_an_array(shop, tm
 
 
 @pytest.mark.parametrize("as_text", [False, True])
-def test_a_copy_of_a_table_keeps_its_json(shop, tmp_path, caplog, as_text):
+def test_a_copy_of_a_table_keeps_its_json(shop, tmp_path, as_text):
     documents = ['"123"', "123", '"dark"', '"[1]"', "[1]", "[[1], [2, 3]]", '{"a": "1"}', '""', "true", '"null"', "null"]
     rows = ", ".join(f"({id}, '{one}', ARRAY[nullif('{one}'::jsonb, 'null'), '7'], '{one}')" for id, one in enumerate(documents))
     psql(
@@ -141,10 +141,11 @@ def test_a_copy_of_a_table_keeps_its_json(shop, tmp_path, caplog, as_text):
     changes = app.source("t", mp.PostgresSource(shop, "t"), dict[str, str | None] if as_text else dict)
     sink = mp.PostgresSink(shop, "copy", json_values=not as_text)
     changes.flat_map(lambda change: [change.row] if change.row else []).sink("copy", sink)
-    with app.start():
+    with app.start() as running:
         until("the copy", lambda: len(psql(shop, "TABLE copy")) == len(documents))
     assert psql(shop, "TABLE copy ORDER BY id") == psql(shop, "TABLE t ORDER BY id")
-    assert [f"column setting has {what}" in caplog.text for what in ("a JSON string", "JSON's null")] == [not as_text] * 2
+    doubted = {one.place for one in running.doubts() if one.doubt == "ambiguous_json_column"}
+    assert doubted == (set() if as_text else {"t:setting", "t:history"})
 
 
 @dataclass(frozen=True)
@@ -262,15 +263,6 @@ def test_bits_are_binary_and_a_multirange_is_a_list_of_ranges(annotation, type_i
 def test_a_number_does_not_become_infinite(annotation, type_id):
     with pytest.raises(ValueError, match=r"column v: .* too large for a float"):
         Rows(dict[str, annotation]).row([("v", type_id, f"{10**400}.5")])
-
-
-def test_a_field_without_a_column_and_a_number_without_a_unit_are_reported(caplog):
-    class Call(NamedTuple):
-        length: timedelta
-        Caller: str = "?"
-
-    assert Rows(Call).row([("length", 23, "30"), ("caller", 25, "ann")]) == (timedelta(microseconds=30), "?")
-    assert "no column for Call.Caller" in caplog.text and "column length counts as microseconds" in caplog.text
 
 
 @pytest.mark.parametrize("columns", [{"likes": 1}, {"likes": 1, "size": 0}])

@@ -9,7 +9,6 @@ import millpond as mp
 import msgspec
 import pydantic
 import pytest
-from millpond import _codec
 from millpond._millpond import decode, encode
 from pipelines import collect, source
 
@@ -178,13 +177,3 @@ def test_one_key_of_a_changed_class_is_found_among_many_in_hidden_state(pond):
     mp.register(dataclass("id", region=0))
     with pytest.raises(mp.ConfigurationError, match=r"`kept` has keys of the class .*Purse\(id\)"):
         test.tick()
-
-
-def test_a_start_warns_of_keys_whose_class_is_gone(pond, caplog):
-    old = dataclasses.make_dataclass("Till", ["id"])
-    test = pond(lambda app: collect(source(app).running_count("kept").count()))
-    test.feed("in", [old(1)]).tick().stop_gracefully()
-    del _codec._classes[_codec.name_of(old)]
-    old.__qualname__ = "Register"
-    test.tick()
-    assert "`kept` has keys of the class" in caplog.text

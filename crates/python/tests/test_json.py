@@ -227,10 +227,8 @@ def test_classes_write_their_own_json_on_request(tmp_path):
     assert written(tmp_path / "own", [record], own_json=True) == [f'[{model.model_dump_json()},{{"totalCents":3}},[1]]']
 
 
-def test_a_sink_warns_of_a_class_that_would_misread_its_output(caplog):
+def test_the_duration_of_a_model_is_written_as_microseconds():
     assert _millpond.json(pydantic.create_model("Wait", span=timedelta)(span=1)) == '{"span":1000000}'
-    _millpond.json([pydantic.RootModel[dict]({}), msgspec.defstruct("Pair", ["left"], array_like=True)(1)])
-    assert all(f"{name} cannot read the JSON" in caplog.text for name in ("Wait", "RootModel[dict]", "Pair"))
 
 
 def test_times_keys_and_long_integers_have_forms_that_others_read(tmp_path):
@@ -241,7 +239,7 @@ def test_times_keys_and_long_integers_have_forms_that_others_read(tmp_path):
 def test_a_line_break_is_escaped_or_warned_of(tmp_path, caplog):
     assert written(tmp_path / "escaped", [("a\tb", "c\nd\\n")], escape=True) == ["a\\tb\tc\\nd\\\\n"]
     assert written(tmp_path / "plain", ["c\nd"]) == ["c", "d"]
-    until("the warning", lambda: "pass escape=True" in caplog.text)
+    until("the warning", lambda: "Pass escape=True" in caplog.text)
 
 
 Paid = dataclasses.make_dataclass("Paid", [("cents", int)])

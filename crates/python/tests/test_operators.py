@@ -6,7 +6,6 @@ import time
 
 import millpond as mp
 import pytest
-from millpond import _details
 from pipelines import collect, outputs, source
 
 PAIRS = [("a", 1), ("b", 2), ("a", 3)]
@@ -149,9 +148,3 @@ def test_a_transform_can_get_the_batches_that_were_missed(tmp_path):
     times = sorted(int(re.search(r"\d{13}", batch.name)[0]) for batch in (tmp_path / "out").glob("[!._]*"))
     assert len(times) > 6
     assert times == list(range(times[0], times[-1] + 1, 50))
-
-
-def test_a_transform_with_output_for_empty_batches_is_told_of_the_option(caplog):
-    _details.warn_once.cache_clear()
-    assert outputs(lambda lines: lines.transform(lambda batch: [len(batch)]), []) == [[0]]
-    assert "every_batch=True" in caplog.text

@@ -70,6 +70,11 @@ impl Doubts {
         HERE.with_borrow_mut(|here| here.place = place.clone());
     }
 
+    /// Returns the name of the place.
+    pub fn place(&self) -> &str {
+        &self.place
+    }
+
     /// Returns those of another source, operator or sink.
     pub fn at(&self, place: impl Into<Arc<str>>) -> Self {
         Doubts { place: place.into(), ..self.clone() }

@@ -4,8 +4,8 @@ A `StreamingContext` describes a pipeline and runs it. After a crash, even `kill
 
     import millpond as mp
 
-    app = mp.StreamingContext("word-count", directory="word-count.pond")
-    lines = app.source("lines", mp.FileSource("in", existing_files=True))
+    app = mp.StreamingContext("word-count", directory="word-count.pond", edition=2)
+    lines = app.source("lines", mp.FileSource("in"))
     lines.flat_map(str.split).running_count("counts").sink("counts-out", mp.FileSink("out"))
     app.run()
 
@@ -45,7 +45,7 @@ from millpond.own_sources import PartitionedLog, PartitionedSource, ReceiverSour
 from millpond.postgres import Change, PostgresSource
 from millpond.receivers import HttpSource, KinesisSource, MqttSource
 from millpond.records import KafkaInput, KafkaOutput
-from millpond.running import Batch, Progress, Running
+from millpond.running import Batch, Progress, RaisedDoubt, Running
 from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
 from millpond.state import LiveState
 from millpond.streams import DStream
@@ -97,6 +97,7 @@ __all__ = [
     "PostgresSource",
     "Progress",
     "Queue",
+    "RaisedDoubt",
     "ReceiverSource",
     "RestartError",
     "RestoreError",

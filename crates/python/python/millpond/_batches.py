@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 
-from millpond import _codec, _details, _millpond, _types
+from millpond import _codec, _doubts, _millpond, _types
 
 _SCALARS = (bool, int, float, str, bytes, datetime)
 _EXACT_BELOW = 2**53
@@ -72,10 +72,8 @@ def _to_pandas(rows: Any) -> Any:
         if frame[name].abs().max() >= _EXACT_BELOW:
             frame[name] = sys.modules["pandas"].array(rows[name].to_pylist(), "Int64")
         else:
-            _details.warn_once(
-                f"pandas gets the integers of `{name}` as floats in calls where one is None. "
-                'To compute with integers, call astype("Int64") on the column'
-            )
+            detail = f"pandas gets the integers of `{name}` as floats in calls where one is None"
+            _doubts.raise_("integers_as_floats", detail, name, rows.num_rows - rows[name].null_count)
     return frame
 
 

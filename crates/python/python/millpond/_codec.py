@@ -26,7 +26,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from millpond import _details, _millpond
+from millpond import _details, _doubts, _millpond
 from millpond._details import Stored
 
 T = TypeVar("T")
@@ -362,7 +362,9 @@ def _or_as_stored(decode: Decoder, stored: Any) -> Any:
     try:
         return decode(stored)
     except Exception as error:
-        _details.warn_once(f"a migration gets a plain value, because decoding its object raises {type(error).__name__}")
+        _doubts.raise_(
+            "undecoded_state", f"a migration gets a plain value, because decoding its object raises {type(error).__name__}"
+        )
         return stored
 
 
@@ -427,7 +429,7 @@ def _tried(encode: Callable[[Any], Any], decode: Decoder, value: object) -> Any:
     outermost = _is_trying.set(True)
     try:
         # `decode` gets a copy, as after a restart.
-        stored = _millpond.encode(plain)
+        stored = _doubts.trial_bytes(plain)
         try:
             decode(_millpond.decode(stored))
         except Exception as error:

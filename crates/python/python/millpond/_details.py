@@ -5,7 +5,6 @@ Details are a dict that is stored in front of the value. docs/formats.md lists i
 
 import enum
 import functools
-import logging
 import operator
 import threading
 import types
@@ -16,13 +15,14 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from millpond import _millpond
+from millpond import _doubts, _millpond
 
 Details = dict[str, Any]
 Finder = Callable[[Any], Details | None]
 
 DEPTH_LIMIT = 32
 """Maximum number of objects that contain each other through attributes that are no fields."""
+_WHERE = "between operators and between batches"
 _IMMUTABLE = (str, int, float, bytes, tuple, frozenset, Decimal)
 _FILL: dict[type, Callable[[Any, Any], object]] = {
     OrderedDict: lambda made, value: [OrderedDict.__setitem__(made, *entry) for entry in value.items()],
@@ -73,11 +73,6 @@ class _Owners(threading.local):
 _owners = _Owners()
 
 
-@functools.lru_cache(maxsize=1024)
-def warn_once(message: str) -> None:
-    logging.getLogger("millpond").warning(message)
-
-
 def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:
     """Leaves out what cannot be encoded, such as a lock, so that its owner can still be a record."""
     _owners.check(owner)
@@ -85,8 +80,9 @@ def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:
     for name, value in attributes.items():
         try:
             kept[name] = _owners.encode(owner, value)
-        except (TypeError, ValueError) as error:
-            warn_once(f"{type(owner).__qualname__}.{name} is lost between operators and between batches: {error}")
+        except (TypeError, ValueError):
+            part, kind = f"{type(owner).__qualname__}.{name}", type(value).__qualname__
+            _doubts.raise_("lost_attribute", f"{part} is lost {_WHERE}, because its {kind} cannot be encoded", part)
     return kept
 
 
@@ -151,7 +147,6 @@ def of_numpy_time(value: Any) -> Details | None:
     """Python has no type for nanoseconds or months, so the plain value is only a number."""
     if not isinstance(value.item(), int) or _millpond.has_first_rules():
         return None
-    warn_once(f"a {value.dtype} is a number in keys and sinks. To get a time there, call astype('{type(value).__name__}[us]')")
     return {"dtype": value.dtype.name}
 
 
@@ -180,16 +175,16 @@ def _base_of(cls: type) -> Any:
     return next((base for base in (*_FILL, *_IMMUTABLE) if issubclass(cls, base)), None)
 
 
-def of_subclass(cls: type, name: str, plain: type) -> Finder | None:
-    """Returns None if objects of the class come back as the plain type."""
+def of_subclass(cls: type, name: str, plain: type) -> Finder:
     attributes, base = _other_attributes(cls, ()), _base_of(cls)
-    warning = f"a {cls.__qualname__} becomes a {plain.__name__} between operators and between batches"
-    advice = f"To keep it, call millpond.register({cls.__qualname__}, encode=..., decode=...)"
+
+    def lose(_: object) -> None:
+        _doubts.raise_("lost_subclass", f"a {cls.__qualname__} becomes a {plain.__name__} {_WHERE}", cls.__qualname__)
+
     try:
         base.__new__(cls)
     except TypeError:
-        warn_once(f"{warning}. {advice}")
-        return None
+        return lose
 
     def details_of(value: Any) -> Details | None:
         details: Details = {"class": name}
@@ -201,7 +196,7 @@ def of_subclass(cls: type, name: str, plain: type) -> Finder | None:
         if found := attributes(value):
             details["attributes"] = _encoded(value, found)
             if len(details["attributes"]) < len(found):
-                warn_once(f"{warning}. {advice}")
+                lose(value)
                 return None
         if base is defaultdict and value.default_factory is not None:
             details["factory"] = _factory_parts(value.default_factory)
@@ -220,13 +215,13 @@ def _factory_parts(factory: Any) -> tuple[str, bytes] | None:
         captured = [cell.cell_contents for cell in getattr(factory, "__closure__", None) or ()]
         is_function = isinstance(factory, type | types.FunctionType | functools.partial)
         if not is_function or not all(isinstance(one, Hashable) and not hasattr(one, "__next__") for one in captured):
-            raise TypeError("it may return another value each time. Use a class, or a function that captures nothing")
+            raise TypeError("it may return another value each time")
         made = factory()
         if type(made) is defaultdict and not made and made.default_factory is factory:
             return "tree", b""
         return "class" if type(made) is factory else "copy", _owners.encode(owner, made)
-    except (TypeError, ValueError) as error:
-        warn_once(f"the factory of a defaultdict is lost between operators and between batches: {error}")
+    except (TypeError, ValueError):
+        _doubts.raise_("lost_factory", f"the factory of a defaultdict is lost {_WHERE}")
         return None
 
 

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from enum import Enum
 from typing import Any
 
-from millpond import _codec, _libraries, _millpond, _publish
+from millpond import _codec, _doubts, _libraries, _millpond, _publish
 
 
 @functools.lru_cache(maxsize=1024)
@@ -20,7 +20,7 @@ def _hides_fields(cls: type) -> bool:
 def public_json(value: object) -> str | None:
     """Returns what a sink would write for a value, if that lacks a field of it."""
     with contextlib.suppress(Exception):  # Between two functions, a record can be any object.
-        stored = _millpond.encode(value)
+        stored = _doubts.trial_bytes(value)
         if any(f"{name}\0".encode() in stored and _hides_fields(cls) for name, cls in list(_codec._classes.items())):
             return _millpond.json(value)
     return None

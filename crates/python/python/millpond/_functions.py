@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from millpond import _millpond, _states, _types
+from millpond import _doubts, _millpond, _states, _types
 from millpond._types import epoch_ms
 from millpond.errors import Failed, _failed, _RecordFailed, _says_later
 
@@ -31,7 +31,7 @@ def checked(function: Any, operator: str) -> Any:
 
 def in_order(results: Iterable[S]) -> Iterable[S]:
     """The order of a set differs from process to process, and that of a replay must not."""
-    return sorted(results, key=_millpond.encode) if isinstance(results, set | frozenset) else results
+    return sorted(results, key=_doubts.trial_bytes) if isinstance(results, set | frozenset) else results
 
 
 def _map(function: Function, records: list[Any]) -> list[Any]:
@@ -168,7 +168,7 @@ def not_encodable(result: Any, error: Exception) -> Failed:
 
 def _encodable(failed: Failed) -> Failed:
     try:
-        _millpond.encode(failed.record)
+        _doubts.trial_bytes(failed.record)
     except (TypeError, ValueError):
         return failed._replace(record=re.sub(r" at 0x[0-9a-f]+", "", ascii(failed.record)))
     return failed

@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _details, _libraries, _loss, _parse, _rows, _typed, _types
+from millpond import _codec, _doubts, _libraries, _loss, _parse, _rows, _typed, _types
 from millpond.errors import _Document
 
 Cell = tuple[str, int, str | None]
@@ -121,8 +121,6 @@ class _Column:
             cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
         if type_id in _BITS and self._wanted in (int, float, Decimal):
             text = re.sub("[01]+", lambda bits: str(int(bits[0], 2)), text)
-        elif cls is int and self._wanted is timedelta and not self._library:
-            _details.warn_once(f"column {column} counts as microseconds of a timedelta. For another unit, annotate it as int")
         if is_array:
             tokens = _IN_BOXES if type_id == _BOXES else _IN_ARRAY
             return _array(text, functools.partial(self._scalar, column, str if self._wanted is str else cls), tokens)
@@ -134,10 +132,13 @@ class _Column:
             value = json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
             return text
+        if cls is int and self._wanted is timedelta and not self._library:
+            _doubts.raise_("column_as_duration", f"column {column} counts as microseconds of a timedelta", column)
+            return timedelta(microseconds=value)
         if cls is Decimal and self._wanted is float and value.is_finite():
             _finite(text)
         if cls is _Document and self._wanted is Any and type(value) in _AMBIGUOUS:
-            _details.warn_once(f"column {column} has {_AMBIGUOUS[type(value)]}. To keep its JSON text, annotate it as str | None")
+            _doubts.raise_("ambiguous_json_column", f"column {column} has {_AMBIGUOUS[type(value)]}", column)
         return value
 
 
@@ -168,7 +169,6 @@ class Rows:
         library, hints = _libraries.library_of(cls), _types.field_hints(annotation)
         self._columns = {column: _Column(hints.get(name, Any), library) for column, name in _fields(cls).items()}
         self._names = set(_fields(cls).values())
-        self._reported: set[str] | None = None
         self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None)
         self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
         self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
@@ -185,13 +185,10 @@ class Rows:
 
     def row(self, cells: list[Cell]) -> Any:
         row = _maker(self._class)(columns := self.columns(cells))
-        if len(columns) < len(self._names) and columns.keys() != self._reported:
-            self._reported = set(columns)
-            for name in self._names.difference(map(_fields(self._class).get, columns)):
-                _details.warn_once(
-                    f"the table has no column for {self._class.__name__}.{name}, which keeps its default. "
-                    "Names without quotes are lowercase in Postgres, and generated columns are not captured"
-                )
+        if len(columns) < len(self._names):
+            for name in sorted(self._names.difference(map(_fields(self._class).get, columns))):
+                field = f"{self._class.__name__}.{name}"
+                _doubts.raise_("field_without_column", f"the table has no column for {field}, which keeps its default", field)
         return row
 
 

@@ -6,7 +6,7 @@ import sys
 import typing
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
 from millpond import _codec, _details, _libraries, _millpond, _types
 
@@ -79,22 +79,36 @@ def _reads_other_forms(cls: type) -> bool:
     return has_tag or has_aliases or any(part in (timedelta, bytes) for part in _libraries.reachable(cls, []))
 
 
+class Class(NamedTuple):
+    """What a sink must know about the class of a record."""
+
+    has_say: bool
+    """Its output differs from its stored fields. Other records need no GIL."""
+    needs_own_json: bool
+
+
 class _Writers:
-    def __init__(self, *libraries: str, excludes: bool = True, warns: bool = False) -> None:
+    def __init__(self, *libraries: str, excludes: bool = True, is_json: bool = False) -> None:
         """The classes of `libraries` write their own JSON."""
-        self._libraries, self._excludes, self._warns = libraries, excludes, warns
+        self._libraries, self._excludes, self._is_json = libraries, excludes, is_json
         self._special = functools.lru_cache(maxsize=1024)(self._find)
 
     def __getitem__(self, cls: type) -> _codec.Encoder:
-        return self._special(cls) or (*_codec.ENCODERS[cls][:2], None)
+        if special := self._special(cls):
+            return special
+        names, parts, details = _codec.ENCODERS[cls]
+        # The native module raises a doubt when it drops the unit of a time.
+        return names, parts, details if details is _details.of_numpy_time else None
 
-    def has_say(self, names: str) -> bool:
-        """Returns whether the output of a record differs from its stored fields."""
+    def class_of(self, names: str) -> Class:
         name, *fields = names.split("\0")
         cls = _codec.find_class(name)
         if cls is None and fields and "pydantic" in sys.modules:
             _codec.DECODERS[names]  # This raises an error: only the class knows which fields are public.
-        return cls is not None and self._special(cls) is not None
+        if cls is None or _codec.fields_of(cls) is None:
+            return Class(False, False)
+        has_own_json = bool(_libraries.library_of(cls)) and _codec.registered_decoder(cls) is None
+        return Class(self._special(cls) is not None, self._is_json and has_own_json and _reads_other_forms(cls))
 
     def _find(self, cls: type) -> _codec.Encoder | None:
         if (fields := _codec.fields_of(cls)) is None:
@@ -103,11 +117,6 @@ class _Writers:
             return "json", _own_json(cls), None
         if _codec.registered_decoder(cls) is not None:
             return None
-        if self._warns and _libraries.library_of(cls) and _reads_other_forms(cls):
-            _details.warn_once(
-                f"{cls.__qualname__} cannot read the JSON that a sink writes for it, because it has its own form for fields, tags, "
-                "durations or bytes. If it has to, pass own_json=True to the sink"
-            )
         has_extras = getattr(cls, "model_config", {}).get("extra") == "allow"
         if not self._excludes:
             return (None, lambda model: dict(iter(model)), None) if has_extras else None
@@ -118,7 +127,7 @@ class _Writers:
 
 
 ROWS = _Writers()
-FIELDS = _Writers(warns=True)
+FIELDS = _Writers(is_json=True)
 OWN_JSON = _Writers("pydantic", "msgspec")
 FED = _Writers("msgspec", excludes=False)
 """For the input of tests."""

@@ -5,7 +5,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from typing import Any
 
-from millpond import _codec, _details, _millpond, _types
+from millpond import _codec, _doubts, _millpond, _types
 
 # Checkpoints replace the end of a text beyond 16 KiB by a checksum.
 _TEXT_LIMIT_BYTES = 16_000
@@ -35,10 +35,8 @@ def changed_key_class(operator: str, stored: set[str]) -> str | None:
         name = names.partition("\0")[0]
         if (cls := _codec.find_class(name)) is None:
             # The program may still import it.
-            _details.warn_once(
-                f"operator `{operator}` has keys of the class {name}, which this program does not know. "
-                "If you have renamed or moved it, no record will find their states. Keep its name and its module"
-            )
+            detail = f"operator `{operator}` has keys of the class {name}, which this program does not know"
+            _doubts.raise_("vanished_key_class", detail, name.partition(":")[2])
         elif _codec.registered_decoder(cls) is None and _codec.names_of(cls) not in stored:
             was, now = (f"{name}({', '.join(fields)})" for name, *fields in (names.split("\0"), _codec.names_of(cls).split("\0")))
             return (

@@ -1,6 +1,7 @@
 """`StreamingContext`: the settings and the pipeline of an application."""
 
 import asyncio
+import functools
 import math
 import os
 import signal
@@ -12,7 +13,20 @@ from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Literal, TypeVar, overload
 
-from millpond import _codec, _excluded, _millpond, _objects, _parse, _process, _rows, _table_keys, _typed, _version, postgres
+from millpond import (
+    _codec,
+    _doubts,
+    _excluded,
+    _millpond,
+    _objects,
+    _parse,
+    _process,
+    _rows,
+    _table_keys,
+    _typed,
+    _version,
+    postgres,
+)
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
@@ -37,6 +51,9 @@ class StreamingContext:
 
     `directory`
         Where log, checkpoints and state are. It must be on a local disk, and only one process can use it.
+    `edition`
+        With 2, the application takes a safe default or refuses where it would have to guess, drop a record or change a value.
+        With 1, it only reports these cases: see `Running.doubts`. Use 2 for new programs.
     `batch_interval`
         How often results are committed.
     `checkpoint_interval`
@@ -68,6 +85,7 @@ class StreamingContext:
         application: str,
         *,
         directory: Path,
+        edition: int = 1,
         batch_interval: Duration = 1.0,
         checkpoint_interval: Duration | None = None,
         console: str | None = None,
@@ -96,6 +114,8 @@ class StreamingContext:
         self._settings: dict[str, Any] = {
             "application": application,
             "directory": os.fspath(directory),
+            "edition": edition,
+            "allowed": [],
             "batch_interval": interval_ms,
             "checkpoint_interval": milliseconds(checkpoint_interval, "checkpoint_interval"),
             "console": console,
@@ -156,15 +176,16 @@ class StreamingContext:
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        parser: _typed.Parser | postgres.Parser | _parse.Parser
+        make: Callable[[Any], _typed.Parser | postgres.Parser | _parse.Parser]
         if format in ("typed", "changes"):
-            parser = (_typed.Parser if format == "typed" else postgres.Parser)(source._arguments, record_type)
+            make = functools.partial(_typed.Parser if format == "typed" else postgres.Parser, source._arguments)
         elif format in ("json", "csv"):
-            parser = (_rows.Parser if format == "csv" else _parse.Parser)(record_type)
+            make = _rows.Parser if format == "csv" else _parse.Parser
         elif has_objects:
-            parser, stream = _objects.Parser(record_type), stream.map(lambda value: (value, f"source {name}"))
+            make, stream = _objects.Parser, stream.map(lambda value: (value, f"source {name}"))
         else:
             return stream
+        parser, node.arguments["doubts"] = _doubts.deferred(make, record_type)
         for warning in parser.warnings:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
         node.arguments |= parser.arguments()
@@ -209,6 +230,15 @@ class StreamingContext:
             return letter._replace(value=_excluded.of_letter(letter.value, letter.origin, sources))
 
         return records.map(public)
+
+    def allow(self, doubt: str, place: str) -> None:
+        """Accepts a doubt at one place, where it is then only counted. Its message has both arguments.
+
+        `place` is the name of a source, an operator or a sink. A column or a field can follow after a colon.
+        """
+        if doubt not in (names := dict(_millpond.doubt_remedies())):
+            raise ValueError(f"no doubt is named {doubt!r}. The names are {', '.join(names)}")
+        self._settings["allowed"].append((doubt, place))
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""

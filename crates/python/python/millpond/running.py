@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import wait
+from dataclasses import dataclass
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple, TypeVar, overload
 
@@ -48,6 +49,21 @@ class Batch(NamedTuple):
     records: int
     delay_ms: int
     """The time from its plan to its commit."""
+
+
+@dataclass(frozen=True)
+class RaisedDoubt:
+    """How often the application has had to guess, drop a record or change a value at one place. It shows no keys and no values."""
+
+    doubt: str
+    """Its name in the book's table of doubts."""
+    place: str
+    """As `StreamingContext.allow` takes it."""
+    count: int
+    detail: str
+    """What happened the first time."""
+    remedy: str
+    is_allowed: bool
 
 
 class Running:
@@ -172,6 +188,11 @@ class Running:
         _process.enter()
         columns = list(zip(*self._native.progress(), strict=True)) or [(0,)] * len(Progress._fields)
         return Progress(*map(min, columns[:3]), *map(sum, columns[3:-1]), max(columns[-1]))  # type: ignore[call-arg]
+
+    def doubts(self) -> list[RaisedDoubt]:
+        """Returns the doubts since the start, also those that are allowed. In a cluster, they are those of this process."""
+        _process.enter()
+        return [RaisedDoubt(*fields) for fields in self._native.doubts()]
 
     def prometheus(self) -> str:
         """Returns all metrics in Prometheus's text format."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _details, _functions, _states, _table_keys, _types, tables
+from millpond import _batches, _doubts, _functions, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
@@ -147,7 +147,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             is_skippable = not records and not every_batch
             results = list(_functions.in_order(function(records)))
             if results and is_skippable:
-                _details.warn_once("a transform has output for empty batches, but may skip missed ones. Pass every_batch=True")
+                _doubts.raise_("skipped_empty_batches", "a transform has output for empty batches, but may skip missed ones")
             return results
 
         return self._then("transform", function=of_batch, every_batch=every_batch)
@@ -321,7 +321,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         advance it, nor do those that are far ahead of their neighbours; `timedelta.max` trusts all times.
 
         `in_silence` applies while all partitions are idle. With "stand_still", a pause makes no record late, and the last windows wait
-        for newer records. With "keep_pace", they close, but records after a pause can be late. The default keeps pace, with a warning.
+        for newer records. With "keep_pace", they close, but records after a pause can be late. Only edition 2 stands still by default.
         """
         from millpond.events import EventStream
 
@@ -379,9 +379,11 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
     ) -> DStream[tuple[K, S]]:
         """Folds the values of each key into a state that starts as a copy of `initial`. Returns the keys of each batch."""
         checked(function, "fold_state")
-        fresh = _functions.copies_of(initial)
+        fresh, doubts = _doubts.deferred(_functions.copies_of, initial)
         update = _functions.fold(function, lambda value: function(fresh(), value))
-        return self._update("update_active_by_key", name, update, function, key_type, type(initial))
+        return self._update("update_active_by_key", name, update, function, key_type, type(initial))._option(
+            "fold_state", doubts=doubts
+        )
 
     @overload
     def update_active_by_key(

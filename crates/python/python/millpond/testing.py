@@ -6,13 +6,13 @@ import tempfile
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from millpond import _millpond
+from millpond import _doubts, _millpond
 from millpond._types import Duration, milliseconds
 from millpond.context import StreamingContext
 from millpond.errors import Error
 from millpond.kafka import KafkaRecord
 from millpond.postgres import Change
-from millpond.running import Running
+from millpond.running import RaisedDoubt, Running
 from millpond.state import LiveState
 
 # The year 2100. Records that are ahead of the clock would not advance the watermark.
@@ -24,24 +24,32 @@ class Pond:
 
     Its sources get what the test feeds, and its sinks collect their output. Log, state and recovery are the real ones. The clock
     starts at `start_ms`: by default at 0, and with event time in the year 2100, so that no record is from the future.
+    Pass the `edition` of your program.
 
     >>> import millpond as mp
     >>> def build(app):
     ...     lines = app.source("lines", mp.KafkaSource("localhost:9092", "lines"))
     ...     lines.flat_map(str.split).running_count("counts").sink("out", mp.KafkaSink("localhost:9092", "counts"))
-    >>> with Pond(build) as pond:
+    >>> with Pond(build, edition=2) as pond:
     ...     pond.feed("lines", ["to be"]).tick().crash().feed("lines", ["be"]).tick().new_output("out")[-1]
     ('be', 2)
     """
 
     def __init__(
-        self, build: Callable[[StreamingContext], object], *, batch_interval: Duration = 1.0, start_ms: int | None = None
+        self,
+        build: Callable[[StreamingContext], object],
+        *,
+        batch_interval: Duration = 1.0,
+        start_ms: int | None = None,
+        edition: int = 1,
     ) -> None:
         self.build = build
         """Called at each start. Replace it after a `crash` or `stop_gracefully` to test a changed program."""
         self._interval, self._directory = batch_interval, tempfile.TemporaryDirectory(prefix="millpond-")
-        self._start_ms, self._running = start_ms, None
+        self._start_ms, self._edition, self._running = start_ms, edition, None
+        self._fed_doubts: list[tuple[str, list[_doubts.Deferred]]] = []
         self._nodes: dict[tuple[str, str], dict[str, Any]] = {}
+        self._past_doubts: list[RaisedDoubt] = []
         self._shown: dict[str, int] = {}
         try:
             self.running()
@@ -66,7 +74,9 @@ class Pond:
     def running(self) -> Running:
         """Returns the application, and starts it if it has stopped."""
         if self._running is None:
-            app = StreamingContext("pond", directory=self._directory.name, batch_interval=self._interval, task_attempts=1)
+            app = StreamingContext(
+                "pond", directory=self._directory.name, batch_interval=self._interval, edition=self._edition, task_attempts=1
+            )
             self.build(app)
             if not self._nodes:
                 default_ms = _AFTER_ALL_EVENTS_MS if any(node.has_event_time for node in app._plan.nodes) else 0
@@ -101,7 +111,9 @@ class Pond:
         if queue := arguments["source"].get("queue"):
             queue.push(list(records))
         else:
-            self._rig.feed(source, [_fed(record, arguments["format"]) for record in records])
+            fed, doubts = _doubts.deferred(lambda: [_fed(record, arguments["format"]) for record in records])
+            self._rig.feed(source, fed)
+            self._fed_doubts.append((source, doubts))
         return self
 
     def tick(self, batches: int = 1) -> "Pond":
@@ -110,8 +122,11 @@ class Pond:
         for _ in range(batches):
             running = self.running()
             due_ms = running.progress().planned_ms + interval_ms
-            self._rig.advance(interval_ms)
             try:
+                for source, doubts in self._fed_doubts:
+                    self._rig.raise_doubts(source, doubts)
+                self._fed_doubts.clear()
+                self._rig.advance(interval_ms)
                 running.await_committed(due_ms)
             except Error:
                 self.crash()
@@ -120,18 +135,21 @@ class Pond:
 
     def crash(self) -> "Pond":
         """Stops without a checkpoint. The next `tick` calls `build` again and recovers. Global variables keep their values."""
-        running, self._running = self._running, None
-        if running is not None:
-            with contextlib.suppress(Error):
-                running.stop()
+        with contextlib.suppress(Error):
+            self._end(Running.stop)
         return self
 
     def stop_gracefully(self) -> "Pond":
         """Stops with a checkpoint, as before a deployment."""
-        running, self._running = self._running, None
-        if running is not None:
-            running.stop_gracefully()
+        self._end(Running.stop_gracefully)
         return self
+
+    def _end(self, stop: Callable[[Running], None]) -> None:
+        try:
+            if self._running is not None:
+                stop(self._running)
+        finally:
+            self._past_doubts, self._running = self.doubts(), None
 
     def output(self, sink: str) -> list[Any]:
         """Returns all records that a sink has committed. If it has the functions `key` and `value`, these are their results."""
@@ -144,6 +162,14 @@ class Pond:
         """Returns the records since the last call of this method or of `output`."""
         shown = self._shown.get(sink, 0)
         return self.output(sink)[shown:]
+
+    def doubts(self) -> list[RaisedDoubt]:
+        """Returns the doubts of all runs so far, also those that are allowed. Replaced sources and sinks raise none of their own."""
+        found = {(one.doubt, one.place): one for one in self._past_doubts}
+        for one in self._running.doubts() if self._running else []:
+            known = found.get((one.doubt, one.place))
+            found[one.doubt, one.place] = dataclasses.replace(one, count=one.count + (known.count if known else 0))
+        return list(found.values())
 
     def state(self, operator: str) -> LiveState[Any, Any]:
         """Returns the committed state of an operator, until the next `crash`. This restarts the pipeline, to get a checkpoint."""
