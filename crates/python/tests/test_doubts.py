@@ -164,7 +164,7 @@ def rows_of(calls, directory, doubt, place, row_type):
     def application(edition):
         own = directory / str(edition)
         app = mp.StreamingContext(f"{doubt}-{edition}", directory=own / "pond", batch_interval=0.02, edition=edition)
-        changes = app.source("in", mp.PostgresSource(calls, "calls"), row_type)
+        changes = app.source("in", mp.PostgresSource(calls, "calls", slot=f"{doubt}_{edition}"), row_type)
         changes.flat_map(lambda change: [change.row] if change.row else []).sink("out", mp.FileSink(own / "out", format="json"))
         return app
 
