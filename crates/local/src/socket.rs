@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::receiver::{RawValues, Receiver, ReceiverHandle, ReceiverSource};
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
 use millpond_connector::source::OwnedRecord;
 
@@ -44,7 +45,7 @@ impl ReceiverSource<SocketReceiver, String> {
             connection: Arc::default(),
             reader: None,
         };
-        ReceiverSource::raw(receiver).utf8().of_kind("socket").identity(address).skip_malformed()
+        ReceiverSource::raw(receiver).utf8().of_kind("socket").identity(address).skip_with(Some(Doubt::MALFORMED_LINES))
     }
 }
 

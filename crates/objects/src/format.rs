@@ -108,7 +108,7 @@ impl Format {
     /// If the records have no columns, or an option is invalid.
     pub(crate) fn staged(&self) -> Result<FileFormat> {
         match self {
-            Format::Text => Ok(FileFormat::Text { has_warned: false }),
+            Format::Text => Ok(FileFormat::Text { is_escaped: false }),
             Format::EscapedText => Ok(FileFormat::EscapedText),
             Format::Csv(options) => options.check().map(|()| FileFormat::csv(options.clone())),
             Format::Json => Ok(FileFormat::Json),

@@ -32,6 +32,7 @@ pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decod
             "scalar" => files.json::<()>().decode(decode),
             _ => files.json::<serde::de::IgnoredAny>().decode(decode),
         },
+        "bytes" => return Ok(files.of_bytes().decode(decode)),
         _ => return Ok(files.decode(decode)),
     };
     Ok(if source.flag("skip_malformed")? { parsed } else { parsed.mark_malformed(documents::of_fault) })
@@ -46,7 +47,10 @@ fn with_options(source: &Arguments<'_>) -> Result<FileSource> {
         }
         None => FileSource::directory(path),
     };
-    files = files.encoding(source.text("encoding")?.parse()?).existing_files(source.flag("existing_files")?);
+    if let Some(encoding) = source.optional::<String>("encoding")? {
+        files = files.encoding(encoding.parse()?);
+    }
+    files = source.set(files, "existing_files", FileSource::existing_files)?;
     files = source.set(files, "future_files", FileSource::future_files)?;
     files = source.set_flag(files, "skip_malformed", FileSource::skip_malformed)?;
     files = source.set_flag(files, "skip_lost_files", |files| files.on_lost_file(DataLoss::Skip))?;

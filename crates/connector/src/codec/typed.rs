@@ -197,6 +197,15 @@ impl KeyCodec {
         self.is_exact
     }
 
+    /// Returns whether an encoded key can have a decimal. A datum tells by its content, and other keys by their type.
+    #[doc(hidden)]
+    pub fn has_decimal(&self, mut key: &[u8]) -> bool {
+        let structure = self.of.shape.structure();
+        let has_one = |datum: crate::Datum| datum.records().any(|name| name == decimals::IN_DATUM);
+        structure.has(Special::Decimal)
+            || structure.special(structure.root()) == Some(Special::Datum) && super::take(&mut key).is_some_and(has_one)
+    }
+
     /// Returns the shape of the keys.
     pub fn shape(&self) -> &'static Shape {
         self.of.shape

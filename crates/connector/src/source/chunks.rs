@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::{Decode, MalformedRecord, RecordRef, SourceOutput};
 use crate::chunk::{chunk, chunk_len};
+use crate::doubt::Doubt;
 use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::rules::Rules;
 
@@ -47,6 +48,7 @@ pub struct Chunks<'a, T> {
     chunk: Vec<T>,
     on_malformed: OnMalformed,
     wants_malformed: bool,
+    doubt: Option<Doubt>,
     skipped: u64,
     /// Where the first skipped record was read.
     first_skipped: String,
@@ -68,11 +70,18 @@ impl<'a, T> Chunks<'a, T> {
             chunk: Vec::new(),
             on_malformed,
             wants_malformed,
+            doubt: None,
             skipped: 0,
             first_skipped: String::new(),
             total: 0,
             rules: Rules::of_batch(),
         }
+    }
+
+    /// Raises a doubt for each skipped record, if the program has not chosen to skip them.
+    #[doc(hidden)]
+    pub fn with_doubt(self, doubt: Option<Doubt>) -> Self {
+        Chunks { doubt, ..self }
     }
 
     /// Decodes a record and adds its item. `origin` says where the record was read, for example `topic orders,
@@ -205,6 +214,8 @@ impl<'a, T> Chunks<'a, T> {
             return self.out.malformed(record());
         }
         if self.on_malformed == OnMalformed::Skip {
+            self.doubt
+                .map_or(Ok(()), |doubt| doubt.raise("a line is too long or cannot be decoded, and is skipped"))?;
             if self.skipped == 0 {
                 self.first_skipped = record().origin;
             }

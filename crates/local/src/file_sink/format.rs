@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::csv_table::{CsvOptions, CsvTable};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::sink::{RecordView, Records};
 
@@ -12,8 +13,8 @@ use millpond_connector::sink::{RecordView, Records};
 pub enum FileFormat {
     /// A line per record: key, tab, value.
     Text {
-        /// A separator inside a record was reported.
-        has_warned: bool,
+        /// The edition escapes the records that were admitted last.
+        is_escaped: bool,
     },
     /// The same, with escaped separators and backslashes.
     EscapedText,
@@ -37,13 +38,14 @@ impl FileFormat {
     pub fn admit(&mut self, records: &Records, place: &Path) -> Result<bool> {
         match self {
             FileFormat::Csv(table) => return table.admit(records),
-            FileFormat::Text { has_warned } if !*has_warned && records.iter().any(has_separator) => {
-                *has_warned = true;
-                tracing::warn!(
-                    "a record for {} contains a line break or a tab, so readers see several records or fields. Call escape() on \
-                     the sink (in Python, pass escape=True), or write JSON or CSV",
-                    place.display()
-                );
+            FileFormat::Text { is_escaped } => {
+                let doubts = Doubts::here();
+                *is_escaped = doubts.prevents(Doubt::UNESCAPED_TEXT);
+                let broken =
+                    if *is_escaped { 0 } else { records.iter().filter(|record| has_separator(*record)).count() };
+                let (place, what) =
+                    (place.display(), "contains a line break or a tab, so readers see several records or fields");
+                doubts.note(Doubt::UNESCAPED_TEXT, broken as u64, format_args!("a record for {place} {what}"));
             }
             _ => {}
         }
@@ -56,9 +58,9 @@ impl FileFormat {
     pub fn append(&mut self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) -> Result<()> {
         let value = record.value().unwrap_or_default();
         match self {
-            FileFormat::Text { .. } => line(record.key(), value, out, Vec::extend_from_slice),
-            FileFormat::EscapedText => {
-                line(record.key(), value, out, |out, text| out.extend(text.iter().flat_map(escaped)))
+            FileFormat::Text { is_escaped: false } => line(record.key(), value, out, Vec::extend_from_slice),
+            FileFormat::Text { is_escaped: true } | FileFormat::EscapedText => {
+                line(record.key(), value, out, append_escaped)
             }
             FileFormat::Json => line(None, value, out, Vec::extend_from_slice),
             FileFormat::Csv(table) => table.append(record, is_first, out)?,
@@ -90,6 +92,15 @@ fn has_separator(record: RecordView<'_>) -> bool {
     match record.key() {
         Some(key) => [key, value].iter().any(|text| memchr::memchr3(b'\n', b'\r', b'\t', text).is_some()),
         None => memchr::memchr2(b'\n', b'\r', value).is_some(),
+    }
+}
+
+#[inline]
+fn append_escaped(out: &mut Vec<u8>, text: &[u8]) {
+    // Without an early exit, this loop is vectorized.
+    match text.iter().fold(false, |found, byte| found | matches!(byte, b'\\' | b'\n' | b'\r' | b'\t')) {
+        true => out.extend(text.iter().flat_map(escaped)),
+        false => out.extend_from_slice(text),
     }
 }
 

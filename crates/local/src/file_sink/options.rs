@@ -7,9 +7,9 @@ use millpond_connector::sink::{Json, Text};
 
 impl FileSink {
     /// Writes text: one line per record. A pair becomes key, tab, value. Without [`escape`](Self::escape), line breaks and tabs
-    /// in a record are written as they are, and the sink logs a warning.
+    /// in a record are [escaped](Self::escape) with edition 2. Without it, they are written as they are, with a doubt.
     pub fn text(directory: impl AsRef<Path>) -> Self {
-        FileSink::new(directory.as_ref(), FileFormat::Text { has_warned: false }, Text)
+        FileSink::new(directory.as_ref(), FileFormat::Text { is_escaped: false }, Text)
     }
 
     /// Writes line breaks, tabs and backslashes in a record as `\n`, `\r`, `\t` and `\\`.

@@ -52,6 +52,7 @@ impl<T: Send + 'static> FileSource<T> {
     /// ```
     pub fn encoding(mut self, encoding: Encoding) -> Self {
         self.format.encoding = encoding;
+        self.settings.has_encoding = true;
         self
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::baseline::{Baseline, Moment};
 use super::entry::{Entry, Rest};
+use super::habits::Habits;
 use super::plan::{VERSION, read_path, write_path};
 use super::released::plan::relative;
 use millpond_connector::bytes::{Reader, Writer};
@@ -16,6 +17,9 @@ use millpond_connector::time::BatchTime;
 
 /// Name of the position that belongs to no single file.
 const HEAD: &str = ".";
+
+/// The version of that position if it has other habits than the usual ones.
+const WITH_HABITS: u8 = 4;
 
 /// Maximum size of all positions. A checkpoint's manifest contains them, and may have 256 MiB.
 pub(crate) const LIMIT_BYTES: usize = 192 << 20;
@@ -32,6 +36,7 @@ pub(crate) struct Head {
     pub(crate) moved_ms: u64,
     /// The tasks of a cluster share the files by name, even if files can be renamed.
     pub(crate) shares_names: bool,
+    pub(crate) habits: Habits,
 }
 
 #[derive(Debug, Default)]
@@ -162,7 +167,10 @@ impl Head {
             write_path(out, path);
         };
         let mut out = Writer::new();
-        out.u8(VERSION);
+        match self.habits {
+            Habits::Usual => out.u8(VERSION),
+            habits => out.fixed(&[WITH_HABITS, habits as u8]),
+        }
         [files as u64, self.home, self.moved_ms].into_iter().for_each(|value| out.u64(value));
         out.u8(self.shares_names.into());
         out.list(self.planned.as_slice(), |out, time| out.u64(time.as_ms()));
@@ -178,7 +186,7 @@ impl Head {
     /// Also returns the number of files, if the version records it.
     fn decode(bytes: &[u8], root: &Path) -> Result<(Self, Option<u64>)> {
         let bytes = &mut Reader::new("a position of a file source", bytes);
-        let version = bytes.version(VERSION)?;
+        let version = bytes.version(WITH_HABITS)?;
         let moment = |bytes: &mut Reader<'_>| Ok((bytes.u64()?, relative(read_path(bytes)?, version, root)));
         let batch = |bytes: &mut Reader<'_>| bytes.u64().map(BatchTime::from_ms);
         if version < 3 {
@@ -188,15 +196,19 @@ impl Head {
                 _ => (moment(bytes)?, bytes.optional(moment)?),
             };
             let baseline = Some(Baseline { low, newest, left, was_read: true });
-            return bytes.end().map(|()| (Head { planned, baseline, shares_names: true, ..Head::default() }, None));
+            return bytes.end().map(|()| {
+                (Head { planned, baseline, shares_names: true, habits: Habits::First, ..Head::default() }, None)
+            });
         }
+        let habits = if version == WITH_HABITS { bytes.u8()? } else { 0 };
+        let habits = *Habits::ALL.get(usize::from(habits)).ok_or_else(|| bytes.unknown("habits", habits))?;
         let (files, home, moved_ms, shares_names) = (bytes.u64()?, bytes.u64()?, bytes.u64()?, bytes.u8()? != 0);
         let planned = bytes.optional(batch)?;
         let baseline = bytes.optional(|bytes| {
             let (low, newest, left) = (moment(bytes)?, moment(bytes)?, bytes.optional(moment)?);
             Ok(Baseline { low, newest, left, was_read: bytes.u8()? != 0 })
         })?;
-        bytes.end().map(|()| (Head { planned, baseline, home, moved_ms, shares_names }, Some(files)))
+        bytes.end().map(|()| (Head { planned, baseline, home, moved_ms, shares_names, habits }, Some(files)))
     }
 }
 

@@ -16,6 +16,7 @@ mod cut;
 mod entry;
 mod finished;
 mod formats;
+mod habits;
 mod ledger;
 mod looks;
 mod mark;
@@ -183,9 +184,9 @@ impl<T: Send + 'static> FileSource<T> {
         self
     }
 
-    /// Sets whether to read files that exist at the first start of the context. Default: no.
+    /// Sets whether to read files that exist at the first start of the context. Default: only with edition 2.
     pub fn existing_files(mut self, taken: bool) -> Self {
-        self.settings.existing = taken;
+        self.settings.existing = Some(taken);
         self
     }
 
@@ -332,7 +333,14 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn start(&mut self, start: SourceStart) -> Result<()> {
-        self.running = Some(Running::start(self.place.clone(), self.format.clone(), self.settings.clone(), start)?);
+        let positions = start.positions.as_deref().unwrap_or_default();
+        let mut ledger = ledger::Ledger::decode(positions, self.place.store.root())?;
+        if positions.is_empty() {
+            ledger.head.habits = self.first_habits();
+        }
+        self.adopt(ledger.head.habits);
+        self.running =
+            Some(Running::start(self.place.clone(), self.format.clone(), self.settings.clone(), ledger, start)?);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::source::{PassedOver, SourceEvents};
 
@@ -32,6 +33,7 @@ struct Note {
 
 pub(super) struct Report {
     pub(super) events: SourceEvents,
+    pub(super) doubts: Doubts,
     root: PathBuf,
     notes: BTreeMap<PathBuf, Note>,
     /// The newest notices and incidents, newest first.
@@ -44,7 +46,7 @@ impl Report {
     pub(super) fn new(events: SourceEvents, root: &Path) -> Self {
         let (notes, recent) = Default::default();
         let losses = Losses { events: events.clone(), incidents: Arc::default(), records: Arc::default() };
-        Report { events, root: root.to_owned(), notes, recent, warnings: 0, losses }
+        Report { events, doubts: Doubts::here(), root: root.to_owned(), notes, recent, warnings: 0, losses }
     }
 
     /// Notes that a file is not read at present. The note lasts as long as it is repeated after each listing.
@@ -59,6 +61,14 @@ impl Report {
         self.notes.insert(path.to_owned(), Note { concern, reason, is_current: true });
     }
 
+    /// Reports a name that hides what may be data. Call it before [`pass_over`](Self::pass_over).
+    pub(super) fn hidden(&self, path: &Path) {
+        if !self.notes.contains_key(path) {
+            let detail = format!("{} is not read, because its name begins with `_`", self.name(path));
+            self.doubts.note(Doubt::HIDDEN_FILES, 1, detail);
+        }
+    }
+
     /// Reports a decision that is probably what the user wants.
     pub(super) fn notice(&mut self, path: &Path, what: &str) {
         self.warn(path, what);
@@ -67,6 +77,7 @@ impl Report {
 
     /// Reports that records may be lost or doubled.
     pub(super) fn incident(&mut self, path: &Path, what: &str) {
+        self.doubts.note(Doubt::FILE_INCIDENT, 1, format_args!("{} {what}", self.name(path)));
         self.losses.add(Error::new(ErrorKind::Restore, format!("{} {what}", self.name(path))), 0);
         self.remember(path, what);
     }

@@ -23,6 +23,7 @@ use super::text::Parked;
 use crate::formats::Format;
 use crate::local_files::Arrivals;
 use millpond_connector::clock::Clock;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::check_local_path;
 use millpond_connector::source::{Plan, PlanRequest, PlannedBatches, SourceStart, SourceStatus};
@@ -67,7 +68,13 @@ pub(super) struct Running {
 }
 
 impl Running {
-    pub(super) fn start(place: Place, format: Format, settings: Settings, start: SourceStart) -> Result<Self> {
+    pub(super) fn start(
+        place: Place,
+        format: Format,
+        settings: Settings,
+        mut ledger: Ledger,
+        start: SourceStart,
+    ) -> Result<Self> {
         let mut arrivals = Arrivals::default();
         // Other stores are checked by the first listing, on its own thread, because they may be slow.
         if let Some(files) = &place.local {
@@ -75,16 +82,10 @@ impl Running {
             files.check()?;
             arrivals.update(files, &[files.base()]);
         }
-        let mut ledger = Ledger::decode(&start.positions.unwrap_or_default(), place.store.root())?;
         ledger.head.shares_names |= place.local.is_none();
         let by_name = settings.task.clone().filter(|task| ledger.head.shares_names && task.count > 1);
         if by_name.is_some() && place.local.is_some() {
-            tracing::warn!(
-                source = start.name,
-                "an earlier release has divided these files among the tasks by name, so a file that is renamed can count twice. \
-                 Give each file its final name before it enters the directory. Or wait until all are read, stop all processes gracefully, \
-                 move the files away, and give the source a new name, with removed(..) for the old one"
-            );
+            Doubt::FILES_BY_NAME.raise("an earlier release has divided these files among the tasks by name, so a file that is renamed can count twice")?;
         }
         let largest = if settings.task.is_some() { CLUSTER_PART_BYTES } else { usize::MAX };
         Ok(Running {
@@ -222,7 +223,7 @@ impl Running {
     }
 
     fn first_baseline(&self, request: &PlanRequest) -> Baseline {
-        if self.settings.existing {
+        if self.settings.existing.unwrap_or_else(|| self.report.doubts.prevents(Doubt::EXISTING_FILES)) {
             return Baseline::default();
         }
         let low = just_after(self.first_start.max(request.time - self.settings.remember));
@@ -272,6 +273,7 @@ impl Running {
 
     fn report_listing(&mut self, Look { listing, home, .. }: &Look) {
         let concern = if listing.files.is_empty() && self.listed.is_none() { Concern::Warning } else { Concern::Hint };
+        listing.underscored().for_each(|path| self.report.hidden(path));
         for (path, reason) in &listing.ignored {
             let is_hidden = path.iter().any(crate::local_files::is_hidden);
             self.report.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);
@@ -314,6 +316,13 @@ impl Running {
             (entry.rest, entry.live.is_dirty) = (Rest::Nothing, true);
         }
         if skipped > 0 && !baseline.was_read {
+            if self.settings.existing.is_none() {
+                self.report.doubts.note(
+                    Doubt::EXISTING_FILES,
+                    skipped,
+                    "files from before the first start are not read",
+                );
+            }
             let base = self.place.local.as_ref().map(|files| files.base()).unwrap_or_default();
             self.report.remember(
                 &base,

@@ -9,7 +9,9 @@ use millpond_connector::source::{DataLoss, OnMalformed};
 pub(super) struct Settings {
     pub(super) on_malformed: OnMalformed,
     pub(super) on_lost: DataLoss,
-    pub(super) existing: bool,
+    pub(super) existing: Option<bool>,
+    pub(super) has_encoding: bool,
+    pub(super) has_bytes: bool,
     pub(super) future: bool,
     pub(super) remember: Duration,
     pub(super) quiet: Duration,
@@ -26,7 +28,9 @@ impl Default for Settings {
         Settings {
             on_malformed: OnMalformed::Stop,
             on_lost: DataLoss::Stop,
-            existing: false,
+            existing: None,
+            has_encoding: false,
+            has_bytes: false,
             future: false,
             remember: Duration::from_secs(60),
             quiet: Duration::from_secs(10),

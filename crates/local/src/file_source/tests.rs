@@ -4,6 +4,7 @@ mod arrivals;
 #[cfg(feature = "gzip")]
 mod compressed;
 mod growth;
+mod habits;
 mod ledger;
 mod patterns;
 mod site;

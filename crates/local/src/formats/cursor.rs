@@ -33,6 +33,7 @@ pub(super) enum Stage {
     Start = 0,
     /// A header or a JSON array can follow.
     Top = 1,
+    /// Of lines: the file has no LF.
     Records = 2,
     InArray = 3,
     /// The file has counted as one malformed record.

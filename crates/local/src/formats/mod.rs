@@ -50,11 +50,17 @@ pub(crate) enum Framing {
 pub(crate) struct Format {
     pub(crate) framing: Framing,
     pub(crate) encoding: Encoding,
+    /// A lone CR ends lines only in a file without LF.
+    pub(crate) prefers_line_feeds: bool,
 }
 
 impl Format {
     pub(crate) fn lines() -> Self {
-        Format { framing: Framing::Lines { limit_bytes: 16 << 20 }, encoding: Encoding::UTF_8 }
+        Format {
+            framing: Framing::Lines { limit_bytes: 16 << 20 },
+            encoding: Encoding::UTF_8,
+            prefers_line_feeds: false,
+        }
     }
 
     /// Returns the maximum length of a record.

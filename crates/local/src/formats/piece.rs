@@ -4,13 +4,14 @@ use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::source::{Chunks, Decode, MalformedRecord, RecordDetails, RecordRef};
 
 use super::csv::{DecodeRow, Layout, Table};
 use super::encoding::{ADVICE, Units};
 use super::walk::Record;
-use super::{Cursor, Format};
+use super::{Cursor, Format, Framing};
 
 /// Exactly the bytes that consecutive scans have consumed.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +32,10 @@ pub(crate) trait DecodePiece<T>: Send + Sync {
 impl<D: Decode> DecodePiece<D::Item> for D {
     fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
         let path = piece.path.to_string_lossy();
+        let (mut is_after_cr, mut splits, mut has_line_feed) = (false, 0, false);
         piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
+            splits += u64::from(std::mem::replace(&mut is_after_cr, cursor.is_after_cr));
+            has_line_feed |= !cursor.is_after_cr && cursor.rest.is_none();
             let text = match piece.text(&record, cursor) {
                 Ok(text) => text,
                 Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
@@ -47,7 +51,12 @@ impl<D: Decode> DecodePiece<D::Item> for D {
                     piece.malformed(&record, &text, format!("{reason}{}", advice.unwrap_or_default()))
                 }),
             }
-        })
+        })?;
+        if splits > 0 && has_line_feed && matches!(piece.format.framing, Framing::Lines { .. }) {
+            let detail = format!("a lone CR splits a line of {path}, whose other lines end with LF");
+            Doubts::here().note(Doubt::LONE_CARRIAGE_RETURN, splits, detail);
+        }
+        Ok(())
     }
 }
 

@@ -155,11 +155,23 @@ impl<'a> Walk<'a> {
     #[inline]
     fn line(&mut self) -> Option<Record<'a>> {
         self.reach_record()?;
-        if self.cursor.units != Units::Binary {
+        if self.cursor.units != Units::Binary && (!self.format.prefers_line_feeds || self.lacks_line_feeds()) {
             return self.take(Search::Line);
         }
+        let text = self.text;
         let record = self.take(Search::BinaryLine)?;
-        Some(Record { bytes: record.bytes.strip_suffix(b"\r").unwrap_or(record.bytes), ..record })
+        let line = text[..record.bytes.len().div_ceil(self.width)].strip_suffix(b"\r");
+        Some(Record { bytes: line.map_or(record.bytes, |line| &record.bytes[..line.len() * self.width]), ..record })
+    }
+
+    /// Returns whether the file has a CR but no LF, up to its end or to the limit of its first line.
+    #[inline]
+    fn lacks_line_feeds(&mut self) -> bool {
+        let is_decided = self.cursor.lines == 0 && (self.is_complete || self.text.len() > self.limit);
+        if is_decided && memchr(b'\n', self.window()).is_none() && memchr(b'\r', self.window()).is_some() {
+            self.cursor.stage = Stage::Records;
+        }
+        self.cursor.stage == Stage::Records
     }
 
     fn value(&mut self, shape: JsonShape) -> Option<Record<'a>> {

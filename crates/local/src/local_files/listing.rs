@@ -28,6 +28,9 @@ pub(super) enum Place {
     Glob(String),
 }
 
+const HIDDEN: &str = "its name marks it as hidden or unfinished";
+const STAGING: [&str; 3] = ["_SUCCESS", "_temporary", "_millpond"];
+
 /// What one pass through a place has found.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
@@ -47,7 +50,15 @@ impl Listing {
     }
 
     pub(crate) fn hide(&mut self, path: &Path) {
-        self.ignore(path, "its name marks it as hidden or unfinished");
+        self.ignore(path, HIDDEN);
+    }
+
+    /// Returns the paths that an underscore hides, except what Hadoop and the sinks keep beside their output.
+    pub(crate) fn underscored(&self) -> impl Iterator<Item = &Path> {
+        let is_doubtful =
+            |name: &OsStr| name.as_encoded_bytes().starts_with(b"_") && !STAGING.iter().any(|own| name == *own);
+        let hidden = self.ignored.iter().filter(|(_, reason)| *reason == HIDDEN).map(|(path, _)| &**path);
+        hidden.filter(move |path| path.iter().rfind(|name| is_hidden(name)).is_some_and(is_doubtful))
     }
 
     fn ignore(&mut self, path: &Path, reason: &'static str) {

@@ -67,6 +67,7 @@ use self::lifecycle::Lifecycle;
 use self::limits::Limits;
 use self::positions::Producers;
 use self::values::Values;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::source::{Decode, DecodeWith, Json, OnMalformed, OwnedRecord, Raw, RecordRef, Utf8};
 
@@ -227,7 +228,7 @@ impl<R: Receiver<Item = OwnedRecord>, T> ReceiverSource<R, T> {
         ReceiverSource {
             receiver: self.receiver.take(),
             encoder,
-            decoder: Decoder::new(decoder, self.decoder.on_malformed),
+            decoder: self.decoder.replaced(decoder),
             kind: self.kind,
             identity: std::mem::take(&mut self.identity),
             intake: Intake::new(self.limits.clone(), encoder.layout(), Producers::One),
@@ -371,8 +372,12 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
     }
 
     /// Skips and counts malformed records instead of stopping.
-    pub fn skip_malformed(mut self) -> Self {
-        self.decoder.on_malformed = OnMalformed::Skip;
+    pub fn skip_malformed(self) -> Self {
+        self.skip_with(None)
+    }
+
+    pub(crate) fn skip_with(mut self, doubt: Option<Doubt>) -> Self {
+        (self.decoder.on_malformed, self.decoder.doubt) = (OnMalformed::Skip, doubt);
         self
     }
 

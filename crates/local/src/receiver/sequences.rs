@@ -8,6 +8,7 @@ use super::claims::Claims;
 use super::numbers::{Known, Numbers};
 use super::positions::Positions;
 use super::ticket::{SharedResult, Ticket};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Limited because every plan lists all producers.
@@ -36,8 +37,6 @@ struct Producer {
     numbers: Numbers,
     logged: Option<u64>,
     under_way: Option<Arc<Ticket>>,
-    /// Number of pushes that were taken for repetitions without proof.
-    unproven: u64,
 }
 
 /// Sequence numbers of all producers, logged and in flight.
@@ -48,11 +47,13 @@ pub(super) struct Sequences {
     pub(super) claims: Claims,
     /// Other processes push too, and their numbers are unknown here.
     pub(super) are_refused: bool,
+    doubts: Doubts,
 }
 
 impl Sequences {
     /// Continues from the positions of a channel.
     pub(crate) fn recover(&mut self, positions: &Positions) -> Result<()> {
+        self.doubts = Doubts::here();
         for (name, position) in positions.iter() {
             let numbers = Numbers::decode(position)?;
             self.producers.insert(name.to_owned(), Producer { logged: numbers.last(), numbers, ..Producer::default() });
@@ -100,22 +101,15 @@ impl Sequences {
 
     /// Refuses a number that is neither new nor a repetition.
     pub(crate) fn check_order(&mut self, name: &str, number: u64) -> Result<()> {
-        let Some(Producer { numbers, unproven, .. }) = self.producers.get_mut(name) else { return Ok(()) };
+        let Some(Producer { numbers, .. }) = self.producers.get_mut(name) else { return Ok(()) };
         let verdict = match numbers.find(number) {
             Known::New | Known::Accepted => return Ok(()),
             Known::PassedOver => "was passed over, and its record is not in the log",
             Known::Forgotten if numbers.was_out_of_order => "may have been passed over, and is too old to tell",
             Known::Forgotten => {
-                *unproven += 1;
-                if unproven.is_power_of_two() {
-                    tracing::warn!(
-                        producer = name,
-                        number,
-                        pushes = *unproven,
-                        "a number is too old to tell whether it was logged, and its push is dropped as a repetition"
-                    );
-                }
-                return Ok(());
+                let detail =
+                    "a number is too old to tell whether it was logged, so its push is dropped as a repetition";
+                return self.doubts.raise(Doubt::OLD_PUSH_NUMBER, 1, detail);
             }
         };
         numbers.was_out_of_order = true;

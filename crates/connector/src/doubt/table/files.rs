@@ -9,8 +9,12 @@ doubts! {
         "A file source skips the files that exist at its first start.",
         both: "Set `existing_files` before the first start.";
     HIDDEN_FILES "hidden_files": Shown,
-        "A wildcard skips a name that begins with `.` or `_`.",
-        both: "Rename the file, or begin the pattern with that character.";
+        "A wildcard skips a name that begins with `_`.",
+        both: "Rename the file, or begin the pattern with `_`.";
+    LONE_CARRIAGE_RETURN "lone_carriage_return": SafeDefault("keeps the line whole, in a new `FileSource`"),
+        "A lone CR splits a line in a file whose other lines end with LF.",
+        rust: "Set `Encoding::BINARY`.",
+        python: "Pass `encoding=\"binary\"`.";
     FILE_INCIDENT "file_incident": Shown,
         "An input file is truncated, overwritten or deleted, so lines may be lost or doubled.",
         both: "Rotate files by renaming them.";

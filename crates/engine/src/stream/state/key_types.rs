@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use millpond_connector::codec::{KeyCodec, Shape};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Datum, Result};
 use millpond_state::{OperatorRecord, OperatorSpec};
 
@@ -41,10 +40,7 @@ impl KeyType {
         let is_own =
             |record: &&OperatorRecord| operators.iter().any(|name| record.name.trim_end_matches("/panes") == name);
         let is_exact = stored.iter().filter(is_own).any(|record| record.has_exact_decimals(&self.merging));
-        if is_exact && !self.is_exact.swap(true, Ordering::Relaxed) && self.exact.has_exact_decimals() {
-            let detail = "its state is from a release in which the decimals 10 and 10.0 are two keys, and they stay so";
-            Doubts::here().note(Doubt::OLD_DECIMAL_KEYS, 1, detail);
-        }
+        self.is_exact.fetch_or(is_exact, Ordering::Relaxed);
     }
 
     /// Adds what is settled to the spec of a table that has these keys.

@@ -30,6 +30,7 @@ fn format_of(kind: usize) -> Format {
         4 => drop(format.expect_csv(Csv::new(), Typed::<Value>(PhantomData))),
         5 => drop(format.expect_csv(Csv::new().header_line(2), Typed::<Value>(PhantomData))),
         6 => drop(format.expect_csv(Csv::new().columns(["a", "b"]), Typed::<Pair>(PhantomData))),
+        11 => format.prefers_line_feeds = true,
         _ => format.expect_json_of([JsonShape::Object, JsonShape::Scalar, JsonShape::List, JsonShape::Any][kind - 7]),
     }
     format
@@ -48,7 +49,7 @@ proptest! {
     fn records_do_not_depend_on_where_a_file_is_split(
         parts in prop::collection::vec(prop::sample::select(&PARTS[..]), 0..30),
         steps in prop::collection::vec((0..9_usize, 1..4_u64), 0..30),
-        kind in 0..11_usize,
+        kind in 0..12_usize,
         encoding in prop::sample::select(&[0, 0, 3, 4, 5][..]),
         limit in prop::sample::select(&[8, 1000][..]),
     ) {
@@ -74,7 +75,7 @@ proptest! {
 
 #[test]
 fn a_scan_advances_in_whatever_exceeds_the_limit() {
-    for (kind, byte) in (0..11).flat_map(|kind| b"a\"[".map(|byte| (kind, byte))) {
+    for (kind, byte) in (0..12).flat_map(|kind| b"a\"[".map(|byte| (kind, byte))) {
         let (mut format, mut cursor) = (format_of(kind), Cursor::default());
         format.set_limit_bytes(100);
         assert_eq!(format.scan(&mut cursor, &vec![byte; 101 + (64 << 10)], false, 1), 1);
