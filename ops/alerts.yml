@@ -35,6 +35,13 @@ groups:
         annotations:
           summary: "{{ $labels.application }}: records of a file of {{ $labels.source }} may be lost or doubled"
           description: "The console and the log name the file and the reason. The other files are read."
+      - alert: MillpondDoubt
+        # A doubt about a setting counts only once, so this lasts until the program is corrected or restarted.
+        expr: millpond_doubts_total > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.application }}: results are in doubt, because of {{ $labels.doubt }} at {{ $labels.place }}"
+          description: "The console and the log have the remedy. If the behaviour is intended, allow the doubt in the program."
       - alert: MillpondDiskFillsUp
         # The second half: a trend of a few minutes, such as right after a start, predicts nothing.
         expr: predict_linear(millpond_disk_free_bytes[1h], 4 * 3600) < 0 and millpond_disk_free_bytes offset 30m

@@ -113,6 +113,16 @@ tests:
         eval_time: 21m
         exp_samples: [{ value: 4 }]
       - { expr: 'ALERTS{alertname="MillpondFileIncident"}', eval_time: 35m }
+  - name: a single doubt keeps firing, unless it is allowed
+    interval: 1m
+    input_series:
+      - { series: 'millpond_doubts_total{application="a",doubt="time_unit",place="t"}', values: "_x5 1x60" }
+      - { series: 'millpond_allowed_doubts_total{application="a",doubt="late_records",place="w"}', values: "1+1x65" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MillpondDoubt"}', eval_time: 3m }
+      - expr: 'count(ALERTS{alertname="MillpondDoubt",alertstate="firing"})'
+        eval_time: 60m
+        exp_samples: [{ value: 1 }]
   - name: errors of a source last, or pass
     interval: 1m
     input_series:

@@ -6,6 +6,9 @@ struct Tutorial;
 #[doc = include_str!("../docs/guide.md")]
 struct Guide;
 
+#[doc = include_str!("../docs/doubts.md")]
+struct Doubts;
+
 #[doc = include_str!("../docs/cluster.md")]
 struct Clusters;
 

@@ -209,7 +209,7 @@ fn pond(queue: &Queue<u64>, name: &'static str, marks: Watermarks) -> TestPond {
     })
 }
 
-/// The warnings of this process, as `operator: message`.
+/// The warnings of this process, as `place: message`.
 #[derive(Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -237,11 +237,9 @@ struct Text {
 
 impl Visit for Text {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        match field.name() {
-            "event_time" => self.operator = format!("settings of {value:?}"),
-            "operator" => self.operator = format!("{value:?}"),
-            "message" => self.message = format!("{value:?}"),
-            _ => {}
+        if field.name() == "message" {
+            self.message = format!("{value:?}");
+            self.operator = self.message.split('`').nth(1).unwrap_or_default().into();
         }
     }
 }
@@ -284,14 +282,15 @@ fn et9_if_the_clock_is_slow_the_watermark_stands_and_a_warning_says_why() {
     let warnings = Warnings::listen();
     let hour_ms = 3_600_000;
     let queue = queue_of((0..30).map(|second| vec![NOON_MS + hour_ms + second * 1000]).collect());
-    let mut pond = pond(&queue, "et9", Watermarks::ascending().idle_after(seconds(2)));
+    let mut pond = pond(&queue, "et9", Watermarks::ascending().idle_after(seconds(2)).keep_pace());
     (0..30).for_each(|_| {
         pond.tick();
     });
     // Taken for silence, the windows would close.
     assert_eq!(pond.output("out"), [(0_u64, 0_u64); 0]);
     let warnings = warnings.of("et9: ");
-    assert_eq!(warnings.len(), 3, "one for each ten seconds: {warnings:?}");
+    assert_eq!(warnings.len(), 2, "for the first record and the tenth: {warnings:?}");
+    assert_eq!(pond.doubts()[0].count, 30);
     assert!(warnings[0].contains("so far ahead of their batch that they do not advance the watermark"), "{warnings:?}");
 }
 
@@ -316,7 +315,7 @@ fn et6_pacing_is_warned_of_unless_it_is_chosen() {
         ("waits", marks.wait_for_idle(), 0),
     ] {
         pond(&queue_of(Vec::new()), name, marks).tick();
-        assert_eq!(warnings.of(&format!("settings of {name}: ")).len(), count, "{name}");
+        assert_eq!(warnings.of(&format!("{name}: doubt paced_watermark")).len(), count, "{name}");
     }
 }
 

@@ -96,7 +96,15 @@ fn an_object_file_whose_fields_cannot_all_be_tried_is_warned_of() {
             batch.object_file::<serde_json::Value>(place.path().join(name)).unwrap().collect().unwrap(),
             [value]
         );
-        assert_eq!(warnings.of(&format!(": {}", place.path().join(name).display())).len(), count);
+        assert_eq!(
+            warnings
+                .of(&format!(
+                    "object_file: doubt unchecked_fields at `object_file`: {}",
+                    place.path().join(name).display()
+                ))
+                .len(),
+            count
+        );
     }
 }
 

@@ -143,7 +143,7 @@ fn described(page: &str) -> BTreeMap<String, (String, String)> {
         let line = page.lines().find(|line| line.starts_with(name) && line[name.len()..].starts_with(['{', '_']));
         let labels = line.and_then(|line| line.split_once('{')).map_or("", |(_, labels)| labels);
         let own = labels.split(',').filter_map(|label| label.split_once("=\"")).map(|(name, _)| name);
-        own.filter(|name| !["application", "le"].contains(name)).collect::<String>()
+        own.filter(|name| !["application", "le"].contains(name)).collect::<Vec<_>>().join("`, `")
     };
     types.map(|(name, kind)| (name.to_owned(), (kind.to_owned(), label(name)))).collect()
 }

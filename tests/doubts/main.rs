@@ -1,4 +1,10 @@
 //! Each doubt has a test of its name, which sees it shown, prevented and allowed. `harness` checks these three ways.
 
+mod clusters;
+mod files;
 mod harness;
+mod lives;
+mod models;
 mod operators;
+mod support;
+mod table;

@@ -1,9 +1,15 @@
 //! The doubts of operators.
 
+use std::sync::Arc;
+
+use millpond::Result;
+use millpond::event::Watermarks;
 use millpond::prelude::*;
+use millpond::source::{NextTime, Plan, PlanRequest, QueueSource, Replay, Source, SourcePartition, SourceStart};
 use millpond_testkit::TestPond;
 
-use crate::harness::three_ways;
+use crate::harness::{Way, three_ways};
+use crate::support::{App, Outcome, ZERO_MS, batches};
 
 #[test]
 fn stray_addition() {
@@ -17,4 +23,170 @@ fn stray_addition() {
         Ok((pond.tick().doubts(), pond.running().unwrap().accumulators()["seen"]))
     });
     assert_eq!(sums, (0, Some(0)));
+}
+
+/// Joins numbers with a table of numbers.
+pub(crate) fn joined<'g>(records: DStream<'g, u64>, rows: DStream<'g, u64>) -> DStream<'g, u64> {
+    let table = rows.map(|key| (key, Some(()))).to_table("known");
+    records.map(|key| (key, ())).join_table(&table).map(|(key, _)| key)
+}
+
+/// Counts the records of each second.
+pub(crate) fn per_second(times: DStream<'_, u64>, watermarks: Watermarks) -> DStream<'_, u64> {
+    let ones = times.event_time("time", |time| *time, watermarks).map(|_| (0_u8, 1_u64));
+    ones.tumbling(seconds(1)).reduce("counts", |a, b| a + b).into_stream().map(|(_, count)| count)
+}
+
+#[test]
+fn unmatched_records() {
+    let (output, _) = three_ways(Doubt::UNMATCHED_RECORDS, "known:in.map", 2, |way| {
+        App::new().run(way, 3, |graph, out| {
+            let rows = graph.source("rows", batches(&[&[2]]));
+            joined(graph.source("in", batches(&[&[], &[1, 2, 3]])), rows).sink("out", out);
+        })
+    });
+    assert_eq!(output, "2\n");
+}
+
+#[test]
+fn incomplete_table() {
+    three_ways(Doubt::INCOMPLETE_TABLE, "known", 1, |way| {
+        let app = App::new();
+        let running = app.start(way, |graph, out| graph.source("rows", batches(&[&[2_u64]])).sink("out", out))?;
+        app.tick(&running, 1).and(running.stop_gracefully())?;
+        app.run(way, 1, |graph, out| {
+            graph.dead_letters(1).count().print();
+            joined(graph.source("in", batches(&[])), graph.source("rows", batches(&[&[2]]))).sink("out", out);
+        })
+    });
+}
+
+/// Has timestamps, is never loaded, and ignores the limits of a plan.
+struct Stubborn(QueueSource<u64>);
+
+impl Source for Stubborn {
+    type Item = u64;
+
+    fn kind(&self) -> &'static str {
+        "stubborn"
+    }
+    fn identity(&self) -> String {
+        String::new()
+    }
+    fn replay(&self) -> Replay {
+        self.0.replay()
+    }
+    fn start(&mut self, start: SourceStart) -> Result<()> {
+        self.0.start(start)
+    }
+    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
+        self.0.plan(&PlanRequest { time: request.time, interval: request.interval, ..PlanRequest::default() })
+    }
+    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
+        self.0.read(plan)
+    }
+    fn release(&mut self, _: BatchTime) {}
+    fn is_loaded(&mut self) -> bool {
+        false
+    }
+    fn next_time(&self) -> Option<NextTime> {
+        Some(NextTime { earliest_ms: ZERO_MS, is_awaited: false })
+    }
+}
+
+fn stubborn_join(graph: &Graph<'_>) -> Result<()> {
+    let [records, rows] = ["in", "rows"].map(|name| graph.source(name, Stubborn(batches(&[&[1, 2]]))));
+    joined(records, rows).union(graph.dead_letters(1).map(|_| 0)).print();
+    Ok(())
+}
+
+#[test]
+fn aligned_table() {
+    three_ways(Doubt::ALIGNED_TABLE, "known", 1, |way| {
+        let app = App::new();
+        app.finish(&app.builder(way).align_sources(seconds(1)).open(stubborn_join)?.start()?, 2)
+    });
+}
+
+#[test]
+fn unheld_source() {
+    three_ways(Doubt::UNHELD_SOURCE, "in", 2, |way| {
+        let app = App::new();
+        app.finish(&app.builder(way).open(stubborn_join)?.start()?, 2)
+    });
+}
+
+#[test]
+fn missing_tombstone() {
+    let pipeline = |graph: &Graph<'_>| {
+        let pairs = graph.source("in", FileSource::directory("in").json::<u64>()).map(|amount| (7_u64, amount));
+        let newest = |values: Values<'_, u64>, _| values.last().filter(|amount| *amount > 0);
+        // The pond replaces these sinks.
+        let topic = || KafkaSink::to("127.0.0.1:1", "debts").keyed_json();
+        pairs.clone().update_active_by_key("debts", newest).sink("out", topic());
+        pairs.update_active_by_key_with_removals("whole", newest).sink("whole-out", topic());
+        Ok(())
+    };
+    three_ways(Doubt::MISSING_TOMBSTONE, "debts", 1, |way| {
+        let mut pond = TestPond::with(pipeline, move |builder| way.apply(builder));
+        pond.input("in", [["1"], ["0"]]).crash_after_each_batch().tick().try_tick()?;
+        Ok((pond.tick().doubts(), pond.output_bytes("out")))
+    });
+}
+
+#[test]
+fn late_records() {
+    let (output, _) = three_ways(Doubt::LATE_RECORDS, "counts", 2, |way| {
+        App::new().run(way, 2, |graph, out| {
+            let times = graph.source("in", batches(&[&[ZERO_MS, ZERO_MS + 2000], &[ZERO_MS, ZERO_MS]]));
+            per_second(times, Watermarks::ascending().stand_still()).sink("out", out);
+        })
+    });
+    assert_eq!(output, "1\n");
+}
+
+#[test]
+fn only_the_first_operator_over_event_time_needs_a_place_for_late_records() {
+    let outcome = App::new().run(Way::With, 1, |graph, out| {
+        let times = graph.source("in", batches(&[&[ZERO_MS, ZERO_MS]])).event_time(
+            "time",
+            |time| *time,
+            Watermarks::ascending(),
+        );
+        let id: fn(&u64) -> u64 = |time| *time;
+        let (punctual, late) = times.drop_duplicates_within("first", id, seconds(1)).split_late::<(u64, u64)>();
+        late.count().print();
+        punctual.drop_duplicates_within("second", id, seconds(1)).into_stream().sink("out", out);
+    });
+    assert_eq!(outcome.unwrap().0, []);
+}
+
+/// Counts one batch of times, and then waits. Dead letters are the count 0.
+pub(crate) fn counted(app: &App, way: Way, batches: usize, times: &[u64]) -> Outcome {
+    if !app.path("in/times").exists() {
+        app.write("times", &String::from_iter(times.iter().map(|time| format!("{time}\n"))));
+    }
+    app.run(way, batches, |graph, out| {
+        let times = graph.source("in", FileSource::directory(app.path("in")).existing_files(true).json());
+        let counts = per_second(times, Watermarks::ascending().idle_after(seconds(1)));
+        counts.union(graph.dead_letters(10).map(|_| 0)).sink("out", out);
+    })
+}
+
+#[test]
+fn paced_watermark() {
+    let outputs = three_ways(Doubt::PACED_WATERMARK, "time", 1, |way| counted(&App::new(), way, 6, &[ZERO_MS]));
+    assert_eq!(outputs, ("1\n".into(), Some(String::new())));
+}
+
+#[test]
+fn time_unit() {
+    for time in [ZERO_MS / 1000, ZERO_MS * 1000] {
+        three_ways(Doubt::TIME_UNIT, "time", 2, |way| counted(&App::new(), way, 1, &[time, time]));
+    }
+}
+
+#[test]
+fn wrong_clock() {
+    three_ways(Doubt::WRONG_CLOCK, "time", 1, |way| counted(&App::new(), way, 1, &[ZERO_MS * 1000, ZERO_MS]));
 }

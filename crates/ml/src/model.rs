@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millpond::rdd::Value;
 use millpond::stream::GlobalState;
 use millpond::{DStream, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
 
 use crate::Learner;
 use crate::learner::{Partition, train_batch};
@@ -72,8 +73,10 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
         let (description, every_batch) = (learner.describe(), learner.needs_empty_batches());
         let refused = self.graph().accumulator(&format!("{name}.refused"));
         let discarded = self.graph().accumulator(&format!("{name}.discarded"));
-        let (learner, label) = (Arc::new(learner), name.to_owned());
+        let (learner, label) = (Arc::new(learner), Arc::<str>::from(name));
         let state = self.global_state(name, &description, initial, move |before, records, time| {
+            Doubts::enter(&label);
+            let learner = learner.with_safe_defaults().map_or_else(|| learner.clone(), Arc::new);
             if learner.max_passes() > 1 {
                 records.keep()?;
             }
@@ -85,9 +88,11 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
                 )
             })?;
             refused.add(trained.refused as i64);
+            let detail = "the learner ignores a record of the wrong length, or with an invalid number";
+            Doubts::here().raise(Doubt::UNLEARNED_RECORDS, trained.refused, detail)?;
             if trained.is_discarded {
                 discarded.add(1);
-                tracing::warn!(model = label, %time, "a batch would make the model infinite or NaN, and is ignored: scale the features, or lower the step size");
+                Doubt::UNLEARNED_BATCH.raise("a batch would make the model infinite or NaN, and is ignored")?;
             }
             Ok(trained.model)
         });

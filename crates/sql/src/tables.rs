@@ -12,6 +12,7 @@ use datafusion::datasource::MemTable;
 use datafusion::prelude::{DataFrame, SessionContext};
 use millpond::source::{Csv, Json};
 use millpond::{BatchTime, DStream, Error, Rdd, Result};
+use millpond_connector::doubt::Doubts;
 use millpond_local::file_records::FileRecords;
 use millpond_state::hash;
 use serde::Serialize;
@@ -132,7 +133,7 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn csv_with(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self> {
-        self.files(name, path.as_ref(), "csv", |found| files::csv::table(found, csv))
+        self.files(name, path.as_ref(), "csv", |found| Doubts::here().at(name).run(|| files::csv::table(found, csv)))
     }
 
     /// Like [`csv_with`](Self::csv_with), with the fields of `T` as the columns.

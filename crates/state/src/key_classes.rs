@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Datum, codec};
 
 use crate::error::{Error, ErrorKind, Result};
@@ -18,6 +19,9 @@ pub(crate) type CheckClasses = fn(&str, &BTreeSet<String>) -> millpond_connector
 
 /// Ends the shape of keys that have no class.
 const PLAIN: &str = " declared as plain";
+
+/// Number of keys in which a start looks for decimals of an older release.
+const SAMPLED_KEYS: usize = 1000;
 
 /// A class is a record with a colon in its name, after its module.
 fn for_each_class(mut key: &[u8], each: impl FnMut(&str)) {
@@ -47,6 +51,18 @@ impl OperatorShared {
             return Ok(());
         }
         check(&self.name, &classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))
+    }
+
+    /// Raises a doubt if the first stored keys have decimals that keep their trailing zeros.
+    pub(crate) fn doubt_decimals(&self) -> Result<()> {
+        let (mut seen, mut is_found) = (0, false);
+        self.shared.database.scan(&self.name, &[], None, |full, _| {
+            (seen, is_found) = (seen + 1, self.key_codec.has_decimal(full.get(SHARD_BYTES..).unwrap_or_default()));
+            Ok::<_, Error>(!is_found && seen < SAMPLED_KEYS)
+        })?;
+        let detail = "its state is from a release in which the decimals 10 and 10.0 are two keys, and they stay so";
+        Doubts::here().note(Doubt::OLD_DECIMAL_KEYS, is_found.into(), detail);
+        Ok(())
     }
 
     /// Notes whether new keys have a class.

@@ -211,6 +211,9 @@ impl StateStore {
         if keys > 0 {
             check_keys(&operator)?;
         }
+        if keys > 0 && operator.key_codec.has_exact_decimals() {
+            operator.doubt_decimals()?;
+        }
         if let Some(check) = spec.check_classes {
             operator.check_classes(stored, check)?;
         }

@@ -57,6 +57,10 @@ impl Metrics {
         facade::describe(families::ALL);
         let metrics = Metrics { application: application.into(), doubts, series: ForkMutex::default() };
         families::ALL.iter().filter(|family| family.labels.is_empty()).for_each(|family| metrics.register(family, ""));
+        // A dashboard then shows 0 before the first doubt.
+        for family in [&families::DOUBTS, &families::ALLOWED_DOUBTS] {
+            metrics.register(family, &families::AND.to_string());
+        }
         metrics
     }
 

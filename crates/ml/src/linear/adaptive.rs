@@ -1,9 +1,7 @@
 //! A regression that needs no scaling: AdaGrad on features that it standardizes itself.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use millpond::Result;
+use millpond_connector::doubt::{Doubt, Doubts};
 use serde::{Deserialize, Serialize};
 
 use super::{LinearModel, Link};
@@ -49,7 +47,6 @@ pub struct Regression {
     memory_records: u64,
     initial: Option<LinearModel>,
     skips_outliers: bool,
-    has_warned: Arc<AtomicBool>,
 }
 
 impl Regression {
@@ -62,7 +59,6 @@ impl Regression {
             memory_records: 1_000_000,
             initial: None,
             skips_outliers: false,
-            has_warned: Arc::default(),
         }
     }
 
@@ -191,12 +187,16 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
     type Partial = (AdaptiveWeights, f64, Vec<f64>);
 
     fn describe(&self) -> String {
-        let Regression { link, features, step_size, memory_records, initial, skips_outliers, has_warned: _ } = self;
+        let Regression { link, features, step_size, memory_records, initial, skips_outliers } = self;
         let outliers = if *skips_outliers { ", without outliers" } else { "" };
         let weights = initial.as_ref().map_or_else(|| "0".to_owned(), |model| hash(&model.weights));
         format!(
             "adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}, weights {weights}{outliers}"
         )
+    }
+
+    fn with_safe_defaults(&self) -> Option<Self> {
+        Doubt::KEPT_OUTLIER.is_prevented().then(|| self.clone().skip_outliers())
     }
 
     fn initial(&self) -> Result<LinearModel> {
@@ -269,13 +269,10 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         let ranges = buffer[learned.features.len()..].chunks_exact(2).map(|pair| pair[0] + pair[1]);
         let mut columns = learned.features.iter().chain(std::iter::once(label)).zip(ranges);
         if records >= USUAL_AFTER && columns.any(|(column, range)| column.is_spoiled(learned.steps, range)) {
+            let doubt = if self.skips_outliers { Doubt::RESET_MODEL } else { Doubt::KEPT_OUTLIER };
+            Doubts::here().note(doubt, 1, "an extreme value has spoiled the scale of a Regression");
             if self.skips_outliers {
-                tracing::warn!("an extreme value has spoiled the scale of a Regression, which begins to learn again");
                 learned = AdaptiveWeights::default();
-            } else if !self.has_warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    "an extreme value has spoiled the scale of a Regression, and its predictions: call skip_outliers()"
-                );
             }
         }
         model.adaptive = Some(learned);

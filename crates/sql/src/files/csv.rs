@@ -11,6 +11,7 @@ use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Date32Type, Field, Schema, TimeUnit};
 use millpond::Result;
 use millpond::source::{Csv, RecordRef};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_local::file_records::FileRecords;
 use millpond_local::{Cell, DecodeRow, Row};
 
@@ -50,7 +51,7 @@ impl Kind {
         };
     }
 
-    fn data_type(self) -> Result<DataType> {
+    fn data_type(self, column: &str) -> Result<DataType> {
         Ok(match self {
             Kind::Empty => DataType::Null,
             Kind::Boolean => DataType::Boolean,
@@ -59,8 +60,8 @@ impl Kind {
             Kind::Ambiguous(message) => return Err(unfit(message)),
             Kind::Date => DataType::Date32,
             Kind::Time(unit) => DataType::Timestamp(unit, None),
-            Kind::Unparsed(warning) => {
-                tracing::warn!("{warning}");
+            Kind::Unparsed(detail) => {
+                Doubts::here().part(column).raise(Doubt::UNPARSED_COLUMN, 1, detail)?;
                 DataType::Utf8
             }
             Kind::Text => DataType::Utf8,
@@ -95,9 +96,7 @@ fn kind_of(cell: Cell<'_>, record: &RecordRef<'_>) -> Kind {
         _ => return kind,
     };
     let (place, name) = (place(record), &cell.column.name);
-    Kind::Unparsed(
-        format!("{place}: column `{name}` is read as text. To convert it, set `{setting}` (`csv_with`)").into(),
-    )
+    Kind::Unparsed(format!("{place}: column `{name}` is read as text, because `{setting}` is not set").into())
 }
 
 fn kind_of_number(text: &str) -> Kind {
@@ -195,7 +194,7 @@ fn schema_of(files: &[PathBuf], csv: &Csv) -> Result<Schema> {
             )));
         }
     }
-    let fields = names.into_iter().zip(kinds).map(|(name, kind)| Ok(Field::new(name, kind.data_type()?, true)));
+    let fields = names.into_iter().zip(kinds).map(|(name, kind)| Ok(Field::new(&name, kind.data_type(&name)?, true)));
     Ok(Schema::new(fields.collect::<Result<Vec<_>>>()?))
 }
 

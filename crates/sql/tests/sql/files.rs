@@ -104,3 +104,17 @@ fn clean_files_have_the_types_and_chunks_that_datafusion_gives_them() -> Result<
         Ok(())
     })
 }
+
+#[test]
+fn doubt_unparsed_column() {
+    use millpond_connector::doubt::{Doubt, Doubts, Edition};
+
+    let files = folder(&[("1.csv", "card,day\n7,03/04/2026\n")]);
+    let outcomes = [(1, "elsewhere"), (2, "elsewhere"), (2, "t:day")].map(|(number, place)| {
+        let allowed = vec![(Doubt::UNPARSED_COLUMN, place.into())];
+        let doubts = Doubts::new(Edition { number, allowed, ..Edition::default() });
+        let read = doubts.run(|| Tables::new().csv("t", &files));
+        read.map(|_| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
+    });
+    assert_eq!(outcomes, [Ok(false), Err(millpond::ErrorKind::Configuration), Ok(true)]);
+}

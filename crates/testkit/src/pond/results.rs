@@ -1,12 +1,27 @@
-//! What a test reads from a pond: the output of its sinks, the progress, the clock and the directory.
+//! What a test reads from a pond: the output of its sinks, the progress, the clock, the directory and its doubts.
 
-use millpond::{BatchTime, Progress, RaisedDoubt, Running};
+use millpond::{BatchTime, Builder, Progress, RaisedDoubt, Result, Running};
 use serde_json::Value;
 
 use super::{KeyValue, TestPond};
 use crate::{Collection, ManualClock, Output, OutputBatches};
 
 impl TestPond {
+    /// Crashes, and starts again with other settings, such as an edition.
+    ///
+    /// ```
+    /// # fn f(pond: &mut millpond_testkit::TestPond) {
+    /// assert!(pond.restart_with(|builder| builder.edition(2)).is_ok());
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`start`](Self::start).
+    pub fn restart_with(&mut self, settings: impl Fn(Builder) -> Builder + 'static) -> Result<()> {
+        self.settings = Box::new(settings);
+        self.crash().start()
+    }
+
     /// Returns the doubts of all runs so far, including the allowed ones. Replaced sources and sinks raise none of their own.
     ///
     /// ```

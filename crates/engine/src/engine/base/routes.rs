@@ -188,3 +188,35 @@ pub(crate) fn doubt_key_functions(parts: &GraphParts) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::stream::{Graph, Replace};
+    use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
+    use millpond_connector::doubt::Edition;
+    use millpond_connector::files::MemoryFiles;
+
+    fn counted_after(shuffle: &str) -> GraphParts {
+        let storage = ClusterStorage { count: 2, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
+        let graph = Graph::new(Replace::default(), Duration::from_secs(1), Some(&storage.of_task("app", 0)));
+        let ones = graph.source("in", millpond::source::FileSource::directory("in")).map(|line| (line, 1_u64));
+        ones.shuffle(shuffle).fold_state("counts", 0_u64, |count, one| count + one).print();
+        graph.finish().unwrap()
+    }
+
+    #[test]
+    fn doubt_changed_shuffles() {
+        let (earlier, now) = (counted_after("old"), counted_after("new"));
+        let unrecorded = Routes { by_key: None, ..Routes::of(&earlier) };
+        let outcomes = [(1, "elsewhere"), (2, "elsewhere"), (2, "counts")].map(|(number, place)| {
+            let allowed = vec![(Doubt::CHANGED_SHUFFLES, place.into())];
+            let doubts = Doubts::new(Edition { number, allowed, ..Edition::default() });
+            let checked = doubts.run(|| unrecorded.check_keys(&earlier.fingerprint, &|_| None, &now));
+            checked.map(|()| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
+        });
+        assert_eq!(outcomes, [Ok(false), Err(ErrorKind::Configuration), Ok(true)]);
+    }
+}

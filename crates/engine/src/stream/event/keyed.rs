@@ -79,7 +79,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         held_ms: u64,
         combine: Option<Combine<(K, (u64, V))>>,
     ) -> EventStream<'g, (K, R::Output)> {
-        let EventStream { records, mut origins, in_silence, .. } = self;
+        let EventStream { records, mut origins, in_silence, is_punctual, .. } = self;
         let graph = records.graph.clone();
         let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
         let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
@@ -88,9 +88,11 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         let (lates, rules) = (Lates::of::<(K, V)>(name), Arc::new(rules));
         let (of_records, settings) = (lates.clone(), rules.settings());
         let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
-        graph.with_parts(|parts| {
-            parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
-        });
+        if !is_punctual {
+            graph.with_parts(|parts| {
+                parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
+            });
+        }
         let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
         let progress = has_tasks.then(|| Progress::register(&graph, name));
         let sources = origins.iter().filter(|origin| origin.is_source()).count();
@@ -147,7 +149,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         }
         graph.add_parameter(&results.label, R::KIND, &settings);
         let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
-        EventStream { records: results.in_scope(scope), origins, in_silence, lates: Some(lates) }
+        EventStream { records: results.in_scope(scope), origins, in_silence, is_punctual: true, lates: Some(lates) }
     }
 }
 

@@ -77,6 +77,8 @@ pub struct EventStream<'g, T> {
     records: DStream<'g, (u64, T)>,
     origins: Vec<Origin>,
     in_silence: Silences,
+    /// An operator has taken the late records out, so the next one need not ask for them at the start.
+    is_punctual: bool,
     /// Set directly behind an operator that can find records late.
     lates: Option<Arc<Lates>>,
 }
@@ -120,7 +122,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             let records = DStream::new(self.graph.clone(), self.label.clone(), self.as_upstream(), |run| {
                 Ok(Rdd::nothing(run.env.clone()))
             });
-            return EventStream { records, origins: Vec::new(), in_silence, lates: None };
+            return EventStream { records, origins: Vec::new(), in_silence, is_punctual: false, lates: None };
         };
         if watermarks.in_batch(&name).paces_by_default() {
             let detail = "if all input is silent, the watermark advances at the pace of the batches, so records after a pause can be late";
@@ -155,7 +157,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let records = records.in_scope(self.scope);
         let kind = InputKind::Source { has_partitions };
         let origins = vec![Origin::new(name, kind, watermarks, Box::new(reading))];
-        EventStream { records, origins, in_silence, lates: None }
+        EventStream { records, origins, in_silence, is_punctual: false, lates: None }
     }
 }
 
@@ -238,7 +240,13 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self,
         f: impl FnOnce(DStream<'g, (u64, T)>) -> DStream<'g, (u64, U)>,
     ) -> EventStream<'g, U> {
-        EventStream { records: f(self.records), origins: self.origins, in_silence: self.in_silence, lates: None }
+        EventStream {
+            records: f(self.records),
+            origins: self.origins,
+            in_silence: self.in_silence,
+            is_punctual: self.is_punctual,
+            lates: None,
+        }
     }
 
     /// Converts an operator's results. [`split_late`](EventStream::split_late) and [`hidden`](EventStream::hidden) still apply to the
@@ -363,7 +371,13 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             }
         }
         let in_silence = Silences([self.in_silence.0, other.in_silence.0].concat());
-        EventStream { records: self.records.union(other.records), origins, in_silence, lates: None }
+        EventStream {
+            records: self.records.union(other.records),
+            origins,
+            in_silence,
+            is_punctual: self.is_punctual && other.is_punctual,
+            lates: None,
+        }
     }
 
     /// Keeps `millpond state` from showing the keys and values of the preceding operator, like [`DStream::hidden`].

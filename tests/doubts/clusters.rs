@@ -1,0 +1,127 @@
+//! The doubts of clusters and of replays.
+
+use std::ops::Range;
+
+use millpond::prelude::*;
+use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Source};
+use millpond::{Result, StateBackend};
+use millpond_chaos::wait_until;
+use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
+use millpond_connector::files::MemoryFiles;
+use millpond_connector::rules::Rules;
+use millpond_engine::testing::TestHooks;
+use millpond_testkit::Collection;
+
+use crate::harness::{Way, three_ways};
+use crate::support::{LIMIT, Outcome};
+
+/// A log with a single record.
+struct OnePair;
+
+impl PartitionedLog for OnePair {
+    fn partitions(&mut self) -> Result<Vec<String>> {
+        Ok(vec!["only".into()])
+    }
+
+    fn fetch(&mut self, _: &str, from: i64, _: usize, _: Duration) -> Result<Vec<OwnedRecord>> {
+        Ok((from..1).map(|_| OwnedRecord { value: Some("[1,1]".into()), ..OwnedRecord::default() }).collect())
+    }
+
+    fn ends(&mut self, _: &str) -> Result<Range<i64>> {
+        Ok(0..1)
+    }
+}
+
+fn source() -> impl Source<Item = (u64, u64)> {
+    PartitionedSource::new("pairs", || Ok(OnePair)).json()
+}
+
+type Pairs<'g> = DStream<'g, (u64, u64)>;
+
+fn summed(pairs: Pairs<'_>) -> Pairs<'_> {
+    pairs.fold_state("sums", 0, |sum, one| sum + one)
+}
+
+/// Runs each version on a new machine until there is output, and kills it. The program gets the number of the run.
+fn run(way: Way, tasks: u32, versions: &[&str], program: for<'g> fn(&Graph<'g>, u64) -> Pairs<'g>) -> Outcome {
+    let mut storage = ClusterStorage { count: tasks, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
+    let (out, mut doubts) = (Collection::new(), Vec::new());
+    for (number, version) in (0..).zip(versions) {
+        storage.member.program_version = Some((*version).into());
+        storage.member.heartbeat_timeout = Some(seconds(1));
+        let (disk, sink) = (tempfile::tempdir().unwrap(), out.clone());
+        let context = way
+            .apply(StreamingContext::builder("app"))
+            .directory(disk.path())
+            .batch_interval(milliseconds(50))
+            .checkpoint_interval(minutes(60))
+            .state_backend(StateBackend::Memory)
+            .partitions(2)
+            .test_hooks(TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() })
+            .cluster(storage.clone())
+            .open(move |graph| {
+                program(graph, number).sink("out", sink.sink());
+                Ok(())
+            });
+        let running = context?.start()?;
+        running.await_tasks(tasks as usize, LIMIT)?;
+        let has_output = |sink: &&str| out.committed(sink).iter().any(|batch| !batch.records.is_empty());
+        wait_until(LIMIT, "output", || Ok(["out", "out/0", "out/1"].into_iter().find(has_output))).unwrap();
+        for task in running.tasks().values() {
+            task.await_committed(task.progress().planned + milliseconds(50), LIMIT)?;
+        }
+        running.stop()?;
+        doubts = running.doubts();
+    }
+    Ok((doubts, String::new()))
+}
+
+/// A process describes its pipeline once for itself, and once for each of its two tasks.
+const DESCRIPTIONS: u64 = 3;
+
+#[test]
+fn partial_results() {
+    three_ways(Doubt::PARTIAL_RESULTS, "in.reduce_by_key", DESCRIPTIONS, |way| {
+        run(way, 2, &["one"], |graph, _| {
+            summed(graph.source("in", source()).reduce_by_key(|a, b| a + b).map_values(|sum| sum * sum).shuffle("keys"))
+        })
+    });
+}
+
+#[test]
+fn repeated_records() {
+    three_ways(Doubt::REPEATED_RECORDS, "in", DESCRIPTIONS, |way| {
+        run(way, 2, &["one"], |graph, _| graph.source_for_every_task("in", source()).shuffle("keys"))
+    });
+}
+
+#[test]
+fn changed_key_function() {
+    three_ways(Doubt::CHANGED_KEY_FUNCTION, "sums", 2, |way| {
+        run(way, 2, &["one", "two"], |graph, _| {
+            summed(graph.source("in", source()).shuffle("keys").map(|pair| pair).per_task())
+        })
+    });
+}
+
+#[test]
+fn replay_by_other_rules() {
+    three_ways(Doubt::REPLAY_BY_OTHER_RULES, "out", 1, |way| {
+        run(way, 1, &["one", "one"], |graph, release| {
+            graph.source("in", source()).map_values(move |_| {
+                Rules::NEWEST.cannot_keep("a parser is corrected");
+                release
+            })
+        })
+    });
+}
+
+#[test]
+fn replay_on_other_cpu() {
+    three_ways(Doubt::REPLAY_ON_OTHER_CPU, "out", 1, |way| {
+        run(way, 1, &["one", "one"], |graph, cpu| {
+            let network = graph.source("in", source()).global_state("network", "", 0_u64, |_, _, _| Ok(Some(1)));
+            network.machine_dependent().changes().map(move |key| (key, cpu))
+        })
+    });
+}

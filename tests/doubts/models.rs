@@ -1,0 +1,46 @@
+//! The doubts of learners.
+
+use millpond::prelude::*;
+use millpond_ml::Regression;
+use millpond_ml::prelude::*;
+
+use crate::harness::{Way, three_ways};
+use crate::support::{App, Outcome, batches};
+
+/// Learns rents from two batches of areas, of which one is replaced. The output is the rent of the area 50 after each batch.
+fn rents(way: Way, learner: &Regression, (place, odd): (u64, f64)) -> Outcome {
+    App::new().run(way, 2, |graph, out| {
+        let flats = graph.source("in", batches(&[&[0_u64], &[1000]])).flat_map(|first| first..first + 1000).map(
+            move |number| {
+                let area = (20 + number * 37 % 100) as f64;
+                Labeled { features: [if number == place { odd } else { area }], label: 200.0 + 12.0 * area }
+            },
+        );
+        let model = flats.train("rents", learner.clone()).unwrap();
+        model.changes().map(|model| format!("{:.0}", model.predict(&[50.0]).unwrap())).sink("out", out);
+    })
+}
+
+#[test]
+fn kept_outlier() {
+    let (kept, skipped) =
+        three_ways(Doubt::KEPT_OUTLIER, "rents", 1, |way| rents(way, &Regression::linear(1), (1500, 1e12)));
+    assert_eq!([kept, skipped.unwrap()].map(|rents| rents.ends_with("\n800\n")), [false, true]);
+}
+
+#[test]
+fn reset_model() {
+    three_ways(Doubt::RESET_MODEL, "rents", 1, |way| rents(way, &Regression::linear(1).skip_outliers(), (0, 1e12)));
+}
+
+#[test]
+fn unlearned_records() {
+    three_ways(Doubt::UNLEARNED_RECORDS, "rents", 1, |way| rents(way, &Regression::linear(1), (7, f64::NAN)));
+}
+
+#[test]
+fn unlearned_batch() {
+    three_ways(Doubt::UNLEARNED_BATCH, "rents", 2, |way| {
+        rents(way, &Regression::linear(1).step_size(1e308), (0, 20.0))
+    });
+}
