@@ -12,3 +12,9 @@ pub mod runner;
 pub mod sensor_anomalies;
 pub mod shop_sessions;
 pub mod trending_hashtags;
+
+/// Sets the edition. These operators compute statistics, which can do without a late record.
+pub fn with_edition(builder: millpond::Builder) -> millpond::Builder {
+    let lenient = ["error-rates", "features", "double-clicks", "baselines", "open-sessions", "sketches"];
+    lenient.into_iter().fold(builder.edition(2), |builder, place| builder.allow(millpond::Doubt::LATE_RECORDS, place))
+}

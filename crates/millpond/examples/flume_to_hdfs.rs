@@ -27,6 +27,7 @@ struct Options {
 fn main() -> millpond::Result<()> {
     let Options { listen, output, directory } = Options::parse();
     StreamingContext::builder("flume-to-hdfs")
+        .edition(2)
         .directory(directory)
         .open(|graph| {
             graph

@@ -34,6 +34,7 @@ struct Order {
 fn main() -> millpond::Result<()> {
     let Options { stream, database, directory } = Options::parse();
     StreamingContext::builder("kinesis-to-postgres")
+        .edition(2)
         .directory(directory)
         .open(|graph| {
             graph

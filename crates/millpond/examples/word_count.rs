@@ -4,11 +4,12 @@ use millpond::prelude::*;
 
 fn main() -> millpond::Result<()> {
     StreamingContext::builder("word-count")
+        .edition(2)
         .directory("word-count.pond")
         .console("127.0.0.1:4040")
         .open(|graph| {
             graph
-                .source("lines", FileSource::directory("in").existing_files(true))
+                .source("lines", FileSource::directory("in"))
                 .flat_map_into(|line, words| words.extend(line.split_whitespace().map(String::from)))
                 .map(|word| (word, 1_u64))
                 .fold_state("counts", 0, |total, one| total + one)

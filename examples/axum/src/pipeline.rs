@@ -52,7 +52,7 @@ impl Pipeline {
         // Without `retry_for`, no call is given up: the pipeline waits until the partner is back.
         let calls = Calls::on(tokio::runtime::Handle::current()).timeout(seconds(5));
         let (risk, bank) = (partners.clone(), partners);
-        let builder = StreamingContext::builder("payments").directory(directory.join("payments.pond"));
+        let builder = StreamingContext::builder("payments").edition(2).directory(directory.join("payments.pond"));
         let context = builder.batch_interval(milliseconds(50)).open(|graph| {
             let (accepted, refused) = graph
                 .source("payments", source.id_retention(minutes(24 * 60)))
