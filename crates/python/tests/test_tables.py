@@ -151,8 +151,9 @@ def test_a_join_warns_once_of_records_without_a_row(caplog):
         for name in "first", "first", "last":
             pond.feed(name, [(1, "a number is no text"), ("1", "found")]).tick()
         assert pond.output("last-out") == [("1", ("found", 5))]
-        until("the last warning", lambda: "operator=last" in caplog.text)
-    assert caplog.text.count("use left_join_table") == 2
+        until("the last warning", lambda: caplog.text.count("with left_join_table") >= 2)
+        assert [(one.doubt, one.count) for one in pond.doubts()] == [("unmatched_records", 2), ("unmatched_records", 1)]
+    assert caplog.text.count("with left_join_table") == 2
 
 
 def test_a_removed_key_is_returned_on_request_and_the_state_stays_the_same():

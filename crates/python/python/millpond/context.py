@@ -176,7 +176,8 @@ class StreamingContext:
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        make: Callable[[Any], _typed.Parser | postgres.Parser | _parse.Parser]
+        parser: _typed.Parser | postgres.Parser | _parse.Parser
+        make: Callable[[Any], Any]
         if format in ("typed", "changes"):
             make = functools.partial(_typed.Parser if format == "typed" else postgres.Parser, source._arguments)
         elif format in ("json", "csv"):
