@@ -5,7 +5,10 @@ mod backlog;
 mod batch_ranges;
 mod changed_pipelines;
 mod cluster_pipelines;
+mod doubts;
 mod event_time;
+#[path = "../doubts/harness.rs"]
+mod harness;
 mod hosted;
 mod input;
 mod java;

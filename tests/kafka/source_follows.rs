@@ -8,7 +8,7 @@ use millpond_connector::log::Budget;
 use millpond_kafka::{KafkaSource, Utf8};
 
 use crate::admin;
-use crate::input::{Input, expect_error};
+use crate::input::{Input, expect_error, in_edition};
 
 fn brokers() -> &'static str {
     KafkaBroker::shared().bootstrap_servers()
@@ -67,16 +67,15 @@ fn a_follower_reports_lost_records_with_advice_that_a_cluster_allows() {
 }
 
 #[test]
-fn a_topic_that_is_compacted_at_once_is_refused_by_a_new_cluster_and_reported_by_an_old_one() {
-    let compacted = |lag| topic(1, &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", lag)]);
-    let eager = compacted("1000");
-    let error = expect_error(Input::start(source(&eager)));
-    assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains("lag.ms=1000"), "{error}");
-    let (patient, old) = (compacted("86400000"), Outgoing::value("old").key("key").timestamp_ms(1000));
-    Producer::new(brokers()).unwrap().produce(&patient, [old]).unwrap();
-    Input::start(source(&patient)).unwrap().wait_for_event("until the application has caught up");
-    Input::start(source(&eager).on_data_loss(DataLoss::Skip)).unwrap();
-    let mut alone = Input::start(KafkaSource::subscribe(brokers(), [&eager]).utf8()).unwrap();
-    alone.plan().unwrap();
-    alone.crash(source(&eager)).unwrap().wait_for_event("min.compaction.lag.ms");
+fn the_edition_refuses_a_compacted_topic_at_each_start_unless_the_program_has_chosen() {
+    let eager = topic(1, &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "1000")]);
+    let alone = || KafkaSource::subscribe(brokers(), [&eager]).utf8();
+    in_edition(|| Input::start(source(&eager).on_data_loss(DataLoss::Skip))).unwrap();
+    in_edition(|| Input::start(alone().keep_records_in_log())).unwrap();
+    for (next, expected) in [(source(&eager), "lag.ms=1000"), (alone(), "keep_records_in_log")] {
+        let mut first = Input::start(alone()).unwrap();
+        first.plan().unwrap();
+        let error = expect_error(in_edition(|| first.crash(next)));
+        assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains(expected), "{error}");
+    }
 }

@@ -1,6 +1,9 @@
 //! The Postgres sink against a real server, read with the server's own client.
 
 mod broken_servers;
+mod doubts;
+#[path = "../doubts/harness.rs"]
+mod harness;
 mod refusals;
 mod rows;
 mod targets;

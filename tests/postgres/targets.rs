@@ -33,7 +33,7 @@ fn row_security_views_and_identity_keys_take_rows() {
 fn a_table_that_would_refuse_every_row_is_refused_at_the_start() {
     for (sql, is_upsert, expected) in [
         ("REVOKE INSERT ON t FROM @", false, "permission denied for table t"),
-        ("REVOKE UPDATE ON t FROM @", true, "Grant it UPDATE"),
+        ("REVOKE UPDATE ON t FROM @; ALTER TABLE t ALTER v SET NOT NULL", true, "Grant it UPDATE"),
         ("REVOKE TEMPORARY ON DATABASE @ FROM PUBLIC", true, "Grant it TEMPORARY"),
         (SECURED, false, "no policy"),
         ("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id) DEFERRABLE", true, "deferrable"),
@@ -44,4 +44,14 @@ fn a_table_that_would_refuse_every_row_is_refused_at_the_start() {
         let error = Writer::<u8>::start(if is_upsert { sink.upsert(["id"]) } else { sink }).err().expect(sql);
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[test]
+fn an_upsert_of_keys_alone_needs_no_right_to_update() {
+    let (database, connection) = with_role("REVOKE UPDATE ON t FROM @; INSERT INTO t VALUES (7, 'old')");
+    let sink = || PostgresSink::to(&connection, "t").upsert(["id"]);
+    write(sink(), vec![7, 8]).unwrap();
+    let error = write(sink().cursor_table("other_cursors"), vec![(7, 'a')]).unwrap_err().to_string();
+    assert!(error.contains("permission denied for table t"), "{error}");
+    assert_eq!(database.query("TABLE t ORDER BY id"), "7\told\n8\t\n");
 }

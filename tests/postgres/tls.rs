@@ -32,6 +32,15 @@ fn the_server_is_verified_if_a_root_certificate_is_given() {
             at(&format!("{name}.crt"))
         ));
     }
+    let plain = crate::Database::with("CREATE TABLE out (value bigint)");
+    let sink = |mode: &str| PostgresSink::to(plain.connection() + mode, "out").root_certificate(at("right.crt"));
+    let error = write(sink(""), vec![1_u64]).unwrap_err().to_string();
+    assert!(
+        ["does not support TLS", "root_certificate", "sslmode=prefer"].iter().all(|part| error.contains(part)),
+        "{error}"
+    );
+    write(sink(" sslmode=prefer"), vec![1_u64]).unwrap();
+
     let server = PostgresServer::start(&[]).unwrap();
     let owner = fs::metadata(server.directory()).unwrap();
     for (from, to) in [("right.key", "server.key"), ("right.crt", "server.crt")] {

@@ -10,6 +10,7 @@ use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{Cursor, Encode, Records, Sink, SinkStart};
 use millpond::{BatchTime, Datum};
 use millpond_connector::codec::Codec;
+use millpond_connector::doubt::{Doubts, Edition};
 use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -54,6 +55,12 @@ impl Database {
             |()| self.query("SELECT * FROM t ORDER BY 1").trim_end_matches('\n').replace('\t', "|").replace('\n', " ");
         outcome.map_or_else(|error| error.to_string(), rows)
     }
+}
+
+/// Returns the rows, or the refusal of edition 2.
+fn in_edition(write: impl FnOnce() -> String) -> String {
+    let doubts = Doubts::new(Edition { number: 2, ..Edition::default() });
+    doubts.run(|| Ok(write())).unwrap_or_else(|error| error.to_string())
 }
 
 fn datum(tokens: &[Token<'_>]) -> Datum {
@@ -191,7 +198,7 @@ fn a_value_that_would_change_its_meaning_is_refused() {
         ("timestamptz", field(1_700_000_101), "counts from an epoch"),
         ("timestamp[]", field([1_700_000_101]), "counts from an epoch"),
         ("date", field(" 1700000101 "), "counts from an epoch"),
-        ("date", field((2, 1, 2026)), "begin with the year"),
+        ("date", field((2, 1, 26)), "begin with the year"),
         ("timestamp", field((12, 30, 15)), "begin with the year"),
         ("time", field(datum(&timedelta)), "a duration is no date"),
         ("timetz[]", field(datum(&[Token::List(1), timedelta[0], timedelta[1]])), "a duration is no date"),
@@ -241,9 +248,9 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
         database.after(joined(), encoded(&[(1, (MISSING, "tea")), (2, (ADA, "jam"))])),
         "1|tea|| 2|jam|ada|rome"
     );
-    assert_eq!(database.after(joined().columns(["id", "item"]), unmatched()), "1|tea||");
-    assert_eq!(database.after(joined().optional_columns(["name", "city"]), unmatched()), "1|tea||");
-    let refusal = database.after(joined(), unmatched());
+    assert_eq!(in_edition(|| database.after(joined().columns(["id", "item"]), unmatched())), "1|tea||");
+    assert_eq!(in_edition(|| database.after(joined().optional_columns(["name", "city"]), unmatched())), "1|tea||");
+    let refusal = in_edition(|| database.after(joined(), unmatched()));
     assert!(refusal.contains("may stand for one column of table t or for several"), "{refusal}");
 
     // With one field, the record would fill the table.
@@ -306,7 +313,7 @@ fn a_first_none_erases_only_the_fields_that_its_struct_writes() {
 }
 
 #[test]
-fn a_none_without_a_type_is_one_column_only_if_the_later_values_fit_nowhere_else() {
+fn a_none_without_a_type_is_one_column_unless_the_edition_refuses_it() {
     let database = Database::with("SELECT");
     let refused = "a None that may stand for one column";
     for (columns, last, outcome) in [
@@ -314,13 +321,14 @@ fn a_none_without_a_type_is_one_column_only_if_the_later_values_fit_nowhere_else
         ("low int, total int, number serial, at timestamptz DEFAULT now()", json!(99), "2||99|1|2"),
         ("name text, item text, day date DEFAULT CURRENT_DATE", json!("tea"), "2||tea|2"),
         ("age int, item text, paid bool", json!("tea"), "2||tea|"),
-        ("low int, high int DEFAULT 0, total int DEFAULT 0", json!(99), refused),
-        ("item text, name text, age int DEFAULT 0", json!("tea"), refused),
-        ("name text, city text, day date DEFAULT now()", json!("2026-05-06"), refused),
+        ("low int, high int DEFAULT 0, total int DEFAULT 0", json!(99), "2||99|0"),
+        ("item text, name text, age int DEFAULT 0", json!("tea"), "2||tea|0"),
+        ("name text, city text, day date DEFAULT now()", json!("2026-05-06"), "2||2026-05-06|2"),
     ] {
-        let sink = database.create(&format!("id int, {columns}"));
-        let found = database.after(sink, encoded(&[(2, Datum::default(), last)]));
-        assert!(found.contains(outcome), "{columns}: {found}");
+        let write =
+            || database.after(database.create(&format!("id int, {columns}")), encoded(&[(2, Datum::default(), &last)]));
+        let (found, refusal) = (write(), in_edition(write));
+        assert!(found.contains(outcome) && refusal.contains(refused), "{columns}: {found}, {refusal}");
     }
 }
 

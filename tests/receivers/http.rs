@@ -6,11 +6,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use millpond::Doubt;
 use millpond::receivers::HttpSource;
 use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, wait_until};
 
 use crate::Copy;
+use crate::harness::three_ways;
 
 /// Returns the URL of a server, and its requests with their connections.
 fn server() -> (String, Receiver<(String, TcpStream)>) {
@@ -160,4 +162,10 @@ fn a_large_event_is_skipped_once_or_stops_the_pipeline() {
     let (source, ids) = scripted(&answers);
     read_to_end(source, &[]);
     assert_eq!(Vec::from_iter(ids), ["", "1"]);
+}
+
+#[test]
+fn doubt_unknown_position() {
+    let run = |way| Copy::new().run(way, scripted(&[ok("text/plain", "1\n"), ok("text/plain", "3\n")]).0.utf8(), 2);
+    assert_eq!(three_ways(Doubt::UNKNOWN_POSITION, "records", 1, run).0, ["1", "3"]);
 }

@@ -2,10 +2,12 @@
 
 use std::process::Command;
 
+use millpond::Doubt;
 use millpond::receivers::MqttSource;
 use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, Link, MosquittoBroker, wait_until};
 
+use crate::harness::{Way, three_ways};
 use crate::{Copy, wait_for_lost};
 
 #[test]
@@ -95,7 +97,6 @@ fn other_topics_bring_neither_former_topics_nor_known_retained_messages() {
     retain(&broker, "new", "new");
     let start = || copy.start(source(&broker, &["a", "new"]).utf8());
     copy.finish(start(), &["first", "a", "new"]);
-    copy.wait_for_report("messages of other topics");
     // These would fill the queue.
     broker.publish("old", &["old"; 50]).unwrap();
     broker.publish("new", &["last"]).unwrap();
@@ -143,11 +144,16 @@ fn an_empty_session_from_a_failed_attempt_gets_its_subscriptions() {
 }
 
 #[test]
-fn a_grant_of_quality_0_is_reported() {
-    let (broker, copy) = (MosquittoBroker::start_with("max_qos 0").unwrap(), Copy::new());
-    let running = copy.start(source(&broker, &["a"]).utf8());
-    copy.wait_for_report("grants only quality of service 0 for a");
-    running.stop_gracefully().unwrap();
+fn doubt_unreliable_subscription() {
+    three_ways(Doubt::UNRELIABLE_SUBSCRIPTION, "records", 1, |way| {
+        let (broker, copy) = (MosquittoBroker::start_with("max_qos 0").unwrap(), Copy::new());
+        let running = copy.try_start(way, source(&broker, &["a"]).utf8())?;
+        if way == Way::With {
+            running.await_termination_for(LIMIT)?;
+        }
+        copy.wait_for_report("grants only quality of service 0 for a");
+        running.stop_gracefully().map(|()| (running.doubts(), ()))
+    });
 }
 
 #[test]
@@ -168,4 +174,46 @@ fn a_large_message_that_stops_the_pipeline_stays_with_the_broker() {
     let running = copy.start(source(&broker, &["a"]).utf8());
     wait_for_lost(&running, 1);
     copy.finish(running, &["first", "small"]);
+}
+
+#[test]
+fn doubt_large_record() {
+    let run = |way| {
+        let broker = MosquittoBroker::start().unwrap();
+        let copy = subscribed(&broker, &["a"]);
+        broker.publish("a", &[&"x".repeat(3 << 20), "small"]).unwrap();
+        copy.run(way, source(&broker, &["a"]).utf8(), 2).inspect_err(|_| {
+            let chosen = source(&broker, &["a"]).on_large_record(DataLoss::Skip);
+            assert_eq!(copy.run(way, chosen.utf8(), 2).unwrap().0, []);
+        })
+    };
+    assert_eq!(three_ways(Doubt::LARGE_RECORD, "records", 1, run).0, ["first", "small"]);
+}
+
+#[test]
+fn doubt_lost_session() {
+    let run = |way| {
+        let (copy, broker) =
+            (subscribed(&MosquittoBroker::start().unwrap(), &["a"]), MosquittoBroker::start().unwrap());
+        retain(&broker, "a", "second");
+        copy.run(way, source(&broker, &["a"]).utf8(), 2)
+    };
+    assert_eq!(three_ways(Doubt::LOST_SESSION, "records", 1, run).0, ["first", "second"]);
+}
+
+#[test]
+fn doubt_unsubscribed_messages() {
+    let run = |way| {
+        let broker = MosquittoBroker::start().unwrap();
+        let copy = subscribed(&broker, &["a", "old"]);
+        broker.publish("old", &["1", "2"]).unwrap();
+        broker.publish("a", &["last"]).unwrap();
+        copy.run(way, source(&broker, &["a"]).utf8(), 2).inspect_err(|_| {
+            assert_eq!(
+                copy.run(way, source(&broker, &["a", "old"]).utf8(), 4).unwrap().1[..4],
+                ["first", "1", "2", "last"]
+            );
+        })
+    };
+    assert_eq!(three_ways(Doubt::UNSUBSCRIBED_MESSAGES, "records", 2, run).0, ["first", "last"]);
 }

@@ -18,11 +18,12 @@ struct Product {
     cents: i64,
 }
 
+/// The sale of an unknown product has only its pieces.
 #[derive(Clone, Serialize, Deserialize)]
 struct Revenue {
-    product: String,
+    product: Option<String>,
     pieces: i64,
-    cents: i64,
+    cents: Option<i64>,
 }
 
 fn main() -> Result<(), BoxError> {
@@ -38,13 +39,17 @@ fn main() -> Result<(), BoxError> {
 
     // A sale is the id of a product and a number of pieces.
     let (till, sales) = channel::<(i64, i64)>();
-    let context = StreamingContext::builder("revenue").directory(directory.join("pond")).open(|graph| {
+    let context = StreamingContext::builder("revenue").edition(2).directory(directory.join("pond")).open(|graph| {
         let products = PostgresSource::table(server.connection("postgres"), "products").changes::<Product>();
         let products = graph.source("products", products).as_table(|row| row.id);
         graph
             .source("sales", sales)
-            .join_table(&products)
-            .map(|(_id, (pieces, product))| Revenue { product: product.name, pieces, cents: pieces * product.cents })
+            .left_join_table(&products)
+            .map(|(_id, (pieces, product))| Revenue {
+                cents: product.as_ref().map(|product| pieces * product.cents),
+                product: product.map(|product| product.name),
+                pieces,
+            })
             .sink("revenue", DeltaSink::to(delta.as_path()));
         Ok(())
     })?;

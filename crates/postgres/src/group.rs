@@ -110,7 +110,7 @@ impl Group {
             state.session = Some(Session::open(&self.options, &self.cursors.application)?);
         }
         state.attempt(|state| {
-            let table = Table::find(state.session()?, options)?;
+            let table = Table::find(state.session()?, options, name)?;
             state.tables.insert(name.to_owned(), table);
             Ok(self.cursors.peek(state.session()?)?.remove(name))
         })

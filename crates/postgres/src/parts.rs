@@ -119,6 +119,8 @@ pub(crate) struct Target {
     pub(crate) filled: Vec<usize>,
     /// Columns that may belong to an unknown part. An upsert can neither keep nor erase a value in them.
     pub(crate) doubtful: Vec<usize>,
+    /// The unknown part cannot be one value, because no column is left for it.
+    pub(crate) lacks_struct: bool,
 }
 
 /// How records with the same parts become rows.
@@ -127,10 +129,8 @@ pub(crate) struct Plan {
     pub(crate) target: Target,
     /// One for each filled column.
     pub(crate) sources: Vec<Source>,
-    /// Whether values have their columns because the table suggests that an unknown part is one value.
+    /// Whether values have their columns on the assumption that an unknown part is one value.
     pub(crate) is_assumed: bool,
-    /// The other columns that the last values would have if it were a tuple or a struct, as pairs of value and column.
-    pub(crate) alternatives: Vec<Vec<(usize, usize)>>,
 }
 
 impl Plan {
@@ -168,8 +168,6 @@ impl Plan {
             )
         };
         let value = |at: Option<usize>| at.map_or(Source::Null, Source::Value);
-        // The values after the last unknown part that has any, with their positions in `chosen`.
-        let (mut moved, mut is_after_unknown) = (Vec::new(), false);
         for part in &parts {
             let without_name = match part {
                 Part::Fields(fields) => {
@@ -183,18 +181,11 @@ impl Plan {
                 Part::Delta(at) => vec![value(*at), value(at.map(|at| at + 1))],
                 Part::Unknown | Part::Traced(_) | Part::Tuple(_) => {
                     let width = unknown_width.min(free);
-                    is_after_unknown = true;
                     free -= width;
                     vec![Source::Null; width]
                 }
             };
             for source in without_name {
-                if source != Source::Null && std::mem::take(&mut is_after_unknown) {
-                    moved.clear();
-                }
-                if let Source::Value(at) = source {
-                    moved.push((at, count - next.len()));
-                }
                 plan.fill(*next.next().ok_or_else(too_many)?, source, columns, table)?;
             }
         }
@@ -211,18 +202,12 @@ impl Plan {
         if plan.is_assumed && has_struct {
             return Err(ambiguous(table));
         }
-        if plan.is_assumed {
-            // A tuple moves the values to the right. A struct moves them to the left, and needs columns for its fields.
-            let structs =
-                if rest.iter().all(|at| columns[*at].is_automatic || columns[*at].is_generated) { 0 } else { unknown };
-            let shifted = |by: isize| {
-                moved.iter().map(|(value, at)| Some((*value, *chosen.get(at.checked_add_signed(by)?)?))).collect()
-            };
-            plan.alternatives =
-                (-(structs as isize)..=free as isize).filter(|by| *by != 0).filter_map(shifted).collect();
-        }
-        if options.optional_columns.is_empty() && options.upsert.is_some() && (has_struct || !is_exact) {
-            plan.target.doubtful = spare;
+        if options.optional_columns.is_empty()
+            && options.upsert.is_some()
+            && !plan.is_assumed
+            && (has_struct || !is_exact)
+        {
+            (plan.target.doubtful, plan.target.lacks_struct) = (spare, has_struct);
         }
         for at in rest.into_iter().filter(|at| columns[*at].is_optional && !columns[*at].is_not_null) {
             plan.fill(at, Source::Null, columns, table)?;
@@ -250,7 +235,7 @@ impl Plan {
 }
 
 /// Explains why a record with an unknown part is refused.
-pub(crate) fn ambiguous(table: &str) -> String {
+fn ambiguous(table: &str) -> String {
     format!(
         "a record has a None that may stand for one column of table {table} or for several, and values without a name follow it: \
          name the columns of all values without a name with `columns`, or write records with named fields"

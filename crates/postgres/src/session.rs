@@ -21,6 +21,8 @@ use crate::options::{Options, place};
 const GRACE: Duration = Duration::from_secs(5);
 /// Pause between two attempts to connect.
 const REST: Duration = Duration::from_millis(100);
+/// Part of the client's error for a server without TLS.
+const NO_TLS: &str = "server does not support TLS";
 
 /// An open connection.
 pub(crate) struct Session {
@@ -54,6 +56,12 @@ impl Session {
             };
             let error = match runtime.block_on(attempt) {
                 Ok(client) => return Ok(Session { client, runtime, limit: statement_timeout, numbers: Cell::new(0) }),
+                Err(error) if options.root_certificate.is_some() && error.to_string().contains(NO_TLS) => {
+                    Error::configuration(format!(
+                        "{error}, which `root_certificate` requires. Turn TLS on in the server. To connect without encryption, \
+                         put sslmode=prefer or sslmode=disable into the connection string"
+                    ))
+                }
                 Err(error) => error,
             };
             if error.kind() == ErrorKind::Configuration || began.elapsed() + REST >= options.server_timeout {
@@ -150,7 +158,7 @@ fn no_connection(error: tokio_postgres::Error) -> Error {
         "invalid configuration",
         "authentication error",
         "certificate verify failed",
-        "server does not support TLS",
+        NO_TLS,
         "alert unknown ca",
         "weak sslmode",
     ];

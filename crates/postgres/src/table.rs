@@ -1,9 +1,8 @@
 //! The table that a sink writes to: its columns, the rows that wait, and the statements that insert them.
 
-use std::sync::Once;
-
+use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::Records;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use tokio_postgres::Statement;
 
 use crate::options::Options;
@@ -20,8 +19,7 @@ const NUMBER: &str = "millpond_number";
 /// of an upsert, `$2`, even if it is an identity.
 const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> '' OR a.attidentity = 'a' AND a.attname::text <> ALL ($2), \
                        a.attnotnull, a.atthasdef \
-                       OR a.attidentity <> '', a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = a.attrelid AND \
-                       adnum = a.attnum AND pg_get_expr(adbin, adrelid) ~ '^[^'']*([(]|CURRENT_|LOCALTIME)'), \
+                       OR a.attidentity <> '', \
                        EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
@@ -41,6 +39,8 @@ const TABLE: &str = "SELECT format('%I.%I', nspname, relname), row_security_acti
                      FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 
 pub(crate) struct Table {
+    /// The name of its sink. The last sink that prepares sends the rows of all.
+    sink: String,
     options: Options,
     /// Schema and name, quoted.
     sql_name: String,
@@ -58,14 +58,10 @@ pub(crate) struct Column {
     pub(crate) is_generated: bool,
     pub(crate) is_not_null: bool,
     pub(crate) has_default: bool,
-    /// Its default is no constant, but the time or a serial number, for example.
-    pub(crate) is_automatic: bool,
     /// Its type, and those within its domains and arrays.
     pub(crate) types: Vec<u32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
-    /// Warns of what its type does to values, such as dropping the offsets of times.
-    pub(crate) warning: Once,
 }
 
 /// The statements for rows with certain columns.
@@ -80,7 +76,7 @@ struct Staged {
     staging: String,
     /// Moves the rows from there.
     merge: Statement,
-    /// Finds a row to be replaced that has a value in a [doubtful](Target::doubtful) column.
+    /// Counts the rows to be replaced that have a value in a [doubtful](Target::doubtful) column.
     doubt: Option<Statement>,
     /// Whether the transaction has copied rows already. The commit empties the table.
     is_used: bool,
@@ -88,7 +84,7 @@ struct Staged {
 
 impl Table {
     /// Looks up the table, and checks that it can take rows.
-    pub(crate) fn find(session: &Session, options: &Options) -> Result<Table> {
+    pub(crate) fn find(session: &Session, options: &Options, sink: &str) -> Result<Table> {
         let name = &options.table;
         let what = format!("cannot look up table {name}");
         let keys = options.upsert.as_deref().unwrap_or_default();
@@ -110,12 +106,11 @@ impl Table {
             is_generated: row.get(3),
             is_not_null: row.get(4),
             has_default: row.get(5),
-            is_automatic: row.get(6),
             types: row.get(1),
             is_optional: options.optional_columns.contains(&row.get(0)),
-            warning: Once::new(),
         };
         let table = Table {
+            sink: sink.into(),
             options: options.clone(),
             sql_name: found.get(0),
             is_staged: options.upsert.is_some() || found.get("refuses_copy"),
@@ -154,7 +149,9 @@ impl Table {
     /// Returns why the first row would fail although its statement can be planned. `found` is the row of [`TABLE`].
     fn obstacle(&self, found: &tokio_postgres::Row, keys: &[String]) -> Option<&'static str> {
         let (of_key, others): (Vec<_>, Vec<_>) = self.columns.iter().partition(|column| keys.contains(&column.name));
-        let updates = !keys.is_empty() && others.iter().any(|column| !column.has_default);
+        // Records that have only the key replace nothing.
+        let is_filled = |column: &&Column| column.is_not_null && !column.has_default || column.is_optional;
+        let updates = !keys.is_empty() && others.iter().any(is_filled);
         let obstacles = [
             (found.get("lacks_policy"), "it has row security, and no policy lets this role insert. Create one"),
             (
@@ -194,7 +191,8 @@ impl Table {
 
     /// Sends all rows that wait.
     pub(crate) fn send(&mut self, session: &Session) -> Result<()> {
-        for (target, rows) in self.waiting.take(&self.columns, &self.options).map_err(Error::configuration)? {
+        let doubts = Doubts::here().at(&*self.sink);
+        for (target, rows) in self.waiting.take(&self.columns, &self.options, &doubts)? {
             let at = match self.inserts.iter().position(|insert| insert.target == target) {
                 Some(at) => at,
                 None => {
@@ -213,14 +211,19 @@ impl Table {
             session.copy(&what, &insert.copy, rows)?;
             if let Some(staged) = &insert.staged {
                 if let Some(doubt) = &staged.doubt
-                    && session.run(&what, session.client().query_opt(doubt, &[]))?.is_some()
+                    && let count @ 1.. = session.run(&what, session.client().query_one(doubt, &[]))?.get::<_, i64>(0)
                 {
                     let names = list(insert.target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
-                    return Err(Error::configuration(format!(
-                        "{what}: a record has a None that may or may not stand for {names}, where the row with its key has \
-                         values. If it stands for named fields, list them in `optional_columns`. Otherwise name the columns of \
-                         all values without a name with `columns`"
-                    )));
+                    let detail = format!(
+                        "a record has a None that may or may not stand for {names}, where the row with its key has values"
+                    );
+                    if insert.target.lacks_struct {
+                        return Err(Error::configuration(format!(
+                            "{what}: {detail}. If it stands for named fields, list them in `optional_columns`. Otherwise name \
+                             the columns of all values without a name with `columns`"
+                        )));
+                    }
+                    doubts.raise(Doubt::UNTYPED_NONE, count.unsigned_abs(), detail)?;
                 }
                 session.run(&what, session.client().execute(&staged.merge, &[]))?;
             }
@@ -288,7 +291,7 @@ impl Table {
                 );
                 let doubtful = list(target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
                 let doubt = format!(
-                    "SELECT FROM {table} JOIN {staging} USING ({keys}) WHERE num_nonnulls({doubtful}) > 0 LIMIT 1"
+                    "SELECT count(*) FROM {table} JOIN {staging} USING ({keys}) WHERE num_nonnulls({doubtful}) > 0"
                 );
                 (merge, (!doubtful.is_empty()).then(|| prepare(doubt)).transpose()?)
             }
@@ -316,7 +319,6 @@ mod tests {
         let converted = |value: &str, form, is_array| {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
             let column = Column {
-                is_automatic: false,
                 types: Default::default(),
                 name: String::new(),
                 form,
@@ -325,10 +327,16 @@ mod tests {
                 is_not_null,
                 has_default,
                 is_optional,
-                warning: Once::new(),
             };
             let mut out = Vec::new();
-            crate::values::write(value.as_bytes(), &[crate::rows::note::mark::LIST], &column, &mut out).unwrap();
+            crate::values::write(
+                value.as_bytes(),
+                &[crate::rows::note::mark::LIST],
+                &column,
+                &mut Default::default(),
+                &mut out,
+            )
+            .unwrap();
             String::from_utf8(out).unwrap()
         };
         assert_eq!(converted("[1, null ,[2.50]] ", Form::Plain, true), r#"{"1",NULL,{"2.50"}}"#);

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::slice::Iter;
 
+use millpond_connector::Doubt;
+use millpond_connector::doubt::Doubts;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio_postgres::types::Type;
@@ -47,36 +49,40 @@ impl Form {
     }
 }
 
-/// Returns false if a value is clearly not meant for a column.
-pub(crate) fn may_be_for(value: &[u8], column: &Column) -> bool {
-    const TRUTHS: [&str; 8] = ["true", "false", "yes", "no", "on", "off", "1", "0"];
-    const MOMENTS: [&str; 6] = ["infinity", "epoch", "now", "today", "tomorrow", "yesterday"];
-    let text = String::from_utf8_lossy(value.trim_ascii()).to_ascii_lowercase();
-    let number = text.parse::<f64>().ok();
-    let fits = |of| match of {
-        Type::INT2 | Type::INT4 | Type::INT8 => number.is_some() && !column.is_automatic,
-        Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => number.is_some(),
-        Type::BOOL => TRUTHS.iter().any(|truth| truth.starts_with(&text)),
-        Type::UUID => text.len() >= 32,
-        Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => {
-            let has_numbers =
-                text.split(|letter: char| !letter.is_ascii_digit()).filter(|part| !part.is_empty()).count() > 1;
-            has_numbers && number.is_none() || MOMENTS.iter().any(|moment| text.ends_with(moment))
+/// Counts the values to which a column gives a meaning that only some programs intend, by what the column is.
+#[derive(Clone, Default)]
+pub(crate) struct Guesses(Vec<(Doubt, &'static str, u64)>);
+
+impl Guesses {
+    fn add(&mut self, doubt: Doubt, surprise: &'static str) {
+        match self.0.iter_mut().find(|(known, ..)| *known == doubt) {
+            Some((.., count)) => *count += 1,
+            None => self.0.push((doubt, surprise, 1)),
         }
-        _ => true,
-    };
-    let mut types = column.types.iter().copied().filter_map(Type::from_oid);
-    value == NULL || column.is_array && text.starts_with(['[', '{']) || !column.is_array && types.all(fits)
+    }
+
+    pub(crate) fn raise(&self, doubts: &Doubts, column: &str) -> millpond_connector::Result<()> {
+        self.0.iter().try_for_each(|&(doubt, surprise, count)| {
+            doubts.part(column).raise(doubt, count, format_args!("column `{column}` is {surprise}"))
+        })
+    }
 }
 
 /// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
 /// Returns a reason if Postgres would accept the value with another meaning.
-pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) -> Result<(), &'static str> {
+pub(crate) fn write(
+    value: &[u8],
+    marks: &[u8],
+    column: &Column,
+    guesses: &mut Guesses,
+    out: &mut Vec<u8>,
+) -> Result<(), &'static str> {
     let is_nested = marks.contains(&mark::NESTED);
     let count = |mark| Some(marks.iter().filter(|letter| **letter == mark).count()).filter(|count| *count > 0);
     // The mark of a list's type is its first.
     let mut writer = Writer {
         column,
+        guesses,
         is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
         is_word: marks.first() == Some(&mark::WORD),
         is_nested,
@@ -141,6 +147,7 @@ enum Unwritten {
 
 struct Writer<'a> {
     column: &'a Column,
+    guesses: &'a mut Guesses,
     is_json: bool,
     is_word: bool,
     is_nested: bool,
@@ -172,25 +179,18 @@ impl Writer<'_> {
             _ if shape == Shape::List && self.column.is_array => Err(Stays),
             Form::Date | Form::Time => self.moment(text),
             Form::Range if shape == Shape::List && text.ends_with(']') => {
-                self.warn(
-                    "a range, which includes both ends of a pair. To choose the bounds, write a text such as `[1,5)`",
-                );
+                self.guesses.add(Doubt::RANGE_BOUNDS, "a range, which includes both ends of a pair");
                 Err(Stays)
             }
             Form::Byte if text.len() > 1 => {
-                self.warn("a \"char\", which keeps only one byte of each value. Make it a text");
+                self.guesses.add(Doubt::CUT_CHAR, "a \"char\", which keeps only one byte of each value");
                 Err(Stays)
             }
             Form::Byte | Form::Json | Form::Plain | Form::Range => Err(Stays),
         }
     }
 
-    /// Describes a column that gives the value a meaning which only some programs intend.
-    fn warn(&self, surprise: &str) {
-        self.column.warning.call_once(|| tracing::warn!("column `{}` is {surprise}", self.column.name));
-    }
-
-    fn bytes(&self, text: &str, shape: Shape) -> Result<String, Unwritten> {
+    fn bytes(&mut self, text: &str, shape: Shape) -> Result<String, Unwritten> {
         match shape {
             Shape::List => match serde_json::from_str::<Vec<u8>>(text) {
                 Ok(bytes) => Ok(hex(&bytes)),
@@ -199,7 +199,10 @@ impl Writer<'_> {
                 )),
                 Err(_) if self.column.is_array || !self.is_nested => Err(Stays),
                 Err(_) => {
-                    self.warn("a bytea, which stores a list of anything but bytes as its JSON text. Make it an array or a jsonb");
+                    self.guesses.add(
+                        Doubt::LIST_AS_BYTEA,
+                        "a bytea, which stores a list of anything but bytes as its JSON text",
+                    );
                     Ok(hex(text.as_bytes()))
                 }
             },
@@ -210,9 +213,7 @@ impl Writer<'_> {
             Shape::Other => Ok(hex(text.as_bytes())),
             Shape::Text => {
                 if !text.starts_with("\\x") && text.contains('\\') {
-                    self.warn(
-                        "a bytea, which reads the backslashes of a text as escapes. To keep them, convert it to bytes",
-                    );
+                    self.guesses.add(Doubt::BYTEA_ESCAPES, "a bytea, which reads the backslashes of a text as escapes");
                 }
                 Err(Stays)
             }
@@ -220,37 +221,37 @@ impl Writer<'_> {
     }
 
     /// Postgres skips brackets in a date or a time, and guesses what its numbers mean.
-    fn moment(&self, text: &str) -> Result<String, Unwritten> {
+    fn moment(&mut self, text: &str) -> Result<String, Unwritten> {
         if self.timedeltas.or(self.deltas).is_some() {
             return Err(Refused("a duration is no date or time. Add it to one, or make the column an interval"));
         }
         if self.column.form == Form::Date {
             let date = text.trim().trim_start_matches('[').as_bytes();
             let digits = date.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            let has_year = || text.split([',', ']']).nth(2).is_some_and(|year| year.trim().len() == 4);
             match (digits, &date[digits..]) {
                 (9.., [] | [b'.' | b']', ..]) => {
                     return Err(Refused("a number that counts from an epoch has no unit. Convert it to a date or a time"));
                 }
-                (1..=2, [b',', ..]) if text.starts_with('[') => {
+                (1..=2, [b',', ..]) if text.starts_with('[') && !has_year() => {
                     return Err(Refused("a list for a date must begin with the year. Convert it to a date"));
                 }
-                (1..=2, [_, b'0'..=b'9', ..]) => self.warn(
-                    "given dates that do not begin with the year, so the server's DateStyle decides which number is the \
-                     month. Parse them, or write them as `2026-12-31`",
-                ),
+                (1..=2, [b',', ..] | [_, b'0'..=b'9', ..]) => self.guesses.add(Doubt::DAY_OR_MONTH, "given dates that do not begin with the year, so the server's DateStyle decides which number is the \
+                     month"),
                 _ => {}
             }
         } else if is_numbers(text) {
-            self.warn("a time, which reads the number 1230 as 12:30. Convert a count of seconds to a time");
+            self.guesses.add(Doubt::NUMBER_AS_TIME, "a time, which reads the number 1230 as 12:30");
         }
         let drops_offset = |of: Type| self.column.types.contains(&of.oid()) && has_offset(text);
         if drops_offset(Type::TIMESTAMP) {
-            self.warn(
-                "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets. Make it a \
-                 timestamptz, or convert the values to UTC",
+            self.guesses.add(
+                Doubt::DROPPED_OFFSET,
+                "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets",
             );
         } else if drops_offset(Type::TIME) {
-            self.warn("a time without a zone, so Postgres drops the offsets of its values. Make it a timetz");
+            self.guesses
+                .add(Doubt::DROPPED_OFFSET, "a time without a zone, so Postgres drops the offsets of its values");
         }
         // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
         match text.split_once('[') {

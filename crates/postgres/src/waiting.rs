@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 
+use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::RecordView;
+use millpond_connector::{Doubt, Error, Result};
 
 use crate::options::Options;
-use crate::parts::{Part, Plan, Source, Target, ambiguous};
+use crate::parts::{Part, Plan, Source, Target};
 use crate::rows::{NULL, note};
 use crate::table::Column;
-use crate::values::{self, Form};
+use crate::values::{self, Form, Guesses};
 
 /// Names of columns without a name, as in the key of a record. Postgres allows 1,600 columns.
 const WITHOUT_NAMES: &[u8] = &[0; 1600];
@@ -60,7 +62,12 @@ impl Waiting {
     }
 
     /// Removes all rows, and returns them for one `COPY` after the other.
-    pub(crate) fn take(&mut self, columns: &[Column], options: &Options) -> Result<Vec<(Target, Vec<u8>)>, String> {
+    pub(crate) fn take(
+        &mut self,
+        columns: &[Column],
+        options: &Options,
+        doubts: &Doubts,
+    ) -> Result<Vec<(Target, Vec<u8>)>> {
         let runs = std::mem::take(&mut self.runs);
         self.clear();
         let (mut numbers, mut records) = (HashMap::new(), Vec::new());
@@ -76,56 +83,55 @@ impl Waiting {
             Plan::new(record, &known, columns, options).is_ok_and(|plan| plan.columns_of_values() != *written)
         };
         if known != self.known && self.assumed.iter().any(has_moved) {
-            return Err(format!(
+            return Err(Error::configuration(format!(
                 "a None was written as one column of table {}, but stands for a tuple or a struct, so the values after it are \
                  in the wrong columns: correct those rows, and name the columns of all values without a name with `columns`",
                 options.table
-            ));
+            )));
         }
         self.known = known;
         let plans = records.iter().map(|record| Plan::new(record, &self.known, columns, options));
-        let plans = plans.collect::<Result<Vec<_>, _>>()?;
-        for (&parts, &number) in &numbers {
-            let alike = || runs.iter().filter(|run| (&run.names, &run.layout) == parts);
-            if plans[number].alternatives.iter().any(|other| alike().all(|run| run.may_be_for(other, columns))) {
-                return Err(ambiguous(&options.table));
-            }
-        }
-        if self.assumed.is_empty() && plans.iter().any(|plan| plan.is_assumed) {
-            tracing::warn!(
-                table = options.table,
-                "a None of an unknown type is written as one column. If it stands for a struct, the values after it \
-                 are in the wrong columns: name the columns of all values without a name with `columns`"
-            );
-        }
+        let plans = plans.collect::<Result<Vec<_>, _>>().map_err(Error::configuration)?;
+        let plan_of = |run: &Run| &plans[numbers[&(&run.names, &run.layout)]];
+        let guessed = runs.iter().filter(|run| plan_of(run).is_assumed).flat_map(|run| &run.rows);
+        doubts.raise(
+            Doubt::UNTYPED_NONE,
+            guessed.filter(|byte| **byte == b'\n').count() as u64,
+            format_args!(
+                "a record has a None that may stand for one column of table {} or for several. Unless it is one, the values \
+                 after it get the wrong columns",
+                options.table
+            ),
+        )?;
         let assumed = records.into_iter().zip(&plans).filter(|(_, plan)| plan.is_assumed);
         let room = MOST_ASSUMED - self.assumed.len();
         self.assumed.extend(assumed.take(room).map(|(record, plan)| (record, plan.columns_of_values())));
         let mut copies: Vec<(Target, Vec<u8>)> = Vec::new();
+        let mut guesses = vec![Guesses::default(); columns.len()];
         for run in &runs {
-            let plan = &plans[numbers[&(&run.names, &run.layout)]];
+            let plan = plan_of(run);
             // In an upsert, the last of several rows with the same key counts, so their order must be kept.
             let first = if options.upsert.is_some() { copies.len().saturating_sub(1) } else { 0 };
             let at = (first..copies.len()).find(|at| copies[*at].0 == plan.target).unwrap_or_else(|| {
                 copies.push((plan.target.clone(), Vec::new()));
                 copies.len() - 1
             });
-            run.write(plan, &options.table, columns, &mut copies[at].1)?;
+            run.write(plan, &options.table, columns, &mut guesses, &mut copies[at].1).map_err(Error::configuration)?;
         }
+        guesses.iter().zip(columns).try_for_each(|(guesses, column)| guesses.raise(doubts, &column.name))?;
         Ok(copies)
     }
 }
 
 impl Run {
-    /// Returns whether all rows could have these values in these columns.
-    fn may_be_for(&self, places: &[(usize, usize)], columns: &[Column]) -> bool {
-        self.rows.split_inclusive(|byte| *byte == b'\n').all(|row| {
-            let texts: Vec<&[u8]> = row.split(|byte| b"\t\n".contains(byte)).collect();
-            places.iter().all(|(value, column)| values::may_be_for(texts[*value], &columns[*column]))
-        })
-    }
-
-    fn write(&self, plan: &Plan, table: &str, columns: &[Column], out: &mut Vec<u8>) -> Result<(), String> {
+    fn write(
+        &self,
+        plan: &Plan,
+        table: &str,
+        columns: &[Column],
+        guesses: &mut [Guesses],
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         let targets = || plan.sources.iter().zip(plan.target.filled.iter().map(|at| &columns[*at]));
         let is_plain = |(source, column): (&Source, &Column)| {
             matches!(source, Source::Value(_)) && column.form == Form::Plain && !column.is_array
@@ -149,18 +155,20 @@ impl Run {
             for (number, (source, column)) in targets().enumerate() {
                 out.extend((number > 0).then_some(b'\t'));
                 let refused = |why| format!("cannot write to column `{}` of table {table}: {why}", column.name);
+                let guesses = &mut guesses[plan.target.filled[number]];
                 match *source {
                     Source::Null => out.extend_from_slice(NULL),
                     Source::Delta(at) => {
                         let pair = [b"[", texts[at], b",", texts[at + 1], b"]"].concat();
-                        values::write(&pair, &[note::mark::LIST, note::mark::DELTA], column, out).map_err(refused)?;
+                        values::write(&pair, &[note::mark::LIST, note::mark::DELTA], column, guesses, out)
+                            .map_err(refused)?;
                     }
                     Source::Value(at) => {
                         letters.clear();
                         letters.extend(marks.clone().filter(|mark| usize::from(mark.1) == at).map(|mark| mark.2));
                         // Without a note, any value may be a list.
                         letters.extend(self.layout.is_empty().then_some(note::mark::LIST));
-                        values::write(texts[at], &letters, column, out).map_err(refused)?;
+                        values::write(texts[at], &letters, column, guesses, out).map_err(refused)?;
                     }
                 }
             }

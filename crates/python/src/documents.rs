@@ -46,7 +46,7 @@ pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Resul
 
 /// The parser in Python raises an exception for a malformed record, so that `split_errors` covers it.
 pub(crate) fn marked(record: &RecordRef<'_>, reason: &str) -> Datum {
-    let value = record.text().map_or_else(|_| record.value().map_or(Token::Null, Token::Bytes), Token::Text);
+    let value = record.utf8().map_or_else(|_| record.value().map_or(Token::Null, Token::Bytes), Token::Text);
     compose(MALFORMED, &[value.into(), reason.into()])
 }
 

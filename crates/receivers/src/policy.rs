@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 
 pub(crate) type Handle = millpond_local::ReceiverHandle<OwnedRecord>;
 
@@ -66,9 +66,25 @@ pub(crate) fn gap(handle: &Handle, policy: DataLoss, what: impl Display) -> Resu
     lose(handle, policy, "on_data_loss", what)
 }
 
+/// Reports that records may be missing, or come twice.
+pub(crate) fn unknown_position(handle: &Handle, what: impl Display) {
+    handle.doubts().note(Doubt::UNKNOWN_POSITION, 1, &what);
+    handle.report_error(what);
+}
+
 /// Applies `on_large_record`.
-pub(crate) fn too_large(handle: &Handle, policy: DataLoss, what: impl Display) -> Result<()> {
-    lose(handle, policy, "on_large_record", what)
+pub(crate) fn too_large(handle: &Handle, policy: Option<DataLoss>, what: impl Display) -> Result<()> {
+    lose(handle, or_doubt(handle, policy, Doubt::LARGE_RECORD, &what)?, "on_large_record", what)
+}
+
+/// Returns the policy that the program has chosen. Without one, skipping is a doubt.
+pub(crate) fn or_doubt(
+    handle: &Handle,
+    chosen: Option<DataLoss>,
+    doubt: Doubt,
+    what: impl Display,
+) -> Result<DataLoss> {
+    chosen.map_or_else(|| handle.doubts().raise(doubt, 1, what).map(|()| DataLoss::Skip), Ok)
 }
 
 fn lose(handle: &Handle, policy: DataLoss, setting: &str, what: impl Display) -> Result<()> {
@@ -90,7 +106,7 @@ pub(crate) fn size(record: &OwnedRecord) -> usize {
 }
 
 /// Stores records durably, in groups that the log takes. Stores none if a large one stops the pipeline.
-pub(crate) fn store_all(handle: &Handle, records: Vec<OwnedRecord>, on_large: DataLoss) -> Result<()> {
+pub(crate) fn store_all(handle: &Handle, records: Vec<OwnedRecord>, on_large: Option<DataLoss>) -> Result<()> {
     for bytes in records.iter().map(size).filter(|bytes| *bytes > RECORD_LIMIT_BYTES) {
         too_large(handle, on_large, format_args!("a record of {bytes} bytes is larger than 3 MiB"))?;
     }

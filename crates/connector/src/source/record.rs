@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lookup::{Answer, Answered};
 use super::{FedRecord, MalformedRecord};
+use crate::doubt::Doubt;
 use crate::error::BoxError;
 use crate::rules::Rules;
 
@@ -200,11 +201,21 @@ impl<'a> RecordRef<'a> {
     /// # Errors
     /// If the record has no value, or the value is not valid UTF-8.
     pub fn text(&self) -> Result<&'a str, BoxError> {
-        let value = self.value.ok_or("it has no value")?;
-        if value.first() == Some(&0) && !self.hint().is_empty() {
-            static WARNING: std::sync::Once = std::sync::Once::new();
-            WARNING.call_once(|| tracing::warn!("a record of {} is read as text{REGISTRY_HINT}", self.topic));
+        let text = self.utf8()?;
+        if text.starts_with('\0') && !self.hint().is_empty() {
+            Doubt::SCHEMA_ID_AS_TEXT.raise(format_args!(
+                "a record of {} is read as text. It begins with zero bytes, like the id of a schema",
+                self.topic
+            ))?;
         }
+        Ok(text)
+    }
+
+    /// Like [`text`](Self::text), without a doubt, for a record that is known to be malformed.
+    #[doc(hidden)]
+    #[inline]
+    pub fn utf8(&self) -> Result<&'a str, BoxError> {
+        let value = self.value.ok_or("it has no value")?;
         std::str::from_utf8(value).map_err(|error| format!("not UTF-8: {error}").into())
     }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::cluster::RIVAL_LIMIT;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::doubt::Doubts;
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, TopicReader, deadline};
@@ -15,7 +16,7 @@ use crate::commands;
 use crate::error::{failed, grant, kind_of, stops_reader};
 use crate::limits::Limits;
 use crate::native::{NewTopic, Right, TopicInfo, TopicSettings};
-use crate::purpose::{Chosen, Purpose, TASK_TOPIC};
+use crate::purpose::{Chosen, Purpose};
 use crate::settings::Settings;
 
 /// Number of offsets in which the newest records are looked for first, and the factor by which it grows.
@@ -166,25 +167,18 @@ impl OwnTopic {
         };
         // An empty topic is not read, so this would show only after a crash.
         self.require(Right::Read, topic)?;
+        // Several sinks and tasks share the topic, so it is a place of its own.
+        let raise = |detail| Doubts::here().at(&**topic).raise(Doubt::UNSAFE_OWN_TOPIC, 1, detail);
         if let Some((wrong, right)) = purpose.faults(&settings, &self.chosen) {
             let command = commands::alter(&self.brokers, topic, &right);
-            let what = format!(
-                "{name} {topic} has {wrong}. Accept that with own_topic_setting() on a KafkaConnection, or run: {command}"
-            );
-            // A refusal must not stop an application that works. Only a task without a plan has never run.
-            if self.purpose.name == TASK_TOPIC.name && self.watermarks(Isolation::Uncommitted)?.1 == 0 {
-                return Err(Error::configuration(what));
-            }
-            tracing::warn!("{what}");
+            raise(format!("{name} {topic} has {wrong}. `{command}` corrects that"))?;
         }
         if found.replicas < replicas && self.chosen.replicas.is_none() {
-            tracing::warn!(
-                topic,
-                "the {name} has {} replicas, but the output has {replicas}: if all its brokers are down, \
-                 nothing can be committed, and if their disks fail, its records are lost. Add replicas to it \
-                 (kafka-reassign-partitions.sh)",
+            raise(format!(
+                "{name} {topic} has {} replicas, but the output has {replicas}: if all its brokers are down, nothing can be \
+                 committed, and if their disks fail, its records are lost. kafka-reassign-partitions.sh adds replicas",
                 found.replicas
-            );
+            ))?;
         }
         Ok(())
     }

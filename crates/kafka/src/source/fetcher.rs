@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millpond_connector::clock::Clock;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::log::{BlockLog, Budget};
 use millpond_connector::source::partitioned::run::{Buffer, Lease};
 use millpond_connector::source::{BlockId, SourceEvents};
@@ -69,6 +70,7 @@ pub(crate) struct Task {
     pub(crate) answers: Arc<Answers>,
     pub(crate) blocks: BlockLog,
     pub(crate) events: SourceEvents,
+    pub(crate) doubts: Doubts,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
 }
 

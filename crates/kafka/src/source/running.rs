@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use millpond_connector::doubt::Doubts;
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::lookup::Lookups;
 use millpond_connector::source::partitioned::limits::Limits;
@@ -115,6 +116,7 @@ impl Running {
             answers: Arc::clone(&running.answers),
             blocks: start.blocks.clone(),
             events: start.events.clone(),
+            doubts: Doubts::here(),
             metrics: Arc::clone(metrics),
         };
         let thread = if options.keep_records_in_log && !first_start {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_connector::cluster::{Shuffle, Shuffled, Tail, Task, TaskLog, Visit};
+use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::Sink;
 use millpond_connector::source::{PartitionPosition, RecordRef};
 use millpond_connector::{Error, ErrorKind, Result};
@@ -24,17 +25,25 @@ pub(super) struct KafkaTaskLog {
     task: Task,
     topic: Mutex<Option<OwnTopic>>,
     tails: Tails,
+    doubts: Doubts,
     /// The topics that have yet to be created, before the first sink starts.
     shuffles: Mutex<Vec<String>>,
 }
 
 impl KafkaTaskLog {
-    pub(super) fn new(options: &Options, clients: &Arc<dyn Cluster>, tails: &Tails, task: Task) -> Self {
+    pub(super) fn new(
+        options: &Options,
+        clients: &Arc<dyn Cluster>,
+        tails: &Tails,
+        task: Task,
+        doubts: Doubts,
+    ) -> Self {
         let options = Options { task: Some(task.clone()), ..options.clone() };
         KafkaTaskLog {
             options,
             clients: Arc::clone(clients),
             task,
+            doubts,
             topic: Mutex::default(),
             tails: Arc::clone(tails),
             shuffles: Mutex::default(),
@@ -48,7 +57,8 @@ impl KafkaTaskLog {
         let topic = self.connected(&mut known)?;
         let mut shuffles = self.shuffles.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(shuffle) = shuffles.last() {
-            topic.create_other(&SHUFFLE_TOPIC, &place(shuffle.clone(), &self.task)?, self.replicas(topic))?;
+            let place = place(shuffle.clone(), &self.task)?;
+            self.doubts.run(|| topic.create_other(&SHUFFLE_TOPIC, &place, self.replicas(topic)))?;
             shuffles.pop();
         }
         work(topic)
@@ -75,7 +85,7 @@ impl KafkaTaskLog {
         let place_of = place(topic, &self.task)?;
         let (topic, _) =
             OwnTopic::connect(purpose, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
-        topic.create(self.replicas(&topic))?;
+        self.doubts.run(|| topic.create(self.replicas(&topic)))?;
         Ok(topic)
     }
 

@@ -7,6 +7,7 @@ use super::encode::Content;
 use super::positions;
 use super::ticket::Ticket;
 use millpond_connector::clock::Clock;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::SourceEvents;
 
@@ -17,6 +18,7 @@ pub(crate) struct IntakeContext {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) log: BlockLog,
     pub(crate) events: SourceEvents,
+    pub(crate) doubts: Doubts,
 }
 
 /// Records that are stored together.

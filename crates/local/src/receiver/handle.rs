@@ -11,6 +11,7 @@ use super::encode::{Encoder, RawValues};
 use super::intake::Intake;
 use super::lifecycle::Lifecycle;
 use super::positions::RECEIVER;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Stores the records of a [`Receiver`](super::Receiver). Can be cloned and used from any thread.
@@ -257,6 +258,12 @@ impl<T> ReceiverHandle<T> {
             self.outside.events.fatal(error);
             self.lifecycle.stop(Some(self.incarnation));
         }
+    }
+
+    /// Returns the doubts of the source. Pass a refusal to [`fail`](Self::fail).
+    #[doc(hidden)]
+    pub fn doubts(&self) -> &Doubts {
+        &self.outside.doubts
     }
 
     fn report(&self, message: impl fmt::Display) {

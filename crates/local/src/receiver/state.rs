@@ -19,6 +19,7 @@ use super::rate::RateLimiter;
 use super::sequences::{Push, Sequences};
 use super::ticket::{SharedResult, Ticket};
 use super::tracker::{Tracker, Waiting};
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart};
 use millpond_connector::time::BatchTime;
@@ -110,6 +111,7 @@ impl State {
             clock: Arc::clone(&start.clock),
             log: start.blocks.clone(),
             events: start.events.clone(),
+            doubts: Doubts::here(),
         });
         self.phase = Phase::Open;
         Ok(())

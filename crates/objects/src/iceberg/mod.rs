@@ -15,9 +15,10 @@ mod metadata;
 
 use std::path::Path;
 
+use millpond_connector::doubt::Doubts;
 use millpond_connector::files::FileStore;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -100,6 +101,7 @@ struct IcebergLog {
     definition: Definition,
     metadata: Metadata,
     files: ObjectFiles,
+    doubts: Doubts,
 }
 
 /// Creates the table if it is missing, because only the catalog knows its location.
@@ -111,7 +113,7 @@ fn open(settings: &Iceberg, definition: &Definition, shape: &Shape) -> Result<Bo
     };
     let files = ObjectFiles::at(metadata::url_of(metadata.location()));
     let files = settings.storage.iter().fold(files, |files, (key, value)| files.setting(key, value));
-    Ok(Box::new(IcebergLog { catalog, definition: definition.clone(), metadata, files }))
+    Ok(Box::new(IcebergLog { catalog, definition: definition.clone(), metadata, files, doubts: Doubts::here() }))
 }
 
 impl Log for IcebergLog {
@@ -141,6 +143,13 @@ impl Log for IcebergLog {
 
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
         let (table, plan) = (&self.metadata.0, self.metadata.plan(&self.definition, commit.shape)?);
+        for column in self.metadata.added_again(&plan, !commit.files.is_empty()) {
+            let detail = format!("column `{column}` was dropped, and the records still have its field");
+            let raised = self.doubts.part(&column).raise(Doubt::DROPPED_COLUMN, 1, detail);
+            // The thread that ships would retry an error of the configuration.
+            let kind = if commit.files.is_empty() { ErrorKind::Configuration } else { ErrorKind::Restore };
+            raised.map_err(|refusal| Error::new(kind, refusal.to_string()))?;
+        }
         let (snapshot, written) = NewSnapshot::write(&self.files, &self.metadata, &plan, commit.files)?;
         let requirements = json!([
             {"type": "assert-table-uuid", "uuid": table["table-uuid"]},
@@ -151,12 +160,6 @@ impl Log for IcebergLog {
         ]);
         let mut updates = Vec::new();
         if table["last-column-id"] != plan.last_id {
-            if !commit.files.is_empty() {
-                tracing::warn!(
-                    table = self.metadata.location(),
-                    "a column was dropped, and is added again: remove its field"
-                );
-            }
             updates.push(json!({"action": "add-schema", "schema": plan.schema, "last-column-id": plan.last_id}));
             updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
         }

@@ -1,7 +1,6 @@
 //! Converts texts and milliseconds into the decimals, dates, times and UUIDs of a table, also inside lists, maps and structs.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Date32Type, Decimal128Type, Int64Type, Time64MicrosecondType, TimestampMicrosecondType};
@@ -11,7 +10,8 @@ use arrow_array::{
 };
 use arrow_schema::{DataType, Field, FieldRef};
 use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::doubt::Doubts;
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use uuid::Uuid;
 
 use super::decimal::decimal;
@@ -105,8 +105,11 @@ impl Conversion<'_> {
             }),
             _ if column.data_type().is_integer() => {
                 let values = column.as_primitive::<Int64Type>().values();
-                if !self.is_committed && values.iter().any(|ms| LIKE_SECONDS.contains(ms)) {
-                    warn_of_seconds(self.name);
+                if !self.is_committed
+                    && let count @ 1.. = values.iter().filter(|ms| LIKE_SECONDS.contains(ms)).count()
+                {
+                    let detail = format!("column `{}` takes milliseconds, and gets a time in 1970", self.name);
+                    Doubts::here().part(self.name).raise(Doubt::SECONDS_AS_TIMESTAMP, count as u64, detail)?;
                 }
                 self.each::<TimestampMicrosecondType>(column, "a time in ms", &|row| {
                     let ms = column.as_primitive::<Int64Type>().value(row);
@@ -174,14 +177,6 @@ impl Conversion<'_> {
         }
         let values = PrimitiveArray::<A>::new(values.into(), column.nulls().cloned());
         Ok(Arc::new(values.with_data_type(self.to.data_type().clone())))
-    }
-}
-
-/// Warns once for each name.
-fn warn_of_seconds(column: &str) {
-    static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if WARNED.lock().is_ok_and(|mut warned| warned.insert(column.into())) {
-        tracing::warn!("column `{column}` takes milliseconds, and gets a time in 1970. Multiply seconds by 1000");
     }
 }
 

@@ -92,7 +92,7 @@ pub struct PostgresSource {
     slot: Option<String>,
     publication: Option<String>,
     skipped_columns: Vec<String>,
-    on_data_loss: DataLoss,
+    on_data_loss: Option<DataLoss>,
     range_rows: usize,
     transaction_limit_bytes: u64,
 }
@@ -114,7 +114,7 @@ impl PostgresSource {
             slot: None,
             publication: None,
             skipped_columns: Vec::new(),
-            on_data_loss: DataLoss::Skip,
+            on_data_loss: None,
             range_rows: 10_000,
             transaction_limit_bytes: 256 << 20,
         }
@@ -138,7 +138,7 @@ impl PostgresSource {
     pub fn tables<T: Into<String>>(connection: impl Into<String>, tables: impl IntoIterator<Item = T>) -> Self {
         let tables: Arc<[String]> = tables.into_iter().map(Into::into).collect();
         let single = Self::table(connection, tables.join(", "));
-        PostgresSource { tables, is_list: true, on_data_loss: DataLoss::Stop, ..single }
+        PostgresSource { tables, is_list: true, on_data_loss: Some(DataLoss::Stop), ..single }
     }
 
     /// Names the replication slot: up to 63 lowercase letters, digits and underscores. Each source needs its own. Default:
@@ -167,15 +167,15 @@ impl PostgresSource {
     }
 
     /// What to do if changes are gone, for example with a lost slot. Default: [`DataLoss::Skip`], which reports the gap as an
-    /// error and copies the table again. After [`tables`](Self::tables), the default is [`DataLoss::Stop`].
+    /// error and copies the table again. After [`tables`](Self::tables) and in edition 2, the default is [`DataLoss::Stop`].
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
-        self.on_data_loss = policy;
+        self.on_data_loss = Some(policy);
         self
     }
 
     /// Whether to copy a table again when its rows change outside the log: by a new column with a default, a new type, a renamed
     /// value of an enum, or an attached, removed or truncated partition. No change is lost meanwhile. With `false`, the source
-    /// only reports it. Default: `true` for partitioned tables and after [`tables`](Self::tables), otherwise `false`.
+    /// only reports it. Default: `true` in edition 2, for partitioned tables and after [`tables`](Self::tables), otherwise `false`.
     pub fn follow_rewrites(mut self, follows: bool) -> Self {
         self.follows_rewrites = Some(follows);
         self

@@ -3,7 +3,7 @@
 //! The source acknowledges only stored positions. A slot that is ahead of the stored position therefore has another reader.
 
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_identifier;
 
 use super::catalog::{Server, Table};
@@ -98,11 +98,13 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
 
 /// Fails unless the program accepts gaps.
 fn report_gap(server: &Server<'_>, handle: &Handle, gap: &str) -> Result<()> {
-    if server.source.on_data_loss == DataLoss::Stop {
+    if server.source.on_data_loss == Some(DataLoss::Stop) {
         let what = format!("{gap}. To copy the table again, start with on_data_loss(DataLoss::Skip)");
         return Err(Error::new(ErrorKind::Restore, what));
     }
-    tracing::error!("{gap}");
+    if server.source.on_data_loss.is_none() {
+        handle.doubts().raise(Doubt::LOST_CHANGES, 1, gap)?;
+    }
     // The number of lost changes is unknown.
     handle.report_loss(1, format_args!("{gap}. The table is copied again"));
     Ok(())

@@ -1,9 +1,9 @@
 //! Converts values from Postgres's text format. The Rust type decides how, so domains and types of extensions work too.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::sync::Mutex;
 
+use millpond_connector::Doubt;
+use millpond_connector::doubt::Doubts;
 use millpond_connector::json::Documents;
 use millpond_connector::rules::Rules;
 use serde::de::value::{MapAccessDeserializer, SeqDeserializer};
@@ -109,15 +109,16 @@ impl<'a> Field<'a> {
 
     /// Returns the text for a field that is a number. Bits count as decimal digits, because stored keys depend on that.
     fn digits(&self) -> Result<&'a str> {
-        static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-        let is_new = || WARNED.lock().is_ok_and(|mut warned| warned.insert(self.name.into()));
-        let text = self.text()?;
-        if self.is(&[Type::BIT, Type::VARBIT]) && text.len() > 1 && is_new() {
-            tracing::warn!(
-                "column {} has bits, which a number takes as decimal digits: 0101 is 101. To get 5, read them into a \
-                 String, and call from_str_radix",
-                self.name
-            );
+        let (name, text) = (self.name, self.text()?);
+        if self.is(&[Type::BIT, Type::VARBIT]) && text.len() > 1 {
+            Doubts::here()
+                .part(name)
+                .raise(
+                    Doubt::BITS_AS_DIGITS,
+                    1,
+                    format_args!("column {name} has bits, which a number takes as decimal digits"),
+                )
+                .map_err(Error::custom)?;
         }
         Ok(text)
     }

@@ -14,6 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
+use crate::harness::Way;
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) id: i64,
@@ -74,8 +76,12 @@ pub(crate) fn table(changes: DStream<'_, Change<Order>>) -> MaterializedTable<'_
 }
 
 pub(crate) fn open(place: &Path, source: PostgresSource, errors: Errors) -> StreamingContext {
+    open_with(Way::Without, place, source, errors)
+}
+
+pub(crate) fn open_with(way: Way, place: &Path, source: PostgresSource, errors: Errors) -> StreamingContext {
     let builder = StreamingContext::builder("shop").directory(place.join("pond")).listener(errors).partitions(2);
-    let context = builder.batch_interval(milliseconds(200)).checkpoint_interval(seconds(1)).open(|graph| {
+    let context = way.apply(builder).batch_interval(milliseconds(200)).checkpoint_interval(seconds(1)).open(|graph| {
         let changes = graph.source("orders", source.changes::<Order>().restart_delay(milliseconds(200)));
         changes.clone().sink("changes", FileSink::json(place.join("changes")));
         table(changes).differences().sink("differences", FileSink::json(place.join("differences")));

@@ -11,13 +11,17 @@ const ENUM: &str = "CREATE TYPE state AS ENUM ('new'); CREATE DOMAIN wrapped AS 
 const RENAME: &str = "ALTER TYPE state RENAME VALUE 'new' TO 'open'";
 
 #[test]
-fn a_table_with_children_is_refused_unless_only_its_own_rows_are_wanted() {
+fn a_new_child_table_is_a_doubt_unless_only_the_own_rows_are_wanted() {
     let shop = Shop::with(ROWS);
     let source = |table| PostgresSource::table(shop.connection(), table);
-    shop.copied(source("orders")).stop_gracefully().unwrap();
-    shop.sql("CREATE TABLE child () INHERITS (orders); DELETE FROM orders WHERE id = 2");
-    assert_says(&shop.refusal(source("orders")), "name it `ONLY orders`");
-    shop.await_change(&shop.start(source("ONLY orders")), "delete 2");
+    let running = shop.copied(source("orders"));
+    shop.sql("CREATE TABLE child () INHERITS (orders)");
+    until("the doubt", || running.doubts().iter().any(|raised| raised.doubt == Doubt::CHILD_TABLES));
+    running.stop_gracefully().unwrap();
+    shop.sql("DELETE FROM orders WHERE id = 2");
+    let running = shop.start(source("ONLY orders"));
+    shop.await_change(&running, "delete 2");
+    assert_eq!(running.doubts(), []);
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub struct FlumeSource {
     certificate: Option<Certificate>,
     idle_limit: Duration,
     connections_limit: usize,
-    on_large: DataLoss,
+    on_large: Option<DataLoss>,
 }
 
 /// PEM files.
@@ -72,7 +72,7 @@ impl FlumeSource {
             certificate: None,
             idle_limit: Duration::from_secs(10 * 60),
             connections_limit: 100,
-            on_large: DataLoss::Skip,
+            on_large: None,
         }
     }
 
@@ -115,7 +115,8 @@ impl FlumeSource {
         self
     }
 
-    /// Sets what happens to an event over 3 MiB. Default: [`DataLoss::Skip`].
+    /// Sets what happens to an event over 3 MiB.
+    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
     ///
     /// ```
     /// # use millpond::receivers::FlumeSource;
@@ -123,7 +124,7 @@ impl FlumeSource {
     /// let source = FlumeSource::listen("0.0.0.0:4141").on_large_record(DataLoss::Stop).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = policy;
+        self.on_large = Some(policy);
         self
     }
 

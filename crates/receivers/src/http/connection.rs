@@ -117,9 +117,12 @@ impl Client {
         self.access.granted();
         if let Position::Time(since_ms) = last {
             let (since, now) = (BatchTime::from_ms(since_ms), BatchTime::from_ms(now_ms()));
-            handle.report_error(format_args!(
-                "events from {since} to {now} may be missing: there was no connection, and this stream has no ids"
-            ));
+            policy::unknown_position(
+                handle,
+                format_args!(
+                    "events from {since} to {now} may be missing: there was no connection, and this stream has no ids"
+                ),
+            );
         }
         let mut parser =
             Parser::new(has_fields, if let Position::Id(id) = last { Some(id) } else { None }, RECORD_LIMIT_BYTES);
@@ -186,7 +189,8 @@ impl Group<'_> {
             }
             Item::Id => {}
             Item::TooLarge => policy::too_large(self.handle, self.options.on_large, "an event is larger than 3 MiB")?,
-            Item::UnusableId => self.handle.report_error(
+            Item::UnusableId => policy::unknown_position(
+                self.handle,
                 "an id has a control character or more than 8 KiB, and is ignored: its event may come twice",
             ),
         }

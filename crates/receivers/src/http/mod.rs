@@ -32,7 +32,7 @@ pub struct HttpSource {
     url: String,
     headers: Vec<(String, String)>,
     idle_limit: Duration,
-    on_large: DataLoss,
+    on_large: Option<DataLoss>,
 }
 
 crate::decoders!(HttpSource, HttpReceiver);
@@ -40,12 +40,7 @@ crate::decoders!(HttpSource, HttpReceiver);
 impl HttpSource {
     /// Creates a source of the events at `url`. Does not connect.
     pub fn get(url: impl Into<String>) -> Self {
-        HttpSource {
-            url: url.into(),
-            headers: Vec::new(),
-            idle_limit: Duration::from_secs(90),
-            on_large: DataLoss::Skip,
-        }
+        HttpSource { url: url.into(), headers: Vec::new(), idle_limit: Duration::from_secs(90), on_large: None }
     }
 
     /// Adds a header to the request, such as `authorization`.
@@ -72,7 +67,8 @@ impl HttpSource {
         self
     }
 
-    /// Sets what happens to an event over 3 MiB. Default: [`DataLoss::Skip`].
+    /// Sets what happens to an event over 3 MiB.
+    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
     ///
     /// ```
     /// # use millpond::receivers::HttpSource;
@@ -80,7 +76,7 @@ impl HttpSource {
     /// let source = HttpSource::get("https://api.example/stream").on_large_record(DataLoss::Stop).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = policy;
+        self.on_large = Some(policy);
         self
     }
 

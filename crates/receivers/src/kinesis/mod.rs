@@ -45,7 +45,7 @@ pub struct KinesisSource {
     settings: Vec<(String, String)>,
     start: Start,
     on_loss: DataLoss,
-    on_large: DataLoss,
+    on_large: Option<DataLoss>,
     record_limit_bytes: usize,
     concurrent_reads: usize,
 }
@@ -72,7 +72,7 @@ impl KinesisSource {
             settings,
             start: Start::Oldest,
             on_loss: DataLoss::Stop,
-            on_large: DataLoss::Skip,
+            on_large: None,
             record_limit_bytes: RECORD_LIMIT_BYTES,
             concurrent_reads: 32,
         }
@@ -120,7 +120,8 @@ impl KinesisSource {
         self
     }
 
-    /// Sets what happens to a record over [`record_limit_bytes`](Self::record_limit_bytes). Default: [`DataLoss::Skip`].
+    /// Sets what happens to a record over [`record_limit_bytes`](Self::record_limit_bytes).
+    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
     ///
     /// ```
     /// # use millpond::receivers::KinesisSource;
@@ -128,7 +129,7 @@ impl KinesisSource {
     /// let source = KinesisSource::stream("orders").on_large_record(DataLoss::Stop).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = policy;
+        self.on_large = Some(policy);
         self
     }
 

@@ -153,7 +153,10 @@ impl Shard {
         let what = format!("records of shard {} of stream {} may have expired unread", self.id, stream.api.name);
         let Some(since) = self.position.complete_ms.map(BatchTime::from_ms) else {
             // Every idle shard looks like this after an upgrade.
-            self.handle.report_error(format_args!("{what}: its last record is gone, and its position has no time"));
+            policy::unknown_position(
+                &self.handle,
+                format_args!("{what}: its last record is gone, and its position has no time"),
+            );
             return Ok(());
         };
         let hours = stream.api.retention_hours()?;

@@ -31,8 +31,8 @@ pub struct MqttSource {
     url: String,
     client_id: String,
     topics: Vec<String>,
-    on_loss: DataLoss,
-    on_large: DataLoss,
+    on_loss: Option<DataLoss>,
+    on_large: Option<DataLoss>,
 }
 
 crate::decoders!(MqttSource, MqttReceiver);
@@ -49,16 +49,11 @@ impl MqttSource {
         topics: impl IntoIterator<Item = T>,
     ) -> Self {
         let topics = topics.into_iter().map(Into::into).collect();
-        MqttSource {
-            url: url.into(),
-            client_id: client_id.into(),
-            topics,
-            on_loss: DataLoss::Skip,
-            on_large: DataLoss::Skip,
-        }
+        MqttSource { url: url.into(), client_id: client_id.into(), topics, on_loss: None, on_large: None }
     }
 
-    /// Sets what happens when the broker has lost the session, and any messages in it. Default: [`DataLoss::Skip`].
+    /// Sets what happens when the broker has lost the session, and any messages in it.
+    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
     ///
     /// ```
     /// # use millpond::receivers::MqttSource;
@@ -66,11 +61,12 @@ impl MqttSource {
     /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_data_loss(DataLoss::Stop).utf8();
     /// ```
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
-        self.on_loss = policy;
+        self.on_loss = Some(policy);
         self
     }
 
-    /// Sets what happens to a message over 3 MiB. Default: [`DataLoss::Skip`].
+    /// Sets what happens to a message over 3 MiB.
+    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
     ///
     /// ```
     /// # use millpond::receivers::MqttSource;
@@ -78,7 +74,7 @@ impl MqttSource {
     /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_large_record(DataLoss::Stop).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = policy;
+        self.on_large = Some(policy);
         self
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use millpond_connector::Result;
 use millpond_connector::source::OwnedRecord;
+use millpond_connector::{Doubt, Result};
 use rumqttc::{
     Client, Connection, Event, MqttOptions, Outgoing, Packet, Publish, QoS, SubscribeFilter, SubscribeReasonCode,
 };
@@ -49,7 +49,7 @@ pub(super) fn run(source: &MqttSource, options: MqttOptions, access: &mut Access
     if !known.is_empty() && (!has_session || former_doubt.as_deref() == Some(LOST)) {
         doubt.store_batch_with_position(&[], LOST)?;
         let what = "the broker has lost the session: messages since the last connection may be missing";
-        policy::gap(handle, source.on_loss, what)?;
+        policy::gap(handle, policy::or_doubt(handle, source.on_loss, Doubt::LOST_SESSION, what)?, what)?;
         handle.forget_position()?;
         doubt.store_batch_with_position(&[], UNCONFIRMED)?;
         known.clear();
@@ -73,7 +73,6 @@ pub(super) fn run(source: &MqttSource, options: MqttOptions, access: &mut Access
         messages: Vec::new(),
         bytes: 0,
         under_way: 0,
-        has_reported: false,
         owes_retained: false,
     };
     session.receive(connection, &known, access)
@@ -92,8 +91,6 @@ struct Session<'a> {
     bytes: usize,
     /// Number of acknowledgements that are not sent yet.
     under_way: u64,
-    /// Whether a message of another topic was reported.
-    has_reported: bool,
 }
 
 impl<'a> Session<'a> {
@@ -136,10 +133,11 @@ impl<'a> Session<'a> {
             match grants.get(index) {
                 Some(SubscribeReasonCode::Success(QoS::AtMostOnce)) => {
                     is_reliable = false;
-                    self.handle.report_error(format_args!(
-                        "the broker grants only quality of service 0 for {topic}, so messages can be lost unnoticed. \
-                         Allow quality 1 (max_qos in Mosquitto)"
-                    ));
+                    let what = format!(
+                        "the broker grants only quality of service 0 for {topic}, so messages can be lost unnoticed"
+                    );
+                    self.handle.doubts().raise(Doubt::UNRELIABLE_SUBSCRIPTION, 1, &what)?;
+                    self.handle.report_error(what);
                 }
                 Some(SubscribeReasonCode::Success(_)) => {}
                 _ => {
@@ -157,11 +155,9 @@ impl<'a> Session<'a> {
 
     fn add(&mut self, message: Publish) -> Result<()> {
         let is_wanted = self.source.topics.iter().any(|filter| matches(filter, &message.topic));
-        if !is_wanted && !std::mem::replace(&mut self.has_reported, true) {
-            self.handle.report_error(format_args!(
-                "the session has messages of other topics, such as {:?}. They are dropped; to keep them, add their topics",
-                message.topic
-            ));
+        if !is_wanted {
+            let what = format!("the session has messages of other topics, such as {:?}", message.topic);
+            self.handle.doubts().raise(Doubt::UNSUBSCRIBED_MESSAGES, 1, what)?;
         }
         self.owes_retained |= message.retain && (message.dup || self.repeated.is_empty());
         let is_repeated =

@@ -69,7 +69,8 @@ impl Process {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
         let is_locked = tasks.is_alone_in_directory();
         let lock = if is_locked { Some(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?) } else { None };
-        storage.tasks.create(application, storage.count).map_err(|error| tasks.with_missing(error))?;
+        let doubts = tasks.resources.doubts.clone().unwrap_or_default();
+        doubts.run(|| storage.tasks.create(application, storage.count)).map_err(|error| tasks.with_missing(error))?;
         let log = storage.tasks.members(application)?;
         let version = storage.member.program_version.clone().map_or_else(version_of_executable, Ok)?;
         let (runtime, mut id) = (tasks.runtime.clone(), [0; 16]);

@@ -1,6 +1,6 @@
 //! Looks at the catalog from time to time, and acts on what the log does not show.
 
-use millpond_connector::Result;
+use millpond_connector::{Doubt, Result};
 
 use super::Capture;
 use crate::source::record::Kind;
@@ -9,8 +9,8 @@ use crate::source::{retry, slot};
 
 impl Capture<'_> {
     pub(super) fn check(&mut self) -> Result<()> {
-        for (at, now) in self.server.tables(self.handle)?.iter().enumerate() {
-            if now.identity != self.tables[at].identity {
+        for (at, now) in self.server.tables(self.handle, false)?.iter().enumerate() {
+            if now.identity != self.tables[at].identity || now.omits_children && !self.tables[at].omits_children {
                 return Err(retry(format!("the definition of table {} has changed", now.label)));
             }
             slot::check_publication(self.server, now, &mut self.group.position.tables[at], self.handle)?;
@@ -78,6 +78,9 @@ impl Capture<'_> {
             tracing::warn!("{text}. The table is copied again");
             self.group.position.tables[at].stale.get_or_insert(text);
             return Ok(());
+        }
+        if self.server.source.follows_rewrites.is_none() {
+            self.handle.doubts().raise(Doubt::REWRITTEN_ROWS, 1, &text)?;
         }
         self.handle.report_error(format_args!(
             "{text}. The pipeline keeps their old values. To copy the table again, stop the pipeline and drop its slot. With \

@@ -6,7 +6,6 @@ mod moves;
 mod relations;
 
 use std::collections::BTreeMap;
-use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -35,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
     let server = &Server::open(source)?;
     let mut wire = login::replication(&source.options, &server.session)?;
-    let tables = &server.tables(handle)?;
+    let tables = &server.tables(handle, true)?;
     let position = slot::resume(server, tables, &mut wire, handle)?;
     let mut capture = Capture {
         server,
@@ -49,7 +48,6 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         transaction: Transaction::default(),
         relations: BTreeMap::new(),
         findings: tables.iter().map(|_| None).collect(),
-        warnings: tables.iter().map(|_| Once::new()).collect(),
         counts_all: source.is_list || tables[0].is_partitioned,
     };
     (0..tables.len()).try_for_each(|at| capture.survey(at))?;
@@ -121,8 +119,6 @@ struct Capture<'a> {
     relations: BTreeMap<u32, Relation>,
     /// For each table, a survey that waits until the log reaches its position.
     findings: Vec<Option<(Lsn, Findings)>>,
-    /// For each table, warns of values that do not come from the log.
-    warnings: Vec<Once>,
     /// Whether the changes of other relations count too, because the next connection may capture another set of them.
     counts_all: bool,
 }

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{Doubt, Error, ErrorKind, Result};
 
 use super::ahead::Fact;
 use super::{ACKNOWLEDGE_INTERVAL, Capture};
@@ -36,13 +36,11 @@ impl Capture<'_> {
             }
             _ => {}
         }
-        self.warnings[at].call_once(|| {
-            tracing::warn!(
-                table = table.label,
-                "an update has changed a primary key, and the log omits a large value, so it is read from the table. It \
-                 can be newer than the update. Set REPLICA IDENTITY FULL to get the exact value"
-            );
-        });
+        let detail = format!(
+            "an update has changed a primary key of table {}, and the log omits a large value. The one in the table can be newer",
+            table.label
+        );
+        self.handle.doubts().raise(Doubt::MOVED_ROW_VALUE, 1, detail)?;
         complete(&row, &present)
     }
 

@@ -1,0 +1,91 @@
+//! The doubts of the sink.
+
+use std::collections::BTreeMap;
+
+use millpond::prelude::*;
+use millpond::source::channel;
+use millpond::{Datum, Result};
+use serde::Serialize;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::Database;
+use crate::harness::three_ways;
+
+/// Writes a record twice to the table `t`, which `sql` creates. Returns its distinct rows.
+fn written<T>(doubt: Doubt, place: &'static str, sql: &str, record: T) -> String
+where
+    T: Serialize + Clone + Send + Sync + 'static,
+{
+    let database = Database::with("CREATE TABLE other (n int)");
+    let rows = || database.query("SELECT DISTINCT * FROM t").trim_end_matches('\n').replace('\t', "|");
+    let run = |way: crate::harness::Way| -> Result<_> {
+        database.query(&format!("DROP TABLE IF EXISTS t, millpond_cursors; {sql}"));
+        let (directory, (pusher, source), before, record) =
+            (TempDir::new().unwrap(), channel::<u8>(), rows(), record.clone());
+        let sink = if sql.contains("KEY") { database.sink("t").upsert(["id"]) } else { database.sink("t") };
+        let builder = StreamingContext::builder("shop").directory(directory.path().join("pond"));
+        let context = way.apply(builder).batch_interval(milliseconds(20)).open(|graph| {
+            let numbers = graph.source("in", source);
+            numbers.clone().flat_map(move |_| vec![record.clone(); 2]).sink("out", sink);
+            // This sink sends the rows of both.
+            numbers.sink("second", database.sink("other"));
+            Ok(())
+        });
+        let running = context?.start()?;
+        pusher.push_blocking(1)?;
+        running.stop_gracefully().inspect_err(|_| assert_eq!(rows(), before))?;
+        Ok((running.doubts(), rows()))
+    };
+    three_ways(doubt, place, 2, run).0
+}
+
+fn value(doubt: Doubt, column: &str, value: serde_json::Value) -> String {
+    written(doubt, "out:v", &format!("CREATE TABLE t (v {column})"), BTreeMap::from([("v", value)]))
+}
+
+#[test]
+fn doubt_untyped_none() {
+    let table = "CREATE TABLE t (item text, discount int, cents int, shipped int DEFAULT 0)";
+    assert_eq!(written(Doubt::UNTYPED_NONE, "out", table, ("tea", Datum::default(), 300)), "tea||300|0");
+    let table = "CREATE TABLE t (id int PRIMARY KEY, discount int, note text); INSERT INTO t VALUES (1, 5, 'kept')";
+    assert_eq!(written(Doubt::UNTYPED_NONE, "out", table, (1, Datum::default())), "1||kept");
+}
+
+#[test]
+fn doubt_dropped_offset() {
+    assert_eq!(value(Doubt::DROPPED_OFFSET, "timestamp", json!("2026-03-01T11:00:00+01:00")), "2026-03-01 11:00:00");
+    assert_eq!(value(Doubt::DROPPED_OFFSET, "time[]", json!(["12:00 EST", "13:00Z"])), "{12:00:00,13:00:00}");
+}
+
+#[test]
+fn doubt_day_or_month() {
+    for date in [json!("03/04/2026"), json!([3, 4, 2026])] {
+        assert_eq!(value(Doubt::DAY_OR_MONTH, "date", date), "2026-03-04");
+    }
+}
+
+#[test]
+fn doubt_number_as_time() {
+    assert_eq!(value(Doubt::NUMBER_AS_TIME, "time", json!(1230)), "12:30:00");
+}
+
+#[test]
+fn doubt_cut_char() {
+    assert_eq!(value(Doubt::CUT_CHAR, "\"char\"", json!("ab")), "a");
+}
+
+#[test]
+fn doubt_range_bounds() {
+    assert_eq!(value(Doubt::RANGE_BOUNDS, "int4range", json!([1, 5])), "[1,6)");
+}
+
+#[test]
+fn doubt_bytea_escapes() {
+    assert_eq!(value(Doubt::BYTEA_ESCAPES, "bytea", json!(r"\\a")), r"\x5c61");
+}
+
+#[test]
+fn doubt_list_as_bytea() {
+    assert_eq!(value(Doubt::LIST_AS_BYTEA, "bytea", json!(["a"])), r"\x5b2261225d");
+}
