@@ -12,9 +12,9 @@ use pyo3::types::PyDict;
 use crate::arguments::Arguments;
 use crate::function::{detached, failed, raised};
 use crate::gil::{attach, busy};
-use crate::graph;
 use crate::running::Running;
 use crate::testing::Rig;
+use crate::{graph, rules};
 
 /// Returns when the application has recovered. With a `rig`, a test replaces its clock, sources and sinks.
 #[pyfunction]
@@ -23,8 +23,10 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     let raise = |error| raised(py, &error);
     millpond::failpoints::arm_from_env().map_err(raise)?;
     let (accepts_changes, is_test) = (settings.flag("accept_changed_program").map_err(raise)?, rig.is_some());
+    let parsers = rules::Parsers::new(settings.get("parsers").map_err(raise)?);
     let describe = move |graph: &Graph<'_>| {
         graph::describe(graph, &nodes, is_test)?;
+        rules::settle_parsers(graph, parsers.clone());
         if !accepts_changes {
             graph.check_key_classes(check_key_classes);
         }

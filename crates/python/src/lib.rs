@@ -88,6 +88,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(logging::wake_log_reader, module)?)?;
     module.add_function(wrap_pyfunction!(command::command, module)?)?;
     module.add_function(wrap_pyfunction!(published::json, module)?)?;
+    module.add_function(wrap_pyfunction!(rules::rules_of_batch, module)?)?;
     module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;
     module.add_function(wrap_pyfunction!(rules::note_new_type, module)?)?;

@@ -269,11 +269,3 @@ def test_a_union_keeps_fields_and_digits_at_any_depth(annotation, document, expe
     with Pond(lambda app: collect(app.source("in", mp.FileSource("in"), tuple[annotation]))) as pond:
         text = document if isinstance(document, str) else json.dumps(document)
         assert pond.feed("in", [f"[{text}]"]).tick().output("out") == [(expected,)]
-
-
-def test_a_class_before_a_dict_warns_when_it_drops_fields(caplog):
-    with Pond(lambda app: collect(app.source("in", mp.FileSource("in"), Paid | dict[str, object]))) as pond:
-        pond.feed("in", [Paid(1)]).tick()
-        assert "put the dict first" not in caplog.text
-        assert pond.feed("in", [json.dumps(DRAWN)]).tick().output("out") == [Paid(1)] * 2
-        assert "put the dict first" in caplog.text

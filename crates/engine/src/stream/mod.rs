@@ -14,6 +14,7 @@ mod fingerprint;
 mod global;
 mod graph;
 mod inbox;
+mod input_rules;
 mod join;
 mod keyed;
 mod map_with_state;

@@ -5,7 +5,6 @@ Details are a dict that is stored in front of the value. docs/formats.md lists i
 
 import enum
 import functools
-import logging
 import operator
 import threading
 import types
@@ -72,11 +71,6 @@ class _Owners(threading.local):
 
 
 _owners = _Owners()
-
-
-@functools.lru_cache(maxsize=1024)
-def warn_once(message: str) -> None:
-    logging.getLogger("millpond").warning(message)
 
 
 def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:

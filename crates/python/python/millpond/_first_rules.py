@@ -1,6 +1,6 @@
-"""The parser of the first releases. It reads only the batches that they have planned, whose output must stay what was committed.
+"""The parser of the first releases. It reads the batches that they have planned, whose output must stay what was committed.
 
-Do not correct anything here, not even a message. Today's parser is `_parse`.
+Do not correct anything here, not even a message. The later batches of their directories get the corrections in `_first_forms`.
 """
 
 import enum

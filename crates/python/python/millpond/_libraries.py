@@ -56,8 +56,8 @@ def library_of(annotation: Any) -> str | None:
     return "pydantic" if hasattr(origin, "__pydantic_validator__") or hasattr(origin, "__get_pydantic_core_schema__") else None
 
 
-def parser_of_text(annotation: Any) -> Callable[[str], Any]:
-    library = importlib.import_module(str(library_of(annotation)))
+def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str], Any]:
+    library = importlib.import_module(module or str(library_of(annotation)))
     parts = reachable(annotation, [])
     rounds = library.__name__ == "pydantic" and Decimal in parts
     renamed = [f'"{name}"' for part in parts for name in _renamed(part)]

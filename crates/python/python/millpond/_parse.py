@@ -1,8 +1,10 @@
-"""Checks the JSON of a source against its annotation, and converts it. It reads every form that sinks write."""
+"""Checks the JSON of a source against its annotation, and converts it. It reads every form that sinks write.
+
+Directories depend on the values that it returns, and replays also on its errors. `_releases` says where a change belongs.
+"""
 
 import dataclasses
 import enum
-import functools
 import itertools
 import json
 import pickle
@@ -15,9 +17,9 @@ from decimal import Decimal
 from typing import Annotated, Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _details, _first_rules, _libraries, _loss, _millpond, _types
+from millpond import _codec, _doubts, _libraries, _loss, _types
 from millpond._libraries import Number
-from millpond.errors import _Document, _Malformed
+from millpond.errors import _Document, _Malformed, _says_later
 
 Parse = Callable[[Any], Any]
 
@@ -63,10 +65,65 @@ def _mismatch(annotation: Any, where: str, value: Any) -> TypeError:
     return TypeError(f"{where} must be {_types.describe(annotation)}, but it is {value!r:.100}")
 
 
+def field_of(where: str) -> str | None:
+    """Returns the part of a source at which a program can allow a doubt."""
+    return None if where.endswith("the record") else where.rpartition(" ")[2]
+
+
+def kept(made: Any, doubts: list[_doubts.Deferred]) -> Any:
+    """Accepts the result of an attempt. Only now do its doubts count."""
+    for doubt in doubts:
+        _doubts.raise_(*doubt)
+    return made
+
+
+def attempt(parse: Parse, value: Any) -> tuple[Any, list[_doubts.Deferred]] | Exception:
+    """Returns the arguments for `kept`, or why the value does not fit."""
+    try:
+        return _doubts.deferred(parse, value)
+    except Exception as error:
+        # These say nothing about the value, and a replay would not raise them.
+        if isinstance(error, MemoryError) or _says_later(error):
+            raise
+        return error
+
+
+def either(*parsers: Parse, error_of: int = 0) -> Parse:
+    """Returns a parser that takes the first result. Without any, it raises the error of the parser at `error_of`."""
+
+    def parse(value: Any) -> Any:
+        errors = []
+        for one in parsers:
+            if not isinstance(result := attempt(one, value), Exception):
+                return kept(*result)
+            errors.append(result)
+        raise errors[error_of]
+
+    return parse
+
+
+def maker(cls: Any) -> Parse:
+    """Returns a function that makes a record of its parsed fields."""
+    derived = [field.name for field in dataclasses.fields(cls) if not field.init] if dataclasses.is_dataclass(cls) else []
+
+    def make(values: dict[str, Any]) -> Any:
+        if not derived:
+            return cls(**values)
+        made = cls(**{name: one for name, one in values.items() if name not in derived})
+        for name in values.keys() & derived:
+            object.__setattr__(made, name, values[name])
+        return made
+
+    return make
+
+
 class Parser:
     """The function that makes the records of a source."""
 
-    def __init__(self, annotation: Any) -> None:
+    _hints = staticmethod(_types.field_hints)
+    _ranking = _loss.Ranking
+
+    def __init__(self, annotation: Any, where: str = "the record") -> None:
         self.needs_text = False
         """Whether the native module must pass on every document as text."""
         self.warnings: list[str] = []
@@ -75,7 +132,7 @@ class Parser:
         self._aliases: list[tuple[Any, list[Parse]]] = []
         self._inside: list[Any] = []
         self._of_text: Parse | None = None
-        self._of_value = self._parser(annotation, "the record")
+        self._of_value = self._parser(annotation, where)
         self._loads: Parse = _libraries.loads if self.needs_text else json.loads
 
     def arguments(self) -> dict[str, Any]:
@@ -87,11 +144,7 @@ class Parser:
             return self._of_text(value.text) if self._of_text else self._of_value(self._loads(value.text))
         if type(value) is _Malformed:
             raise ValueError(f"the record is no JSON: {value.reason}")
-        return self._by_first_rules(value) if _millpond.has_first_rules() else self._of_value(value)
-
-    @functools.cached_property
-    def _by_first_rules(self) -> Parse:
-        return _first_rules.parser(self._annotation, "the record")
+        return self._of_value(value)
 
     def _any(self, value: Any) -> Any:
         return _plain(value) if self.needs_text else value
@@ -112,7 +165,7 @@ class Parser:
             return _literal(annotation, where)
         if origin in _SCALARS or _codec.is_text_class(origin):
             self.needs_text |= origin is Decimal
-            return _scalar(origin, where)
+            return _duration(where) if origin is timedelta else _scalar(origin, where)
         if isinstance(origin, enum.EnumMeta):
             members: dict[str, Any] = dict(origin.__members__)
             return lambda value: members[value] if type(value) is str and value in members else origin(value)
@@ -211,7 +264,7 @@ class Parser:
             return parsers
         cls, parsers = typing.get_origin(annotation) or annotation, {}
         self._classes.append((annotation, parsers))
-        hints = _types.field_hints(annotation)
+        hints = self._hints(annotation)
         for name in (name for base in cls.__mro__ for name in getattr(base, "__annotations__", {}) if name not in hints):
             problem = f"the annotation of {cls.__name__}.{name} names something that its module lacks. Define it there"
             if name in cls.__annotations__ and not _types.is_typed_dict(cls):
@@ -241,21 +294,14 @@ class Parser:
         """Fields that the class lacks are ignored."""
         cls, parsers = typing.get_origin(annotation) or annotation, self._fields(annotation)
         _codec.names_of(cls)
-        derived = [field.name for field in dataclasses.fields(cls) if not field.init] if dataclasses.is_dataclass(cls) else []
-        make: Any = cls
+        make = maker(cls)
 
         def parse(value: Any) -> Any:
             if value is None and not parsers:
-                return make()
+                return make({})
             if type(value) is not dict:
                 raise _mismatch(annotation, where, value)
-            values = {name: parsers[name](one) for name, one in value.items() if name in parsers}
-            if not derived:
-                return make(**values)
-            made = make(**{name: one for name, one in values.items() if name not in derived})
-            for name in values.keys() & derived:
-                object.__setattr__(made, name, values[name])
-            return made
+            return make({name: parsers[name](one) for name, one in value.items() if name in parsers})
 
         return parse
 
@@ -264,7 +310,7 @@ class Parser:
         choices = [self._parser(one, where) for one in options]
         if len(choices) == 1:
             return lambda value: None if value is None else choices[0](value)
-        ranking = _loss.Ranking(options)
+        ranking = self._ranking(options)
         ours = [one for one in options if _types.is_record(one) and not _libraries.library_of(one)]
         for one, other in itertools.combinations(ours, 2):
             if _types.hints(one) == _types.hints(other) and not hasattr(one, "__post_init__"):
@@ -279,13 +325,11 @@ class Parser:
             errors = []
             for position in ranking.positions(value):
                 try:
-                    made = choices[position](value)
+                    made, doubts = _doubts.deferred(choices[position], value)
                     if not isinstance(made, dict) and ranking.drops_for_dict(position, value):
-                        _details.warn_once(
-                            f"{where} is read as {type(made).__name__}, which lacks some of its fields or digits. "
-                            "To keep them, add them to the class, or put the dict first in the union"
-                        )
-                    return made
+                        detail = f"{where} is read as {type(made).__name__}, which lacks some of its fields or digits"
+                        doubts.append(("class_before_dict", detail, field_of(where), 1))
+                    return kept(made, doubts)
                 except (TypeError, ValueError, getattr(sys.modules.get("msgspec"), "DecodeError", ValueError)) as error:
                     errors.append(f"{error!s:.300}")
             raise TypeError(f"{where} fits none of its types: {'; '.join(errors)}")
@@ -328,6 +372,18 @@ def _scalar(cls: Any, where: str) -> Parse:
             return convert(value)
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"{where} must be a {cls.__name__}, but it is {value!r:.100}") from error
+
+    return parse
+
+
+def _duration(where: str) -> Parse:
+    convert, detail = _scalar(timedelta, where), f"a number in {where} counts as microseconds of a timedelta"
+
+    def parse(value: Any) -> Any:
+        made = convert(value)
+        if type(value) is int and value != 0:
+            _doubts.raise_("number_as_duration", detail, field_of(where))
+        return made
 
     return parse
 

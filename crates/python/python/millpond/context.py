@@ -21,6 +21,7 @@ from millpond import (
     _objects,
     _parse,
     _process,
+    _releases,
     _rows,
     _table_keys,
     _typed,
@@ -176,12 +177,12 @@ class StreamingContext:
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        parser: _typed.Parser | postgres.Parser | _parse.Parser
+        parser: _typed.Parser | postgres.Parser | _parse.Parser | _releases.Parser
         make: Callable[[Any], Any]
         if format in ("typed", "changes"):
             make = functools.partial(_typed.Parser if format == "typed" else postgres.Parser, source._arguments)
         elif format in ("json", "csv"):
-            make = _rows.Parser if format == "csv" else _parse.Parser
+            make = _rows.Parser if format == "csv" else _releases.Parser
         elif has_objects:
             make, stream = _objects.Parser, stream.map(lambda value: (value, f"source {name}"))
         else:
@@ -189,6 +190,7 @@ class StreamingContext:
         parser, node.arguments["doubts"] = _doubts.deferred(make, record_type)
         for warning in parser.warnings:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
+            node.arguments["doubts"].append(("unchecked_annotation", warning, None, 1))
         node.arguments |= parser.arguments()
         skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
@@ -240,6 +242,15 @@ class StreamingContext:
         if doubt not in (names := dict(_millpond.doubt_remedies())):
             raise ValueError(f"no doubt is named {doubt!r}. The names are {', '.join(names)}")
         self._settings["allowed"].append((doubt, place))
+
+    def parse_like(self, release: Literal["fdf0251", "72b0c910", "0.1.1"]) -> None:
+        """Reads JSON as in a directory of this release. By default, a directory keeps the parser that has made its keys.
+
+        Another parser can make other keys of the same input. Stop gracefully before you add, change or remove this call.
+        """
+        if release not in _releases.RULES:
+            raise ValueError(f"parse_like needs one of {', '.join(map(repr, _releases.RULES))}, but it got {release!r}")
+        self._settings["input_rules"] = _releases.RULES[release]
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
@@ -321,7 +332,8 @@ class StreamingContext:
             source["channel"].disconnect()
         self._plan.loop = loop
         _codec.forget_replaced_classes()
-        settings, cluster = self._settings, self._settings["cluster"]
+        parsers = _releases.for_start(self._plan.nodes, self._settings.get("input_rules"))
+        settings, cluster = self._settings | {"parsers": parsers}, self._settings["cluster"]
         if cluster and cluster["program_version"] is None:
             settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
         starting = _process.in_background(lambda: Running(_millpond.start(settings, nodes, rig), self._plan, place))

@@ -26,6 +26,7 @@ macro_rules! doubts {
 
 mod files;
 mod operators;
+mod parsing;
 mod python;
 mod servers;
 
@@ -34,4 +35,5 @@ pub(super) const SUBJECTS: &[(&str, &[Doubt])] = &[
     ("files, sockets and pushes", files::ALL),
     ("servers and table formats", servers::ALL),
     ("Python's values", python::ALL),
+    ("Python's parsers", parsing::ALL),
 ];

@@ -18,6 +18,10 @@ const ALL: [Rules; 3] = [Rules::First, Rules::Second, Rules::Third];
 /// The number of the newest rules.
 pub(crate) const NEWEST: u8 = ALL.len() as u8;
 
+pub(crate) fn number(rules: Rules) -> u8 {
+    ALL.partition_point(|known| *known <= rules) as u8
+}
+
 /// Returns the newest rules that both this release and a member with this number know.
 pub(crate) fn shared_with(number: u8) -> Rules {
     ALL[usize::from(number.clamp(1, NEWEST)) - 1]
@@ -25,7 +29,7 @@ pub(crate) fn shared_with(number: u8) -> Rules {
 
 /// Returns the entry that ends the sources of a new plan. The first rules have none, and the second no edition.
 pub(crate) fn entry(rules: Rules, edition: &Edition) -> Option<SourcePlan> {
-    let mut read = vec![ALL.partition_point(|known| *known <= rules) as u8];
+    let mut read = vec![number(rules)];
     if rules >= Rules::Third {
         read.extend(edition.encode());
     }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::input_rules::Traces;
 use super::machine::Planned;
 use crate::answers::{self, Answers, Pieces};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -108,6 +109,8 @@ pub(crate) struct LogState {
     pub(crate) entries: u64,
     /// Number of records in the newest plan up to S.
     pub(crate) saved_records: u64,
+    /// Of all plans, also those up to S.
+    pub(crate) traces: Traces,
     /// The last complete plan, which short plans refer to.
     whole: Option<WholePlan>,
     pieces: Pieces,
@@ -131,6 +134,7 @@ impl LogState {
             LogEntry::Block(block) => self.unplanned.push((at, block.source)),
             LogEntry::Plan(plan) => {
                 self.take_blocks(&plan);
+                self.traces.add(&plan);
                 self.whole = Some(WholePlan::new(at, &plan));
                 if plan.last > snapshot {
                     self.plans.push(plan, Logged { at, whole: None });

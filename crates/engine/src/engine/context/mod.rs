@@ -133,6 +133,7 @@ impl Builder {
         let history =
             resources.joining(&settings, &runtime).map(|joining| joining.bring_up_to_date(&path)).transpose()?;
         let (mut directory, manifest) = Directory::open(lock, &settings, &parts, &runtime, zero, storage, predecessor)?;
+        let task_traces = history.as_ref().map(|history| history.traces()).unwrap_or_default();
         directory.uploaded = history.map(|history| history.checkpoints_before(manifest.batch)).unwrap_or_default();
         tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");
         let log: Arc<dyn BatchLog> = Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options()));
@@ -165,6 +166,7 @@ impl Builder {
             parts,
             directory,
             manifest,
+            task_traces,
             log,
             clock,
             status,

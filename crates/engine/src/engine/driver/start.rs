@@ -9,6 +9,7 @@ use super::replay::Replay;
 use super::resources::Resources;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::batch_clock::BatchClock;
+use crate::engine::base::input_rules::{self, Traces};
 use crate::engine::base::machine::{Machine, Schedule};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::memory::Memory;
@@ -35,6 +36,7 @@ use crate::stream::GraphParts;
 use millpond_connector::clock::Clock;
 use millpond_connector::error::Result;
 use millpond_connector::log::BatchLog;
+use millpond_state::SnapshotStore;
 
 /// An opened context: the directory is locked, and its newest checkpoint S is known.
 pub(crate) struct Opened {
@@ -45,6 +47,8 @@ pub(crate) struct Opened {
     pub(crate) parts: GraphParts,
     pub(crate) directory: Directory,
     pub(crate) manifest: Manifest,
+    /// Of the task log, which goes further back than the log of a fetched directory.
+    pub(crate) task_traces: Traces,
     pub(crate) log: Arc<dyn BatchLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) status: Arc<Status>,
@@ -76,7 +80,14 @@ impl Opened {
         if journal.runs.last().is_some_and(|run| resources.control.is_other_version(*run)) {
             routes::doubt_key_functions(&parts);
         }
-        let Found { introduced, unplanned, saved_records } = found;
+        let Found { introduced, unplanned, saved_records, traces } = found;
+        if let Some(settle) = parts.on_input_rules.take() {
+            let manifest = &mut journal.manifest;
+            let state = millpond_state::Manifest::decode(&directory.snapshots.manifest(manifest.batch.as_ms())?)?;
+            let traces = Traces::of_checkpoint(manifest, &state.operators).then(&traces).then(&self.task_traces);
+            let (rules, is_certain) = input_rules::record(manifest, &traces)?;
+            parts.doubts.run(|| settle(rules, is_certain))?;
+        }
         let manifest = &journal.manifest;
         if settings.max_missed_batches.is_some() && parts.needs_every_batch {
             let planned = journal.plans.iter().last().map_or(manifest.batch, |plan| plan.last);

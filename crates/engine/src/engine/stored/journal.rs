@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::answers::Answers;
 use crate::engine::base::actor::Runtime;
+use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
 use crate::engine::base::plan_rules;
@@ -58,6 +59,7 @@ pub(crate) struct Found {
     pub(crate) unplanned: Vec<(BlockId, String)>,
     /// Number of records in the batch of the checkpoint, if the log still has its plan.
     pub(crate) saved_records: u64,
+    pub(crate) traces: Traces,
 }
 
 impl Journal {
@@ -101,7 +103,7 @@ impl Journal {
             absent.sinks.retain(|sink| sink.name != routes::NAME);
             absent.sinks.push(Routes::of(parts).entry());
         }
-        let LogState { plans, runs, introduced, unplanned, saved_records, .. } = state;
+        let LogState { plans, runs, introduced, unplanned, saved_records, traces, .. } = state;
         let mut run = [0; 16];
         runtime.random(&mut run)?;
         let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
@@ -128,7 +130,7 @@ impl Journal {
             directory,
             manifest,
         };
-        Ok((journal, Found { introduced, unplanned, saved_records }))
+        Ok((journal, Found { introduced, unplanned, saved_records, traces }))
     }
 
     /// Logs the id of this start. From then on, a copy of the directory can detect that this one has run (H2).

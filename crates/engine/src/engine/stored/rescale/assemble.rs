@@ -9,6 +9,7 @@ use millpond_wal::durable::delete;
 
 use super::shares::{self, Heirs, Shards, base_of, heirs_of, overlap, shards_of, tasks_with};
 use super::{OldTask, Predecessor};
+use crate::engine::base::input_rules;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::routes::Routes;
 use crate::engine::base::settings::{SHARDS, Settings};
@@ -153,6 +154,10 @@ impl Assembly<'_> {
         let batches = self.parents.clone().map(|parent| self.old[parent as usize].manifest.batch);
         let routes = Routes::stored(first)?;
         let fingerprint = first.fingerprint.renamed(&|stored| routes.name_in(self.parts, stored));
+        let mut accumulators = if task.number == 0 { shares::accumulators(self.old) } else { BTreeMap::new() };
+        if self.parts.on_input_rules.is_some() || first.accumulators.contains_key(input_rules::NAME) {
+            accumulators.insert(input_rules::NAME.into(), self.old[self.parents.start as usize].input_rules);
+        }
         Ok(Manifest {
             application: task.id(),
             deployment: self.predecessor.deployment(task, first.deployment),
@@ -166,7 +171,7 @@ impl Assembly<'_> {
             // For this application, all sinks are new.
             sinks: Vec::new(),
             sources: shares::positions(self.old, self.parts)?,
-            accumulators: if task.number == 0 { shares::accumulators(self.old) } else { Default::default() },
+            accumulators,
         })
     }
 }

@@ -39,6 +39,8 @@ struct OldTask {
     checkpoint: Stored,
     manifest: Manifest,
     is_sealed: bool,
+    /// What its checkpoint has recorded as the rules of its input, or would record.
+    input_rules: i64,
 }
 
 impl Predecessor {

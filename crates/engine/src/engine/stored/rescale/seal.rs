@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use super::OldTask;
+use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::names::batch_of;
@@ -59,6 +60,7 @@ pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Re
 /// Returns a task whose newest checkpoint is that of its last batch and whose output is complete, and its newest record.
 fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result<(OldTask, TaskRecord)> {
     let planned = history.end().map(|(batch, _)| batch);
+    let traces = history.traces();
     let newest = history.newest.ok_or_else(|| has_not_run(storage))?;
     if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
         return Err(Error::configuration(format!(
@@ -79,7 +81,8 @@ fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result
     };
     let checkpoint = Checkpoints::new(&storage.checkpoints).find(name)?;
     let manifest = Manifest::decode(&checkpoint.manifest.meta)?;
-    Ok((OldTask { checkpoint, manifest, is_sealed: newest.successor.is_some() }, newest))
+    let input_rules = Traces::of_checkpoint(&manifest, &checkpoint.manifest.operators).then(&traces).entry(&manifest);
+    Ok((OldTask { checkpoint, manifest, input_rules, is_sealed: newest.successor.is_some() }, newest))
 }
 
 fn has_not_run(storage: &TaskStorage) -> Error {
