@@ -137,6 +137,23 @@ fn old_push_number() {
 }
 
 #[test]
+fn truncated_log() {
+    let outputs = three_ways(Doubt::TRUNCATED_LOG, "app", 1, |way| {
+        let (app, (pusher, source)) = (App::new(), channel::<String>());
+        let running = app.start(way, |graph, out| graph.source("in", source).sink("out", out))?;
+        ["kept", "lost"].into_iter().try_for_each(|word| pusher.push_blocking(word.into())).and(running.stop())?;
+        for path in std::fs::read_dir(app.path("pond/log")).unwrap().map(|entry| entry.unwrap().path()) {
+            let bytes = std::fs::read(&path).unwrap();
+            if let Some(end) = bytes.windows(4).position(|word| word == b"lost") {
+                std::fs::write(path, &bytes[..end]).unwrap();
+            }
+        }
+        app.run(way, 1, |graph, out| graph.source("in", channel::<String>().1).sink("out", out))
+    });
+    assert_eq!(outputs, ("kept\n".into(), Some("kept\n".into())));
+}
+
+#[test]
 fn the_first_program_counts_the_licenses_without_a_doubt() {
     let (doubts, output) = App::new()
         .run(Way::With, 2, |graph, out| {

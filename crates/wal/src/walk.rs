@@ -16,6 +16,7 @@ use crate::fs::{Access, FileHandle, FileSystem, read_full};
 use crate::position::{Frame, Position, SegmentInfo};
 use crate::reader::{Next, SegmentReader};
 use crate::segment_marker;
+use millpond_connector::doubt::{Doubt, Doubts};
 
 /// A place where durable data is corrupt or missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -301,7 +302,8 @@ impl Walk {
         // A file that was cut short still opens (N3).
         if next.is_none() && link.file_bytes < link.synced_end {
             let (path, from, to) = (link.path.display(), reader.offset(), link.synced_end);
-            tracing::error!("{path} was cut short: the acknowledged writes from offset {from} to {to} are lost");
+            let detail = format!("{path} was cut short: the acknowledged writes from offset {from} to {to} are lost");
+            Doubts::here().note(Doubt::TRUNCATED_LOG, 1, detail);
         }
         self.next_sequence = reader.sequence();
         self.segments.push(SegmentInfo {

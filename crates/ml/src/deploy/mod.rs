@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond::source::{FedRecord, Pusher, Relay, channel};
 use millpond::stream::GlobalState;
 use millpond::{Error, ErrorKind, Graph, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
 
 use crate::Model;
 use shared::{SharedFiles, Stored};
@@ -218,8 +219,9 @@ fn add_state<'g>(
         (Some(files), Some(topic)) => {
             let records = graph.source_for_every_task(&format!("{name}.topic"), topic.source());
             let updates = records.filter_map(move |record| {
-                let skip = |error: &serde_json::Error| {
-                    tracing::warn!(model = %label, offset = record.offset, %error, "a record in the topic announces no model, and is skipped");
+                let skip = |_: &serde_json::Error| {
+                    let detail = format!("the record at offset {} of its topic announces no model", record.offset);
+                    Doubts::here().at(&*label).note(Doubt::SKIPPED_MODEL, 1, detail);
                 };
                 let stored: Stored = serde_json::from_slice(record.value.as_deref()?).inspect_err(skip).ok()?;
                 (*stored.model == *label).then_some(Update::Stored(stored))

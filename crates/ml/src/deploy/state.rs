@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use millpond::{BatchTime, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -98,13 +99,9 @@ impl Deployment {
                 self.set(stored.version, file, time);
             }
             (Update::Stored(Stored { model, number, version, .. }), _) if self.version() != Some(&version) => {
-                tracing::warn!(
-                    model,
-                    number,
-                    version,
-                    in_use = self.number,
-                    "a model is skipped, because its number is not above the one in use"
-                );
+                let detail =
+                    format!("version {version} is skipped, because its number {number} is not above {}", self.number);
+                Doubts::here().at(model).note(Doubt::SKIPPED_MODEL, 1, detail);
             }
             (Update::Stored(_), _) => {}
         }

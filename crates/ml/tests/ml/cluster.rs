@@ -8,7 +8,7 @@ use millpond::cluster_storage::{ClusterStorage, MemoryTasks, Task};
 use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Relay, RelayWriter, Source};
-use millpond::{ClusterContext, Error, Result, RunningCluster};
+use millpond::{Builder, ClusterContext, Error, Result, RunningCluster};
 use millpond_ml::prelude::*;
 use millpond_ml::{Deploy, Deployment};
 use millpond_testkit::Collection;
@@ -73,6 +73,7 @@ struct Application {
     input: Topic,
     out: Collection,
     place: TempDir,
+    settings: fn(Builder) -> Builder,
 }
 
 impl Application {
@@ -82,14 +83,20 @@ impl Application {
             only: Some(0..3),
             ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new())
         };
-        Application { storage, input: Topic::default(), out: Collection::new(), place: TempDir::new().unwrap() }
+        Application {
+            storage,
+            input: Topic::default(),
+            out: Collection::new(),
+            place: TempDir::new().unwrap(),
+            settings: |builder| builder,
+        }
     }
 
     /// The pipeline gets the number 1 for each record.
     fn open(&self, machine: &str, pipeline: Pipeline) -> Result<ClusterContext> {
         let (input, out, mut storage) = (self.input.clone(), self.out.clone(), self.storage.clone());
         storage.member.program_version = Some("1".into());
-        let builder = StreamingContext::builder("models").directory(self.place.path().join(machine));
+        let builder = (self.settings)(StreamingContext::builder("models")).directory(self.place.path().join(machine));
         builder.batch_interval(milliseconds(200)).cluster(storage).open(move |graph| {
             pipeline(graph.source("input", input.source()).map(|_| 1.0)).map(|values| values.sink("out", out.sink()))
         })
@@ -189,4 +196,23 @@ fn ml14_every_task_gets_the_newest_announced_model() {
     wait_until(&|| ended.is_finished());
     let error = ended.join().unwrap().unwrap_err().to_string();
     assert!(error.contains("model-model-000005 is missing"), "{error}");
+}
+
+#[test]
+fn doubt_skipped_model() {
+    let ways: [fn(Builder) -> Builder; 3] = [
+        |builder| builder,
+        |builder| builder.edition(2),
+        |builder| builder.edition(2).allow(Doubt::SKIPPED_MODEL, "model"),
+    ];
+    for (settings, is_allowed) in ways.into_iter().zip([false, false, true]) {
+        let (application, topic) = (Application { settings, ..Application::new() }, Topic::default());
+        let deploy = Deploy::new("model", stump(1)).unwrap().through(topic.clone());
+        let running = application.open("a", Box::new(move |values| scores(values, &deploy))).unwrap().start().unwrap();
+        topic.push("no model");
+        wait_until(&|| !running.doubts().is_empty());
+        let raised = running.doubts().remove(0);
+        assert_eq!((raised.doubt, raised.is_allowed), (Doubt::SKIPPED_MODEL, is_allowed));
+        running.stop().unwrap();
+    }
 }

@@ -55,6 +55,12 @@ doubts! {
     REPLAY_ON_OTHER_CPU "replay_on_other_cpu": Shown,
         "The replay of an ONNX model differs from the committed output, which stays.",
         rust: "Run on one kind of CPU.";
+    TRUNCATED_LOG "truncated_log": Shown,
+        "The newest file of the log was cut short, so acknowledged records are lost.",
+        both: "Send them again, or restore a backup.";
+    SKIPPED_MODEL "skipped_model": Shown,
+        "A record in a topic of models is unreadable or overtaken, and is skipped.",
+        rust: "Check which version is in use.";
     KEPT_OUTLIER "kept_outlier": SafeDefault("skips outliers"),
         "An extreme value spoils the scale of a `Regression`.",
         rust: "Call `skip_outliers()`.";
