@@ -27,14 +27,14 @@ class Workspace:
     def __init__(self, name: str, commit: str) -> None:
         self.name, self.commit = name, commit
         self.manifest = WORKSPACES[name]
-        self.file = Path(f"tests/released/rust-{name}.txt")
+        self.file = Path(f"tests/released/{commit[:7]}/rust-{name}.txt")
         self.heading = f"# The Rust API of {commit}, written by scripts/semver --record."
         metadata = json.loads(run("cargo", "metadata", "--no-deps", "--format-version=1", "--manifest-path", self.manifest))
         self.packages = [package for package in metadata["packages"] if package["publish"] != []]
         self.published = libraries(self.packages)
         self.documented = self.published + [library for library in libraries(metadata["packages"]) if library["doc"]]
 
-    def facts(self, released: set[Fact]) -> set[Fact]:
+    def crates(self) -> list[Json]:
         target = Path(os.environ.get("CARGO_TARGET_DIR", "target")).absolute()
         with tempfile.TemporaryDirectory() as directory:
             run(
@@ -44,7 +44,9 @@ class Workspace:
                 API_CRATES=" ".join(library["name"] for library in self.documented),
                 API_DIRECTORY=directory,
             )
-            crates = [json.loads(Path(directory, f"{library['name']}.json").read_bytes()) for library in self.published]
+            return [json.loads(Path(directory, f"{library['name']}.json").read_bytes()) for library in self.published]
+
+    def facts(self, crates: list[Json], released: set[Fact]) -> set[Fact]:
         # A released item that is hidden today still works.
         listing = Listing(Items(crates, with_internal=bool(released)), released)
         return {*listing.facts(), *(fact for package in self.packages for fact in features(package))}
@@ -53,7 +55,7 @@ class Workspace:
         sources = (str(Path(library["src_path"]).parent) for library in self.published)
         if changed := run("git", "diff", "--name-only", self.commit, "--", *sources):
             sys.exit(f"{changed}semver: these sources differ from {self.commit}; record in a checkout of that commit")
-        lines = sorted(map(str, self.facts(set())))
+        lines = sorted(map(str, self.facts(self.crates(), set())))
         self.file.parent.mkdir(parents=True, exist_ok=True)
         self.file.write_text("\n".join([self.heading, *lines, ""]))
         print(f"semver: wrote {len(lines)} facts to {self.file}")
@@ -62,11 +64,14 @@ class Workspace:
         lines = self.file.read_text().splitlines() if self.file.exists() else []
         if len(lines) < 2 or lines[0] != self.heading:
             sys.exit(f"semver: {self.file} does not list the API of {self.commit}; run `scripts/semver --record {self.name}`")
-        released = set(map(Fact.parse, lines[1:]))
-        if messages := broken(released, self.facts(released)):
-            advice = "Restore these items, and add what is new under another name."
-            sys.exit("\n".join([*messages, f"semver: programs for {self.commit} would no longer compile. {advice}"]))
-        print(f"semver: all {len(released)} facts of {self.file} hold")
+        crates = self.crates()
+        # A listing lacks what its release had hidden, so the older ones still count. Each has its own paths for the items.
+        for file in sorted(self.file.parents[1].glob(f"*/{self.file.name}")):
+            released = set(map(Fact.parse, file.read_text().splitlines()[1:]))
+            if messages := broken(released, self.facts(crates, released)):
+                advice = "Restore these items, and add what is new under another name."
+                sys.exit("\n".join([*messages, f"semver: programs for {file.parent.name} would no longer compile. {advice}"]))
+            print(f"semver: all {len(released)} facts of {file} hold")
 
 
 def libraries(packages: list[Json]) -> list[Json]:

@@ -137,3 +137,13 @@ def test_the_listing_of_another_commit_is_refused(root, tmp_path):
     (copy / "RELEASED").write_text("0" * 40)
     done = semver(copy, "main")
     assert done.returncode == 1 and "does not list the API" in done.stderr
+
+
+def test_the_listing_of_an_older_release_still_counts(root):
+    write(root)
+    older = root / "tests/released/0000000"
+    older.mkdir()
+    (older / "rust-main.txt").write_text("# An older release.\ntop::Gone struct\n")
+    done = semver(root, "main")
+    shutil.rmtree(older)
+    assert done.returncode == 1 and "removed: top::Gone struct" in done.stderr

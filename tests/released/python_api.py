@@ -4,12 +4,14 @@ import inspect
 import pkgutil
 import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, is_typeddict
 
 import millpond
 
 # Only the package calls these constructors.
 RESULTS = {"Batches", "DStream", "EventStream", "LiveState", "Running", "Windowed"}
+RESULTS |= {"Collection", "CoPartitioned", "Keyed", "List", "Map", "Parser", "Revised", "Schema", "SchemaFormat", "SortedMap"}
+RESULTS |= {"Subscription", "Table"}
 PROTOCOLS = {"__enter__", "__exit__", "__aenter__", "__aexit__", "__iter__", "__aiter__"}
 
 
@@ -39,11 +41,19 @@ def members_of(path: str, cls: type) -> Iterator[str]:
             yield from (line_of(f"{path}.{name}", getattr(cls, name)) for name in names)
 
 
+def signature_of(value: Any) -> inspect.Signature:
+    """The keys of a `TypedDict` are the keyword arguments of the functions that unpack it."""
+    if not is_typeddict(value):
+        return inspect.signature(value)
+    defaults = {key: inspect.Parameter.empty if key in value.__required_keys__ else None for key in value.__annotations__}
+    return inspect.Signature([inspect.Parameter(key, inspect.Parameter.KEYWORD_ONLY, default=defaults[key]) for key in defaults])
+
+
 def line_of(path: str, value: Any) -> str:
     is_constructed = inspect.isclass(value) and not issubclass(value, Exception) and value.__name__ not in RESULTS
     if not is_constructed and not inspect.isfunction(value):
         return path
-    parameters = [parameter.replace(annotation=parameter.empty) for parameter in inspect.signature(value).parameters.values()]
+    parameters = [parameter.replace(annotation=parameter.empty) for parameter in signature_of(value).parameters.values()]
     signature = re.sub(r"<class '(\w+)'>", r"\1", str(inspect.Signature(parameters)))
     return f"{path}{signature}{' async' * inspect.iscoroutinefunction(value)}"
 
@@ -65,7 +75,7 @@ def holds(line: str) -> bool:
 
 def accepts_calls_of(old: Any, new: Any) -> bool:
     """Returns whether each call of one function means the same to the other."""
-    before, now = inspect.signature(old).parameters, inspect.signature(new).parameters
+    before, now = inspect.signature(old).parameters, signature_of(new).parameters
     for place, (name, was) in enumerate(before.items()):
         has_place = was.kind <= was.VAR_POSITIONAL
         is_single = was.kind not in (was.VAR_POSITIONAL, was.VAR_KEYWORD)

@@ -8,15 +8,16 @@ from unittest import mock
 
 import millpond as mp
 import pytest
-from conftest import ROOT, lines_in
+from conftest import BUILT, ROOT, lines_in
 from millpond import _codec
 from millpond.testing import Pond
-from upgrade.archives import FIXTURES, VARIANTS, build_clock, run, run_module
+from upgrade import connectors, shuffles
+from upgrade.archives import ENDINGS, FIXTURES, VARIANTS, build_clock, run, run_module
 from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe
 from upgrade.process import LAST_BATCH, time_ms
 from upgrade.values import VALUES, can_be_key, show
 
-ARCHIVES = sorted(FIXTURES.glob("*/*.tar.xz"))
+ARCHIVES = sorted(FIXTURES.glob("*/*-*.tar.xz"))
 ADVICE = "Add a pipeline to upgrade/pipelines.py, commit, and run `scripts/fixtures HEAD python`"
 
 
@@ -46,6 +47,24 @@ def test_a_directory_of_a_release_continues_as_if_it_had_never_stopped(archive, 
     for batch, expected in enumerate(uninterrupted(name), 1):
         parts = tmp_path.glob(f"out/batch-*{time_ms(batch)}/part-*")
         assert sorted(line for part in parts for line in part.read_text("utf-8").splitlines()) == expected, f"batch {batch}"
+
+
+@pytest.mark.parametrize("archive", sorted(FIXTURES.glob("*/connectors.tar.xz")), ids=lambda path: path.parent.name)
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_connectors_in_python_continue_from_the_positions_and_cursors_of_a_release(archive, ending, clock, tmp_path):
+    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
+    assert len(connectors.stored(tmp_path / ending)[1]) in ((6, 7, 8) if ending == "killed" else (9,))
+    run_module(clock, tmp_path / ending, ["upgrade.connectors", "4", "stopped"], 0)
+    assert sorted(connectors.stored(tmp_path / ending)[1]) == connectors.expected(4)
+
+
+@pytest.mark.parametrize("archive", sorted(FIXTURES.glob("*/shuffles.tar.xz")), ids=lambda path: path.parent.name)
+def test_values_in_the_shuffles_of_a_release_arrive_and_each_key_stays_in_its_task(archive, clock, tmp_path):
+    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
+    with shuffles.broker_in(tmp_path, BUILT / "test_server") as brokers:
+        for ending in ENDINGS:
+            # The program compares the output of all three rounds.
+            run_module(clock, tmp_path, ["upgrade.shuffles", brokers, ending, "3"], 0)
 
 
 def replayed(name, clock, directory):
@@ -105,7 +124,8 @@ def test_every_pipeline_and_the_last_release_have_fixtures():
     wanted = {f"{name}-{backend}-{ending}.tar.xz" for name in PIPELINES for backend, ending in VARIANTS}
     assert {archive.name for archive in ARCHIVES} == wanted, "run `scripts/fixtures HEAD python`"
     release = (ROOT / "RELEASED").read_text()[:7]
-    assert release in {archive.parent.name for archive in ARCHIVES}, f"run `scripts/fixtures {release} python`"
+    for name in ("values-memory-killed", "connectors", "shuffles"):
+        assert (FIXTURES / release / f"{name}.tar.xz").exists(), f"run `scripts/fixtures {release} python`"
 
 
 def is_stateful(method):

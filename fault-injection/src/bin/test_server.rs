@@ -3,17 +3,21 @@
 //! The first line of its output is a JSON object that says how to reach the server.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use millpond_chaos::broker::{KafkaBroker, Result, SecureKafka};
-use millpond_chaos::{IcebergCatalog, KinesisServer, MosquittoBroker, PostgresServer, S3Server};
+use millpond_chaos::{IcebergCatalog, KinesisServer, LIMIT, MosquittoBroker, PostgresServer, S3Server};
 use serde_json::{Value, json};
 
 /// Runs a real server until standard input ends.
 #[derive(Parser)]
 struct Arguments {
     server: Server,
+    /// Keeps Kafka's data in this directory, and its records however old they are.
+    #[arg(long)]
+    data: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -29,7 +33,7 @@ enum Server {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse().server) {
+    match run(Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("Error: {error}");
@@ -38,11 +42,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(server: Server) -> Result<()> {
+fn run(Arguments { server, data }: Arguments) -> Result<()> {
     match server {
         Server::Kafka => {
-            let broker = KafkaBroker::shared();
+            let own = data.map(|data| KafkaBroker::builder().data_in(data).setting("log.retention.ms", "-1"));
+            let own = own.map(|builder| builder.ready_limit(3 * LIMIT).start()).transpose()?;
+            let broker = own.as_ref().unwrap_or_else(|| KafkaBroker::shared());
             serve(&json!({ "brokers": broker.bootstrap_servers(), "data": broker.data_directory() }));
+            own.iter().try_for_each(KafkaBroker::stop)?;
         }
         Server::SecureKafka => {
             let secure = SecureKafka::start()?;

@@ -159,7 +159,8 @@ fn every_stateful_operator_source_and_sink_has_a_killed_and_a_stopped_fixture() 
 
 #[test]
 fn a_test_continues_every_fixture() {
-    let code: String = sources(&root().join("tests/upgrade")).into_iter().map(|(_, text)| text).collect();
+    let files = ["tests/upgrade", "crates/sql/tests/sql/upgrade.rs"].map(|path| sources(&root().join(path)));
+    let code: String = files.into_iter().flatten().map(|(_, text)| text).collect();
     for commit in commits() {
         for (name, _) in [Ending::Killed, Ending::Stopped].into_iter().flat_map(|ending| covered(&commit, ending)) {
             assert!(
@@ -191,8 +192,8 @@ fn the_last_release_has_a_set_of_fixtures() {
     assert!(commits().contains(&released), "the release has no fixtures; run `scripts/fixtures {released}`");
     for ending in [Ending::Killed, Ending::Stopped] {
         let names = |commit| covered(commit, ending).into_iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
-        // That commit has the first whole set, and no release removes a feature.
-        let missing = &names("fdf0251") - &names(&released);
+        // These commits have whole sets, and no release removes a feature.
+        let missing = &(&names("fdf0251") | &names("72b0c91")) - &names(&released);
         assert!(missing.is_empty(), "the release lacks the {ending} {missing:?}; run `scripts/fixtures {released}`");
     }
 }

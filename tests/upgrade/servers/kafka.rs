@@ -12,10 +12,10 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
-use crate::cluster;
 use crate::pipeline::{self, Pipeline, Step};
 use crate::program::{Program, sums};
 use crate::receivers::EventServer;
+use crate::{cluster, rescaled};
 
 const KAFKA: Scenario = Scenario {
     name: "kafka",
@@ -51,6 +51,9 @@ const PIPELINES: [&str; 3] = ["ranges", "content", "through"];
 fn program(child: &Child) {
     let program = Program::of(child);
     let (name, brokers) = (program.name.as_str(), &program.servers[0]);
+    if name == rescaled::NEW {
+        return rescaled::program(&program);
+    }
     if !PIPELINES.contains(&name) {
         return cluster::program(program);
     }
@@ -76,6 +79,7 @@ fn write(fixture: &Fixture) {
     }
     each_pipeline(fixture, broker.bootstrap_servers(), pipeline::write);
     cluster::write(fixture, &broker);
+    rescaled::write(fixture, &broker);
     broker.stop().unwrap();
 }
 
@@ -91,6 +95,7 @@ fn resume(fixture: &Fixture) {
     }
     each_pipeline(fixture, brokers, pipeline::resume);
     cluster::resume(fixture, brokers);
+    rescaled::resume(fixture, brokers);
 }
 
 fn each_pipeline(fixture: &Fixture, brokers: &str, step: Step) {

@@ -5,7 +5,7 @@
 //! - `program`: what the child processes have in common
 //! - `pipeline`: their input, the expected output, and the steps that write and continue a fixture
 //! - `bucket`, `database`: what S3 and Postgres held, on a new server
-//! - `kafka` with `cluster`, `postgres` with `postgres_list`, `objects`, `receivers`, `schemas`: the scenarios
+//! - `kafka` with `cluster` and `rescaled`, `postgres` with `postgres_list`, `objects`, `receivers`, `schemas`: the scenarios
 //! - `newer`: tests of today's build that `scripts/fixtures` leaves out
 
 mod bucket;
@@ -19,6 +19,7 @@ mod postgres;
 mod postgres_list;
 mod program;
 mod receivers;
+mod rescaled;
 mod schemas;
 
 /// Runs a command that must succeed, and returns what it has printed.

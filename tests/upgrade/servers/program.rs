@@ -68,7 +68,7 @@ pub(crate) struct Program {
     pub(crate) servers: Vec<String>,
     pub(crate) phase: Phase,
     #[serde(skip)]
-    is_killed: bool,
+    pub(crate) is_killed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -2,5 +2,6 @@
 
 `pipelines` and `values` are what a user has written. Fixtures depend on their names, functions and input, so add a new pipeline
 instead of changing one. `process` runs a pipeline, and `archives` packs what it leaves. `replays` has the programs whose
-results were corrected.
+results were corrected. `structs` is a further pipeline. `connectors` and `shuffles` run in real time, and each has one archive for
+both endings.
 """

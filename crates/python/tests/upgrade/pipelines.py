@@ -4,6 +4,7 @@ import operator
 
 import millpond as mp
 
+from upgrade.structs import SALES, structs
 from upgrade.values import VALUES, Account, Color, Point, can_be_key, show
 
 INTERVAL = 3600
@@ -185,6 +186,7 @@ PIPELINES = {"batch_time": (batch_time, PAIRS), "event_time": (event_time, PAIRS
 """Each with the records of six batches."""
 if hasattr(mp.EventStream, "calendar"):  # Older packages write their fixtures with this module too.
     PIPELINES["calendar"] = (calendar, PAIRS)
+PIPELINES["structs"] = (structs, SALES)
 PIPELINES["long_lists"] = (long_lists, PAIRS)
 if hasattr(mp, "Calls"):
     PIPELINES["calls"] = (calls, PAIRS)

@@ -12,6 +12,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 
 import millpond as mp
 
@@ -20,6 +21,20 @@ from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe
 LIMIT_SECONDS = 300
 LAST_BATCH = 13
 """All windows, timeouts and timers have ended by this one."""
+IN_REAL_TIME = {
+    "batch_interval": 0.2,
+    "checkpoint_interval": INTERVAL,
+    "graceful_stop_timeout": LIMIT_SECONDS,
+    "log_segment_bytes": 1 << 16,
+    "partitions": 2,
+    "state_backend": "memory",
+}
+"""The settings of the programs that do not shift their clock."""
+
+
+def wait_for(running: mp.Running, condition: Callable[[], bool]) -> None:
+    while not condition():
+        assert not running.await_termination(0.05)
 
 
 def time_ms(batch):

@@ -1,7 +1,7 @@
 //! All tests of SQL, in one program, because each program links DataFusion.
 //!
 //! `streams`, `rules` and `data_sets` test queries in pipelines, `tpch` compares with DuckDB, `cluster` has several tasks, and
-//! `chaos` kills a pipeline.
+//! `chaos` kills a pipeline. `upgrade` continues what releases have stored.
 //! `state` tests queries over checkpoints, and `programs` the command, its shell and the console.
 
 mod chaos;
@@ -13,6 +13,7 @@ mod rules;
 mod state;
 mod streams;
 mod tpch;
+mod upgrade;
 mod values;
 
 use serde::{Deserialize, Serialize};
