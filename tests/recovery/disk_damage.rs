@@ -2,14 +2,19 @@
 //! outcome, and never cause a panic, a hang, a wrong result or a start with empty state.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use millpond::prelude::*;
 use millpond_chaos::disk::{Disk, Keep, Moment};
+use millpond_chaos::wait_until;
+use millpond_engine::testing::TestHooks;
 use millpond_fault_injection::damage::{Damage, KINDS, NOT_READ_BACK, Outcome, files_below, flip};
 use millpond_fault_injection::files::Files;
 use millpond_fault_injection::points::Point;
 use millpond_fault_injection::victim::Pipeline;
 use millpond_fault_injection::{Dice, Ended, Finding, Lineage, World, kill_at};
+use millpond_testkit::ManualClock;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -87,10 +92,8 @@ fn one_flipped_bit_a_cut_or_a_missing_file_of_each_kind_has_the_outcome_that_was
             let outcome_is = |text: &str| matches!(&outcome, Err(Stopped::WithError(said)) if said.contains(text));
             let well = match expected {
                 Outcome::GoesOn => outcome.is_ok(),
-                Outcome::OlderTakesOver(_) if !in_older && outcome.is_ok() => true,
-                // A process that does not read the damaged part writes further checkpoints, which share the file.
-                Outcome::OlderTakesOver(text) if !in_older && !oldest_manifest_names(&place, &file) => {
-                    outcome_is(text) && killed.run().is_ok()
+                Outcome::OlderTakesOver(text) if !in_older => {
+                    outcome.is_ok() || outcome_is(text) && killed.run().is_ok()
                 }
                 Outcome::Refused(text) | Outcome::OlderTakesOver(text) => {
                     outcome_is(text) && is_refused(killed.run(), text)
@@ -103,6 +106,43 @@ fn one_flipped_bit_a_cut_or_a_missing_file_of_each_kind_has_the_outcome_that_was
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn the_oldest_checkpoint_stays_until_the_verification_after_a_start_has_ended() {
+    let (place, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at_ms(0)));
+    let start = |checkpoint_interval| {
+        let (pusher, source) = millpond::source::channel::<String>();
+        let builder = StreamingContext::builder("kept").directory(place.path().join("pond")).clock(clock.clone());
+        let builder = builder.batch_interval(milliseconds(100)).checkpoint_interval(checkpoint_interval);
+        let hooks = TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() };
+        let context = builder.retained_checkpoints(1).test_hooks(hooks).open(|graph| {
+            graph.source("in", source).sink("out", FileSink::text(place.path().join("out")));
+            Ok(())
+        });
+        (context.unwrap().start().unwrap(), pusher)
+    };
+    let (running, pusher) = start(minutes(1));
+    pusher.push_blocking("replayed".into()).unwrap();
+    clock.advance(milliseconds(100));
+    running.await_committed(BatchTime::from_ms(100), LIMIT).unwrap();
+    running.stop().unwrap();
+
+    // After a replay, the verification waits for 800 ms of this clock.
+    let ((running, pusher), mut batch) = (start(milliseconds(100)), BatchTime::from_ms(100));
+    let mut checkpoint = || {
+        pusher.push_blocking("new".into()).unwrap();
+        clock.advance(milliseconds(100));
+        batch = batch + milliseconds(100);
+        running.await_checkpoint(batch, LIMIT).unwrap();
+        files_below(place.path(), &["pond/checkpoints/manifests"]).unwrap()
+    };
+    for _ in 0..3 {
+        let kept = checkpoint();
+        assert!(kept.len() == 2 && kept[0].ends_with("00000000000000000000.manifest"), "{kept:?}");
+    }
+    wait_until(LIMIT, "a single checkpoint", || Ok((checkpoint().len() == 1).then_some(()))).unwrap();
+    running.stop().unwrap();
 }
 
 #[test]

@@ -54,6 +54,7 @@ fn expected(batch: u64) -> BTreeMap<String, u64> {
 
 /// The process that is killed: goes on from the newest snapshot, with a checkpoint each batch.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() {
     let Ok(directory) = std::env::var("MILLPOND_STATE_VICTIM") else { return };
     let directory = Path::new(&directory);
@@ -108,7 +109,7 @@ fn victim() {
 
 fn spawn(directory: &Path, point: Option<(&str, u32)>) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "victim"]).env("MILLPOND_STATE_VICTIM", directory);
+    command.args(["--ignored", "--exact", "victim"]).env("MILLPOND_STATE_VICTIM", directory);
     if let Some((point, hits)) = point {
         command.env("MILLPOND_STATE_POINT", point).env("MILLPOND_STATE_HITS", hits.to_string());
     }

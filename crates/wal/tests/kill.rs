@@ -43,6 +43,7 @@ impl Found {
 
 /// Not a test of its own: what the victim does when this binary is started with a directory.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let directory = Path::new(&directory);
@@ -88,7 +89,7 @@ fn victim() {
 
 fn start(directory: &Path, failpoint: Option<&str>) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "victim", "--nocapture"]).env(DIRECTORY, directory).stdout(Stdio::piped());
+    command.args(["--ignored", "--exact", "victim", "--nocapture"]).env(DIRECTORY, directory).stdout(Stdio::piped());
     if let Some(failpoint) = failpoint {
         command.env(FAILPOINT, failpoint);
     }

@@ -11,6 +11,7 @@ const FORK: &str = "MILLPOND_WAL_TEST_LOCK_FORK";
 
 /// Not a test of its own: what the other process does when this binary is started with a directory.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn child_that_holds_the_lock() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let lock = DirectoryLock::acquire(Path::new(&directory)).unwrap();
@@ -44,7 +45,7 @@ fn holder_that_forked(directory: &Path, drops: bool) -> Child {
 
 fn started(command: &mut Command, says: &str) -> Child {
     let mut child = command
-        .args(["--exact", "child_that_holds_the_lock", "--nocapture"])
+        .args(["--ignored", "--exact", "child_that_holds_the_lock", "--nocapture"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

@@ -35,6 +35,7 @@ pub struct LocalSnapshotStore {
     unsynced: AtomicBool,
     /// The batch and the content of a manifest that only waits for its rename.
     prepared: Mutex<Option<(u64, Vec<u8>)>>,
+    unverified: AtomicBool,
 }
 
 impl LocalSnapshotStore {
@@ -62,6 +63,7 @@ impl LocalSnapshotStore {
             directory: directory.to_owned(),
             unsynced: AtomicBool::new(false),
             prepared: Mutex::default(),
+            unverified: AtomicBool::new(false),
         };
         for part in DIRECTORIES.map(|name| directory.join(name)) {
             for name in files::names(&part)?.into_iter().filter(|name| name.starts_with('.')) {
@@ -85,7 +87,14 @@ impl LocalSnapshotStore {
             directory: directory.to_owned(),
             unsynced: AtomicBool::new(false),
             prepared: Mutex::default(),
+            unverified: AtomicBool::new(false),
         })
+    }
+
+    /// Sets what [`SnapshotStore::is_unverified`] returns.
+    #[doc(hidden)]
+    pub fn set_unverified(&self, is_unverified: bool) {
+        self.unverified.store(is_unverified, Ordering::SeqCst);
     }
 
     /// Returns whether `directory` is a store. Fails if it contains other files.
@@ -245,6 +254,10 @@ impl SnapshotStore for LocalSnapshotStore {
         let bad = self.directory.join("bad");
         files::replace(&bad.join(name), &bad.join(format!(".{name}.aside")), reason.as_bytes(), || ())?;
         files::sync_directory(&bad)
+    }
+
+    fn is_unverified(&self) -> bool {
+        self.unverified.load(Ordering::SeqCst)
     }
 
     fn bad(&self) -> Result<Vec<(String, String)>> {

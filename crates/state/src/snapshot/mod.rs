@@ -82,6 +82,12 @@ pub trait SnapshotStore: Send + Sync + 'static {
 
     /// Returns the files marked bad, with the reasons.
     fn bad(&self) -> Result<Vec<(String, String)>>;
+
+    /// Returns whether damaged files may still be unmarked, so that retention must leave a snapshot to fall back to.
+    #[doc(hidden)]
+    fn is_unverified(&self) -> bool {
+        false
+    }
 }
 
 /// A published snapshot with a valid manifest, whose files all exist and have the right size.
@@ -253,6 +259,37 @@ impl Snapshot {
         }
         verified.whole = true;
         Ok(verified)
+    }
+
+    /// Like [`verify`](Self::verify), while retention may delete the snapshot. It marks and logs every damaged file that is
+    /// left, and returns whether it has come to the end.
+    #[doc(hidden)]
+    pub fn mark_damaged_files(&self, go_on: &dyn Fn() -> bool) -> Result<bool> {
+        for file in self.manifest.needed() {
+            match read_checksum(&*self.store, file, go_on) {
+                Ok(None) => return Ok(false),
+                Ok(Some((true, _))) => {}
+                Ok(Some((false, reason))) => {
+                    self.store.mark_bad(&file.name, &reason)?;
+                    let (batch, file) = (self.batch(), &file.name);
+                    tracing::error!(
+                        batch,
+                        file,
+                        reason,
+                        "the checkpoint this process started from is damaged. The file has been marked bad; a restart will use an older snapshot without it"
+                    );
+                }
+                Err(_) if self.store.size(&file.name)?.is_none() && !self.is_published() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    /// A snapshot of the same batch can replace this one, and have other files.
+    fn is_published(&self) -> bool {
+        let published = self.store.manifest(self.batch()).and_then(|bytes| Manifest::decode(&bytes));
+        published.is_ok_and(|published| published == *self.manifest)
     }
 
     /// Copies or links the database's files into an empty directory, under their names in the database.

@@ -47,21 +47,35 @@ impl Retention {
     /// Deletes newer snapshots, which remain after a fallback to an older one, unusable ones, incremental ones except
     /// `newest`, and all but the newest `keep` full ones. Then deletes the files that no remaining manifest lists.
     ///
+    /// In an unverified store, the oldest full one stays too. If any snapshot lacks a damaged file of `newest`, that one does.
+    ///
     /// Fails and deletes nothing if `newest` has become unusable. The next snapshot would rely on its files, and without any
     /// manifest the store would look new.
     pub(crate) fn apply(&mut self, store: &dyn SnapshotStore, newest: &Manifest, keep: usize) -> Result<u64> {
-        let bad = store.bad()?;
+        // In this order, because a verification marks files before it ends.
+        let (is_unverified, bad) = (store.is_unverified(), store.bad()?);
         refuse_bad(newest, &bad)?;
         let (newest, bad): (u64, BTreeSet<String>) = (newest.batch, bad.into_iter().map(|(name, _)| name).collect());
         let (mut kept, mut oldest, mut unknown) = (0, newest, false);
-        for batch in store.batches()?.into_iter().rev() {
+        let (batches, mut fallback) = (store.batches()?, None);
+        for &batch in batches.iter().filter(|_| is_unverified) {
+            match self.is_incremental(store, batch, &bad) {
+                Ok(Some(false)) => {
+                    fallback = Some(batch);
+                    break;
+                }
+                Err(error) if error.kind() != ErrorKind::Mismatch => return Err(error),
+                _ => {}
+            }
+        }
+        for batch in batches.into_iter().rev() {
             let stays = if batch > newest {
                 false
             } else {
                 match self.is_incremental(store, batch, &bad) {
                     Ok(Some(is_incremental)) => {
                         kept += usize::from(!is_incremental);
-                        if is_incremental { batch == newest } else { kept <= keep }
+                        if is_incremental { batch == newest } else { kept <= keep || fallback == Some(batch) }
                     }
                     Ok(None) => false,
                     // A newer format, which this program cannot judge.

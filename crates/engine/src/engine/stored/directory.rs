@@ -107,6 +107,8 @@ impl Directory {
                 let what = format!("{} was created with", directory.name());
                 check_backend(&snapshot, settings, &what)?;
                 directory.options.partitions = partitions_of(snapshot.manifest().partitions as usize, settings, &what)?;
+                // A cluster task falls back to its uploads.
+                directory.snapshots.set_unverified(settings.verify_in_background && storage.is_none());
                 Manifest::decode(snapshot.meta())?
             }
             None => {

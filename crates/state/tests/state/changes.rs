@@ -1,8 +1,6 @@
 //! Incremental snapshots: an earlier snapshot and the changes since.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_connector::codec;
 use millpond_state::{
     CHANGES_LIMIT, Error, ErrorKind, LocalSnapshotStore, Manifest, OperatorSpec, Result, Snapshot, SnapshotInfo,

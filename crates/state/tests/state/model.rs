@@ -2,9 +2,7 @@
 //! model that is a map. After a crash the state must be that of the newest snapshot; otherwise what the
 //! ended tasks made of it. Proptest prints the failing walk with its seed.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::hash;
 use millpond_state::{Frozen, Operator, OperatorSpec, Result, StateStore, StoreOptions, on_this_thread};
 use proptest::prelude::*;

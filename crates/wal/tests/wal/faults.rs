@@ -1,13 +1,11 @@
 //! What the log does when the disk is full, fails, or dies: the hard cases.
 
-mod common;
-
 use std::path::Path;
 use std::sync::mpsc;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use common::{DIRECTORY, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames};
+use crate::common::{DIRECTORY, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames};
 use millpond_wal::fs::fault::{Call, EIO, ENOSPC, Effect, FaultFileSystem, Keep};
 use millpond_wal::{ErrorKind, Log, LogOptions, Position};
 
@@ -61,7 +59,7 @@ fn h19_a_good_frame_behind_a_bad_one_is_legal_above_what_is_known_to_be_synced()
     let group = [payload(1, 1000), payload(2, 1000), payload(3, 1000)];
     let positions = log.append_all(&[(1, &group[0]), (1, &group[1]), (1, &group[2])]).unwrap();
     drop(log);
-    common::forget_synced_end(&fs);
+    crate::common::forget_synced_end(&fs);
     // Of the last group the page of the first frame was lost, those of the others were not.
     flip(&fs, &segment_path(1), positions[0].offset + 500);
     let (log, seen) = open(&fs).unwrap();
@@ -80,7 +78,7 @@ fn h19_a_bad_frame_below_what_is_known_to_be_synced_is_damage_however_long_the_g
     let positions = log.append_all(&[(1, &group[0]), (1, &group[1]), (1, &group[2])]).unwrap();
     log.append(1, b"a later group proves it").unwrap();
     drop(log);
-    common::forget_synced_end(&fs);
+    crate::common::forget_synced_end(&fs);
     flip(&fs, &segment_path(1), positions[0].offset + 500);
     let error = open_error(&fs);
     assert!(error.to_string().contains(&format!("segment 1 offset {}", positions[0].offset)), "{error}");

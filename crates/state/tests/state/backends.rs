@@ -1,8 +1,6 @@
 //! What is particular to each backend: the limit of state in memory, its checkpoints, and that a directory stays with its backend.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::{ErrorKind, StateBackend, StateStore, StoreOptions};
 use std::fs;
 

@@ -1,8 +1,6 @@
 //! Snapshots: what is published, what is refused, what is kept, what is never changed.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::{
     ErrorKind, LocalSnapshotStore, Manifest, MemorySnapshotStore, Operator, OperatorSpec, Snapshot, SnapshotStore,
     StateStore, StoreOptions, collect_garbage, conformance,
@@ -82,7 +80,7 @@ fn an_older_checkpoint_opens_though_its_file_current_is_damaged_marked_bad_or_go
 }
 
 /// Three snapshots; each new one has a table file of its own.
-fn three_snapshots(pond: &Pond) -> (StateStore, Operator<u64>) {
+pub(crate) fn three_snapshots(pond: &Pond) -> (StateStore, Operator<u64>) {
     let (store, counts) = pond.open_with::<u64>("counts");
     for batch in 1..=3 {
         put(&store, &counts, &[("a", Some(batch)), ("b", Some(batch))]);
@@ -92,7 +90,7 @@ fn three_snapshots(pond: &Pond) -> (StateStore, Operator<u64>) {
 }
 
 /// A table file of this snapshot that the one before has not.
-fn own_file(pond: &Pond, batch: u64) -> String {
+pub(crate) fn own_file(pond: &Pond, batch: u64) -> String {
     let files = |batch| Snapshot::open(pond.snapshots.clone(), batch).unwrap().manifest().files.clone();
     let before = pond.snapshots.batches().unwrap().into_iter().rfind(|other| *other < batch).unwrap();
     let before = files(before);
@@ -100,7 +98,7 @@ fn own_file(pond: &Pond, batch: u64) -> String {
     own.expect("a table file of its own").name
 }
 
-fn flip_a_bit(path: &Path) {
+pub(crate) fn flip_a_bit(path: &Path) {
     let mut content = fs::read(path).unwrap();
     let middle = content.len() / 2;
     content[middle] ^= 1;

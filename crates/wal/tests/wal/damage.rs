@@ -1,11 +1,9 @@
 //! Which bytes may be missing and which may not: the torn end of the log, and damage.
 
-mod common;
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common::{
+use crate::common::{
     DIRECTORY, cut, expected, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames,
 };
 use millpond_wal::fs::FileSystem;

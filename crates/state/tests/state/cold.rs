@@ -1,9 +1,7 @@
 //! State whose files are not in the page cache.
 #![cfg(feature = "rocksdb")]
 
-mod common;
-
-use common::{Pond, get, put};
+use crate::common::{Pond, get, put};
 use millpond_state::{KeyBytes, LocalSnapshotStore, StoreOptions};
 use std::process::Command;
 use std::sync::Arc;

@@ -1,9 +1,7 @@
 //! State larger than memory, which needs RocksDB: the limit holds, the results are right.
 #![cfg(feature = "rocksdb")]
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::hash;
 use millpond_state::{ErrorKind, Operator, Result, StateStore, StoreOptions, on_this_thread};
 use std::collections::BTreeMap;

@@ -1,8 +1,5 @@
 //! The log against a model that crashes at any step and keeps only what was synced.
 
-mod common;
-mod model;
-
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
 
@@ -15,7 +12,7 @@ proptest! {
     })]
 
     #[test]
-    fn the_log_holds_what_it_acknowledged_through_crashes_at_any_step(steps in model::steps()) {
-        model::run(&steps)?;
+    fn the_log_holds_what_it_acknowledged_through_crashes_at_any_step(steps in crate::model::steps()) {
+        crate::model::run(&steps)?;
     }
 }

@@ -1,8 +1,6 @@
 //! A disk that is really full (H20): a small file system in memory.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::{
     ErrorKind, LocalSnapshotStore, Operator, OperatorSpec, Snapshot, StateBackend, StateStore, StoreOptions,
 };

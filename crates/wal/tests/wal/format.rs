@@ -2,11 +2,9 @@
 //!
 //! Nothing here uses the crate's own encoders, and the checksum is computed from its definition.
 
-mod common;
-
 use std::path::Path;
 
-use common::{DIRECTORY, Seen, open, segment_path};
+use crate::common::{DIRECTORY, Seen, open, segment_path};
 use millpond_wal::Position;
 use millpond_wal::fs::FileSystem;
 use millpond_wal::fs::fault::FaultFileSystem;

@@ -1,12 +1,10 @@
 //! What a log does while nothing goes wrong.
 
-mod common;
-
 use std::sync::mpsc;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use common::{DIRECTORY, open, open_on, payload, payloads, small};
+use crate::common::{DIRECTORY, open, open_on, payload, payloads, small};
 use millpond_wal::fs::DiskFileSystem;
 use millpond_wal::fs::fault::{Call, FaultFileSystem};
 use millpond_wal::{ErrorKind, Log, LogOptions, Position};

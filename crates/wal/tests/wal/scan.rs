@@ -1,13 +1,11 @@
 //! Looking at a log without opening it, while it lives.
 
-mod common;
-
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use common::{DIRECTORY, Seen, open, open_on, payload, segment_path, small};
+use crate::common::{DIRECTORY, Seen, open, open_on, payload, segment_path, small};
 use millpond_wal::fs::fault::{Call, FaultFileSystem};
 use millpond_wal::fs::{Access, DiskFileSystem, FileHandle, FileSystem};
 use millpond_wal::{ErrorKind, LogOptions, Position, ScanReport, scan};
@@ -138,7 +136,7 @@ fn a_frame_that_was_written_between_two_looks_is_no_damage_and_one_that_stays_aw
     let fs = FaultFileSystem::new();
     let (log, _) = open(&fs).unwrap();
     let positions: Vec<_> = (0..5).map(|index| log.append(1, &payload(index, 100)).unwrap()).collect();
-    common::forget_synced_end(&fs);
+    crate::common::forget_synced_end(&fs);
     let start = positions[2].offset as usize;
     for (seen_from, damaged) in [(1, false), (2, false), (u64::MAX, true)] {
         let late = Late { fs: fs.clone(), range: start..start + 136, looks: Arc::default(), seen_from };

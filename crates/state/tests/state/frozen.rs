@@ -1,8 +1,6 @@
 //! Frozen changes that are encoded after the freeze: whatever tasks do meanwhile, what is saved is the state at the freeze.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::{Error, ErrorKind, Operator, StateStore, StoreOptions, hash};
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use std::collections::BTreeMap;

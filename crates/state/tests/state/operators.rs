@@ -1,8 +1,6 @@
 //! Tasks, freezes, write-behind and checkpoints of one store, with real files.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use millpond_state::hash;
 use millpond_state::{ErrorKind, OperatorSpec, StateStore, StoreOptions, on_this_thread};
 use std::collections::BTreeMap;
