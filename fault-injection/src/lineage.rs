@@ -83,13 +83,13 @@ impl Drop for SetupMut<'_> {
 }
 
 impl From<&Setup> for Launch {
-    /// Starts this program again as a victim. Its `main`, or its test named `victim`, must call
+    /// Starts this program again as a victim. Its `main`, or its ignored test named `victim`, must call
     /// [`victim::run_if_asked`](crate::victim::run_if_asked).
     fn from(setup: &Setup) -> Self {
         let program = std::env::current_exe().expect("this program has a path");
         // These arguments only matter if this is a test program, whose `main` would otherwise run all tests.
         let mut command = std::process::Command::new(program);
-        command.args(["--exact", "victim", "--nocapture"]).env(VICTIM, setup.to_json());
+        command.args(["--ignored", "--exact", "victim", "--nocapture"]).env(VICTIM, setup.to_json());
         Launch::from(command)
     }
 }

@@ -38,6 +38,7 @@ impl Receiver for Numbers {
 
 /// Not a test: the process that is killed. It stops gracefully at the end of its standard input.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn process() {
     let Ok(arguments) = std::env::var(ARGUMENTS) else { return };
     let ([application, place, brokers, topic, database, url], s3): ([String; 6], Vec<(String, String)>) =
@@ -78,7 +79,10 @@ fn windows_of_a_receiver_reach_tables_and_objects_once_through_kills_that_cost_t
     let windows = |rows: &[String], digit: u8| rows.iter().filter(|row| row.starts_with(&digit.to_string())).count();
     let arguments = (unique_name("killed"), place.path(), brokers(), topic(1), postgres.connection(&database), &url);
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["killed::process", "--exact", "--nocapture"]).stdin(Stdio::piped()).stdout(Stdio::null());
+    command
+        .args(["killed::process", "--ignored", "--exact", "--nocapture"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null());
     command.env(ARGUMENTS, serde_json::json!([arguments, s3.settings()]).to_string());
 
     for life in 0..=KILLS {

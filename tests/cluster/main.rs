@@ -34,6 +34,7 @@ use millpond_testkit::ManualClock;
 
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() {
     run_if_asked();
 }

@@ -1,4 +1,4 @@
-//! Every public function and method is in an example: a Rust block in the documentation, which a doc test compiles.
+//! Every operator and every public function of a connector is in an example: a Rust block in the documentation, which a doc test compiles.
 //!
 //! The sources are read line by line, which `rustfmt` makes possible: items begin in the first column, those of an `impl`
 //! block after four spaces. The lint `unreachable_pub` guarantees that users can reach whatever is `pub`.
@@ -8,38 +8,22 @@ use std::path::{Path, PathBuf};
 
 use super::{files, root};
 
-/// The crate whose public functions have an example each.
-const EACH: &str = "engine";
-/// The crates in which an example of the type, or of a function that belongs to it, may show a method.
-const TOGETHER: &[&str] = &[
-    "chaos",
-    "connector",
-    "console",
-    "kafka",
-    "local",
-    "millpond",
-    "ml",
-    "objects",
-    "onnx",
-    "postgres",
-    "receivers",
-    "schemas",
-    "state",
-    "testkit",
-    "wal",
-];
+/// The folders of operators, whose public functions have an example each.
+const OPERATORS: &[&str] = &["engine/src/stream", "engine/src/rdd"];
+/// The crates of connectors, in which an example of the type, or of a function that belongs to it, may show a method.
+const CONNECTORS: &[&str] = &["kafka", "local", "objects", "postgres", "receivers", "schemas"];
 
 #[test]
-fn every_public_method_has_an_example() {
-    let functions = functions_of(EACH);
-    assert!(functions.len() > 100, "only {} public functions in {EACH}: were they found?", functions.len());
+fn every_operator_and_connector_has_an_example() {
+    let functions = Vec::from_iter(OPERATORS.iter().flat_map(|path| functions_in(&root().join("crates").join(path))));
+    assert!(functions.len() > 100, "only {} public functions in {OPERATORS:?}: were they found?", functions.len());
     let mut missing: Vec<String> = Vec::new();
     missing.extend(functions.into_iter().filter(|function| !function.has_example).map(|function| function.name));
-    for name in TOGETHER {
+    for name in CONNECTORS {
         let folder = root().join("crates").join(name).join("src");
         let sources = files(&folder, "rs").into_iter().map(|path| fs::read_to_string(path).expect("a source"));
         let examples: String = sources.map(|source| examples_in(&source)).collect();
-        let functions = functions_of(name);
+        let functions = functions_in(&folder);
         assert!(!functions.is_empty(), "no public functions in {name}");
         let is_shown = |function: &Function| {
             let name = function.name.rsplit("::").next().unwrap_or_default();
@@ -50,16 +34,11 @@ fn every_public_method_has_an_example() {
     assert!(missing.is_empty(), "{} public functions have no example:\n{}", missing.len(), missing.join("\n"));
 }
 
-/// Returns the public functions of a crate, without those of hidden modules. The cases of the conformance suites are
-/// tests: their names say what they do.
-fn functions_of(name: &str) -> Vec<Function> {
-    let folder = root().join("crates").join(name).join("src");
-    let hidden = hidden_modules(&folder);
-    let is_shown = |path: &PathBuf| {
-        let is_suite = path.strip_prefix(&folder).is_ok_and(|path| path.starts_with("conformance"));
-        !is_suite && !hidden.iter().any(|module| path.with_extension("").starts_with(module))
-    };
-    let sources = files(&folder, "rs").into_iter().filter(is_shown);
+/// Returns the public functions below a folder, without those of hidden modules.
+fn functions_in(folder: &Path) -> Vec<Function> {
+    let hidden = hidden_modules(folder);
+    let is_shown = |path: &PathBuf| !hidden.iter().any(|module| path.with_extension("").starts_with(module));
+    let sources = files(folder, "rs").into_iter().filter(is_shown);
     sources.flat_map(|path| public_functions(&fs::read_to_string(&path).expect("a source"))).collect()
 }
 

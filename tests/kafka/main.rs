@@ -41,6 +41,7 @@ mod whole_records;
 
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() {
     millpond_fault_injection::victim::run_if_asked();
 }

@@ -22,6 +22,7 @@ fn soft_limit(name: &str) -> Option<u64> {
 
 /// Not a test: a process that reads a range after its address space was limited.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() {
     let (Ok(brokers), Ok(topic)) = (std::env::var(BROKERS), std::env::var(TOPIC)) else { return };
     eprintln!("ready");
@@ -51,7 +52,7 @@ fn a_client_that_the_machine_has_no_threads_for_is_an_error_that_says_so_and_no_
     // From less than one thread's stack to enough for a client.
     for stacks in 0..8 {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "threads::victim", "--nocapture"]);
+        command.args(["--ignored", "--exact", "threads::victim", "--nocapture"]);
         command.env(BROKERS, broker.bootstrap_servers()).env(TOPIC, &topic);
         let mut process = Process::start(&command, "", &directory.path().join(stacks.to_string())).unwrap();
         process.wait_ready(LIMIT).unwrap();

@@ -10,8 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use millpond::console::{Request, Response};
 use millpond::event::Watermarks;
 use millpond::source::{Queue, QueueSource};
-use millpond::{Running, milliseconds, minutes, seconds};
-use millpond_testkit::Collection;
+use millpond::{BatchTime, Running, milliseconds, minutes, seconds};
+use millpond_testkit::{Collection, ManualClock};
 
 use crate::support::*;
 
@@ -129,9 +129,6 @@ fn a_browser_shows_the_pipeline_and_everybody_can_read_it() {
     for part in ["payments", "customers", "known-cards", "spent-per-card", "alerts", "ledger"] {
         assert!(shown.contains(&format!(">{part}</text>")), "the pipeline has no {part}");
     }
-    // Which verdict is right depends on the speed of the machine.
-    let verdict = shown.split("id=\"verdict\" role=\"status\">").nth(1).and_then(|rest| rest.split('<').next());
-    assert!(verdict.is_some_and(|sentence| sentence.ends_with('.')), "the page does not show a verdict: {shown}");
     for (what, part) in [
         ("phases of batches", "<rect class=\"compute\""),
         ("checkpoints", "<rect class=\"checkpoint\""),
@@ -159,6 +156,30 @@ fn a_browser_shows_the_pipeline_and_everybody_can_read_it() {
     if let Some(pictures) = pictures {
         take_pictures(Path::new(&pictures), &address);
     }
+    running.stop().unwrap();
+}
+
+/// Its batch has a day, so it keeps up on every machine.
+#[test]
+fn a_browser_shows_the_verdict() {
+    let (place, checked) = (tempfile::tempdir().unwrap(), Arc::new(Checked::default()));
+    let (clock, day, mounted) = (Arc::new(ManualClock::at_ms(0)), minutes(24 * 60), checked.clone());
+    let builder = builder("daily", place.path()).clock(clock.clone()).batch_interval(day);
+    let (pusher, words) = millpond::source::channel::<String>();
+    let context = builder.console_mount("/check", move |request| mounted.answer(request)).open(|graph| {
+        graph.source("words", words).sink("out", Collection::new().sink());
+        Ok(())
+    });
+    let running = checked.running.get_or_init(|| context.unwrap().start().unwrap());
+    pusher.push_blocking("word".into()).unwrap();
+    clock.advance(day);
+    running.await_committed(BatchTime::from_ms(0) + day, LIMIT).unwrap();
+    status_when(running, "at work", |status| !status["batches"][0].is_null());
+
+    let shown = browse(&["--dump-dom", &format!("http://{}/check/first", running.console_address().unwrap())]);
+    let verdict = shown.split("id=\"verdict\" role=\"status\">").nth(1).and_then(|rest| rest.split('<').next());
+    assert_eq!(verdict, Some("Keeping up: a batch takes 0 % of its interval."));
+    assert!(shown.contains("<title>keeping up · daily</title>"), "{shown}");
     running.stop().unwrap();
 }
 

@@ -116,6 +116,7 @@ fn control_simulated_clusters_find_what_is_broken_on_purpose() {
 
 /// Not a test by itself: run by the controls.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn search_with_a_control() {
     if let Ok(armed) = std::env::var(failpoints::VARIABLE) {
         failpoints::arm_from_env().unwrap();
@@ -152,7 +153,7 @@ fn control_the_simulation_finds_what_is_broken_on_purpose() {
         "break-expired-ignored",
     ] {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "simulation::search_with_a_control", "--nocapture"]);
+        command.args(["--ignored", "--exact", "simulation::search_with_a_control", "--nocapture"]);
         let output = command.env(failpoints::VARIABLE, format!("{control}=return")).output().unwrap();
         let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains("SEED="), "{control} was not found: {said}");

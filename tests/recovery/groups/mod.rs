@@ -28,6 +28,7 @@ const VARIABLE: &str = "MILLPOND_GROUPS";
 
 /// Not a test: the program of the processes that are killed.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn groups_victim() {
     let Ok(place) = std::env::var(VARIABLE) else { return };
     if let Err(error) = run(Path::new(&place)) {
@@ -135,7 +136,7 @@ struct Done {
 fn start(place: &Path) -> Child {
     let log = File::create(place.join("stderr")).expect("a file");
     Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", "groups::groups_victim", "--nocapture"])
+        .args(["--ignored", "--exact", "groups::groups_victim", "--nocapture"])
         .env(VARIABLE, place)
         // A task panics on purpose, and resolving the symbols of a backtrace is slow.
         .env("RUST_BACKTRACE", "0")

@@ -37,6 +37,7 @@ struct Setup {
 
 /// Not a test: the program of the processes that the tests kill.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() -> millpond::Result<()> {
     let Ok(setup) = std::env::var(SETUP) else { return Ok(()) };
     let Setup { application, table, directory, brokers } = serde_json::from_str(&setup).unwrap();
@@ -79,7 +80,9 @@ impl Orders {
         fs::create_dir(place.path().join("in")).unwrap();
         let setup = Setup { application, table: table.clone(), directory: place.path().join("pond"), brokers };
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "kills::victim", "--nocapture"]).env(SETUP, serde_json::to_string(&setup).unwrap());
+        command
+            .args(["--ignored", "--exact", "kills::victim", "--nocapture"])
+            .env(SETUP, serde_json::to_string(&setup).unwrap());
         let lineage = Lineage::new(command, setup.application, setup.directory);
         (Orders { table, place, fed: 0, seen: Vec::new() }, lineage)
     }

@@ -41,6 +41,7 @@ const WRITER: &str = "CREATE SEQUENCE ids; CREATE TABLE stop ();
 
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]
+#[ignore = "the program of a process that other tests start"]
 fn victim() {
     let [Ok(place), Ok(connection), Ok(rows)] =
         ["VICTIM_PLACE", "VICTIM_CONNECTION", "VICTIM_RANGE_ROWS"].map(env::var)
@@ -60,7 +61,7 @@ fn victim() {
 
 fn lineage(shop: &Shop) -> Lineage {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", "killed::victim", "--nocapture"]).env("VICTIM_PLACE", shop.place.path());
+    command.args(["--ignored", "--exact", "killed::victim", "--nocapture"]).env("VICTIM_PLACE", shop.place.path());
     command.env("VICTIM_CONNECTION", shop.connection()).env("VICTIM_RANGE_ROWS", "5");
     Lineage::new(command, "shop", shop.place.path().join("pond"))
 }
