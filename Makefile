@@ -3,6 +3,9 @@
 # Where rustup puts cargo; the calling shell may not know it yet.
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 
+# As in .ci/run, so that both use the same builds.
+export CARGO_INCREMENTAL ?= 0
+
 # Links ready-built C libraries; MILLPOND_NATIVE=source compiles them.
 CARGO := scripts/cargo
 # Has clippy compile the workspace's crates; a lint that is broken fails the build. `cargo clippy` sets the same variables.
@@ -13,6 +16,7 @@ BUILD := MALLOC_CONF=thp:always,metadata_thp:always
 THREADS := RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))}
 # Tests a package outside of the workspace, as a user's is; in the same target directory, so that RocksDB and librdkafka are there.
 TEST_OUTSIDE := CARGO_TARGET_DIR="$${CARGO_TARGET_DIR:-$(CURDIR)/target}" $(CARGO) test --manifest-path
+SUITES := $(LINT) scripts/without-clouds python3 -B scripts/testing/suites.py
 
 .DEFAULT_GOAL := help
 # No goal is a file.
@@ -36,9 +40,18 @@ quick: setup-rust ## format, lints, tests of log, state, engine and operators; n
 
 # One profile (dev) and one set of features (all) for tests, lints and docs, so that dependencies are built once. The tests are
 # compiled by clippy, which saves a second pass for the lints.
-test: setup-test test-scripts clippy ## all tests: Rust, SQL and Python, against real servers; ONLY="state/ tests/kafka"
-	$(LINT) python3 -B scripts/testing/suites.py $(ONLY)
+test: setup-test $(if $(ONLY),,clippy) ## all tests: Rust, SQL and Python, against real servers; ONLY="state/ tests/kafka"
+	$(SUITES) $(ONLY)
 	$(if $(ONLY),,python3 scripts/testing/build_cache.py save "$${CARGO_TARGET_DIR:-target}")
+
+changed: setup-test ## the tests that depend on the files that you have changed; SINCE=main
+	$(SUITES) --changed $(or $(SINCE),main)
+
+failed: setup-test ## the jobs that have failed, or that an interrupted run has not reached
+	$(SUITES) --failed
+
+repeat: setup-test ## a test under load, until it fails; ONLY=tests/kafka TEST=part_of_its_name TIMES=20
+	$(SUITES) --times $(or $(TIMES),20) --test '$(TEST)' $(or $(ONLY),$(error name a test program, as in ONLY=tests/kafka))
 
 test-long: ## the same tests with more random cases and kills; DEPTH=10 times as many
 	MILLPOND_DEPTH=$(or $(DEPTH),10) $(MAKE) test
@@ -139,13 +152,13 @@ bench-ml: setup-reference+kafka ## machine learning beside River and Spark
 # The dev profile and the features of the workspace: it is there when the tests have run.
 chaos: setup-prebuilt+postgres+objects+mqtt ## faults at random; KILLS=100, MINUTES=10, SEED=1, FAULT=list, VICTIM=list, ARGS="--soak-minutes 30"
 	$(LINT) $(CARGO) build --workspace --all-features --bin millpond-fault-injection
-	"$${CARGO_TARGET_DIR:-target}/debug/millpond-fault-injection" \
+	scripts/without-clouds "$${CARGO_TARGET_DIR:-target}/debug/millpond-fault-injection" \
 		$(if $(KILLS),--kills $(KILLS)) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SECONDS),--seconds $(SECONDS)) \
 		$(if $(SEED),--seed $(SEED)) $(if $(FAULT),--fault $(FAULT)) $(if $(VICTIM),--victim $(VICTIM)) $(ARGS)
 
 chaos-cluster: setup-prebuilt+postgres+objects ## processes that share an application are killed, paused and replaced; ARGS="--events 100 --seed 1"
 	$(LINT) $(CARGO) build --workspace --all-features --bin shared_processes
-	"$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
+	scripts/without-clouds "$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
 
 chaos-schemas: ## the gallery's service with Avro, Debezium and Protobuf is killed while its registry comes and goes; KILLS=100
 	MILLPOND_KILLS=$(or $(KILLS),100) $(MAKE) python ARGS="tests/test_schemas.py -k gallery --timeout=3600"
@@ -211,7 +224,7 @@ package: setup-docs ## release to a local registry, and run the program of the R
 	$(BUILD) VERIFY=$(VERIFY) scripts/package
 
 # It reads the libraries that the tests are built with.
-semver: setup-prebuilt ## compare the Rust API with that of the commit in RELEASED, and deny rustdoc's warnings; ARGS=main
+semver: setup-prebuilt ## compare the Rust API with that of each release, and deny rustdoc's warnings; ARGS=main
 	printf '%s\n' $(or $(ARGS),main sql) | $(BUILD) $(LINT) xargs --max-args=1 --max-procs=2 scripts/semver
 
 fixtures: setup-test ## write what a release stores, for the tests of upgrades; COMMIT=HEAD (default: the one in RELEASED)

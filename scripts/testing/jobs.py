@@ -31,8 +31,12 @@ class Job:
 class Outcome:
     job: Job
     output: str
+    # Seconds since 1970.
+    start: float
     seconds: float
     cpu_seconds: float
+    # Of all cores of the machine, while the job ran.
+    idle_seconds: float
     problem: str | None
 
     def count(self, result: str) -> int:
@@ -51,9 +55,14 @@ def slow_tests(output: str) -> set[str]:
     return {name for name in slow if not re.search(rf"test {re.escape(name)}( - [a-z ]+)? \.\.\. ", output)}
 
 
+def idle_seconds() -> float:
+    idle, waiting_for_disks = Path("/proc/stat").read_text().split()[4:6]
+    return (int(idle) + int(waiting_for_disks)) / os.sysconf("SC_CLK_TCK")
+
+
 def run(job: Job, log: Path, cancelled: Event, test_limit: float = TEST_LIMIT_SECONDS) -> Outcome:
     """Blocks until the job has ended. Kills what is left of its processes."""
-    began = time.monotonic()
+    start, began, idle = time.time(), time.monotonic(), idle_seconds()
     with log.open("w") as file:
         process = subprocess.Popen(
             job.command,
@@ -81,7 +90,7 @@ def run(job: Job, log: Path, cancelled: Event, test_limit: float = TEST_LIMIT_SE
     process.returncode = os.waitstatus_to_exitcode(status)
     output = log.read_text(errors="replace")
     problem = problem or judge(job, process.returncode, output)
-    return Outcome(job, output, time.monotonic() - began, usage.ru_utime + usage.ru_stime, problem)
+    return Outcome(job, output, start, time.monotonic() - began, usage.ru_utime + usage.ru_stime, idle_seconds() - idle, problem)
 
 
 def judge(job: Job, status: int, output: str) -> str | None:

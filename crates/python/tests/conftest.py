@@ -18,6 +18,13 @@ BUILT = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "debug"
 LIMIT_SECONDS = 120
 
 
+def pytest_configure():
+    """Takes on the environment without clouds, however pytest was started."""
+    listed = os.fsdecode(subprocess.check_output([ROOT / "scripts/without-clouds", "env", "--null"]))
+    os.environ.clear()
+    os.environ.update(entry.split("=", 1) for entry in listed.split("\0") if entry)
+
+
 def until(what, look):
     """Returns the first result of `look` that is true."""
     deadline = time.monotonic() + LIMIT_SECONDS
