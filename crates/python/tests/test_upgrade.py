@@ -41,9 +41,18 @@ def uninterrupted(name):
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: str(path.relative_to(FIXTURES)))
 def test_a_directory_of_a_release_continues_as_if_it_had_never_stopped(archive, clock, tmp_path):
+    assert_continues(archive, clock, tmp_path, "continued")
+
+
+@pytest.mark.parametrize("archive", sorted(FIXTURES.glob("72b0c91/*-memory-killed.tar.xz")), ids=lambda path: path.name)
+def test_a_killed_directory_continues_with_the_edition_turned_on(archive, clock, tmp_path):
+    assert_continues(archive, clock, tmp_path, "edition")
+
+
+def assert_continues(archive, clock, tmp_path, how):
     name, backend, _ = archive.name.split("-")
     subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
-    run(clock, tmp_path, name, backend, "continued")
+    run(clock, tmp_path, name, backend, how)
     for batch, expected in enumerate(uninterrupted(name), 1):
         parts = tmp_path.glob(f"out/batch-*{time_ms(batch)}/part-*")
         assert sorted(line for part in parts for line in part.read_text("utf-8").splitlines()) == expected, f"batch {batch}"

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use millpond::event::{Period, Watermarks};
 use millpond::sink::FileSink;
 use millpond::source::channel;
-use millpond::{BatchTime, StateBackend, StreamingContext, seconds};
+use millpond::{BatchTime, StateBackend, seconds};
 use millpond_testkit::ManualClock;
 use millpond_upgrade::{Ending, LIMIT, Scenario, kill_self};
 
@@ -19,7 +19,7 @@ const HOUR_MS: u64 = 3_600_000;
 fn run(directory: &Path, first: u64, batches: [Vec<u64>; 2], ending: Ending) {
     let time = |batch: u64| BatchTime::from_ms(1000 * HOUR_MS + (first + batch) * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<u64>());
-    let context = StreamingContext::builder("calendar")
+    let context = crate::edition::builder("calendar", &["time", "days"])
         .directory(directory.join("pond"))
         .state_backend(StateBackend::Memory)
         .clock(clock.clone())

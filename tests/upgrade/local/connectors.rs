@@ -20,9 +20,7 @@ use millpond::source::{
     FileSource, OwnedRecord, PartitionedLog, PartitionedSource, Pusher, Queue, QueueSource, Receiver, ReceiverHandle,
     ReceiverSource, SocketSource, channel,
 };
-use millpond::{
-    BatchContext, BatchTime, Builder, Result, Running, StateBackend, StreamingContext, milliseconds, seconds,
-};
+use millpond::{BatchContext, BatchTime, Builder, Result, Running, StateBackend, milliseconds, seconds};
 use millpond_chaos::wait_until;
 use millpond_connector::log::LogEntry;
 use millpond_testkit::ManualClock;
@@ -200,7 +198,7 @@ impl Program {
 }
 
 pub(crate) fn builder() -> Builder {
-    StreamingContext::builder("connectors").graceful_stop_timeout(LIMIT)
+    crate::edition::builder("connectors", &["time", "waiting"]).graceful_stop_timeout(LIMIT)
 }
 
 /// Continues the fixture in the working directory up to a batch, without new input.

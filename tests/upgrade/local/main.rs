@@ -18,6 +18,8 @@ mod answers;
 mod calendar;
 mod connectors;
 mod coverage;
+#[path = "../edition.rs"]
+mod edition;
 mod large_keys;
 mod newer;
 mod operators;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use millpond::sink::FileSink;
 use millpond::source::{OwnedRecord, ReceiverSource};
-use millpond::{BatchTime, Result, StateBackend, StreamingContext, seconds};
+use millpond::{BatchTime, Result, StateBackend, seconds};
 use millpond_chaos::wait_until;
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::ManualClock;
@@ -51,7 +51,7 @@ fn step(name: &str, step: &str, now: u64) -> Result<()> {
         entry.number += u64::from(is_changed);
         entry
     };
-    let context = StreamingContext::builder(name)
+    let context = crate::edition::builder(name, &[])
         .directory(format!("{name}.pond"))
         .state_backend(StateBackend::Memory)
         .clock(clock.clone())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use millpond::inspect::inspect;
 use millpond::sink::FileSink;
 use millpond::source::channel;
-use millpond::{BatchTime, StateBackend, StreamingContext, seconds};
+use millpond::{BatchTime, StateBackend, seconds};
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::ManualClock;
 use millpond_upgrade::{Ending, Fixture, LIMIT, Scenario, block_at, kill_self};
@@ -30,7 +30,7 @@ type Wallet = HashMap<String, Decimal>;
 fn run(directory: &Path, ending: Ending, is_next_version: bool) {
     let time = |batch: u64| BatchTime::from_ms(batch * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(if is_next_version { 4000 } else { 0 })), channel());
-    let context = StreamingContext::builder("values")
+    let context = crate::edition::builder("values", &[])
         .directory(directory.join("pond"))
         .state_backend(StateBackend::Memory)
         .clock(clock.clone())

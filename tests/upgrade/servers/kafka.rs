@@ -38,12 +38,12 @@ const KAFKA: Scenario = Scenario {
 
 #[test]
 fn killed_pipelines_and_clusters_on_kafka_continue() {
-    KAFKA.test(Ending::Killed);
+    KAFKA.test_once(Ending::Killed);
 }
 
 #[test]
 fn stopped_pipelines_and_clusters_on_kafka_continue() {
-    KAFKA.test(Ending::Stopped);
+    KAFKA.test_once(Ending::Stopped);
 }
 
 const PIPELINES: [&str; 3] = ["ranges", "content", "through"];

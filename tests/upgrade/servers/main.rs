@@ -11,6 +11,8 @@
 mod bucket;
 mod cluster;
 mod database;
+#[path = "../edition.rs"]
+mod edition;
 mod kafka;
 mod newer;
 mod objects;

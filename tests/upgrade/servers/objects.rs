@@ -24,12 +24,12 @@ const OBJECTS: Scenario = Scenario {
 
 #[test]
 fn a_killed_pipeline_on_objects_and_tables_continues() {
-    OBJECTS.test(Ending::Killed);
+    OBJECTS.test_once(Ending::Killed);
 }
 
 #[test]
 fn a_stopped_pipeline_on_objects_and_tables_continues() {
-    OBJECTS.test(Ending::Stopped);
+    OBJECTS.test_once(Ending::Stopped);
 }
 
 /// What the catalog held about the Iceberg table.

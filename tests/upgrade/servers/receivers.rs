@@ -28,12 +28,12 @@ const RECEIVERS: Scenario = Scenario {
 
 #[test]
 fn killed_receivers_continue() {
-    RECEIVERS.test(Ending::Killed);
+    RECEIVERS.test_once(Ending::Killed);
 }
 
 #[test]
 fn stopped_receivers_continue() {
-    RECEIVERS.test(Ending::Stopped);
+    RECEIVERS.test_once(Ending::Stopped);
 }
 
 fn program(child: &Child) {

@@ -13,6 +13,9 @@ use crate::{Ending, LIMIT};
 /// Marks a child. It has the ending and the arguments, one per line.
 const CHILD: &str = "MILLPOND_UPGRADE_CHILD";
 
+/// Set for a child that has the edition.
+pub(crate) const EDITION: &str = "MILLPOND_UPGRADE_EDITION";
+
 /// Exit status of a program that returned. It is not 0, with which a test program exits if it finds no test.
 const STOPPED: i32 = 42;
 
@@ -42,6 +45,7 @@ pub(crate) fn run(directory: &Path, ending: Ending, arguments: &[&str]) -> Strin
     let output = Command::new(env::current_exe().expect("this program"))
         .args(["--exact", thread::current().name().expect("the thread of a test"), "--nocapture"])
         .env(CHILD, [&[ending.to_string().as_str()], arguments].concat().join("\n"))
+        .envs(crate::has_edition().then_some((EDITION, "2")))
         .current_dir(directory)
         .output()
         .expect("the child starts");

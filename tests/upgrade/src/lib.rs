@@ -11,6 +11,7 @@ mod archive;
 mod child;
 mod warnings;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fmt, fs};
@@ -24,6 +25,18 @@ pub const LIMIT: Duration = Duration::from_secs(120);
 
 /// The folder into which tests write their fixtures. Only `scripts/fixtures` sets it.
 const WRITE_INTO: &str = "MILLPOND_WRITE_FIXTURES";
+
+/// The last release without editions. Its fixtures show that a program can turn the edition on.
+const BEFORE_EDITIONS: &str = "72b0c91";
+
+thread_local! {
+    static HAS_EDITION: Cell<bool> = Cell::new(env::var_os(child::EDITION).is_some());
+}
+
+/// Returns whether the current test, or its child, continues a fixture with the edition turned on.
+pub fn has_edition() -> bool {
+    HAS_EDITION.get()
+}
 
 /// How the process that wrote a fixture ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +73,21 @@ pub struct Scenario<'a> {
 
 impl Scenario<'_> {
     /// Continues the fixture of each commit that has one. A test makes this one call and nothing else, because a child
-    /// process enters through the same test.
+    /// process enters through the same test. A killed fixture of the last release without editions is continued twice: as it
+    /// is, and with the edition.
     ///
     /// # Panics
     /// If no commit has the fixture.
     pub fn test(&self, ending: Ending) {
+        self.test_with(ending, if ending == Ending::Killed { &[false, true] } else { &[false] });
+    }
+
+    /// Like [`test`](Self::test), for a slow scenario. It continues each fixture once, and the stopped one gets the edition.
+    pub fn test_once(&self, ending: Ending) {
+        self.test_with(ending, &[ending == Ending::Stopped]);
+    }
+
+    fn test_with(&self, ending: Ending, editions: &[bool]) {
         warnings::watch();
         if let Some(child) = Child::of_this_process() {
             (self.program)(&child);
@@ -77,9 +100,14 @@ impl Scenario<'_> {
         let mut commits = commits();
         commits.retain(|commit| archive::path(&fixtures().join(commit), &name).exists());
         assert!(!commits.is_empty(), "no commit has the fixture {name}; write it with `scripts/fixtures COMMIT`");
-        for commit in commits {
-            println!("continuing {name} of {commit}");
-            let fixture = Fixture::empty(&commit, ending);
+        let runs = commits.iter().flat_map(|commit| {
+            let editions = if commit == BEFORE_EDITIONS { editions } else { &[false] };
+            editions.iter().map(move |has_edition| (commit, *has_edition))
+        });
+        for (commit, has_edition) in runs {
+            println!("continuing {name} of {commit}{}", if has_edition { " with the edition" } else { "" });
+            HAS_EDITION.set(has_edition);
+            let fixture = Fixture::empty(commit, ending);
             archive::unpack(&archive::path(&fixtures().join(commit), &name), fixture.directory());
             (self.resume)(&fixture);
             assert!(!warnings::has_differed(), "a replay in this process has other output");
