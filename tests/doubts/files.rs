@@ -85,6 +85,11 @@ fn literal_path() {
             std::fs::create_dir(app.path("$DATA")).and(std::env::set_current_dir(app.path(""))).unwrap();
             app.run(way, 1, copy(FileSource::directory("$DATA")))
         });
+        let app = App::new();
+        std::fs::create_dir(app.path("~")).and(std::env::set_current_dir(app.path(""))).unwrap();
+        let cluster = millpond::Cluster::on("127.0.0.1:1").checkpoints("~/store");
+        let error = StreamingContext::builder("app").cluster(cluster).edition(2).open(|_| Ok(())).unwrap_err();
+        assert!(error.to_string().contains("doubt literal_path"), "{error}");
     });
 }
 

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fmt::{self, Display};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use super::edition::{Edition, PART};
 use super::ledger::{Ledger, RaisedDoubt};
@@ -33,12 +33,18 @@ pub struct Doubts {
     watch: Option<Arc<Mutex<Option<Watched>>>>,
 }
 
-#[derive(Default)]
 struct Program {
     edition: Edition,
     ledger: Mutex<Ledger>,
     /// For a task of a cluster, the process. It counts for all its tasks, and logs in their place.
     process: Option<Doubts>,
+    process_id: u32,
+}
+
+impl Default for Program {
+    fn default() -> Self {
+        Program { edition: Edition::default(), ledger: Mutex::default(), process: None, process_id: std::process::id() }
+    }
 }
 
 /// What was raised in work that may still be discarded.
@@ -195,7 +201,13 @@ impl Doubts {
 
     /// Returns all doubts of the context so far.
     pub fn raised(&self) -> Vec<RaisedDoubt> {
-        lock(&self.program.ledger).0.clone()
+        match self.program.ledger.try_lock() {
+            Ok(ledger) => ledger.0.clone(),
+            Err(TryLockError::Poisoned(ledger)) => ledger.into_inner().0.clone(),
+            // After a fork, the thread that holds the lock is gone.
+            Err(TryLockError::WouldBlock) if self.program.process_id != std::process::id() => Vec::new(),
+            Err(TryLockError::WouldBlock) => lock(&self.program.ledger).0.clone(),
+        }
     }
 
     fn watched<R>(&self, change: impl FnOnce(&mut Watched) -> R) -> Option<R> {

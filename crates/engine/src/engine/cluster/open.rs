@@ -25,6 +25,7 @@ use crate::stream::{Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
+use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
 
@@ -34,6 +35,8 @@ pub struct InCluster {
     pub(super) storage: Result<ClusterStorage>,
     /// The id and the storage of the application to continue.
     predecessor: Option<(String, Result<ClusterStorage>)>,
+    /// The doubts about the storage. They wait for `open`, because the edition may be set later.
+    raised: Vec<RaisedDoubt>,
 }
 
 /// Describes the pipeline, once for each task and start.
@@ -66,7 +69,8 @@ impl Builder {
     /// # }
     /// ```
     pub fn cluster(self, cluster: impl IntoClusterStorage) -> Builder<InCluster> {
-        let cluster = InCluster { storage: cluster.into_storage(), predecessor: None };
+        let (storage, raised) = Doubts::default().watch(|| cluster.into_storage());
+        let cluster = InCluster { storage, predecessor: None, raised };
         let Builder { settings, clock, hooks, listeners, runtime, resources, .. } = self;
         #[cfg(feature = "console")]
         let console = self.console;
@@ -157,11 +161,19 @@ impl Builder<InCluster> {
     /// - [`Configuration`](millpond_connector::ErrorKind::Configuration) if a setting or name is invalid, or if an operator would see only the records of
     ///   one task. The message names the operator, and the line to add.
     pub fn open(self, describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static) -> Result<ClusterContext> {
-        let Builder { settings, clock, hooks, listeners, runtime, cluster: InCluster { storage, predecessor }, .. } =
-            self;
+        let Builder {
+            settings,
+            clock,
+            hooks,
+            listeners,
+            runtime,
+            cluster: InCluster { storage, predecessor, raised },
+            ..
+        } = self;
         let storage = storage?;
         let doubts = settings.doubts();
         doubts.run(|| settings.validate())?;
+        raised.iter().try_for_each(|one| doubts.raise(one.doubt, one.count, &one.detail))?;
         directory::path_of(&settings)?;
         let (count, shards) = (storage.count, u32::from(SHARDS));
         if !(1..=shards).contains(&count) {
