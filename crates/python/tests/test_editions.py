@@ -164,3 +164,13 @@ def test_a_malformed_line_of_a_socket_is_a_doubt_unless_the_program_skips_it(tmp
             peer.sendall(b"\xff\nfine\n")
             assert until("the output", lambda: lines_in(tmp_path / "out")) == ["fine"]
     assert [one.place for one in running.doubts()] == doubts
+
+
+@pytest.mark.parametrize(("options", "record"), [({}, "fffe610d"), ({"encoding": "utf-8"}, "e0b5a1")])
+def test_bytes_are_no_text_unless_an_encoding_is_given(tmp_path, options, record):
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in/a").write_bytes(b"\xff\xfea\r" + (b"\n\0" if options else b"\r\n"))
+    files = mp.FileSource(tmp_path / "in", existing_files=True, **options)
+    with application(tmp_path, 1, lambda app: app.source("in", files, bytes).map(bytes.hex)).start():
+        until("the record", lambda: lines_in(tmp_path / "out"))
+    assert lines_in(tmp_path / "out") == [record]

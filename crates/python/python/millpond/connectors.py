@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, cast
 
 from millpond._types import Duration, milliseconds
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 Path = str | os.PathLike[str]
 Settings = Mapping[str, str | int | float | bool]
 Format = Literal["text", "json"]
+_Init = TypeVar("_Init", bound=Callable[..., None])
 
 
 class Source:
@@ -44,12 +46,28 @@ def checked_format(format: Format) -> Format:
     return format
 
 
+def _unset_unless_given(*names: str) -> Callable[[_Init], _Init]:
+    """Tells the engine that the program has not chosen these options, because the edition or the directory may have other defaults."""
+
+    def decorate(init: _Init) -> _Init:
+        @functools.wraps(init)
+        def initialize(self: Source, *arguments: Any, **options: Any) -> None:
+            init(self, *arguments, **options)
+            self._arguments |= {name: None for name in names if name not in options}
+
+        return cast(_Init, initialize)
+
+    return decorate
+
+
 class FileSource(Source):
     """The lines, JSON values or CSV rows of the files that appear or grow in a directory. They may be compressed with gzip or zstd.
 
     `path` is a directory, a pattern with `*`, `?` or `[a-z]`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An object
     store takes its credentials from the environment, or from `settings`. With `existing_files`, the first start also reads the files
-    that are there. With `future_files`, a file whose modification time is ahead does not wait. `filter` gets the path of each file, and
+    that are there. Edition 2 does so unless you pass `False`.
+
+    With `future_files`, a file whose modification time is ahead does not wait. `filter` gets the path of each file, and
     returns whether to read it. A last line without a line end is read once its file has not changed for `quiet_time`, by default 10
     seconds. With `on_lost_file="skip"`, a file that is gone when a batch needs it again is reported instead of stopping the application.
 
@@ -61,14 +79,15 @@ class FileSource(Source):
     read `1,250` and `03/04/2026`. The book's page of settings explains the limits.
     """
 
+    @_unset_unless_given("existing_files", "encoding")
     def __init__(
         self,
         path: Path,
         *,
-        existing_files: bool | None = None,
+        existing_files: bool = False,
         skip_malformed: bool = False,
         settings: Settings | None = None,
-        encoding: str | None = None,
+        encoding: str = "utf-8",
         format: Literal["csv"] | None = None,
         separator: str | None = None,
         header_line: int | None = None,
