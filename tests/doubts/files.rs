@@ -22,13 +22,13 @@ fn copied(way: Way, files: &[(&str, &str)], existing: Option<bool>) -> Outcome {
 }
 
 pub(crate) fn addresses(graph: &Graph<'_>, out: FileSink) {
-    graph.source("in", batches(&[&[1_u64], &[2], &[3]])).map(|number| format!("{number}\nRoad")).sink("out", out);
+    graph.source("in", batches(&[&[1_u64], &[2], &[3]])).map(|number| format!("{number}\t\\\nRoad")).sink("out", out);
 }
 
 #[test]
 fn unescaped_text() {
     let outputs = three_ways(Doubt::UNESCAPED_TEXT, "out", 2, |way| App::new().run(way, 2, addresses));
-    assert_eq!(outputs, ("1\nRoad\n2\nRoad\n".into(), Some("1\\nRoad\n2\\nRoad\n".into())));
+    assert_eq!(outputs, ("1\t\\\nRoad\n2\t\\\nRoad\n".into(), Some("1\t\\\\nRoad\n2\t\\\\nRoad\n".into())));
 }
 
 #[test]

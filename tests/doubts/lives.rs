@@ -3,13 +3,14 @@
 use std::process::Command;
 
 use millpond::console::Request;
-use millpond::event::Watermarks;
 use millpond::prelude::*;
 use millpond::source::channel;
+use millpond_ml::Regression;
+use millpond_ml::prelude::*;
 
 use crate::files::addresses;
 use crate::harness::Way;
-use crate::operators::{counted, joined, per_second};
+use crate::operators::counted;
 use crate::support::{App, ZERO_MS};
 
 #[test]
@@ -64,25 +65,20 @@ fn allow_gets_past_a_refused_batch_whose_replay_is_then_neither_refused_nor_coun
 }
 
 #[test]
-fn dead_letters_take_late_and_unmatched_records_once() {
+fn dead_letters_take_a_refused_record_once() {
     let app = App::new();
     let start = || {
-        let [(times, of_times), (keys, of_keys), (rows, of_rows)] = [(); 3].map(|()| channel::<u64>());
+        let (pusher, source) = channel::<f64>();
         let running = app.start(Way::With, |graph, out| {
-            let counts = per_second(graph.source("times", of_times), Watermarks::ascending());
-            let results = counts.union(joined(graph.source("keys", of_keys), graph.source("rows", of_rows)));
-            let dead =
-                graph.dead_letters(10).map(|dead| format!("dead {}", String::from_utf8(dead.value.unwrap()).unwrap()));
-            results.map(|result| result.to_string()).union(dead).sink("out", out);
+            let roots = graph.source("in", source).map(|area| Labeled { features: [area.sqrt()], label: 1.0 });
+            let learned = roots.train("rents", Regression::linear(1)).unwrap().changes().map(|_| "learned".to_owned());
+            let dead = graph.dead_letters(10).map(|dead| String::from_utf8(dead.value.unwrap()).unwrap());
+            learned.union(dead).sink("out", out);
         });
-        (running.unwrap(), times, keys, rows)
+        (running.unwrap(), pusher)
     };
-    let (running, times, keys, rows) = start();
-    let (late, later) = ((&times, ZERO_MS), (&times, ZERO_MS + 2000));
-    for batch in [&[late, later][..], &[later, late, later], &[(&keys, 5), (&keys, 6), (&rows, 6)]] {
-        batch.iter().for_each(|(pusher, record)| pusher.push_blocking(*record).unwrap());
-        app.tick(&running, 1).unwrap();
-    }
-    running.stop().unwrap();
-    assert_eq!(app.finish(&start().0, 1).unwrap().1, format!("1\ndead {ZERO_MS}\n6\ndead 5\n"));
+    let (running, pusher) = start();
+    [4.0, -1.5, 9.0].into_iter().for_each(|area| pusher.push_blocking(area).unwrap());
+    app.finish(&running, 1).unwrap();
+    assert_eq!(app.finish(&start().0, 1).unwrap(), (Vec::new(), "learned\n-1.5\n".into()));
 }

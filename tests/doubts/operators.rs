@@ -25,24 +25,27 @@ fn stray_addition() {
     assert_eq!(sums, (0, Some(0)));
 }
 
-/// Joins numbers with a table of numbers.
-pub(crate) fn joined<'g>(records: DStream<'g, u64>, rows: DStream<'g, u64>) -> DStream<'g, u64> {
-    let table = rows.map(|key| (key, Some(()))).to_table("known");
-    records.map(|key| (key, ())).join_table(&table).map(|(key, _)| key)
+fn table_of(rows: DStream<'_, u64>) -> millpond::MaterializedTable<'_, u64, ()> {
+    rows.map(|key| (key, Some(()))).to_table("known")
+}
+
+fn joined<'g>(records: DStream<'g, u64>, rows: DStream<'g, u64>) -> DStream<'g, u64> {
+    records.map(|key| (key, ())).left_join_table(&table_of(rows)).map(|(key, _)| key)
 }
 
 /// Counts the records of each second.
-pub(crate) fn per_second(times: DStream<'_, u64>, watermarks: Watermarks) -> DStream<'_, u64> {
+fn per_second(times: DStream<'_, u64>, watermarks: Watermarks) -> DStream<'_, u64> {
     let ones = times.event_time("time", |time| *time, watermarks).map(|_| (0_u8, 1_u64));
     ones.tumbling(seconds(1)).reduce("counts", |a, b| a + b).into_stream().map(|(_, count)| count)
 }
 
 #[test]
 fn unmatched_records() {
-    let (output, _) = three_ways(Doubt::UNMATCHED_RECORDS, "known:in.map", 2, |way| {
+    let (output, _) = three_ways(Doubt::UNMATCHED_RECORDS, "known", 2, |way| {
         App::new().run(way, 3, |graph, out| {
             let rows = graph.source("rows", batches(&[&[2]]));
-            joined(graph.source("in", batches(&[&[], &[1, 2, 3]])), rows).sink("out", out);
+            let records = graph.source("in", batches(&[&[], &[1, 2, 3]])).map(|key| (key, ()));
+            records.join_table(&table_of(rows)).map(|(key, _)| key).sink("out", out);
         })
     });
     assert_eq!(output, "2\n");
@@ -55,7 +58,6 @@ fn incomplete_table() {
         let running = app.start(way, |graph, out| graph.source("rows", batches(&[&[2_u64]])).sink("out", out))?;
         app.tick(&running, 1).and(running.stop_gracefully())?;
         app.run(way, 1, |graph, out| {
-            graph.dead_letters(1).count().print();
             joined(graph.source("in", batches(&[])), graph.source("rows", batches(&[&[2]]))).sink("out", out);
         })
     });
@@ -96,7 +98,7 @@ impl Source for Stubborn {
 
 fn stubborn_join(graph: &Graph<'_>) -> Result<()> {
     let [records, rows] = ["in", "rows"].map(|name| graph.source(name, Stubborn(batches(&[&[1, 2]]))));
-    joined(records, rows).union(graph.dead_letters(1).map(|_| 0)).print();
+    joined(records, rows).print();
     Ok(())
 }
 
@@ -166,11 +168,13 @@ pub(crate) fn counted(app: &App, way: Way, batches: usize, times: &[u64]) -> Out
     if !app.path("in/times").exists() {
         app.write("times", &String::from_iter(times.iter().map(|time| format!("{time}\n"))));
     }
-    app.run(way, batches, |graph, out| {
+    let context = app.builder(way).allow(Doubt::LATE_RECORDS, "counts").open(|graph| {
         let times = graph.source("in", FileSource::directory(app.path("in")).existing_files(true).json());
         let counts = per_second(times, Watermarks::ascending().idle_after(seconds(1)));
-        counts.union(graph.dead_letters(10).map(|_| 0)).sink("out", out);
-    })
+        counts.union(graph.dead_letters(10).map(|_| 0)).sink("out", FileSink::text(app.path("out")));
+        Ok(())
+    });
+    app.finish(&context?.start()?, batches)
 }
 
 #[test]

@@ -15,8 +15,7 @@ fn line(doubt: &Doubt) -> String {
     let Row { name, meaning, treatment, rust, python } = doubt.row();
     let treatment = match treatment {
         Treatment::SafeDefault(default) => default,
-        Treatment::RefusesStart => "refuses",
-        Treatment::NeedsOutlet => "asks",
+        Treatment::RefusesStart | Treatment::NeedsOutlet => "refuses",
         Treatment::FailsRecord => "fails",
         Treatment::Stops => "stops",
         Treatment::Shown => "shows",

@@ -53,7 +53,7 @@ pub enum Treatment {
     SafeDefault(&'static str),
     /// Refuses the start.
     RefusesStart,
-    /// Refuses the start, unless the program has dead letters. Then it fails the record.
+    /// Refuses the start, where a drop can be foreseen, and otherwise fails the record.
     NeedsOutlet,
     /// Fails the record, so that dead letters and `skip` apply.
     FailsRecord,

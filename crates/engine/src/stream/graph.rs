@@ -186,9 +186,7 @@ impl Graph<'_> {
                 "no output operations registered: a stream is computed only where it ends in a sink, for_each_rdd or print",
             ));
         }
-        if parts.outside.dead_letters.get().is_none() {
-            parts.outlets.demand_choices();
-        }
+        parts.outlets.demand_choices();
         Ok(parts)
     }
 

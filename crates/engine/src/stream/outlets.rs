@@ -35,7 +35,7 @@ impl Outlets {
         read.for_each(|(_, is_needed)| is_needed.store(true, Ordering::Relaxed));
     }
 
-    /// Refuses the drops that the edition prevents. For a program without dead letters, which would stop at the first one.
+    /// Refuses the drops that the edition prevents. Dead letters are no outlet, because their search cannot take a burst.
     pub(super) fn demand_choices(&self) {
         for (place, doubt, detail) in &self.dropping {
             Doubts::here().at(place.clone()).foresee(*doubt, detail);

@@ -13,7 +13,7 @@ use millpond_connector::sink::{RecordView, Records};
 pub enum FileFormat {
     /// A line per record: key, tab, value.
     Text {
-        /// The edition escapes the records that were admitted last.
+        /// The edition escapes the separators in the records that were admitted last. Backslashes stay, so that no sound key changes.
         is_escaped: bool,
     },
     /// The same, with escaped separators and backslashes.
@@ -58,10 +58,12 @@ impl FileFormat {
     pub fn append(&mut self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) -> Result<()> {
         let value = record.value().unwrap_or_default();
         match self {
-            FileFormat::Text { is_escaped: false } => line(record.key(), value, out, Vec::extend_from_slice),
-            FileFormat::Text { is_escaped: true } | FileFormat::EscapedText => {
-                line(record.key(), value, out, append_escaped)
+            FileFormat::Text { is_escaped: true } if has_separator(record) => {
+                let special: &[u8] = if record.key().is_some() { b"\n\r\t" } else { b"\n\r" };
+                line(record.key(), value, out, escaping(special))
             }
+            FileFormat::Text { .. } => line(record.key(), value, out, Vec::extend_from_slice),
+            FileFormat::EscapedText => line(record.key(), value, out, escaping(b"\n\r\t\\")),
             FileFormat::Json => line(None, value, out, Vec::extend_from_slice),
             FileFormat::Csv(table) => table.append(record, is_first, out)?,
             FileFormat::Framed(first) => {
@@ -95,21 +97,22 @@ fn has_separator(record: RecordView<'_>) -> bool {
     }
 }
 
-#[inline]
-fn append_escaped(out: &mut Vec<u8>, text: &[u8]) {
-    // Without an early exit, this loop is vectorized.
-    match text.iter().fold(false, |found, byte| found | matches!(byte, b'\\' | b'\n' | b'\r' | b'\t')) {
-        true => out.extend(text.iter().flat_map(escaped)),
-        false => out.extend_from_slice(text),
+fn escaping(special: &[u8]) -> impl Fn(&mut Vec<u8>, &[u8]) {
+    move |out, text| {
+        out.extend(
+            text.iter().flat_map(|byte| {
+                escaped(byte).filter(|_| special.contains(byte)).unwrap_or(std::slice::from_ref(byte))
+            }),
+        )
     }
 }
 
-fn escaped(byte: &u8) -> &[u8] {
+fn escaped(byte: &u8) -> Option<&'static [u8]> {
     match byte {
-        b'\\' => br"\\",
-        b'\n' => br"\n",
-        b'\r' => br"\r",
-        b'\t' => br"\t",
-        _ => std::slice::from_ref(byte),
+        b'\\' => Some(br"\\"),
+        b'\n' => Some(br"\n"),
+        b'\r' => Some(br"\r"),
+        b'\t' => Some(br"\t"),
+        _ => None,
     }
 }

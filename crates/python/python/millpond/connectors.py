@@ -223,7 +223,7 @@ class FileSink(Sink):
     about `part_limit_bytes`, and an object at about `object_limit_bytes`.
 
     With `own_json`, classes of pydantic and msgspec write their own JSON. With `escape`, the format `text` writes line breaks, tabs and
-    backslashes as a Python literal does. Edition 2 always does, unless you allow the doubt `unescaped_text`.
+    backslashes as a Python literal does. Edition 2 escapes separators in any case, unless you allow the doubt `unescaped_text`.
 
     The format `csv` has a header, and a column for each field, key of a dict or part of a tuple. `columns` sets the header. A text that
     a spreadsheet would run as a formula gets an apostrophe in front, unless you pass `exact`.

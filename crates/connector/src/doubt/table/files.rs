@@ -1,7 +1,7 @@
 //! The doubts of files, sockets and pushes.
 
 doubts! {
-    UNESCAPED_TEXT "unescaped_text": SafeDefault("escapes separators and backslashes"),
+    UNESCAPED_TEXT "unescaped_text": SafeDefault("escapes these separators"),
         "A record for a text file has a line break or a tab, so readers see several records or fields.",
         rust: "Call `escape()` on the sink, use `save_as_escaped_text_file`, or write JSON or CSV.",
         python: "Pass `escape=True`, or write JSON or CSV.";
@@ -10,11 +10,11 @@ doubts! {
         both: "Set `existing_files` before the first start.";
     HIDDEN_FILES "hidden_files": Shown,
         "A wildcard skips a name that begins with `_`.",
-        both: "Rename the file, or begin the pattern with `_`.";
+        both: "Rename the file, or begin the pattern with an underscore.";
     LONE_CARRIAGE_RETURN "lone_carriage_return": SafeDefault("keeps the line whole, in a new `FileSource`"),
         "A lone CR splits a line in a file whose other lines end with LF.",
-        rust: "Set `Encoding::BINARY`.",
-        python: "Pass `encoding=\"binary\"`.";
+        rust: "With `Encoding::BINARY`, only LF ends a line of text.",
+        python: "With `encoding=\"binary\"`, only LF ends a line of text.";
     FILE_INCIDENT "file_incident": Shown,
         "An input file is truncated, overwritten or deleted, so lines may be lost or doubled.",
         both: "Rotate files by renaming them.";

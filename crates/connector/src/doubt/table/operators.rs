@@ -3,7 +3,7 @@
 doubts! {
     UNMATCHED_RECORDS "unmatched_records": NeedsOutlet,
         "`join_table` drops records whose keys have no row.",
-        both: "Keep them with `left_join_table` or `dead_letters`.";
+        both: "Keep them with `left_join_table`.";
     INCOMPLETE_TABLE "incomplete_table": RefusesStart,
         "A new table lacks the rows that its source has read already.",
         both: "Give the table a source with a new name.";
@@ -19,7 +19,7 @@ doubts! {
         python: "Pass `with_removals=True` to `update_active_by_key`.";
     LATE_RECORDS "late_records": NeedsOutlet,
         "An operator over event time drops records that the watermark has passed.",
-        both: "Keep them with `split_late` or `dead_letters`. A watermark that waits longer has fewer.";
+        both: "Keep them with `split_late`. A watermark that waits longer has fewer.";
     PACED_WATERMARK "paced_watermark": SafeDefault("stands still"),
         "Silence advances the watermark, so records after a pause can be late.",
         rust: "Choose `stand_still()` or `keep_pace()`.",

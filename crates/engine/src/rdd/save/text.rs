@@ -18,14 +18,14 @@ pub(super) fn write_part<T: Display + Send + 'static, const IS_ESCAPED: bool>(
 ) -> Result<()> {
     let (mut text, mut broken) = (String::new(), 0_u64);
     let doubts = Doubts::here().at(rdd.label("save_as_text_file"));
-    let is_escaped = IS_ESCAPED || doubts.prevents(Doubt::UNESCAPED_TEXT);
+    let keeps_lines = doubts.prevents(Doubt::UNESCAPED_TEXT);
     part.write(|out| {
         let mut write = |record: &T| {
             text.clear();
             write!(text, "{record}")
                 .map_err(|_| Error::new(ErrorKind::Program, "the `Display` of a record has failed"))?;
             for (character, escape) in ESCAPES {
-                if is_escaped && text.contains(character) {
+                if (IS_ESCAPED || keeps_lines && matches!(character, '\n' | '\r')) && text.contains(character) {
                     text = text.replace(character, escape);
                 }
             }

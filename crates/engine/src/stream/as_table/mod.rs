@@ -249,7 +249,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, R))> {
-        let place: Arc<str> = format!("{}:{}", table.place.label, self.label).into();
+        let place = table.place.label.clone();
         self.graph.with_parts(|parts| parts.outlets.drops(place.clone(), Doubt::UNMATCHED_RECORDS, readers::DROPS));
         let joined = self.with_rows(table, Some(place)).flat_map(|(key, (value, row))| Some((key, (value, row?))));
         joined.in_scope(Scope::WholeKeys)
