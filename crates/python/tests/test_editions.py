@@ -153,7 +153,8 @@ def test_an_operator_that_can_drop_records_needs_a_choice(pond, doubt, place, op
     with refusal(doubt, place):
         pond(lambda app: collect(operator(source(app))), edition=2)
     pond(lambda app: (collect(operator(source(app))), app.allow(doubt, place)), edition=2).tick()
-    pond(lambda app: (collect(operator(source(app))), collect(app.dead_letters(), "letters")), edition=2).tick()
+    with refusal(doubt, place):
+        pond(lambda app: (collect(operator(source(app))), collect(app.dead_letters(), "letters")), edition=2)
 
 
 @pytest.mark.parametrize(("edition", "skips", "doubts"), [(1, False, ["in"]), (2, True, [])])

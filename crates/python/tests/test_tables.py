@@ -142,13 +142,13 @@ def test_a_function_that_says_later_is_called_again_and_makes_no_dead_letter(tmp
 
 def test_a_join_warns_once_of_records_without_a_row(caplog):
     def pipeline(app):
-        table = app.table("rows", mp.KafkaSource("kafka:9092", "rows"), int)
         for name in "first", "last":
+            table = app.table(f"{name}-rows", mp.KafkaSource("kafka:9092", "rows"), int)
             app.source(name, mp.Channel()).join_table(table).sink(f"{name}-out", mp.KafkaSink("kafka:9092", "out"))
 
     with Pond(pipeline) as pond:
-        pond.feed("rows", [mp.KafkaRecord(b"1", b"5")])
         for name in "first", "first", "last":
+            pond.feed(f"{name}-rows", [mp.KafkaRecord(b"1", b"5")])
             pond.feed(name, [(1, "a number is no text"), ("1", "found")]).tick()
         assert pond.output("last-out") == [("1", ("found", 5))]
         until("the last warning", lambda: caplog.text.count("with left_join_table") >= 2)

@@ -16,8 +16,6 @@ _TEXT = r""""(?:[^"\\\n]|\\.)*"|(?<!\w)'(?:[^'\\\n]|\\.)*'(?!\w)"""
 _NAME = r"`[^`\n]*`"
 # The engine appends these to the name of a stream.
 _IN_NAMES = [
-    # The place of a join ends with such a name. That of its table includes it.
-    (r'("?unmatched_records(?: at `|", ")[^:`"]+):[^`"]*', r"\1"),
     (r"\.try_map(?:_chunks|_partitions|_batch)?(?![\w/-])", ""),
     (r"\.for_each_rdd(?![\w/-])", ".for_each_batch"),
 ]
