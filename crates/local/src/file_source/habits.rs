@@ -3,25 +3,9 @@
 use std::sync::Arc;
 
 use super::FileSource;
+use super::ledger::Habits;
 use crate::formats::{Encoding, Framing};
 use millpond_connector::Doubt;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Habits {
-    /// A lone CR ends a line, and the first bytes select an encoding.
-    #[default]
-    Usual = 0,
-    /// Of a source that fdf0251 or an earlier release has read last. Lines are binary, and only a dot hides a file.
-    First = 1,
-    /// Records that stay bytes are binary.
-    Bytes = 2,
-    /// The same, and a lone CR ends lines only in a file without LF.
-    LineFeeds = 3,
-}
-
-impl Habits {
-    pub(crate) const ALL: [Habits; 4] = [Habits::Usual, Habits::First, Habits::Bytes, Habits::LineFeeds];
-}
 
 impl<T> FileSource<T> {
     /// Says that the decoder hands out the bytes of each line, so they are no text unless an encoding is set.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::baseline::{Baseline, Moment};
 use super::entry::{Entry, Rest};
-use super::habits::Habits;
 use super::plan::{VERSION, read_path, write_path};
 use super::released::plan::relative;
 use millpond_connector::bytes::{Reader, Writer};
@@ -23,6 +22,24 @@ const WITH_HABITS: u8 = 4;
 
 /// Maximum size of all positions. A checkpoint's manifest contains them, and may have 256 MiB.
 pub(crate) const LIMIT_BYTES: usize = 192 << 20;
+
+/// The defaults that a source keeps from its first start on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Habits {
+    /// A lone CR ends a line, and the first bytes select an encoding.
+    #[default]
+    Usual = 0,
+    /// Of a source that fdf0251 or an earlier release has read last. Lines are binary, and only a dot hides a file.
+    First = 1,
+    /// Records that stay bytes are binary.
+    Bytes = 2,
+    /// The same, and a lone CR ends lines only in a file without LF.
+    LineFeeds = 3,
+}
+
+impl Habits {
+    pub(crate) const ALL: [Habits; 4] = [Habits::Usual, Habits::First, Habits::Bytes, Habits::LineFeeds];
+}
 
 /// What belongs to no single file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -32,7 +32,7 @@ IN_REAL_TIME = {
 """The settings of the programs that do not shift their clock."""
 ALLOWED = {
     "calendar": {"late_records": "days", "time_unit": "time"},
-    "collections": {"late_records": "group best different different.counts early"},
+    "collections": {"late_records": "group best different early"},
     "event_time": {
         "late_records": "sliding session join_between left_join_between in_time_order drop_duplicates_within map_with_state"
     },

@@ -47,6 +47,12 @@ impl Traces {
         Traces(rules)
     }
 
+    pub(crate) fn of_plans<T>(plans: &[(T, BatchPlan)]) -> Traces {
+        let mut traces = Traces::default();
+        plans.iter().for_each(|(_, plan)| traces.add(plan));
+        traces
+    }
+
     pub(crate) fn add(&mut self, plan: &BatchPlan) {
         let rules = plan_rules::of(plan).ok().map(|(rules, _)| rules);
         self.0.extend(rules.filter(|rules| *rules < Rules::Third && self.0.last() != Some(rules)));

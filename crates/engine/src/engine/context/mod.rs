@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::base::actor::Runtime;
+use crate::engine::base::input_rules::Traces;
 use crate::engine::base::memory::Memory;
 use crate::engine::base::settings::Settings;
 use crate::engine::driver::lifecycle::Lifecycle;
@@ -133,7 +134,7 @@ impl Builder {
         let history =
             resources.joining(&settings, &runtime).map(|joining| joining.bring_up_to_date(&path)).transpose()?;
         let (mut directory, manifest) = Directory::open(lock, &settings, &parts, &runtime, zero, storage, predecessor)?;
-        let task_traces = history.as_ref().map(|history| history.traces()).unwrap_or_default();
+        let task_traces = history.as_ref().map(|history| Traces::of_plans(&history.plans)).unwrap_or_default();
         directory.uploaded = history.map(|history| history.checkpoints_before(manifest.batch)).unwrap_or_default();
         tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");
         let log: Arc<dyn BatchLog> = Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options()));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::names::batch_of;
 use crate::answers::{Answers, Pieces};
-use crate::engine::base::input_rules::Traces;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::cluster::{Task, TaskLog};
 use millpond_connector::error::{Error, Result};
@@ -149,12 +148,6 @@ pub(crate) struct TaskHistory {
 }
 
 impl TaskHistory {
-    pub(crate) fn traces(&self) -> Traces {
-        let mut traces = Traces::default();
-        self.plans.iter().for_each(|(_, plan)| traces.add(plan));
-        traces
-    }
-
     pub(crate) fn read(log: &dyn TaskLog) -> Result<TaskHistory> {
         let mut history = TaskHistory::default();
         log.read(&mut |position, record| history.add(position, record))?;

@@ -60,7 +60,7 @@ pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Re
 /// Returns a task whose newest checkpoint is that of its last batch and whose output is complete, and its newest record.
 fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result<(OldTask, TaskRecord)> {
     let planned = history.end().map(|(batch, _)| batch);
-    let traces = history.traces();
+    let traces = Traces::of_plans(&history.plans);
     let newest = history.newest.ok_or_else(|| has_not_run(storage))?;
     if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
         return Err(Error::configuration(format!(
