@@ -9,7 +9,7 @@ use millpond_fault_injection::files::Files;
 use millpond_fault_injection::kafka::Kafka;
 use millpond_fault_injection::points::{self, Point};
 use millpond_fault_injection::victim::Pipeline;
-use millpond_fault_injection::{Dice, Ended, Lineage, Result, World};
+use millpond_fault_injection::{Dice, Ended, Finding, Lineage, Result, World};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -197,6 +197,11 @@ fn run_with_a_lie_about(pipeline: Pipeline, calls: &[Call], paths: &str) -> Resu
     let points = [("manifest-renamed", 4), ("after-commit", 3), ("files-renamed", 4), ("state-applied", 5)];
     for (name, hit) in points {
         lose_power_at(&mut disk, &mut lineage, &mut world, Point { name, hit }, Keep::Synced)?;
+        // The next start may hide a damaged checkpoint, by falling back to an older one.
+        let found = millpond::inspect::inspect(&world.place().join("pond"))?;
+        if let Some(problem) = found.checkpoints.last().and_then(|newest| newest.problem.as_ref()) {
+            return Err(Finding::new(format!("power lost at {name}: {problem}")));
+        }
     }
     lineage.finish(&mut world)
 }
