@@ -96,7 +96,7 @@ def test_a_batch_of_a_release_is_replayed_by_its_rules_and_the_next_one_is_corre
         '"TypeError: the record fits none of "',
     ]
     assert (len(before), set(before) & set(after)) == (5, set())
-    assert sorted(line.split()[1] for line in log.splitlines()) == ["corrected_record", "old_decimal_keys", "older_parser"]
+    assert sorted(line.split()[1] for line in log.splitlines()) == ["corrected_record", "older_parser"]
 
 
 def test_a_changed_function_still_stops_the_replay_of_a_release(clock, tmp_path):
