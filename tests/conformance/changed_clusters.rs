@@ -311,12 +311,12 @@ fn a_task_does_not_go_back_to_an_old_release_while_its_owner_stays() {
         let heartbeat = format!(r#"{{{rules}"timeout_ms":3600000,"assigned":[1],"roles":{{"1":"standby"}}}}"#);
         members.append("member/other", Some(heartbeat.as_bytes()), Duration::ZERO);
     };
-    stand_by("");
-    for count in 1..=4 {
+    for count in 1..=8 {
+        stand_by(if count <= 4 { "" } else { r#""rules":2,"# });
         app.write(count);
         app.await_counts(count);
     }
     assert_eq!(owner.tasks().len(), 2);
-    stand_by(r#""rules":2,"#);
+    stand_by(r#""rules":3,"#);
     until("the handover", || owner.tasks().len() == 1);
 }
