@@ -19,7 +19,8 @@ fn brokers() -> &'static str {
 
 fn topic(partitions: u32) -> String {
     let topic = unique_name("content");
-    KafkaBroker::shared().create_topic(&topic, partitions, &[]).expect("a topic");
+    // Otherwise the broker deletes records with old timestamps at its next check.
+    KafkaBroker::shared().create_topic(&topic, partitions, &[("retention.ms", "-1")]).expect("a topic");
     topic
 }
 

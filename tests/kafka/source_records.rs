@@ -17,7 +17,8 @@ fn brokers() -> &'static str {
 
 fn topic_with(partitions: u32, records: impl IntoIterator<Item = Outgoing>) -> String {
     let topic = unique_name("records");
-    KafkaBroker::shared().create_topic(&topic, partitions, &[]).expect("a topic");
+    // Otherwise the broker deletes records with old timestamps at its next check.
+    KafkaBroker::shared().create_topic(&topic, partitions, &[("retention.ms", "-1")]).expect("a topic");
     Producer::new(brokers()).expect("a producer").produce(&topic, records).expect("records");
     topic
 }

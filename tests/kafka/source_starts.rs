@@ -20,7 +20,8 @@ fn topic(partitions: u32) -> String {
 }
 
 fn named_topic(name: &str, partitions: u32) -> String {
-    KafkaBroker::shared().create_topic(name, partitions, &[]).expect("a topic");
+    // Otherwise the broker deletes records with old timestamps at its next check.
+    KafkaBroker::shared().create_topic(name, partitions, &[("retention.ms", "-1")]).expect("a topic");
     name.to_owned()
 }
 
