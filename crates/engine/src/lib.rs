@@ -43,5 +43,6 @@ pub use millpond_state::StateBackend;
 pub use pending::Pending;
 pub use rdd::Rdd;
 pub use stream::{
-    DStream, Difference, Epoch, Feed, Graph, Lagged, MaterializedTable, PartInfo, State, Subscription, Values,
+    DStream, Difference, Epoch, Feed, Graph, Grouped, Lagged, MaterializedTable, PartInfo, State, Subscription,
+    Summand, Values,
 };

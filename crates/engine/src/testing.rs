@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::stream::{AnySource, Input, Replace, ReplaceSource};
+use crate::stream::{AnySource, Input, Replace, ReplaceSource, WITHHELD};
 use millpond_connector::error::Result;
 use millpond_connector::log::BatchLog;
 use millpond_connector::sink::Sink;
@@ -79,6 +79,8 @@ struct Fed {
     records: BTreeMap<String, Vec<FedRecord>>,
     /// Queue sources, which read from their own queue.
     unfed: BTreeSet<String>,
+    /// The sources that are out of reach.
+    away: BTreeSet<String>,
 }
 
 impl Feed {
@@ -113,6 +115,16 @@ impl Feed {
         self.lock().records.entry(source.to_owned()).or_default().extend(records);
     }
 
+    /// Puts a source out of reach, or brings it back. Meanwhile its records wait, and it counts neither as idle nor as caught up.
+    pub fn set_reachable(&self, source: &str, is_reachable: bool) {
+        let away = &mut self.lock().away;
+        if is_reachable {
+            away.remove(source)
+        } else {
+            away.insert(source.to_owned())
+        };
+    }
+
     fn lock(&self) -> MutexGuard<'_, Fed> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -131,6 +143,12 @@ struct FedSource {
     source: Box<dyn AnySource>,
     feed: Feed,
     planned: usize,
+}
+
+impl FedSource {
+    fn is_away(&self) -> bool {
+        self.feed.lock().away.contains(&**self.name())
+    }
 }
 
 impl AnySource for FedSource {
@@ -153,8 +171,13 @@ impl AnySource for FedSource {
         Ok(())
     }
 
-    fn plan(&mut self, _: &PlanRequest) -> Result<Plan> {
-        let (from, to) = (self.planned, self.feed.fed_to(self.name()));
+    fn is_loaded(&mut self) -> bool {
+        !self.is_away()
+    }
+
+    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
+        let waits = self.is_away() || request.max_records == Some(0);
+        let (from, to) = (self.planned, if waits { self.planned } else { self.feed.fed_to(self.name()) });
         self.planned = to;
         let number = |n: usize| (n as u64).to_le_bytes();
         Ok(Plan {
@@ -162,7 +185,7 @@ impl AnySource for FedSource {
             blocks: Vec::new(),
             positions: vec![PartitionPosition { partition: "fed".into(), position: number(to).to_vec() }],
             records: (to - from) as u64,
-            watermark_ms: None,
+            watermark_ms: WITHHELD.filter(|_| waits),
         })
     }
 
@@ -180,7 +203,7 @@ impl AnySource for FedSource {
     }
 
     fn has_pending(&self) -> bool {
-        self.feed.fed_to(self.name()) > self.planned
+        !self.is_away() && self.feed.fed_to(self.name()) > self.planned
     }
 
     fn stop(&mut self) {}

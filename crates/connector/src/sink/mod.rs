@@ -7,11 +7,13 @@
 mod cursor;
 mod encode;
 mod format;
+mod mirror;
 mod records;
 
 pub use cursor::{Cursor, Digest};
 pub use encode::{Encode, Encoded, EncodedSink, Json, KeyValue, KeyedJson, Text, ValueOnly};
 pub use format::{Binary, Format, is_option};
+pub use mirror::{EncodeRow, Mirror};
 pub use records::{RecordView, RecordWriter, Records};
 
 use std::path::PathBuf;

@@ -44,6 +44,9 @@ pub struct Records {
     /// Only the digest is needed.
     is_dropped: bool,
     digest: Digest,
+    /// The record that is being encoded removes its key from a table.
+    #[doc(hidden)]
+    pub is_removal: bool,
     /// The values before encoding, recorded only in tests.
     #[doc(hidden)]
     pub values: Vec<serde_json::Value>,

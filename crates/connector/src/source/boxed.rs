@@ -77,6 +77,12 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn survey_partitions(&mut self) -> bool {
         (**self).survey_partitions()
     }
+    fn reload(&mut self) -> bool {
+        (**self).reload()
+    }
+    fn expect_use(&mut self, usage: super::Use<'_>) {
+        (**self).expect_use(usage);
+    }
     fn is_loaded(&mut self) -> bool {
         (**self).is_loaded()
     }

@@ -30,7 +30,7 @@ pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
 pub use relay::{Relay, RelayWriter};
-pub use table::{KeyedChange, RowEdit, TableChange, TableEdit};
+pub use table::{KeyedChange, RowEdit, Stamp, TableChange, TableEdit};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,6 +101,16 @@ impl std::fmt::Display for SeekTo {
             SeekTo::TimeMs(ms) => write!(f, "time {}", BatchTime::from_ms(*ms)),
         }
     }
+}
+
+/// The argument of [`Source::expect_use`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum Use<'a> {
+    /// Other records of the source are joined with this one of its tables.
+    JoinedTable(&'a str),
+    /// A plan may take only the records of this many ms.
+    Aligned(u64),
 }
 
 /// Reads a stream of records from an external system.
@@ -264,6 +274,18 @@ pub trait Source: Send + 'static {
     fn is_loaded(&mut self) -> bool {
         true
     }
+
+    /// Makes the next call of [`is_loaded`](Source::is_loaded) count as the first, after it has returned true. A versioned table
+    /// learns in this way up to which moment it is complete. Must be fast.
+    ///
+    /// The default returns false, and the table is then complete whenever nothing is [pending](Source::has_pending).
+    fn reload(&mut self) -> bool {
+        false
+    }
+
+    /// Says how the pipeline uses the source. Called before [`start`](Source::start).
+    #[doc(hidden)]
+    fn expect_use(&mut self, _: Use<'_>) {}
 
     /// Returns a lower bound for the timestamps of the records that are not planned yet. With `align_sources`, sources that are far
     /// ahead of others wait. Must be fast.

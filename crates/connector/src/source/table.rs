@@ -5,6 +5,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{BoxError, Result};
 
+/// When and where a change of a table was made, as far as its source knows.
+///
+/// ```
+/// use millpond_connector::source::Stamp;
+///
+/// let of_a_topic = Stamp { time_ms: Some(1_780_315_200_000), partition: 3, ..Stamp::default() };
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// The time in ms since the Unix epoch. In a versioned table, the row is valid from then on.
+    pub time_ms: Option<u64>,
+    /// Changes of one partition arrive in order. Between partitions, the times decide.
+    pub partition: u16,
+    /// The row was copied at that time, and nobody knows since when it is valid.
+    pub is_copy: bool,
+}
+
 /// A record that describes a change of a table. Streams of such records have the operator `as_table`.
 ///
 /// Each row has the *generation* of the change that wrote it. A source starts a higher generation when the table is truncated or
@@ -30,6 +47,11 @@ use crate::error::{BoxError, Result};
 pub trait TableChange: Send + 'static {
     /// The type of the table's rows.
     type Row;
+
+    /// Returns when the change was made. Default: that is unknown.
+    fn stamp(&self) -> Stamp {
+        Stamp::default()
+    }
 
     /// Returns the effect on the table, with the primary key decoded as `K`. Returns `None` if there is no effect.
     ///
@@ -87,6 +109,13 @@ pub trait KeyedChange: Send + 'static {
     type Key;
     /// The type of the table's rows.
     type Row;
+    /// Whether the changes of a key can be in several [partitions](Stamp::partition).
+    const HAS_PARTITIONS: bool = false;
+
+    /// Returns when the change was made. Default: that is unknown.
+    fn stamp(&self) -> Stamp {
+        Stamp::default()
+    }
 
     /// Returns the key, and what happens to its row.
     ///

@@ -28,6 +28,7 @@ impl Fingerprint {
                     [kind, left, and, right, ""] if kind.starts_with(TABLE) => {
                         format!("{kind}`{}`{and}`{}`", rename(left), rename(right))
                     }
+                    [kind, table, ""] if kind.starts_with(TABLE) => format!("{kind}`{}`", rename(table)),
                     _ => what.to_owned(),
                 };
                 format!("{what} of {}", upstream.join(", "))
@@ -42,8 +43,8 @@ impl Fingerprint {
         self.0.get(name)?.split(' ').next()
     }
 
-    /// Returns the kind and the tables of a join of tables.
-    fn join_of(&self, name: &str) -> Option<&str> {
+    /// Returns the kind and the inputs of a table that is made of others.
+    pub(super) fn join_of(&self, name: &str) -> Option<&str> {
         let what = self.0.get(name)?.strip_prefix(TABLE)?.trim_start();
         let what = what.strip_prefix(self.placement_of(name).unwrap_or_default())?.trim_start();
         Some(&what[..=what.rfind('`')?])
@@ -81,11 +82,22 @@ impl Fingerprint {
             self.kind_of(name) == Some(TABLE) && self.join_of(name).is_none() && !earlier.0.contains_key(*name)
         };
         self.0.keys().filter(is_new).filter_map(move |name| {
-            Some((
-                name.as_str(),
-                self.ways_to(name, &shuffles).into_keys().find(|source| earlier.0.contains_key(*source))?,
-            ))
+            // Another table passes its rows on.
+            let is_table = |part: &str| part != name && self.kind_of(part) == Some(TABLE);
+            let mut sources = self.ways_from(name, &shuffles, is_table).into_keys();
+            Some((name.as_str(), sources.find(|source| earlier.0.contains_key(*source))?))
         })
+    }
+
+    /// Returns the last table on each way to a part.
+    pub(super) fn tables_before(&self, name: &str) -> BTreeSet<String> {
+        let shuffles = self.0.keys().filter_map(|writer| writer.strip_suffix(".out").map(str::to_owned)).collect();
+        let mut tables = BTreeSet::new();
+        self.ways_from(name, &shuffles, |part| {
+            tables.extend((self.kind_of(part) == Some(TABLE)).then(|| part.to_owned()));
+            tables.contains(part)
+        });
+        tables
     }
 
     /// Marks a part, after its kind.
@@ -122,15 +134,25 @@ impl Fingerprint {
         name: &'a str,
         shuffles: &BTreeSet<String>,
     ) -> BTreeMap<&'a str, BTreeSet<Option<&'a str>>> {
+        self.ways_from(name, shuffles, |_| false)
+    }
+
+    /// Like `ways_to`, without the ways through some parts.
+    fn ways_from<'a>(
+        &'a self,
+        name: &'a str,
+        shuffles: &BTreeSet<String>,
+        mut is_closed: impl FnMut(&str) -> bool,
+    ) -> BTreeMap<&'a str, BTreeSet<Option<&'a str>>> {
         let (mut ways, mut seen) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
         let mut open = vec![(name, None)];
         while let Some((name, last)) = open.pop() {
             let writer = self.0.get(&format!("{name}.out")).filter(|_| shuffles.contains(name));
             let last = last.or(writer.map(|_| name));
             match writer.or(self.0.get(name)).and_then(|what| what.rsplit_once(" of ")) {
-                Some((_, parts)) => {
-                    open.extend(parts.split(", ").map(|part| (part, last)).filter(|way| seen.insert(*way)))
-                }
+                Some((_, parts)) => open.extend(
+                    parts.split(", ").map(|part| (part, last)).filter(|way| !is_closed(way.0) && seen.insert(*way)),
+                ),
                 None => _ = ways.entry(name).or_default().insert(last),
             }
         }

@@ -96,6 +96,12 @@ pub(crate) struct GraphParts {
     pub(crate) on_input_rules: Option<super::input_rules::OnInputRules>,
     pub(crate) sinks: Vec<SinkEntry>,
     pub(crate) tables: Vec<super::TableJoins>,
+    pub(crate) fills: Vec<Arc<super::as_table::Fill>>,
+    /// The sinks that mirror a table.
+    pub(super) mirrors: Vec<Arc<str>>,
+    /// The schema versions of the tables that have migrations.
+    pub(super) table_schemas: Vec<(Arc<str>, u32)>,
+    pub(super) replacements: super::readers::Replacements,
     /// The application has several tasks.
     pub(crate) is_divided: bool,
     /// The reading ends of the shuffles.
@@ -186,6 +192,8 @@ impl Graph<'_> {
                 "no output operations registered: a stream is computed only where it ends in a sink, for_each_rdd or print",
             ));
         }
+        parts.finish_tables();
+        parts.doubt_replacements();
         parts.outlets.demand_choices();
         Ok(parts)
     }
@@ -336,6 +344,7 @@ impl Graph<'_> {
     /// Notes that an operator keeps only the `n` best values of each key. It is public for the Python package.
     #[doc(hidden)]
     pub fn set_top(&self, name: &str, n: usize) {
+        self.accumulates(name);
         self.described.parts.borrow_mut().fingerprint.set_top(name, n);
     }
 
@@ -460,6 +469,7 @@ impl Graph<'_> {
 
     /// Adds the per-batch maintenance of a window; see [`GraphParts::upkeep`].
     pub(crate) fn add_window(&self, name: &Arc<str>, upkeep: Box<dyn Output>) {
+        self.accumulates(name);
         let mut parts = self.described.parts.borrow_mut();
         parts.windows.push(name.clone());
         // Before its upstream windows: computing this window also adds their panes, and adding a pane twice would be

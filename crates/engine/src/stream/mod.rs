@@ -23,6 +23,7 @@ mod outlets;
 mod output;
 mod outside;
 mod parts;
+mod readers;
 mod remember;
 mod repeated;
 mod run;
@@ -48,7 +49,7 @@ use self::scope::Scope;
 use crate::rdd::Rdd;
 use millpond_connector::error::Result;
 
-pub use as_table::{Difference, MaterializedTable};
+pub use as_table::{Difference, Grouped, MaterializedTable, Summand};
 pub use epoch::Epoch;
 pub use global::{BatchRecords, GlobalState};
 pub use graph::Graph;
@@ -57,10 +58,11 @@ pub use map_with_state::State;
 pub use outside::{Feed, Lagged, Subscription};
 pub use parts::PartInfo;
 pub use remember::Slices;
-pub(crate) use state::is_by_partition;
+pub(crate) use state::{is_by_partition, is_dispensable};
 pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 
+pub(crate) use as_table::GROUPS;
 pub(crate) use delivery::label::unlabelled;
 pub(crate) use event::shuffle::route as route_of_event;
 pub(crate) use fingerprint::TABLE;
@@ -70,7 +72,7 @@ pub(crate) use output::{BatchOutputs, Output};
 pub(crate) use outside::{AfterCommit, Occasion, OpenCalls, Outside, ToSkip};
 pub(crate) use run::BatchRun;
 pub(crate) use scope::Home;
-pub(crate) use source::{AnySource, Input, Withheld};
+pub(crate) use source::{AnySource, Input, WITHHELD, Withheld};
 pub(crate) use state::{AnyOperator, ENTRIES, PAGES, ReadState, Readable, ScanStored, TIMED};
 pub(crate) use table_load::{TableJoins, Waiting};
 pub(crate) use target::OutputTarget;
@@ -111,6 +113,8 @@ pub struct DStream<'g, T> {
     lineage: Lineage,
     /// Merges what several tasks have for a key, if this is the direct output of an operator that combines by key.
     merge: Option<Arc<Apply<T, T>>>,
+    /// Finds the records that remove their key, if these are the updates of a table.
+    is_removal: Option<fn(&T) -> bool>,
     /// The source's number and division, if this is the direct output of a source.
     source: Option<source::FromSource>,
     /// The operator, if this is the direct output of a stateful operator.
@@ -158,6 +162,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             scope: upstream.scope,
             lineage: upstream.lineage,
             merge: None,
+            is_removal: None,
             source: None,
             operator: None,
         }
@@ -233,6 +238,7 @@ impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
             scope: self.scope.clone(),
             lineage: self.lineage.clone(),
             merge: self.merge.clone(),
+            is_removal: self.is_removal,
             source: self.source,
             operator: None,
         }

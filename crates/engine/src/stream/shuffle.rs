@@ -191,6 +191,19 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
         self.write(None, head, value, out, |_| Ok(shard))
     }
 
+    /// Like `to_shard`, with a note in place of a key.
+    pub(super) fn with_note(
+        self,
+        shard: u8,
+        note: Option<&impl Serialize>,
+        value: &V,
+        out: &mut Records,
+    ) -> Result<()> {
+        self.write(None, &(), value, out, |bytes| {
+            note.map_or(Ok(()), |note| codec::encode(note, bytes)).map(|()| shard)
+        })
+    }
+
     fn write(
         self,
         keys: Option<&KeyCodec>,

@@ -15,7 +15,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
     Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, SeekTo, Source,
-    SourceEvents, SourcePartition, SourceStart, SourceStatus,
+    SourceEvents, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -32,6 +32,9 @@ pub(super) struct NoInput(Surveyed);
 
 /// The [`Input`] of a source that waits for a table. It says nothing about the source, which is not idle. It wraps an empty input.
 pub(crate) struct Withheld(pub(crate) Input);
+
+/// The watermark of an empty plan whose source waits for a table (docs/formats.md).
+pub(crate) const WITHHELD: Option<u64> = Some(u64::MAX - 1);
 
 fn partitions_of<T: 'static>(input: &Input) -> Option<(&[Partition<T>], Surveyed)> {
     let input = input.downcast_ref().map_or(input, |Withheld(empty)| empty);
@@ -59,6 +62,10 @@ pub(crate) trait AnySource: Send {
     fn is_loaded(&mut self) -> bool {
         true
     }
+    fn reload(&mut self) -> bool {
+        false
+    }
+    fn expect_use(&mut self, _: Use<'_>) {}
     fn prefetch(&mut self, _: &Prefetch<'_>) {}
     fn can_follow(&self) -> bool {
         false
@@ -169,6 +176,14 @@ impl<S: Source> AnySource for Typed<S> {
     fn is_loaded(&mut self) -> bool {
         let is_loaded = self.doubts.run(|| self.source.call(Place::SourcePlan, Source::is_loaded));
         self.report(is_loaded)
+    }
+    fn reload(&mut self) -> bool {
+        let reloads = self.source.call(Place::SourcePlan, Source::reload);
+        self.report(reloads)
+    }
+    fn expect_use(&mut self, usage: Use<'_>) {
+        let noted = self.source.call(Place::SourceStart, |source| source.expect_use(usage));
+        self.report(noted);
     }
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         if let Err(error) =

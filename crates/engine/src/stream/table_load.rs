@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::delivery::label::Sender;
 use super::delivery::ledger::Ledger;
 
+/// More plans than ever wait to be computed.
+const PLANS_LIMIT: usize = 1024;
+
 /// When joins wait until their table is loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiting {
@@ -21,6 +24,9 @@ pub(crate) enum Waiting {
 pub(crate) struct TableJoins {
     pub(crate) name: Arc<str>,
     pub(crate) waiting: Waiting,
+    pub(crate) is_joined_by_time: bool,
+    /// Its name within a source of several tables.
+    pub(crate) in_source: Option<String>,
     pub(crate) of_rows: BTreeSet<usize>,
     pub(crate) of_streams: BTreeSet<usize>,
     pub(crate) load: Arc<TableLoad>,
@@ -43,6 +49,8 @@ struct Known {
     is_awaited: bool,
     /// The batch that completes this task's own sources.
     loaded_ms: Option<u64>,
+    /// If the table is joined by time: the newest plans, each with the moment up to which it completes this task's own sources.
+    complete_ms: Option<BTreeMap<u64, u64>>,
     /// The reports of batches that wait in the inbox.
     undelivered: BTreeMap<Sender, Report>,
     newest: BTreeMap<u32, Report>,
@@ -57,10 +65,27 @@ impl TableLoad {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a source waits for the table, and with which batch this task has read its rows.
-    pub(crate) fn set_loaded(&self, loaded_ms: Option<u64>) {
+    /// Notes that the table is awaited, and that its sources start.
+    pub(crate) fn restart(&self, is_joined_by_time: bool) {
         let mut known = self.known();
-        (known.is_awaited, known.loaded_ms) = (true, loaded_ms);
+        (known.is_awaited, known.loaded_ms) = (true, None);
+        if is_joined_by_time {
+            // The batches that have received the reports may not have committed.
+            *known = Known { is_awaited: true, complete_ms: Some(BTreeMap::new()), ..Known::default() };
+        }
+    }
+
+    /// Notes with which batch this task has read its rows.
+    pub(crate) fn set_loaded(&self, batch_ms: u64) {
+        self.known().loaded_ms = Some(batch_ms);
+    }
+
+    pub(crate) fn set_complete(&self, batch_ms: u64, complete_ms: u64) {
+        let Some(plans) = &mut self.known().complete_ms else { return };
+        plans.insert(batch_ms, complete_ms);
+        if plans.len() > PLANS_LIMIT {
+            plans.pop_first();
+        }
     }
 
     pub(super) fn is_awaited(&self) -> bool {
@@ -72,7 +97,9 @@ impl TableLoad {
         if self.known().loaded_ms.is_none_or(|loaded_ms| batch_ms < loaded_ms) {
             return Report::new();
         }
-        [batch_ms].into_iter().chain((0..self.hops).filter_map(|place| self.lowest(place))).collect()
+        let own_ms =
+            self.known().complete_ms.as_ref().map_or(batch_ms, |plans| plans.get(&batch_ms).copied().unwrap_or(0));
+        [own_ms].into_iter().chain((0..self.hops).filter_map(|place| self.lowest(place))).collect()
     }
 
     /// Adds reports. Each counts once its batch has left the ledger.

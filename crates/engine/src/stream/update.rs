@@ -87,6 +87,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         initial: S,
         f: impl Fn(S, V) -> S + Send + Sync + 'static,
     ) -> DStream<'g, (K, S)> {
+        self.graph.accumulates(name);
         self.update_active_by_key(name, move |values, state| {
             Some(values.fold(state.unwrap_or_else(|| initial.clone()), &f))
         })
@@ -223,7 +224,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         if repeats {
             updated.lineage.begins_at(&updated.label);
         }
-        updated.in_scope(scope).of_results()
+        updated.in_scope(scope).of_results().replacing()
     }
 }
 

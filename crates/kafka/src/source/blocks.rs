@@ -31,13 +31,12 @@ pub(crate) fn log_run(
     log: &BlockLog,
     key: &Key,
     mut stands: Position,
-    messages: Messages,
+    mut parts: Vec<Messages>,
     go_on: impl Fn() -> bool,
     report: impl Fn(Error),
     mut discard: impl FnMut(BlockId),
 ) -> Result<Vec<(BlockId, Messages)>> {
     let mut logged = Vec::new();
-    let mut parts = blocks_of(messages, log.block_limit_bytes());
     let mut warned = false;
     while !parts.is_empty() {
         // Submitted together, so that they share a sync.
@@ -111,13 +110,14 @@ fn wait(results: &mpsc::Receiver<Result<BlockId>>, go_on: impl Fn() -> bool) -> 
     }
 }
 
-fn blocks_of(mut messages: Messages, limit_bytes: usize) -> Vec<Messages> {
+pub(super) fn blocks_of(mut messages: Messages, limit_bytes: usize, span_ms: u64) -> Vec<Messages> {
     let mut blocks = Vec::new();
     while !messages.is_empty() {
-        let mut bytes = 0;
+        let (mut bytes, mut first_ms) = (0, None);
         let fits = |message: MessageView<'_>| {
             bytes += (message.key().map_or(0, <[u8]>::len) + message.value().map_or(0, <[u8]>::len)) as u64;
-            bytes <= BLOCK_BYTES
+            let time_ms = message.timestamp_ms().unwrap_or(0);
+            bytes <= BLOCK_BYTES && time_ms <= first_ms.get_or_insert(time_ms).saturating_add_unsigned(span_ms)
         };
         let count = messages.iter().map(fits).take_while(|fits| *fits).count().max(1);
         let rest = messages.split_off(count);

@@ -15,7 +15,7 @@ use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::answers::Answers;
-use super::blocks::log_run;
+use super::blocks::{blocks_of, log_run};
 use super::consumers::Consumers;
 use super::damage::is_damage;
 use super::discovery::Discovery;
@@ -315,7 +315,7 @@ impl Fetcher {
             blocks,
             key,
             stands,
-            messages,
+            blocks_of(messages, blocks.block_limit_bytes(), self.task.options.block_span_ms),
             || shared.goes_on(),
             |error| events.error(error),
             |block| {

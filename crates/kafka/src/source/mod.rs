@@ -34,7 +34,7 @@ use std::time::Duration;
 use millpond_connector::cluster::Task;
 use millpond_connector::source::{
     DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, Plan, PlanRequest, Prefetch, Raw,
-    RecordRef, Replay, Source, SourcePartition, SourceStart, SourceStatus, Utf8,
+    RecordRef, Replay, Source, SourcePartition, SourceStart, SourceStatus, Use, Utf8,
 };
 use millpond_connector::{BatchTime, BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
@@ -437,6 +437,16 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn is_loaded(&mut self) -> bool {
         self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
+    }
+
+    fn reload(&mut self) -> bool {
+        self.running.as_mut().map(|running| running.load.reset()).is_some()
+    }
+
+    fn expect_use(&mut self, usage: Use<'_>) {
+        if let Use::Aligned(limit_ms) = usage {
+            self.options.block_span_ms = limit_ms;
+        }
     }
 
     fn next_time(&self) -> Option<NextTime> {

@@ -64,6 +64,8 @@ pub(crate) struct Options {
     pub(crate) settings: Settings,
     pub(crate) on_malformed: OnMalformed,
     pub(crate) keep_records_in_log: bool,
+    /// Maximum difference between the timestamps in a block of the log, which a plan cannot divide.
+    pub(crate) block_span_ms: u64,
     pub(crate) read_uncommitted: bool,
     pub(crate) limits: PartitionLimits,
     pub(crate) broker_timeout: Duration,
@@ -89,6 +91,7 @@ impl Options {
             settings: Settings::default(),
             on_malformed: OnMalformed::Stop,
             keep_records_in_log: false,
+            block_span_ms: u64::MAX,
             read_uncommitted: false,
             limits: PartitionLimits::default(),
             broker_timeout: Duration::from_secs(5 * 60),

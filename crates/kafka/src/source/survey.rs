@@ -1,5 +1,6 @@
 //! Asks the cluster for the partitions of a source, and each leader for their ends, on behalf of watermarks and tables.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use millpond_connector::Result;
@@ -26,7 +27,15 @@ pub(super) fn load(options: &Options, start: &SourceStart) -> Load<Key> {
     // The last stable offset can be below committed rows: their marker comes later, or another transaction is open.
     let options = Options { read_uncommitted: true, ..options.clone() };
     let (name, application) = (start.name.clone(), start.application.clone());
-    Load::new(&start.events, move || connect(&options, &name, &application)?())
+    let kept = Mutex::new((false, None));
+    Load::new(&start.events, move || {
+        let (has_asked, client) = &mut *kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let survey = client.take().map_or_else(|| connect(&options, &name, &application), Ok)?;
+        let ends = survey()?;
+        // Most tables ask only once.
+        *client = std::mem::replace(has_asked, true).then_some(survey);
+        Ok(ends)
+    })
 }
 
 /// Surveys have a client of their own. On the connections that fetch, each request would wait behind a long poll.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millpond_connector::source::lookup::Lookups;
-use millpond_connector::source::{Decode, KeyedChange, RecordRef, RowEdit};
+use millpond_connector::source::{Decode, KeyedChange, RecordRef, RowEdit, Stamp};
 use millpond_connector::{BoxError, Error};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,12 @@ impl<K, V> KafkaInput<K, V> {
 impl<K: Send + 'static, V: Send + 'static> KeyedChange for KafkaInput<K, V> {
     type Key = K;
     type Row = V;
+    const HAS_PARTITIONS: bool = true;
+
+    fn stamp(&self) -> Stamp {
+        let time_ms = self.timestamp_ms.and_then(|time_ms| time_ms.try_into().ok());
+        Stamp { time_ms, partition: self.partition as u16, is_copy: false }
+    }
 
     fn into_edit(self) -> Result<(K, RowEdit<V>), BoxError> {
         let KafkaInput { key, value, topic, partition, offset, .. } = self;

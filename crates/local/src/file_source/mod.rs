@@ -386,6 +386,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
         Ok(())
     }
 
+    fn reload(&mut self) -> bool {
+        self.running.as_mut().map(Running::reload).is_some()
+    }
+
     fn is_loaded(&mut self) -> bool {
         self.running.as_mut().is_some_and(Running::is_loaded)
     }

@@ -46,6 +46,8 @@ pub(super) struct Running {
     started_ms: (u64, u64),
     /// The time of the first call of `is_loaded`, on the system's clock.
     load_ms: Option<u64>,
+    /// No listing has ended since the start or the last `reload`.
+    awaits_listing: bool,
     part_bytes: usize,
     looks: Looks,
     arrivals: Arrivals,
@@ -108,6 +110,7 @@ impl Running {
             queue: VecDeque::new(),
             listed: None,
             load_ms: None,
+            awaits_listing: true,
             parked: Parked::default(),
             planned: PlannedBatches::default(),
             is_receiving: true,
@@ -157,7 +160,11 @@ impl Running {
     pub(super) fn is_loaded(&mut self) -> bool {
         let until_ms = *self.load_ms.get_or_insert_with(|| self.clock.wall_ms());
         let waits = |entry: &Entry| entry.rest != Rest::Unfinished && entry.live.due_ns / 1_000_000 <= until_ms;
-        self.listed.is_some() && !self.queue.iter().any(|number| waits(&self.ledger.entries[*number]))
+        !self.awaits_listing && !self.queue.iter().any(|number| waits(&self.ledger.entries[*number]))
+    }
+
+    pub(super) fn reload(&mut self) {
+        (self.load_ms, self.awaits_listing) = (None, true);
     }
 
     /// Warns of records that are left, because the results of a short run would otherwise look complete.
@@ -218,6 +225,7 @@ impl Running {
         let rank = |entry: &Entry| (!(entry.is_whole && entry.rest == Rest::Backlog), entry.live.due_ns);
         queue.sort_by_cached_key(|number| (rank(&entries[*number]), &entries[*number].file.path));
         self.listed = Some((request.time, queue.len()));
+        self.awaits_listing = false;
         (self.queue, self.strays) = (queue.into(), strays(&self.ledger));
         Ok(true)
     }

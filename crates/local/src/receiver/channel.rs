@@ -381,6 +381,11 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
         self.intake.plan(request)
     }
 
+    fn reload(&mut self) -> bool {
+        self.intake.lock().reload();
+        true
+    }
+
     fn is_loaded(&mut self) -> bool {
         self.intake.lock().is_loaded()
     }

@@ -12,8 +12,8 @@ pub(crate) struct Limits {
     pub(crate) max_rate: Option<u64>,
     /// Returns whether a position of the receiver is inside a transaction.
     pub(crate) is_unfinished: fn(&[u8]) -> bool,
-    /// The receiver has stored what its input had at the start.
-    pub(crate) is_loaded: Arc<AtomicBool>,
+    /// The receiver has stored what its input had when this was last cleared. `None`: it cannot tell.
+    pub(crate) is_loaded: Option<Arc<AtomicBool>>,
 }
 
 impl Default for Limits {
@@ -25,7 +25,7 @@ impl Default for Limits {
             blocks_waiting: 10,
             max_rate: None,
             is_unfinished: |_| false,
-            is_loaded: Arc::new(true.into()),
+            is_loaded: None,
         }
     }
 }

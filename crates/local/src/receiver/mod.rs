@@ -123,6 +123,10 @@ pub trait Receiver: Send + 'static {
     /// Stops receiving. May store remaining records, and may block for up to the source's [stop
     /// limit](ReceiverSource::stop_limit).
     fn on_stop(&mut self);
+
+    /// Says how the pipeline uses its records. Called before the first start.
+    #[doc(hidden)]
+    fn expect_use(&mut self, _: millpond_connector::source::Use<'_>) {}
 }
 
 /// A source that runs a [`Receiver`].
@@ -277,7 +281,7 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
     /// Makes joins wait until the receiver sets `flag`, and batches have what it has stored by then. For connectors.
     #[doc(hidden)]
     pub fn loaded_when(self, flag: Arc<AtomicBool>) -> Self {
-        self.limit(|limits| limits.is_loaded = flag)
+        self.limit(|limits| limits.is_loaded = Some(flag))
     }
 
     /// Changes the receiver. Only valid before the start.

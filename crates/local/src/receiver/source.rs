@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{Receiver, ReceiverSource, logger, partition};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{
-    FedRecord, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus,
+    FedRecord, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -42,6 +42,15 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
 
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.intake.plan(request)
+    }
+
+    fn reload(&mut self) -> bool {
+        self.intake.lock().reload();
+        true
+    }
+
+    fn expect_use(&mut self, usage: Use<'_>) {
+        self.receiver.iter_mut().for_each(|receiver| receiver.expect_use(usage));
     }
 
     fn is_loaded(&mut self) -> bool {

@@ -452,7 +452,12 @@ impl State {
     }
 
     pub(super) fn is_loaded(&mut self) -> bool {
-        self.limits.is_loaded.load(Ordering::Acquire) && self.tracker.is_loaded()
+        self.limits.is_loaded.iter().all(|flag| flag.load(Ordering::Acquire)) && self.tracker.is_loaded()
+    }
+
+    pub(super) fn reload(&mut self) {
+        self.limits.is_loaded.iter().for_each(|flag| flag.store(false, Ordering::Release));
+        self.tracker.load_end = None;
     }
 
     pub(super) fn pending_since(&self) -> Option<BatchTime> {

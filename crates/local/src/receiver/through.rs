@@ -17,7 +17,7 @@ use millpond_connector::guard;
 use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
 use millpond_connector::source::{
     Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, PassedOver, Plan, PlanRequest, Prefetch, RecordId,
-    Relay, RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus,
+    Relay, RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -290,6 +290,14 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     /// The end of the topic counts only after the receiver has written to it.
     fn is_loaded(&mut self) -> bool {
         self.receiver().as_mut().is_none_or(|receiver| receiver.is_loaded()) && self.reader().is_loaded()
+    }
+
+    fn reload(&mut self) -> bool {
+        self.receiver().as_mut().is_none_or(|receiver| receiver.reload()) && self.reader().reload()
+    }
+
+    fn expect_use(&mut self, usage: Use<'_>) {
+        self.receiver().iter_mut().for_each(|receiver| receiver.expect_use(usage));
     }
 
     fn next_time(&self) -> Option<NextTime> {

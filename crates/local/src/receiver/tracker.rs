@@ -40,7 +40,7 @@ pub(crate) struct Tracker {
     /// Batches up to this time were missed.
     started: BatchTime,
     /// The newest block that waited at the first call of `is_loaded`.
-    load_end: Option<BlockId>,
+    pub(super) load_end: Option<BlockId>,
 }
 
 impl Tracker {

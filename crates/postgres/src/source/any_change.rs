@@ -27,6 +27,7 @@ struct Encoded {
     table: String,
     key: Vec<u8>,
     value: Vec<u8>,
+    fed_ms: u64,
 }
 
 impl AnyChange {
@@ -48,10 +49,10 @@ impl AnyChange {
     /// [`Configuration`](ErrorKind::Configuration) if the source has no such table, and [`Program`](ErrorKind::Program) if the
     /// row is not an `R`.
     pub fn of<R: DeserializeOwned>(&self, table: &str) -> Result<Option<Change<R>>> {
-        let Encoded { tables, table: own, key, value } = &*self.0;
+        let Encoded { tables, table: own, key, value, fed_ms } = &*self.0;
         if own == table {
             let unfit = |error| Error::new(ErrorKind::Program, format!("a row of table {table} does not fit: {error}"));
-            return change::decode_parts(key, value).map(Some).map_err(unfit);
+            return change::decode_parts(key, value, *fed_ms).map(Some).map_err(unfit);
         }
         match tables.iter().any(|other| other == table) {
             true => Ok(None),
@@ -85,6 +86,7 @@ pub(super) fn decode(record: &RecordRef<'_>, tables: &Arc<[String]>, is_list: bo
         table: table.into(),
         key: key.into(),
         value: value.into(),
+        fed_ms: change::fed_ms(record),
     })))
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use millpond_connector::codec::Codec;
-use millpond_connector::source::{RecordRef, RowEdit, TableChange, TableEdit};
+use millpond_connector::source::{RecordRef, RowEdit, Stamp, TableChange, TableEdit};
 use millpond_connector::{BoxError, Error, ErrorKind, Result, json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -117,16 +117,21 @@ impl fmt::Debug for Columns {
 }
 
 pub(super) fn decode<R: DeserializeOwned>(record: &RecordRef<'_>) -> Result<Change<R>, BoxError> {
-    decode_parts(record.key().unwrap_or_default(), record.value().unwrap_or_default())
+    decode_parts(record.key().unwrap_or_default(), record.value().unwrap_or_default(), fed_ms(record))
+}
+
+/// Returns the time of a change that a test has fed.
+pub(super) fn fed_ms(record: &RecordRef<'_>) -> u64 {
+    record.timestamp_ms().unwrap_or(0).max(0).unsigned_abs()
 }
 
 pub(super) fn is_fed(value: &[u8]) -> bool {
     value.starts_with(b"{") || value == b"null"
 }
 
-pub(super) fn decode_parts<R: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Change<R>, BoxError> {
+pub(super) fn decode_parts<R: DeserializeOwned>(key: &[u8], value: &[u8], fed_ms: u64) -> Result<Change<R>, BoxError> {
     if is_fed(value) {
-        return fed(key, value);
+        return Ok(Change { time_ms: fed_ms, ..fed(key, value)? });
     }
     decode_with(key, value, |body| Ok(text::row(fields(body)?, &Json::Null)?))
 }
@@ -180,6 +185,10 @@ fn fed<R: DeserializeOwned>(key: &[u8], row: &[u8]) -> Result<Change<R>, BoxErro
 
 impl<R: Serialize + DeserializeOwned + Send + 'static> TableChange for Change<R> {
     type Row = R;
+
+    fn stamp(&self) -> Stamp {
+        Stamp { time_ms: Some(self.time_ms), partition: 0, is_copy: matches!(self.kind, ChangeKind::Copied(_)) }
+    }
 
     fn into_edit<K: DeserializeOwned>(self) -> Result<Option<TableEdit<K, R>>, BoxError> {
         let edit = match self.kind {

@@ -31,7 +31,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use millpond_connector::source::{DataLoss, OwnedRecord, RecordRef};
+use millpond_connector::source::{DataLoss, OwnedRecord, RecordRef, Use};
 use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
 use millpond_local::{Receiver, ReceiverHandle, ReceiverSource};
 use serde::de::DeserializeOwned;
@@ -123,7 +123,7 @@ impl PostgresSource {
     /// Creates a source that reads several tables from one slot, so that a transaction stays in one batch. Read it with
     /// [`all_changes`](Self::all_changes).
     ///
-    /// The tables are copied in this order. One that you add to the list later is copied at the next start.
+    /// The tables of `join_table` are copied first, and the others in this order. One that you add to the list later is copied at the next start.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -314,6 +314,13 @@ impl Receiver for PostgresReceiver {
             }
             Ok(())
         });
+    }
+
+    /// Copies a joined table first.
+    fn expect_use(&mut self, usage: Use<'_>) {
+        if let Use::JoinedTable(joined) = usage {
+            Arc::make_mut(&mut self.source.tables).sort_by_key(|table| table != joined);
+        }
     }
 
     fn on_stop(&mut self) {

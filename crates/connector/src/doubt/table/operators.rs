@@ -7,6 +7,36 @@ doubts! {
     INCOMPLETE_TABLE "incomplete_table": RefusesStart,
         "A new table lacks the rows that its source has read already.",
         both: "Give the table a source with a new name.";
+    UNFILLED_READER "unfilled_reader": RefusesStart,
+        "A new reader of a table lacks its rows, because it shares its stream with an older one, or may be a renamed sink.",
+        both: "Call `updates()` or `differences()` once more for it. Remove a sink and add another in two steps.";
+    REPLACED_TABLE "replaced_table": RefusesStart,
+        "A mirror or another reader follows another table than before, and keeps the rows of the earlier one.",
+        both: "Give the reader a new name, and empty the copy that it has written.";
+    TABLE_WITHOUT_TIME "table_without_time": RefusesStart,
+        "Records with event time are joined with the newest rows, so downtime changes the results.",
+        both: "Call `versioned` on the table.";
+    LATE_VERSION "late_version": Stops,
+        "A version of a row arrives after records of its time may have been joined without it.",
+        both: "Give `versioned` a longer delay for the next ones.";
+    REPLACED_RESULTS "replaced_results": RefusesStart,
+        "An operator accumulates results that replace each other, as if each were a new fact.",
+        both: "Make them a table, and use its `group_by`.";
+    UNORDERED_CHANGES "unordered_changes": RefusesStart,
+        "The changes of a table feed another one by hand, so a key that changes hands can lose its row.",
+        both: "Use `key_by`, `filter` or `map` of the table.";
+    DUPLICATE_KEY "duplicate_key": Stops,
+        "Several rows of a table have the same new key, and only the first is shown.",
+        both: "Choose a unique key, or use `group_by`.";
+    CONTESTED_KEY "contested_key": Shown,
+        "In a cluster, a row takes a new key that another has not given up yet. The first is shown until it does.",
+        both: "Check that the key is unique.";
+    CANCELLED_LATENESS "cancelled_lateness": SafeDefault("keeps such records"),
+        "An operator drops records as late that a window after it allows.",
+        both: "Choose the edition, or a watermark that waits longer.";
+    DISTINCT_NONE "distinct_none": SafeDefault("leaves it out"),
+        "A distinct count takes None for a value, unlike SQL.",
+        python: "Filter such records.";
     ALIGNED_TABLE "aligned_table": Stops,
         "With `align_sources`, a join misses rows that are newer than its record.",
         both: "Choose `loaded_first()` or `without_waiting()` on the table.";
@@ -14,7 +44,7 @@ doubts! {
         "A source of your own hands out records before their table is loaded.",
         rust: "Obey `max_records`, or call `without_waiting()` on the table.";
     MISSING_TOMBSTONE "missing_tombstone": Stops,
-        "An update removes a state, but its Kafka topic keeps the last value.",
+        "An update removes a state, but its Kafka topic or its table keeps the last value.",
         rust: "Use `update_active_by_key_with_removals`.",
         python: "Pass `with_removals=True` to `update_active_by_key`.";
     LATE_RECORDS "late_records": NeedsOutlet,

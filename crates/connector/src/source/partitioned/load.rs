@@ -47,6 +47,11 @@ impl<K: Ord + Clone + Send + 'static> Load<K> {
         is_complete
     }
 
+    /// Forgets the ends, so that the next call asks again.
+    pub fn reset(&mut self) {
+        (self.answer, self.ends) = (None, None);
+    }
+
     fn ask(&mut self) -> Option<Survey<K>> {
         let ((sender, answer), survey, events) = (channel(), self.survey.clone(), self.events.clone());
         let body = move || match survey() {

@@ -348,6 +348,10 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
     }
 
+    fn reload(&mut self) -> bool {
+        self.running.as_mut().map(|running| running.load.reset()).is_some()
+    }
+
     fn next_time(&self) -> Option<NextTime> {
         self.running.as_ref()?.shared.queues().next_time(|_| true)
     }

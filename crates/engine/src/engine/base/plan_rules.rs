@@ -7,7 +7,7 @@ use millpond_connector::doubt::Edition;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::{BatchPlan, SourcePlan};
 use millpond_connector::rules::Rules;
-use millpond_connector::source::Plan;
+use millpond_connector::source::{PartitionPosition, Plan};
 
 /// No source can have this name.
 pub(crate) const NAME: &str = "/rules";
@@ -34,6 +34,22 @@ pub(crate) fn entry(rules: Rules, edition: &Edition) -> Option<SourcePlan> {
         read.extend(edition.encode());
     }
     (rules > Rules::First).then(|| SourcePlan { source: NAME.into(), plan: Plan { read, ..Plan::default() } })
+}
+
+/// Adds to the entry up to which time, in ms, each versioned table is complete after the batch.
+pub(crate) fn with_tables(mut entry: SourcePlan, tables: Vec<(String, u64)>) -> SourcePlan {
+    let position = |(partition, ms): (String, u64)| PartitionPosition { partition, position: ms.to_le_bytes().into() };
+    entry.plan.positions = tables.into_iter().map(position).collect();
+    entry
+}
+
+/// Returns what [`with_tables`] has added.
+pub(crate) fn tables(plan: &BatchPlan) -> Vec<(String, u64)> {
+    let positions =
+        plan.sources.last().filter(|last| last.source == NAME).into_iter().flat_map(|last| &last.plan.positions);
+    positions
+        .filter_map(|one| Some((one.partition.clone(), u64::from_le_bytes(*one.position.first_chunk()?))))
+        .collect()
 }
 
 /// Returns the rules and the edition with which a plan was made.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use crate::engine::base::plan_rules;
 use crate::engine::stored::journal::when_there_is_room;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
@@ -77,9 +78,11 @@ impl Driver {
         let is_fixed = self.is_following() || batch <= self.fixed_until();
         let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !is_fixed).cloned();
         let mut answers = unlogged.unwrap_or_else(|| self.journal.plans.answers(batch));
-        for section in &mut answers.0 {
-            let renamed = self.settings.renamed.iter().find(|(old, _)| *old == section.part);
-            renamed.into_iter().for_each(|(_, new)| section.part.clone_from(new));
+        let mut tables = self.journal.plans.get(batch).map(plan_rules::tables).unwrap_or_default();
+        for name in answers.0.iter_mut().map(|section| &mut section.part).chain(tables.iter_mut().map(|(name, _)| name))
+        {
+            let renamed = self.settings.renamed.iter().find(|(old, _)| name.split('/').next() == Some(old));
+            renamed.into_iter().for_each(|(old, new)| name.replace_range(..old.len(), new));
         }
         let forgets_input = self.inputs.sources.iter().any(|source| source.replay() == Replay::None);
         Occasion {
@@ -87,6 +90,7 @@ impl Driver {
             answers,
             is_fixed,
             may_differ: !self.is_following() && (self.accepts(batch) || forgets_input),
+            tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
             is_news: !self.is_following() && batch > self.contacts.published,
             to_skip: if is_fixed { Vec::new() } else { self.on_call.to_skip() },

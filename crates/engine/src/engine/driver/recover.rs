@@ -16,6 +16,7 @@ use crate::engine::stored::journal::Journal;
 use crate::engine::stored::status_file::Noted;
 use crate::engine::task::member::Member;
 use crate::engine::task::role;
+use crate::stream::{GROUPS, is_dispensable};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::LogEntry;
 use millpond_connector::sink::{Cursor, SinkStart};
@@ -209,7 +210,8 @@ impl Driver {
     fn check_removed(&self, committed: BatchTime) -> Result<()> {
         // A window stores its panes separately, under `name/panes`.
         let of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
-        let allowed = |name: &str| self.settings.removed.iter().any(|removed| *removed == of(name));
+        let is_removed = |name: &str| self.settings.removed.iter().any(|removed| removed == name);
+        let allowed = |name: &str| is_removed(&of(name)) || of(name).strip_suffix(GROUPS).is_some_and(is_removed);
         let refuse = |kind: &str, name: &str, what: String| {
             Err(Error::configuration(format!(
                 "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) on the builder"
@@ -218,7 +220,7 @@ impl Driver {
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
             let is_empty_inbox = operator.keys == 0 && operator.name.ends_with(crate::stream::INHERITED);
-            if !allowed(&operator.name) && !is_empty_inbox {
+            if !allowed(&operator.name) && !is_empty_inbox && !is_dispensable(&operator.name) {
                 let (keys, directory) = (operator.keys, self.state.directory.name());
                 let what = format!("keeps {keys} keys in {directory}, but is not in the program any more");
                 return refuse("operator", &of(&operator.name), what);

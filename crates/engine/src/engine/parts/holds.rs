@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::table_surveys::TableSurveys;
 use crate::engine::base::settings::Settings;
 use crate::stream::{AnySource, TableJoins, Waiting};
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -20,6 +21,7 @@ pub(crate) struct Holds {
     tables: Vec<(TableJoins, Progress)>,
     silent_ms: u64,
     is_aligned: bool,
+    pub(super) surveys: TableSurveys,
     pub(super) doubts: Doubts,
 }
 
@@ -48,11 +50,19 @@ pub(crate) struct Moment {
 impl Holds {
     pub(crate) fn new(tables: Vec<TableJoins>, settings: &Settings, doubts: Doubts) -> Self {
         let silent_ms = SILENT_MS + SILENT_BATCHES * settings.interval_ms();
-        let mut holds = Holds { tables: Vec::new(), silent_ms, is_aligned: settings.align_ms.is_some(), doubts };
-        for mut table in tables.into_iter().filter(|table| table.waiting != Waiting::Never) {
+        let mut holds = Holds {
+            tables: Vec::new(),
+            silent_ms,
+            is_aligned: settings.align_ms.is_some(),
+            surveys: TableSurveys::default(),
+            doubts,
+        };
+        for mut table in tables {
             // A source cannot wait for itself, not even through other tables.
-            table.of_streams.retain(|stream| !holds.depend_on(&table.of_rows, *stream));
-            if !table.of_streams.is_empty() {
+            table
+                .of_streams
+                .retain(|stream| table.waiting != Waiting::Never && !holds.depend_on(&table.of_rows, *stream));
+            if !table.of_streams.is_empty() || table.is_joined_by_time {
                 holds.tables.push((table, Progress::default()));
             }
         }
@@ -71,9 +81,22 @@ impl Holds {
     /// Forgets what was loaded, because the sources start.
     pub(crate) fn reset(&mut self) {
         for (table, progress) in &mut self.tables {
-            table.load.set_loaded(None);
+            table.load.restart(table.is_joined_by_time);
             *progress = Progress::default();
         }
+        let by_time = self.tables.iter().filter(|(table, _)| table.is_joined_by_time);
+        self.surveys = TableSurveys::of(by_time.flat_map(|(table, _)| table.of_rows.iter().copied()));
+    }
+
+    /// Returns up to which moment each table that is joined by time has all its changes, after the plan of this batch.
+    pub(crate) fn complete(&mut self, sources: &mut [Box<dyn AnySource>], batch_ms: u64) -> Vec<(String, u64)> {
+        let complete = |(table, _): &(TableJoins, _)| {
+            let own_ms =
+                table.of_rows.iter().map(|number| self.surveys.complete_ms(sources, *number)).min().unwrap_or(0);
+            table.load.set_complete(batch_ms, own_ms);
+            (table.name.to_string(), table.load.confirmed_ms().unwrap_or(own_ms))
+        };
+        self.tables.iter().filter(|(table, _)| table.is_joined_by_time).map(complete).collect()
     }
 
     pub(crate) fn is_held(&self, source: usize) -> bool {
@@ -97,7 +120,7 @@ impl Holds {
             }
             if progress.loaded_ms.is_none() && progress.loaded_sources == *of_rows {
                 progress.loaded_ms = Some(now_ms);
-                load.set_loaded(Some(batch_ms));
+                load.set_loaded(batch_ms);
             }
             let confirmed_ms = load.confirmed_ms().filter(|_| has_reports);
             if let Some(confirmed_ms) = confirmed_ms.filter(|confirmed_ms| *confirmed_ms > progress.confirmed_ms) {

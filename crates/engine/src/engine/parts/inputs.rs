@@ -1,5 +1,6 @@
 //! The inputs of a context: its sources with their positions, and the part of planning that concerns them.
 
+mod align;
 mod seek;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use crate::engine::base::pace::{LEAST_RECORDS, Pace};
 use crate::engine::base::plan_rules;
 use crate::engine::base::plans::Plans;
 use crate::engine::base::settings::Settings;
-use crate::stream::{AnySource, GraphParts, Input, Withheld};
+use crate::stream::{AnySource, GraphParts, Input, WITHHELD, Withheld};
 use millpond_connector::clock::Clock;
 use millpond_connector::doubt::{Doubt, Edition};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -23,12 +24,9 @@ use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, SourcePlan, Unplann
 use millpond_connector::rules::Rules;
 use millpond_connector::sink::SourcePositions;
 use millpond_connector::source::{
-    BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, SourceEvents, SourceStart,
+    BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, SourceEvents, SourceStart, Use,
 };
 use millpond_connector::time::BatchTime;
-
-/// The watermark of an empty plan whose source waits for a table (docs/formats.md).
-const WITHHELD: Option<u64> = Some(u64::MAX - 1);
 
 pub(crate) struct Inputs {
     pub(crate) sources: Vec<Box<dyn AnySource>>,
@@ -57,6 +55,8 @@ pub(crate) struct Inputs {
 /// A plan that is not in the log yet. After a failure it is completed later with the same batches, because a source
 /// never returns the same records to another plan.
 pub(crate) struct UnloggedPlan {
+    /// How far each versioned table is complete.
+    tables: Vec<(String, u64)>,
     extent: Extent,
     /// By source, for the sources queried so far.
     sources: BTreeMap<usize, SourcePlan>,
@@ -101,7 +101,10 @@ impl Inputs {
         manifest: &Manifest,
         saved_records: u64,
     ) -> Self {
-        let sources = std::mem::take(&mut parts.sources);
+        let mut sources = std::mem::take(&mut parts.sources);
+        for source in &mut sources {
+            settings.align_ms.into_iter().for_each(|limit_ms| source.expect_use(Use::Aligned(limit_ms)));
+        }
         let holds = Holds::new(std::mem::take(&mut parts.tables), settings, parts.doubts.clone());
         let in_flight = parts.in_flight.iter().copied().min();
         let max_open = parts.after_commit.iter().filter_map(|part| Some(part.open_calls()?.limit as u64)).min();
@@ -200,11 +203,15 @@ impl Inputs {
         let batch_ms = self.begun.as_ref().map_or(time, |begun| begun.extent.last).as_ms();
         let moment = Moment { batch_ms, now_ms: until.as_ms(), has_reports: limits.rules > Rules::First };
         self.holds.update(&mut self.sources, moment)?;
+        // The batches of a stop are ahead of the clock.
+        if !limits.is_stopping {
+            self.holds.surveys.ask(&mut self.sources, moment.now_ms);
+        }
         let mut plan = match self.begun.take() {
             Some(begun) => begun,
             None => {
                 let extent = self.extent(time, until, limits)?;
-                UnloggedPlan { extent, sources: BTreeMap::new() }
+                UnloggedPlan { extent, sources: BTreeMap::new(), tables: Vec::new() }
             }
         };
         match self.ask_sources(&mut plan, limits, moment) {
@@ -243,8 +250,8 @@ impl Inputs {
 
     /// Requests the missing parts of a plan from the sources.
     fn ask_sources(&mut self, plan: &mut UnloggedPlan, limits: &PlanLimits<'_>, moment: Moment) -> Result<()> {
-        let UnloggedPlan { extent, sources } = plan;
-        let until_ms = if limits.is_stopping { None } else { self.until_ms() };
+        let UnloggedPlan { extent, sources, tables } = plan;
+        let horizons = if limits.is_stopping { None } else { self.horizons() };
         // Held sources come last, because this plan may complete their tables.
         while let Some((is_held, number)) = (0..self.sources.len())
             .filter(|number| !sources.contains_key(number))
@@ -255,6 +262,7 @@ impl Inputs {
             let unchanged =
                 self.positions[number].as_deref().filter(|_| is_held || extent.too_early[number]).map(unchanged);
             let request = self.request(number, extent.last, limits);
+            let until_ms = horizons.as_ref().map(|horizons| horizons[number]);
             let request =
                 PlanRequest { until_ms, max_records: if is_held { Some(0) } else { request.max_records }, ..request };
             let source = &mut self.sources[number];
@@ -272,6 +280,11 @@ impl Inputs {
             sources.insert(number, SourcePlan { source: source.name().to_string(), plan });
             self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment })?;
         }
+        // This plan may have ended a load.
+        if !limits.is_stopping {
+            self.holds.surveys.ask(&mut self.sources, moment.now_ms);
+        }
+        *tables = self.holds.complete(&mut self.sources, extent.last.as_ms());
         Ok(())
     }
 
@@ -285,16 +298,6 @@ impl Inputs {
     /// Returns the sources that the next plan can take records from, with their numbers.
     fn active(&self, is_stopping: bool) -> impl Iterator<Item = (usize, &dyn AnySource)> {
         self.sources.iter().map(Box::as_ref).enumerate().filter(move |(number, _)| !self.is_held(*number, is_stopping))
-    }
-
-    /// Returns up to which time the next plan may take records, so that no source gets far ahead of the others.
-    fn until_ms(&self) -> Option<u64> {
-        let align_ms = self.align_ms?;
-        let (slowest, number) =
-            self.active(false).filter_map(|(number, source)| Some((source.next_time()?, number))).min()?;
-        // Records that are held back could take all memory, and the slowest source would never receive its next one.
-        let is_stuck = slowest.is_awaited && self.is_idle && !self.budgets.of(number).has_room();
-        (!is_stuck).then(|| slowest.earliest_ms.saturating_add(align_ms))
     }
 
     fn request(&self, source: usize, time: BatchTime, limits: &PlanLimits<'_>) -> PlanRequest {
@@ -312,7 +315,8 @@ impl Inputs {
         plan.sources.pop_if(|last| last.source == plan_rules::NAME);
         // All sources have been queried.
         let extent = Extent { first: plan.first, last: plan.last, too_early: Vec::new() };
-        self.begun = Some(UnloggedPlan { extent, sources: plan.sources.into_iter().enumerate().collect() });
+        self.begun =
+            Some(UnloggedPlan { extent, sources: plan.sources.into_iter().enumerate().collect(), tables: Vec::new() });
     }
 
     /// Continues from the positions of a plan that is in the log.
@@ -465,8 +469,9 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
     pub(crate) fn chained(self, chain: u64, rules: Rules, edition: &Edition) -> BatchPlan {
-        let UnloggedPlan { extent, sources } = self;
-        let sources = sources.into_values().chain(plan_rules::entry(rules, edition)).collect();
+        let UnloggedPlan { extent, sources, tables } = self;
+        let entry = plan_rules::entry(rules, edition).map(|entry| plan_rules::with_tables(entry, tables));
+        let sources = sources.into_values().chain(entry).collect();
         let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
         plan.chain = plan.chain_from(chain);
         plan

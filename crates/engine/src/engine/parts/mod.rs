@@ -17,5 +17,6 @@ pub(crate) mod questions;
 pub(crate) mod reporting;
 pub(crate) mod samples;
 pub(crate) mod status;
+mod table_surveys;
 pub(crate) mod turns;
 pub(crate) mod workers;

@@ -114,6 +114,7 @@ impl Journal {
             let detail = format!("the new table `{table}` lacks the rows that `{source}` has read already");
             parts.doubts.at(table).raise(Doubt::INCOMPLETE_TABLE, 1, detail)?;
         }
+        parts.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;
         rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
         let journal = Journal {
             log,

@@ -3,51 +3,63 @@
 //! A partition that has spilled its changes cannot be read until the next batch. Writing last lets any number of joins read
 //! the table, even one after the other.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashTable;
 use millpond_state::{KeyBytes, Operator, PartitionGuard, Slot, hash};
 use serde::{Deserialize, Serialize};
 
+use super::edits::Stamped;
+use super::times::{Rank, Removals, Times, Truncations, Version, truncated_ms};
 use crate::exec::{Stage, Task, run_stages};
 use crate::rdd::{Bucket, Key, Keyed, KeyedExchange, Value, shuffle};
 use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
 use crate::stream::{BatchOutputs, BatchRun, Node, Output};
+use millpond_connector::codec;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
-use millpond_connector::source::{RowEdit, TableEdit};
+use millpond_connector::source::{RowEdit, Stamp, TableEdit};
 
 /// A row in the state.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Stored<R> {
     pub(super) row: R,
+    /// A table that is ordered by stamps has no generations, and keeps the [`Rank`] of the row here.
     pub(super) generation: u64,
 }
 
+/// With the generation of its row.
+type Edit<R> = (u64, RowEdit<R>, Stamp);
 pub(super) type Patch<R> = fn(Option<&R>, &[u8]) -> Result<Option<R>, BoxError>;
 
 /// What the batches of a table share.
 pub(super) struct TableOperator<K, R> {
     pub(super) name: Arc<str>,
-    pub(super) edits: Arc<dyn Node<TableEdit<K, R>>>,
+    pub(super) edits: Arc<dyn Node<Stamped<K, R>>>,
     pub(super) patch: Patch<R>,
     pub(super) state: Arc<Stateful<Stored<R>>>,
     pub(super) memo: usize,
+    pub(super) times: Arc<Times<R>>,
 }
 
 impl<K: Key, R: Value> TableOperator<K, R> {
     /// Returns the stage that collects the edits. All readers of a batch get the same one.
     pub(super) fn batch(&self, run: &Arc<BatchRun>) -> Result<Arc<TableBatch<K, R>>> {
         run.once(self.memo, || {
-            let oldest = Arc::new(AtomicU64::new(0));
-            let raised = oldest.clone();
+            let truncations = Arc::<Mutex<Truncations>>::default();
+            let found = truncations.clone();
             let rows = self.edits.rdd(run)?.narrow(&self.name, move |chunk, out| {
                 let mut rows = Vec::with_capacity(chunk.len());
-                for edit in chunk {
+                for (stamp, edit) in chunk {
                     match edit {
-                        TableEdit::Row { key, generation, edit } => rows.push((key, (generation, edit))),
+                        TableEdit::Row { key, generation, edit } => rows.push((key, (generation, edit, stamp))),
                         // Generations never decrease, so the place of this edit within the batch does not matter.
-                        TableEdit::RemoveOlder(generation) => _ = raised.fetch_max(generation, Ordering::AcqRel),
+                        TableEdit::RemoveOlder(generation) => {
+                            _ = found
+                                .lock()
+                                .unwrap_or_else(PoisonError::into_inner)
+                                .insert((generation, stamp.time_ms.unwrap_or(0)))
+                        }
                     }
                 }
                 out(rows)
@@ -57,7 +69,8 @@ impl<K: Key, R: Value> TableOperator<K, R> {
                 exchange: shuffle(rows, &self.name, Some(self.state.key_codec())),
                 patch: self.patch,
                 state: self.state.operator()?,
-                oldest,
+                truncations,
+                times: self.times.clone(),
                 edited: (0..run.env.partitions).map(|_| Mutex::new(Edited::new())).collect(),
                 done: AtomicBool::new(false),
             }))
@@ -72,7 +85,7 @@ impl<K: Key, R: Value> Output for Arc<TableOperator<K, R>> {
     }
 
     fn run(&self, run: &Arc<BatchRun>, _: &BatchOutputs) -> Result<()> {
-        let write = Write { table: self.batch(run)?, done: AtomicBool::new(false) };
+        let write = Write { table: self.batch(run)?, interval_ms: run.env.interval_ms, done: AtomicBool::new(false) };
         run_stages(&run.env.executor, run.env.batch, vec![Arc::new(write)])
     }
 }
@@ -81,6 +94,9 @@ impl<K: Key, R: Value> Output for Arc<TableOperator<K, R>> {
 pub(super) struct Edited<R> {
     pub(super) rows: Vec<(KeyBytes, Option<Stored<R>>)>,
     index: HashTable<usize>,
+    /// In a versioned table: every version that the batch has brought, with its time.
+    pub(super) versions: Vec<(u64, KeyBytes, Version<R>)>,
+    removals: Removals,
 }
 
 /// Keys of one partition share the high bits of their hash, which the index would use as tags.
@@ -90,7 +106,7 @@ fn index_hash(key: &[u8]) -> u64 {
 
 impl<R: Value> Edited<R> {
     fn new() -> Self {
-        Edited { rows: Vec::new(), index: HashTable::new() }
+        Edited { rows: Vec::new(), index: HashTable::new(), versions: Vec::new(), removals: Removals::default() }
     }
 
     fn find(&self, key: &[u8]) -> Option<usize> {
@@ -125,10 +141,11 @@ impl<R: Value> Edited<R> {
 /// The stage that collects the edits of a batch. It does not change the state.
 pub(super) struct TableBatch<K, R> {
     pub(super) name: Arc<str>,
-    exchange: Arc<KeyedExchange<K, (u64, RowEdit<R>)>>,
+    exchange: Arc<KeyedExchange<K, Edit<R>>>,
     patch: Patch<R>,
     state: Operator<Stored<R>>,
-    oldest: Arc<AtomicU64>,
+    truncations: Arc<Mutex<Truncations>>,
+    pub(super) times: Arc<Times<R>>,
     edited: Vec<Mutex<Edited<R>>>,
     done: AtomicBool,
 }
@@ -141,7 +158,11 @@ impl<K, R: Value> TableBatch<K, R> {
 
     /// Returns the lowest generation that survives the batch; 0 if all do.
     pub(super) fn oldest(&self) -> u64 {
-        self.oldest.load(Ordering::Acquire)
+        self.truncations().last().map_or(0, |(generation, _)| *generation)
+    }
+
+    pub(super) fn truncations(&self) -> Truncations {
+        self.truncations.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -160,28 +181,59 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
         let (mut edited, mut state) = self.lock(task.partition);
         // A failed attempt may have left edits.
         *edited = Edited::new();
-        let records = buckets.iter().flat_map(Bucket::pieces).flatten();
-        let patches = records.filter(|record| matches!(record.value.1, RowEdit::Patch(_)));
-        let patched = patches
+        let (is_ranked, is_versioned) = (self.times.is_ranked(), self.times.versioning.get().is_some());
+        let needs_row = |edit: &RowEdit<R>| is_ranked || is_versioned || matches!(edit, RowEdit::Patch(_));
+        let records = buckets.iter().flat_map(Bucket::pieces).flatten().filter(|record| needs_row(&record.value.1));
+        let keys = records
             .map(|record| KeyBytes::encode_with(state.key_codec(), &record.key))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut slots = look_up_encoded(&mut state, patched.iter().map(KeyBytes::as_bytes))?.into_iter();
-        let oldest = self.oldest();
-        for Keyed { key, value: (generation, edit), .. } in buckets.into_iter().flatten() {
+        let mut slots = look_up_encoded(&mut state, keys.iter().map(KeyBytes::as_bytes))?.into_iter();
+        let (removed, truncations) = (self.times.removals_of(task.partition, &keys)?, self.truncations());
+        let rows = codec::Codec::new();
+        let bytes_of = |row: &R| {
+            let mut bytes = Vec::new();
+            rows.encode_stable(row, &mut bytes).map(|()| bytes)
+        };
+        for Keyed { key, value: (mut generation, edit, stamp), .. } in buckets.into_iter().flatten() {
+            let key = KeyBytes::encode_with(state.key_codec(), &key)?;
+            let before =
+                if needs_row(&edit) { slots.next().and_then(|slot| edited.newest(&state, slot)) } else { None };
             let row = match edit {
                 RowEdit::Put(row) => Some(row),
                 RowEdit::Remove => None,
-                RowEdit::Patch(patch) => {
-                    let before = slots.next().and_then(|slot| edited.newest(&state, slot));
-                    (self.patch)(before.map(|before| &before.row), &patch).map_err(|error| {
-                        Error::new(ErrorKind::Program, "an update does not fit the type of the rows").with_source(error)
-                    })?
-                }
+                RowEdit::Patch(patch) => (self.patch)(before.map(|before| &before.row), &patch).map_err(|error| {
+                    Error::new(ErrorKind::Program, "an update does not fit the type of the rows").with_source(error)
+                })?,
             };
-            edited.set(KeyBytes::encode_with(state.key_codec(), &key)?, row.map(|row| Stored { row, generation }));
+            let gone_ms = before.and_then(|before| truncated_ms(&truncations, before.generation));
+            let gone_ms = gone_ms.filter(|gone_ms| stamp.time_ms.is_none_or(|time_ms| *gone_ms <= time_ms));
+            let is_known = match before.zip(row.as_ref()).filter(|_| stamp.is_copy && gone_ms.is_none()) {
+                Some((before, row)) => bytes_of(&before.row)? == bytes_of(row)?,
+                None => false,
+            };
+            let stamp = self.times.stamp(stamp, before, row.as_ref(), task.batch.as_ms())?;
+            let ranked = before.filter(|_| is_ranked).map(|before| self.times.rank_of(before));
+            if let Some(time_ms) = stamp.time_ms.filter(|_| is_versioned && !is_known) {
+                edited.versions.extend(gone_ms.map(|gone_ms| (gone_ms, key.clone(), Version::REMOVED)));
+                edited.versions.push((time_ms, key.clone(), Version { row: row.clone(), is_copy: stamp.is_copy }));
+            }
+            if let Some(rank) = Rank::of(stamp).filter(|_| is_ranked) {
+                let newest =
+                    ranked.or_else(|| edited.removals.get(key.as_bytes()).or(removed.get(key.as_bytes())).copied());
+                if newest.is_some_and(|newest| newest.overrules(rank, is_versioned)) {
+                    continue;
+                }
+                edited.removals.extend(row.is_none().then(|| (key.as_bytes().to_vec(), rank)));
+                generation = rank.0;
+            }
+            edited.set(key, row.map(|row| Stored { row, generation }));
         }
-        for (_, row) in &mut edited.rows {
-            row.take_if(|row| row.generation < oldest);
+        let Edited { rows, versions, .. } = &mut *edited;
+        for (key, row) in rows {
+            if let Some(gone_ms) = row.as_ref().and_then(|row| truncated_ms(&truncations, row.generation)) {
+                *row = None;
+                versions.extend(is_versioned.then(|| (gone_ms, key.clone(), Version::REMOVED)));
+            }
         }
         Ok(())
     }
@@ -198,6 +250,7 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
 /// The stage that moves the collected edits into the state.
 struct Write<K, R> {
     table: Arc<TableBatch<K, R>>,
+    interval_ms: u64,
     done: AtomicBool,
 }
 
@@ -215,6 +268,7 @@ impl<K: Key, R: Value> Stage for Write<K, R> {
         task.enter(&self.table.name);
         let (mut edited, mut state) = self.table.lock(task.partition);
         let edited = std::mem::replace(&mut *edited, Edited::new());
+        self.table.times.keep_removals(task, &edited.removals, self.interval_ms)?;
         for (slot, (_, row)) in edited.look_up(&mut state)?.into_iter().zip(edited.rows) {
             state.put(slot, row);
         }

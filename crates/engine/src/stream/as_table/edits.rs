@@ -7,9 +7,12 @@ use crate::stream::scope::Scope;
 use crate::stream::shuffle::{Boxed, Wire};
 use crate::stream::{DStream, Route};
 use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, task_of_shard};
-use millpond_connector::codec::KeyCodec;
+use millpond_connector::codec::{self, KeyCodec};
 use millpond_connector::error::{Error, ErrorKind};
-use millpond_connector::source::{RowEdit, TableChange, TableEdit};
+use millpond_connector::rules::Rules;
+use millpond_connector::source::{RowEdit, Stamp, TableChange, TableEdit};
+
+pub(super) type Stamped<K, R> = (Stamp, TableEdit<K, R>);
 
 const NOT_THE_KEY: &str = "the function of as_table must return the primary key of the table, because a delete carries nothing \
                            else. For several columns, return a tuple in the order of the key";
@@ -18,7 +21,7 @@ const NOT_THE_KEY: &str = "the function of as_table must return the primary key 
 pub(super) fn of_changes<C: TableChange<Row: Value>, K: Key>(
     changes: DStream<'_, C>,
     key_of: impl Fn(&C::Row) -> K + Send + Sync + 'static,
-) -> DStream<'_, TableEdit<K, C::Row>> {
+) -> DStream<'_, Stamped<K, C::Row>> {
     let (key_of, codec) = (std::sync::Arc::new(key_of), KeyCodec::of::<K>());
     changes.apply("as_table", move |changes, label, _| {
         let key_of = key_of.clone();
@@ -26,13 +29,14 @@ pub(super) fn of_changes<C: TableChange<Row: Value>, K: Key>(
             let wrong_key = || Error::new(ErrorKind::Program, NOT_THE_KEY);
             let mut edits = Vec::with_capacity(chunk.len());
             for change in chunk {
+                let stamp = change.stamp();
                 let edit = change.into_edit::<K>().map_err(|error| wrong_key().with_source(error))?;
                 if let Some(TableEdit::Row { key, edit: RowEdit::Put(row), .. }) = &edit
                     && KeyBytes::encode_with(&codec, key)? != KeyBytes::encode_with(&codec, &key_of(row))?
                 {
                     return Err(wrong_key());
                 }
-                edits.extend(edit);
+                edits.extend(edit.map(|edit| (stamp, edit)));
             }
             out(edits)
         }))
@@ -41,9 +45,9 @@ pub(super) fn of_changes<C: TableChange<Row: Value>, K: Key>(
 
 /// Like `shuffle`, but an edit without a key goes to every task.
 pub(super) fn to_tasks<'g, K: Key, R: Value>(
-    edits: DStream<'g, TableEdit<K, R>>,
+    edits: DStream<'g, Stamped<K, R>>,
     name: &str,
-) -> DStream<'g, TableEdit<K, R>> {
+) -> DStream<'g, Stamped<K, R>> {
     let graph = edits.graph();
     let Some(storage) = graph.cluster() else { return edits.in_scope(Scope::WholeKeys) };
     let name = &graph.first_name(name);
@@ -55,13 +59,13 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     edits.sink_encoded(
         &format!("{name}.out"),
         Boxed(sink),
-        |edit| serde_json::to_value(edit),
-        move |edit, _, out| match edit {
-            TableEdit::Row { key, .. } => {
-                wire.to_shard(hash::shard_of(hash::hash_with(&keys.codec(), key)?, SHARDS) as u8, &(), edit, out)
-            }
-            TableEdit::RemoveOlder(_) => {
-                first_shards.iter().try_for_each(|shard| wire.to_shard(*shard, &(), edit, out))
+        |(_, edit)| serde_json::to_value(edit),
+        move |(stamp, edit), _, out| {
+            let note = Some(stamp).filter(|stamp| stamp.time_ms.is_some() && Rules::of_batch() >= Rules::Third);
+            let mut send = |shard| wire.with_note(shard, note, edit, out);
+            match edit {
+                TableEdit::Row { key, .. } => send(hash::shard_of(hash::hash_with(&keys.codec(), key)?, SHARDS) as u8),
+                TableEdit::RemoveOlder(_) => first_shards.iter().copied().try_for_each(send),
             }
         },
     );
@@ -71,6 +75,9 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     };
     graph
         .add_shuffle(name, source, route, outgoing)
-        .try_map(move |record| wire.value(&record.value))
+        .try_map(move |record| {
+            let stamp = record.key.get(1..).filter(|note| !note.is_empty()).map(codec::decode).transpose()?;
+            wire.value(&record.value).map(|edit| (stamp.unwrap_or_default(), edit))
+        })
         .in_scope(Scope::WholeKeys)
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, Result};
-use millpond_state::{KeyBytes, hash};
+use millpond_state::KeyBytes;
 
+use super::fills::set_marks;
 use super::{Difference, MaterializedTable, TABLE};
 use crate::rdd::{Key, Value};
 use crate::stream::collections::Map;
@@ -122,6 +123,12 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             .joined("left foreign-key", [&self.operator.name, &right.operator.name])
     }
 
+    /// Returns the same table without its slide, as one side of a join.
+    fn in_each_batch(&self, join: &str, side: &str) -> Self {
+        let place = self.place.clone().named(&format!("{join}.{side}"), "").without_slide();
+        MaterializedTable { place, operator: self.operator.clone(), ..*self }
+    }
+
     /// Notes of which tables this one is the join, because its rows fit no other join. It is public for the Python package.
     #[doc(hidden)]
     pub fn joined(self, kind: &str, [left, right]: [&str; 2]) -> Self {
@@ -136,6 +143,9 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns the changes for the table `name`. It is public for the Python package.
     #[doc(hidden)]
     pub fn by_key<W: Value>(&self, name: &str, right: &MaterializedTable<'g, K, W>) -> Both<'g, K, R, W> {
+        if self.place.slide_ms != right.place.slide_ms {
+            return self.in_each_batch(name, "left").by_key(name, &right.in_each_batch(name, "right"));
+        }
         let (is_first, tables) = (first_batch(&self.place, name), (self.operator.clone(), right.operator.clone()));
         let is_first: IsFirst = Arc::new(move |run| {
             let old =
@@ -171,6 +181,13 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     where
         K: Clone,
     {
+        if self.place.slide_ms != right.place.slide_ms {
+            return self.in_each_batch(name, "left").by_foreign_key(
+                name,
+                &right.in_each_batch(name, "right"),
+                foreign_key,
+            );
+        }
         // Either can have been dropped without the other.
         let [of_rows, of_index] = [name, &format!("{name}.index")].map(|name| first_batch(&self.place, name));
         let is_first: IsFirst = Arc::new(move |run| Ok(of_rows(run)? || of_index(run)?));
@@ -186,7 +203,9 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
                 .into_iter()
                 .filter_map(move |(foreign, refers)| Some((foreign?, Some((key.clone(), refers)))))
         });
-        let news = references.shuffle(&format!("{name}.references")).union(right.differences().map_values(|_| None));
+        let news = references
+            .shuffle(&format!("{name}.references"))
+            .union(right.differences_or_all(Arc::new(|_| Ok(false))).map_values(|_| None));
         let affected =
             news.map_with_collection(&format!("{name}.index"), |_, foreign, news, referring: &mut Map<K>| match news {
                 None => referring.iter().map(|(key, ())| (foreign.clone(), key)).collect(),
@@ -210,8 +229,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 }
 
-/// Finds the first batch of a join, which joins the rows that the tables have already. It leaves a mark in every shard, so that each
-/// task has some after a rescale.
+/// Finds the first batch of a join, which joins the rows that the tables have already.
 fn first_batch(table: &DStream<'_, ()>, name: &str) -> IsFirst {
     let (graph, slide_ms) = (&table.graph, table.slide_ms);
     let (marks, memo) = (Stateful::<()>::new::<u8>(format!("{name}{FILLED}").into(), "marks"), graph.next_memo());
@@ -223,15 +241,7 @@ fn first_batch(table: &DStream<'_, ()>, name: &str) -> IsFirst {
         if !run.env.is_slide(slide_ms) || !must_mark(run)? {
             return Ok(());
         }
-        let (marks, env) = (marks.operator()?, &run.env);
-        let mut rows: Vec<_> = (0..env.partitions).map(|partition| marks.partition(partition)).collect();
-        for shard in 0..=u8::MAX {
-            let hash = hash::beside(u64::from(shard) << 56, &[shard]);
-            let rows = &mut rows[hash::partition_of(hash, env.shards, env.partitions)];
-            let slot = rows.slot(hash, &[shard]);
-            rows.put(slot, Some(()));
-        }
-        rows.iter_mut().try_for_each(|rows| Ok(rows.commit_task()?))
+        set_marks(&marks, &run.env)
     });
     graph.with_parts(|parts| parts.upkeep.push(mark));
     is_first

@@ -1,8 +1,10 @@
-//! Tables from records that carry their key, such as those of a compacted topic.
+//! Tables from records that carry their key, such as those of a compacted topic, and such records from tables.
 
 use super::MaterializedTable;
 use crate::rdd::{Key, Value};
+use crate::stream::scope::Scope;
 use crate::stream::{DStream, Graph};
+use millpond_connector::sink::Mirror;
 use millpond_connector::source::{KeyedChange, Source, TableEdit};
 
 impl<'g> Graph<'g> {
@@ -39,14 +41,23 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
     /// # }
     /// ```
     pub fn to_table(self, name: &str) -> MaterializedTable<'g, C::Key, C::Row> {
-        let edits =
-            self.try_map(|change| change.into_edit().map(|(key, edit)| TableEdit::Row { key, generation: 0, edit }));
-        MaterializedTable::of_edits(name, edits, |row, patch| C::patch(row, patch).map(Some))
+        self.graph.with_parts(|parts| {
+            parts.outlets.needs_removals(&self.upstream);
+            parts.replacements.rekeyed.extend((self.scope != Scope::WholeKeys).then(|| name.to_owned()));
+        });
+        let edits = self.try_map(|change| {
+            let stamp = change.stamp();
+            change.into_edit().map(|(key, edit)| (stamp, TableEdit::Row { key, generation: 0, edit }))
+        });
+        let table = MaterializedTable::of_edits(name, edits, |row, patch| C::patch(row, patch).map(Some));
+        let table = MaterializedTable { has_generations: false, ..table };
+        if C::HAS_PARTITIONS { table.ranked() } else { table }
     }
 }
 
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
-    /// Returns the rows that each batch has changed, with `None` for a removed one. A Kafka sink writes that as a tombstone.
+    /// Returns the rows that each batch has changed, with `None` for a removed one. A Kafka sink writes that as a tombstone,
+    /// and an upsert into Postgres deletes the row.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -55,6 +66,64 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn updates(&self) -> DStream<'g, (K, Option<R>)> {
-        self.differences().map_values(|difference| difference.after)
+        self.differences().map_values(|difference| difference.after).replacing().with_removals()
+    }
+
+    /// Keeps a copy of the table in Postgres, in a compacted topic, or in a Delta or Iceberg table, exactly once. A new mirror gets
+    /// the existing rows first.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(prices: millpond::MaterializedTable<'_, String, u64>) {
+    /// prices.mirror("copy", KafkaSink::to("kafka:9092", "prices"));
+    /// # }
+    /// ```
+    pub fn mirror(&self, name: &str, sink: impl Mirror<K, R>) {
+        match sink.into_mirror() {
+            Err(error) => self.place.graph.fail(format!("mirror `{name}`: {error}")),
+            Ok((sink, encode)) => self.mirrored(name).replacing().sink_encoded(
+                name,
+                sink,
+                |(key, (row, is_removed))| serde_json::to_value((key, (!is_removed).then_some(row))),
+                move |(key, (row, is_removed)), _, out| encode(key, row, *is_removed, out),
+            ),
+        }
+    }
+
+    /// Returns the records of a mirror: each new row, and each removed one with `true`. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn mirrored(&self, sink: &str) -> DStream<'g, (K, (R, bool))> {
+        self.place.graph.with_parts(|parts| parts.mirrors.push(sink.into()));
+        let rows = self.differences().flat_map(|(key, difference)| {
+            let is_removed = difference.after.is_none();
+            Some((key, (difference.after.or(difference.before)?, is_removed)))
+        });
+        rows.in_scope(Scope::WholeKeys)
+    }
+}
+
+impl<'g, K: Key, R: Value> DStream<'g, (K, R)> {
+    /// Keeps the newest value of each key as a table, for example the states that [`fold_state`](Self::fold_state) returns.
+    ///
+    /// ```
+    /// # fn f(sales: millpond::DStream<'_, (String, u64)>) {
+    /// let totals = sales.fold_state("sums", 0, |sum, cents| sum + cents).into_table("totals");
+    /// # }
+    /// ```
+    pub fn into_table(self, name: &str) -> MaterializedTable<'g, K, R> {
+        self.map_values(Some).to_table(name)
+    }
+}
+
+impl<K, R> DStream<'_, (K, Option<R>)> {
+    /// Makes an upsert into Postgres directly after it delete the keys that come with `None`, as after [`MaterializedTable::updates`].
+    ///
+    /// ```
+    /// # fn f(stock: millpond::DStream<'_, (String, u64)>) {
+    /// let available = stock.map_values(|count| (count > 0).then_some(count)).with_removals();
+    /// # }
+    /// ```
+    pub fn with_removals(self) -> Self {
+        DStream { is_removal: Some(|(_, row)| row.is_none()), ..self }
     }
 }

@@ -2,29 +2,47 @@
 //!
 //! - `edits` turns changes into edits, and brings them to the task of their key
 //! - `batch` collects the edits of a batch, and writes them to the state after all outputs
-//! - `joins` makes a table of two others
+//! - `times` says since when a row is valid, and `versioned` offers that to joins
+//! - `joins` makes a table of two others, `derived` of one, and `groups` of its groups, with `sums`
+//! - `fills` gives a new reader the existing rows
 //! - `readers` computes differences and joins from the state and the collected edits
 
 mod batch;
+mod derived;
 mod edits;
+mod fills;
+mod groups;
 mod joins;
 mod keyed;
 mod readers;
+mod sums;
+mod times;
+mod versioned;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use self::batch::{Patch, Stored, TableOperator};
+use self::batch::{Patch, Stored, TableBatch, TableOperator};
+use self::edits::Stamped;
+pub(crate) use self::fills::Fill;
+use self::fills::Share;
+pub(crate) use self::groups::GROUPS;
+pub use self::groups::Grouped;
+pub(super) use self::readers::DROPS;
 use self::readers::{Differences, Joined};
-use super::DStream;
+pub use self::sums::Summand;
+use self::times::Times;
+pub(super) use self::times::Version;
+pub(super) use self::versioned::{CompleteUntil, History};
 use super::fingerprint::TABLE;
 use super::scope::Scope;
 use super::state::{Part, Stateful, Types, WindowValues};
 use super::table_load::{TableJoins, TableLoad, Waiting};
-use crate::rdd::{Key, Rdd, Value, shuffle};
+use super::{DStream, PartInfo};
+use crate::rdd::{Compute, Key, Rdd, Value, shuffle};
 use millpond_connector::doubt::Doubt;
-use millpond_connector::source::{TableChange, TableEdit};
+use millpond_connector::source::TableChange;
 
 /// The newest version of each row, by primary key. [`DStream::as_table`] creates it.
 pub struct MaterializedTable<'g, K, R: Value> {
@@ -33,6 +51,8 @@ pub struct MaterializedTable<'g, K, R: Value> {
     operator: Arc<TableOperator<K, R>>,
     /// Its index among the tables of the graph.
     number: usize,
+    /// Its source orders the changes, and can remove all rows.
+    has_generations: bool,
 }
 
 /// A row before and after a batch. The two always differ.
@@ -71,16 +91,19 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
         key: impl Fn(&C::Row) -> K + Send + Sync + 'static,
     ) -> MaterializedTable<'g, K, C::Row> {
         let name = format!("{}.table", self.upstream.join("."));
+        let is_input = |part: &&PartInfo| self.upstream.contains(&part.name);
+        let in_source = self.graph.with_parts(|parts| Some(parts.named.iter().find(is_input)?.parameters.clone()));
         MaterializedTable::of_edits(&name, edits::of_changes(self, key), |row, patch| {
             row.map(|row| C::patch(row, patch)).transpose()
         })
+        .in_source(in_source)
     }
 }
 
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Makes a table whose rows need not show their key, for the Python package.
     #[doc(hidden)]
-    pub fn of_edits(name: &str, edits: DStream<'g, TableEdit<K, R>>, patch: Patch<R>) -> Self {
+    pub fn of_edits(name: &str, edits: DStream<'g, Stamped<K, R>>, patch: Patch<R>) -> Self {
         let (graph, edits) = (edits.graph(), edits::to_tasks(edits, &format!("{name}.edits")));
         edits.needs_whole_keys(name);
         let name = graph.name(name, TABLE, "", &edits.upstream);
@@ -94,6 +117,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             patch,
             state: state.clone(),
             memo: graph.next_memo(),
+            times: Times::new(),
         });
         // Windows and tables that read this one are added later, so their upkeep runs before the state changes.
         graph.with_parts(|parts| parts.upkeep.insert(0, Box::new(operator.clone())));
@@ -107,6 +131,8 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             parts.tables.push(TableJoins {
                 name: name.clone(),
                 waiting: Waiting::UnlessAligned,
+                is_joined_by_time: false,
+                in_source: None,
                 of_rows,
                 of_streams,
                 load,
@@ -116,7 +142,14 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         let upstream = edits.as_upstream().operator(name.clone());
         let mut place = DStream::new(graph, name, upstream, |run| Ok(Rdd::nothing(run.env.clone())));
         place.operator = Some(state);
-        MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator, number }
+        MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator, number, has_generations: true }
+    }
+
+    /// Notes the table's name within a source of several. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn in_source(self, name: Option<String>) -> Self {
+        self.place.graph.with_parts(|parts| parts.tables[self.number].in_source = name);
+        self
     }
 }
 
@@ -124,7 +157,8 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns the rows that each batch has changed, once per key and in no particular order.
     ///
     /// A row is left out if its encoded bytes are the same after the batch as before. A second copy of the table therefore
-    /// yields only what the first one lacked. An empty batch yields nothing.
+    /// yields only what the first one lacked. An empty batch yields nothing. A sink or an operator with state that you add later
+    /// gets each existing row once, as an insertion.
     ///
     /// ```
     /// # fn f(prices: millpond::MaterializedTable<'_, String, i64>) {
@@ -133,7 +167,25 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn differences(&self) -> DStream<'g, (K, Difference<R>)> {
-        self.differences_or_all(Arc::new(|_| Ok(false)))
+        self.reader("differences", Differences).0
+    }
+
+    /// Returns a stream whose new readers get the existing rows. The flag of `read` asks for those.
+    fn reader<T: Send + 'static, C: Compute<T> + 'static>(
+        &self,
+        what: &str,
+        read: fn(Arc<TableBatch<K, R>>, bool) -> C,
+    ) -> (DStream<'g, T>, Arc<Fill>) {
+        let (operator, fill) = (self.operator.clone(), Fill::register(&self.place));
+        let (own, upstream) = (fill.clone(), self.place.as_upstream().operator(fill.stream.clone()));
+        let stream =
+            DStream::new(self.place.graph(), format!("{}.{what}", self.place.label).into(), upstream, move |run| {
+                Ok(match own.share(run)? {
+                    Share::Nothing => Rdd::nothing(run.env.clone()),
+                    share => Rdd::new(run.env.clone(), read(operator.batch(run)?, share == Share::All)),
+                })
+            });
+        (stream.in_scope(Scope::WholeKeys), fill)
     }
 
     /// Like `differences`. In a batch for which `wants_all` holds, every row is new.
@@ -181,6 +233,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// ```
     pub fn schema<Old: Value>(self, version: u32, migrate: impl Fn(Old) -> R + Send + Sync + Clone + 'static) -> Self {
         let migrate = move |old: Stored<Old>| Stored { row: migrate(old.row), generation: old.generation };
+        self.note_schema(version);
         MaterializedTable { place: self.place.schema(version, migrate), ..self }
     }
 
@@ -193,6 +246,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// ```
     pub fn migrate_from<Old: Value>(self, version: u32, migrate: impl Fn(Old) -> R + Send + Sync + 'static) -> Self {
         let migrate = move |old: Stored<Old>| Stored { row: migrate(old.row), generation: old.generation };
+        self.note_schema(version.saturating_add(1));
         MaterializedTable { place: self.place.migrate_from(version, migrate), ..self }
     }
 

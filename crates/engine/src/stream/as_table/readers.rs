@@ -1,15 +1,16 @@
-//! What reads a table in a batch: its differences, and joins. Both see the state before the batch and the batch's edits.
+//! What reads a table in a batch: its differences, its versions, and joins. All see the state before the batch and the batch's edits.
 
 use std::sync::Arc;
 
 use super::Difference;
 use super::batch::TableBatch;
+use super::times::{Version, truncated_ms};
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Key, KeyedExchange, Out, Value, in_chunks};
 use crate::stream::state::look_up;
 use millpond_connector::codec;
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::source::chunk_len;
 
 /// With the flag, the table counts as empty before the batch.
@@ -51,6 +52,7 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
         let oldest = self.0.oldest();
         if oldest > 0 || self.1 {
             state.visit_all(|visited| match visited.get().filter(|_| !edited.contains(visited.key())) {
+                Some(stored) if stored.generation < oldest && self.1 => Ok(()),
                 Some(stored) if stored.generation < oldest => emit(visited.key(), Some(&stored.row), None),
                 Some(stored) if self.1 => emit(visited.key(), None, Some(&stored.row)),
                 _ => Ok(()),
@@ -68,7 +70,52 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
     }
 }
 
-pub(super) const DROPS: &str = "join_table drops records whose keys have no row";
+/// With the flag, the rows from before the batch come first.
+pub(super) struct Versions<K, R>(pub(super) Arc<TableBatch<K, R>>, pub(super) bool);
+
+impl<K: Key, R: Value> Compute<(u64, (K, Version<R>))> for Versions<K, R> {
+    fn partitions(&self) -> usize {
+        self.0.tasks()
+    }
+
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        vec![self.0.clone()]
+    }
+
+    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, (K, Version<R>))>) -> Result<()> {
+        task.enter(&self.0.name);
+        let ((edited, mut state), truncations, mut versions) =
+            (self.0.lock(partition), self.0.truncations(), Vec::new());
+        let mut add =
+            |time_ms, key: &[u8], version| codec::decode(key).map(|key| versions.push((time_ms, (key, version))));
+        if self.1 || !truncations.is_empty() {
+            state.visit_all(|visited| {
+                let Some(stored) = visited.get() else { return Ok::<_, Error>(()) };
+                if self.1 {
+                    let version = Version { row: Some(stored.row.clone()), is_copy: false };
+                    add(self.0.times.rank_of(stored).time_ms(), visited.key(), version)?;
+                }
+                let gone_ms = truncated_ms(&truncations, stored.generation).filter(|_| !edited.contains(visited.key()));
+                gone_ms.map_or(Ok(()), |gone_ms| add(gone_ms, visited.key(), Version::REMOVED))
+            })?;
+        }
+        edited
+            .versions
+            .iter()
+            .try_for_each(|(time_ms, key, version)| add(*time_ms, key.as_bytes(), version.clone()))?;
+        in_chunks(versions, out)
+    }
+
+    fn retryable(&self) -> bool {
+        true
+    }
+
+    fn repeatable(&self) -> bool {
+        false
+    }
+}
+
+pub(in crate::stream) const DROPS: &str = "join_table drops records whose keys have no row";
 
 pub(super) struct Joined<K, V, R> {
     pub(super) table: Arc<TableBatch<K, R>>,

@@ -38,7 +38,7 @@ pub struct CollectionSize {
 }
 
 /// Locks the collections of a partition for a batch.
-type Lock<C> = Box<dyn Fn(usize, BatchTime) -> Result<C> + Send + Sync>;
+pub(super) type Lock<C> = Box<dyn Fn(usize, BatchTime) -> Result<C> + Send + Sync>;
 
 /// How a collection is stored. A value stands for a whole partition, and shows the key that its pages have selected.
 pub(crate) trait Stored: Sized + 'static {
@@ -53,6 +53,13 @@ pub(crate) trait Stored: Sized + 'static {
 
     /// Removes what else belongs to items that have left the pages.
     fn forget(&mut self, _: Vec<Self::Item>) {}
+
+    /// Removes the entries that are gone at this time.
+    fn expire(&mut self, now_ms: u64) {
+        while let Some(items) = self.pages().take_expired(now_ms) {
+            self.forget(items);
+        }
+    }
 
     fn is_readable(&mut self) -> bool {
         self.pages().rows.is_readable()

@@ -166,9 +166,7 @@ impl<C: Collection> Work<C> {
         for_each_due(state, keys, |state, key, slot| {
             if state.get_mut(slot).as_mut().is_some_and(|size| size.entered.take_until(until_ms)) {
                 self.collection.pages().select(key);
-                while let Some(items) = self.collection.pages().take_expired(self.now_ms) {
-                    self.collection.forget(items);
-                }
+                self.collection.expire(self.now_ms);
                 self.note(state, slot);
             }
             Ok(())

@@ -23,9 +23,10 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
                 (key.clone(), seen.len() as u64)
             })
         });
+        counts.graph.accumulates(name);
         let label = counts.label.clone();
         let newest = counts.apply("newest", |counts, label, _| Ok(counts.reduce_by_key_labelled(label, u64::max)));
-        DStream { label, ..newest }.in_scope(scope).of_results()
+        DStream { label, ..newest }.in_scope(scope).of_results().replacing()
     }
 
     /// Puts out the last `size` values of a key as soon as it has so many, and then after every `slide` more. Windows do not overlap

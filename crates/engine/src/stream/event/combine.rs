@@ -7,8 +7,8 @@ use millpond_connector::error::Result;
 use millpond_connector::rules::Rules;
 use millpond_state::{KeyBytes, hash};
 
-use super::keyed::Combine;
 use super::panes::Shape;
+use super::wiring::Combine;
 use crate::exec::blame::for_key;
 use crate::exec::{Stage, Task};
 use crate::rdd::{CombineTable, Compute, Key, Out, Rdd, in_chunks};

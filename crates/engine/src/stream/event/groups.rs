@@ -83,7 +83,7 @@ impl<'g, K: Key, V: Value> Windowed<'g, K, V> {
     }
 }
 
-fn distinct<V: Value>(values: &[V]) -> u64 {
+pub(super) fn distinct<V: Value>(values: &[V]) -> u64 {
     let codec = KeyCodec::of::<V>();
     let encoded = |value| {
         let mut bytes = Vec::new();

@@ -197,7 +197,9 @@ impl Inputs {
             let slowest = mark.slowest(source.settings);
             // A source without partitions is known by the name of its times.
             let name = slowest.filter(|partition| !partition.is_empty()).map_or_else(|| source.name.clone(), Arc::from);
-            sources.push(Standing { name, watermark_ms, reached_ms, surveyed_ms, is_idle: slowest.is_none() });
+            // A source that has waited for a table from the start has not been silent.
+            let is_idle = slowest.is_none() && (*mark != Mark::default() || Rules::of_batch() < Rules::Third);
+            sources.push(Standing { name, watermark_ms, reached_ms, surveyed_ms, is_idle });
         }
         let (is_idle, batch_ms) = (sources.iter().all(|source| source.is_idle), self.env.batch.as_ms());
         let awaits_idle =
@@ -225,9 +227,10 @@ impl Inputs {
         for (Origin { source, held_ms }, reading) in &self.readings {
             let InputKind::Limit { sources } = source.kind else { continue };
             let mut reports = Vec::new();
-            reading.update(&mut reports, 1);
+            reading.update(&mut reports, self.env.partitions);
             let limit_ms = reports[0].watermark_ms.map(|watermark_ms| watermark_ms.saturating_sub(*held_ms));
-            let is_passed_over = reports[0].is_idle && (sources < all_sources || limit_ms.is_none());
+            let is_passed_over =
+                reports.iter().all(|report| report.is_idle) && (sources < all_sources || limit_ms.is_none());
             if !is_passed_over && limit_ms < advanced.watermark_ms {
                 (advanced.watermark_ms, advanced.held_back_by) = (limit_ms, Some(source.name.clone()));
             }

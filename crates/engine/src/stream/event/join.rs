@@ -6,7 +6,7 @@ use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
-use super::rules::{CallOf, Rules};
+use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
 use crate::stream::state::{Part, Timeline};
@@ -129,6 +129,10 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
             "a{} join from {before_ms} ms before to {after_ms} ms after",
             if *is_left { " left" } else { "n inner" }
         )
+    }
+
+    fn holds(&self) -> Holds {
+        if self.is_left { Holds::Records } else { Holds::Nothing }
     }
 
     fn add(&self, state: &mut Waiting<V, W>, time_ms: u64, value: Side<V, W>, call: &mut CallOf<Self, Side<V, W>>) {

@@ -7,29 +7,28 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use super::agenda::Agenda;
-use super::rules::{Call, CallOf, Made, Rules};
+use super::rules::{Call, CallOf, Holds, Made, Rules};
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::controls;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::rules::Rules as Release;
 use millpond_connector::source::chunk_len;
 use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot};
 use serde::{Deserialize, Serialize};
 
-use super::EventStream;
-use super::inputs::{Advanced, InputKind, Inputs, Origin};
-use super::late::{Late, LateRecords, Lates};
+use super::inputs::{Advanced, Inputs};
+use super::late::{Late, Lates};
 use super::mark::Mark;
 use super::progress::Progress;
 use super::reading::{Reading, Report};
 use super::watermarks::InSilence;
 use crate::exec::{Effect, EventTime, Stage, Task, Trial};
-use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Rdd, Value};
-use crate::stream::BatchRun;
+use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, Held, KeyedBatch, PageTable, PartitionKeys, Row, RowKey, Stateful, Times,
-    for_each_due, for_each_looked_up,
+    ComputeOnce, Entered, Entries, Held, KeyedBatch, PageTable, PartitionKeys, Row, Times, for_each_due,
+    for_each_looked_up,
 };
 
 /// The state of a key.
@@ -41,136 +40,39 @@ pub(super) struct OfKey<S> {
 
 /// What a partition remembers besides its keys.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Noted {
-    watermark_ms: Option<u64>,
+pub(super) struct Noted {
+    pub(super) watermark_ms: Option<u64>,
     /// The watermarks of the sources, by name.
     marks: Vec<(String, Mark)>,
     /// The buckets of keys that are due later, each with the first of their times.
     waiting: BTreeMap<u64, u64>,
 }
 
-/// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
-pub(super) type Combine<T> =
-    Box<dyn Fn(Rdd<'static, T>, &Arc<str>, codec::KeyCodec, u64) -> Rdd<'static, T> + Send + Sync>;
-
-/// Returns the highest watermark of any partition before a batch.
-fn watermark_ms(noted: &Operator<Noted>) -> Result<u64> {
-    let mut highest_ms = None;
-    for partition in 0..noted.partitions() {
-        noted.partition(partition).visit_all(|row| {
-            highest_ms = highest_ms.max(row.get().and_then(|row| row.watermark_ms));
-            Ok::<_, Error>(())
-        })?;
-    }
-    Ok(highest_ms.unwrap_or(0))
-}
-
-impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
-    /// Creates the stream of a named operator. Its results are at most `held_ms` older than the watermark.
-    pub(super) fn keyed<R: Rules<V>>(self, name: &str, rules: R, held_ms: u64) -> EventStream<'g, (K, R::Output)> {
-        self.keyed_with(name, rules, held_ms, None)
-    }
-
-    /// Like [`keyed`](Self::keyed), for records that can be merged.
-    pub(super) fn keyed_with<R: Rules<V>>(
-        self,
-        name: &str,
-        rules: R,
-        held_ms: u64,
-        combine: Option<Combine<(K, (u64, V))>>,
-    ) -> EventStream<'g, (K, R::Output)> {
-        let EventStream { records, mut origins, in_silence, is_punctual, .. } = self;
-        let graph = records.graph.clone();
-        let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
-        let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
-        graph.add_operator(ends.clone());
-        graph.add_operator(noted.clone());
-        let (lates, rules) = (Lates::of::<(K, V)>(name), Arc::new(rules));
-        let (of_records, settings) = (lates.clone(), rules.settings());
-        let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
-        if !is_punctual {
-            graph.with_parts(|parts| {
-                parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
-            });
-        }
-        let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
-        let progress = has_tasks.then(|| Progress::register(&graph, name));
-        let sources = origins.iter().filter(|origin| origin.is_source()).count();
-        let own =
-            Origin::reported(&graph, name, if has_tasks { InputKind::Operator } else { InputKind::Limit { sources } });
-        if !has_tasks {
-            origins.push(own.clone());
-        } else if !graph.is_elsewhere(&scope) {
-            // Tasks advance at different moments, so later operators follow this one, and not its inputs.
-            origins = vec![own.clone()];
-        }
-        let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
-        if let Some(combine) = combine {
-            let (node, noted, label) = (keyed.node(), noted.clone(), Arc::from(name));
-            // Equal keys under this codec are equal under that of the state.
-            let keys = codec::KeyCodec::of::<K>().with_exact_decimals();
-            keyed.node.replace(Arc::new(move |run: &Arc<BatchRun>| {
-                let records = node.rdd(run)?;
-                Ok(if run.is_missed {
-                    records
-                } else {
-                    combine(records, &label, keys, watermark_ms(&noted.operator()?)?)
-                })
-            }));
-        }
-        let pages = Arc::<Paged<R::First, R::Second>>::default();
-        let of_batches = pages.clone();
-        let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
-            Ok(EventRdd {
-                batch,
-                inputs: inputs(run)?,
-                has_tasks,
-                progress: progress.as_ref().filter(|_| !run.is_missed).map(|state| state.operator()).transpose()?,
-                own: (own.source.reading)(run)?,
-                ends: ends.operator()?,
-                noted: noted.operator()?,
-                late: of_records.of_batch::<(K, V)>(run)?,
-                lates: of_records.clone(),
-                rules: rules.clone(),
-                pages: of_batches.clone(),
-            })
-        });
-        if let Some(types) = results.operator.as_ref().and_then(|operator| operator.stored_types()) {
-            types.set_parts(R::parts());
-            let mut used = R::pages().into_iter().map(|parts| Some(types.followed_at(parts)));
-            if let Some(types) = used.next() {
-                graph.add_operator(pages.0.get_or_init(|| PageTable::overflow(name, types)).clone());
-            }
-            if let Some(types) = used.next() {
-                graph.add_operator(
-                    pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types)).clone(),
-                );
-            }
-        }
-        graph.add_parameter(&results.label, R::KIND, &settings);
-        let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
-        EventStream { records: results.in_scope(scope), origins, in_silence, is_punctual: true, lates: Some(lates) }
-    }
-}
-
 /// The tables of the timelines that an operator uses.
-type Paged<A, B> = (OnceLock<Arc<PageTable<A>>>, OnceLock<Arc<PageTable<B>>>);
+pub(super) type Paged<A, B> = (OnceLock<Arc<PageTable<A>>>, OnceLock<Arc<PageTable<B>>>);
 
-struct EventRdd<K, V, R: Rules<V>> {
-    batch: KeyedBatch<K, (u64, V), OfKey<R::State>>,
-    inputs: Inputs,
+/// Takes the late records of a partition.
+pub(super) type KeepLate<T> = Box<dyn Fn(usize, Vec<Late<T>>) + Send + Sync>;
+
+pub(super) struct EventRdd<K, V, R: Rules<V>> {
+    pub(super) batch: KeyedBatch<K, (u64, V), OfKey<R::State>>,
+    pub(super) inputs: Inputs,
     /// The application has several tasks.
-    has_tasks: bool,
+    pub(super) has_tasks: bool,
     /// With several tasks, unless the batch was missed: the progress of the inputs.
-    progress: Option<Operator<Progress>>,
+    pub(super) progress: Option<Operator<Progress>>,
     /// Where this operator reports its watermark.
-    own: Arc<Reading>,
-    ends: Operator<Row>,
-    noted: Operator<Noted>,
-    late: Option<Arc<LateRecords<(K, V)>>>,
-    lates: Arc<Lates>,
-    rules: Arc<R>,
-    pages: Arc<Paged<R::First, R::Second>>,
+    pub(super) own: Arc<Reading>,
+    pub(super) ends: Operator<Row>,
+    pub(super) noted: Operator<Noted>,
+    pub(super) late: Option<KeepLate<(K, V)>>,
+    pub(super) lates: Arc<Lates>,
+    pub(super) rules: Arc<R>,
+    pub(super) pages: Arc<Paged<R::First, R::Second>>,
+    /// How far behind the watermark a later window still takes records.
+    pub(super) slack_ms: u64,
+    /// See [`Rules::table_ms`].
+    pub(super) table_ms: Option<u64>,
 }
 
 /// Passes results on in chunks.
@@ -211,11 +113,33 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 None if self.has_tasks => Advanced::default(),
                 None => inputs.advance(&mut noted.marks, guards),
             };
-            noted.watermark_ms = before_ms.max(advanced.watermark_ms);
+            let own_ms =
+                advanced.watermark_ms.map(|ms| ms.saturating_sub(self.slack_ms).min(self.table_ms.unwrap_or(u64::MAX)));
+            noted.watermark_ms = before_ms.max(own_ms);
             let (unpaced_ms, report) = (guards.unpaced_ms, advanced.report);
             guards.note_pace(report.is_idle && pace_ms > 0, before_ms, report.watermark_ms, noted.watermark_ms);
             Ok((advanced, unpaced_ms))
         })
+    }
+
+    /// Returns how far the operators after this one may go. With one task, they also see the sources themselves.
+    fn report(&self, noted: &Noted, advanced: &Advanced) -> Report {
+        let holds = self.rules.holds() != Holds::Nothing;
+        let watermark_ms = if holds { noted.watermark_ms } else { noted.watermark_ms.max(advanced.watermark_ms) };
+        // What it holds has results even if no further record arrives.
+        let is_awaited =
+            !noted.waiting.is_empty() && if Release::of_batch() < Release::Third { self.has_tasks } else { holds };
+        let report = Report { watermark_ms, is_idle: advanced.report.is_idle && !is_awaited, ..advanced.report };
+        // No record that waits for a table is older than that.
+        match self.table_ms {
+            None => report,
+            Some(_) if !self.has_tasks => Report { watermark_ms: self.table_ms, is_idle: false, ..report },
+            Some(table_ms) => Report {
+                watermark_ms: watermark_ms.min(self.table_ms),
+                as_of_ms: report.as_of_ms.min(table_ms),
+                ..report
+            },
+        }
     }
 
     /// Adds the records to the states of their keys. Returns the late ones.
@@ -229,7 +153,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     ) -> Result<Vec<Late<(K, V)>>> {
         let (mut late, watermark_ms) = (Vec::new(), call.before_ms);
         for_each_looked_up(state, buckets, |state, Keyed { key, value: (time_ms, value), .. }, slot| {
-            if self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms) {
+            if R::can_be_late(&value)
+                && self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms)
+            {
                 late.push(Late { record: (key, value), time_ms, watermark_ms });
                 return Ok(());
             }
@@ -354,12 +280,12 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
 
         // Nothing is due at 0, so it can stand for a watermark that does not exist yet.
         let mut before_ms = noted.watermark_ms.unwrap_or(0);
-        let (Advanced { held_back_by, report, .. }, unpaced_ms) = self.advance(&mut noted, partition, task)?;
+        let (advanced, unpaced_ms) = self.advance(&mut noted, partition, task)?;
         if controls::broken("break-late-by-new-watermark") {
             before_ms = noted.watermark_ms.unwrap_or(0);
         }
         let mut agenda = Agenda {
-            watermark_ms: noted.watermark_ms.unwrap_or(0),
+            watermark_ms: self.table_ms.or(noted.watermark_ms).unwrap_or(0),
             waiting: &mut noted.waiting,
             due: BTreeMap::new(),
             later: Entries::default(),
@@ -370,6 +296,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             after_ms: agenda.watermark_ms,
             first: self.pages.0.get().and_then(|table| table.lock(partition, task.batch).ok()),
             second: self.pages.1.get().and_then(|table| table.lock(partition, task.batch).ok()),
+            locked: self.rules.lock(partition, task)?,
             out: Vec::new(),
         };
         // Before any new entry, which can be in the same bucket but later than the watermark.
@@ -382,27 +309,30 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         task.event_time(EventTime {
             operator: label.clone(),
             watermark_ms,
-            held_back_by,
+            held_back_by: if self.table_ms.is_some() && self.table_ms < advanced.watermark_ms {
+                Some("its table".into())
+            } else {
+                advanced.held_back_by.clone()
+            },
             late: late_records,
             late_by_pacing,
         });
-        if let Some(records) = &self.late {
-            records.set(partition, late);
+        if let Some(keep) = &self.late {
+            keep(partition, late);
         }
         if self.batch.env.executor.reports.trial() != Some(Trial::WithoutWatermark) {
             self.complete(&mut state, &mut call, &mut agenda, &mut output)?;
         }
         ends.enter(0, agenda.later)?;
         output.pass_on()?;
-        // Open windows have results even if no further record arrives. With one task, later operators see the sources themselves.
-        let is_idle = report.is_idle && (noted.waiting.is_empty() || !self.has_tasks);
-        self.own.report(partition, Report { watermark_ms, is_idle, ..report });
+        self.own.report(partition, self.report(&noted, &advanced));
         if controls::broken("break-watermark-not-kept") {
             (noted.watermark_ms, noted.marks) = (None, Vec::new());
         }
         rows.put(row, Some(noted));
         call.first.into_iter().for_each(|pages| task.stage(pages));
         call.second.into_iter().for_each(|pages| task.stage(pages));
+        call.locked.into_iter().for_each(|locked| locked.stage(task));
         task.stage(Staged { state, ends, noted: rows, once });
         Ok(())
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::EventStream;
 use crate::exec::{Stage, Task};
 use crate::rdd::{Compute, Out, Rdd};
-use crate::stream::{BatchRun, DStream};
+use crate::stream::{AnyOperator, BatchRun, DStream};
 use millpond_connector::error::Result;
 
 /// A record that came too late for every window.
@@ -25,6 +25,8 @@ pub struct Late<T> {
 pub(super) struct Lates {
     memo: OnceLock<usize>,
     pub(super) operator: Arc<str>,
+    /// The state that `schema` means, if that is not the operator's own.
+    pub(super) values: OnceLock<Arc<dyn AnyOperator>>,
     /// The type of the records, for messages.
     pub(super) records: &'static str,
 }
@@ -45,7 +47,12 @@ impl<T: Send + 'static> LateRecords<T> {
 
 impl Lates {
     pub(super) fn of<T>(operator: &str) -> Arc<Self> {
-        Arc::new(Lates { memo: OnceLock::new(), operator: operator.into(), records: std::any::type_name::<T>() })
+        Arc::new(Lates {
+            memo: OnceLock::new(),
+            operator: operator.into(),
+            values: OnceLock::new(),
+            records: std::any::type_name::<T>(),
+        })
     }
 
     /// Returns whether the program reads the late records, so that none is dropped.

@@ -6,19 +6,23 @@
 //! - `watermarks`: the settings; `reading`: what a batch says about an input
 //! - `mark`: how far a source has come, with `neighbours`, which finds wrong clocks, and `safeguards`, their state
 //! - `inputs`: the watermark of all inputs of an operator
-//! - `keyed`: what the following operators have in common, with `rules`, what each defines, and `agenda`
+//! - `keyed`: what the following operators have in common, with `rules`, what each defines, `wiring` and `agenda`
 //! - `window`: tumbling and sliding windows, with `panes`, their state, `session` and `calendar`
-//! - `revised`, `groups`: windows with several results or with all values, on `open_windows`
+//! - `revised`, `groups`, `distinct`: windows with several results, with all values or with the different ones, on `open_windows`
 //! - `join`: records of two streams whose times are close to each other
 //! - `order`: records in the order of their times, and without duplicates
-//! - `with_state`: functions with state and timers
+//! - `table_join`: records with the rows of their times
+//! - `with_state`, `collections`: functions with state and timers, or with entries that expire
+//! - `outside`: calls and sinks
 //! - `shuffle`: records and watermarks between the tasks of a cluster, with `progress`, which combines those of several tasks
 //! - `late`: records that came too late
 
 mod agenda;
 #[cfg(feature = "calendar")]
 mod calendar;
+mod collections;
 mod combine;
+mod distinct;
 mod groups;
 mod inputs;
 mod join;
@@ -28,6 +32,7 @@ mod mark;
 mod neighbours;
 mod open_windows;
 mod order;
+mod outside;
 mod panes;
 mod progress;
 mod reading;
@@ -37,12 +42,14 @@ mod safeguards;
 mod schema;
 mod session;
 pub(super) mod shuffle;
+mod table_join;
 mod watermarks;
 mod window;
+mod wiring;
 mod with_state;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[cfg(feature = "calendar")]
 pub use calendar::Period;
@@ -62,9 +69,7 @@ use inputs::{InputKind, Origin};
 use late::Lates;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{BoxError, Result};
-use millpond_connector::sink::{EncodedSink, IntoSink, Records};
 use millpond_connector::source::Division;
-use millpond_connector::time::BatchTime;
 use neighbours::Times;
 use watermarks::{END_MS, Silences};
 
@@ -77,14 +82,21 @@ pub struct EventStream<'g, T> {
     records: DStream<'g, (u64, T)>,
     origins: Vec<Origin>,
     in_silence: Silences,
+    trail: Trail,
     /// An operator has taken the late records out, so the next one need not ask for them at the start.
     is_punctual: bool,
     /// Set directly behind an operator that can find records late.
     lates: Option<Arc<Lates>>,
 }
 
-/// Kafka refuses records from more than an hour ahead. Brokers have clocks of their own.
-const MOST_AHEAD_MS: u64 = 50 * 60_000;
+/// The operators that the records of a stream have passed.
+#[derive(Clone)]
+struct Trail {
+    /// The last name that the program has given. Unlike that of a shuffle, it is the same with any number of tasks.
+    name: Arc<str>,
+    /// Those since the last window, each with how many ms behind the watermark a later window still takes records.
+    slacks: Vec<(Arc<str>, Arc<AtomicU64>)>,
+}
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Gives each record the time at which it happened, in milliseconds since the Unix epoch.
@@ -114,15 +126,16 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     ) -> EventStream<'g, T> {
         let name = self.graph.name(name, "event_time", &watermarks.describe(), &self.upstream);
         let in_silence = Silences(vec![(name.clone(), watermarks)]);
+        let trail = Trail { name: name.clone(), slacks: Vec::new() };
         let Some(FromSource { number: source, division, parts }) = self.source else {
             self.graph.fail(format!(
-                "event_time of `{}`: it has to be called directly on what graph.source() returned",
+                "event_time of `{}`: it has to be called directly on what graph.source() returned. Joins with tables and calls can follow it",
                 self.label
             ));
             let records = DStream::new(self.graph.clone(), self.label.clone(), self.as_upstream(), |run| {
                 Ok(Rdd::nothing(run.env.clone()))
             });
-            return EventStream { records, origins: Vec::new(), in_silence, is_punctual: false, lates: None };
+            return EventStream { records, origins: Vec::new(), in_silence, trail, is_punctual: false, lates: None };
         };
         if watermarks.in_batch(&name).paces_by_default() {
             let detail = "if all input is silent, the watermark advances at the pace of the batches, so records after a pause can be late";
@@ -157,7 +170,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let records = records.in_scope(self.scope);
         let kind = InputKind::Source { has_partitions };
         let origins = vec![Origin::new(name, kind, watermarks, Box::new(reading))];
-        EventStream { records, origins, in_silence, is_punctual: false, lates: None }
+        EventStream { records, origins, in_silence, trail, is_punctual: false, lates: None }
     }
 }
 
@@ -174,7 +187,7 @@ struct TimedRdd<T, F> {
 }
 
 /// Returns the other unit in which a time would be recent. The clock of a test, near 1970, says nothing.
-fn other_unit(time: u64, batch_ms: u64) -> Option<&'static str> {
+pub(super) fn other_unit(time: u64, batch_ms: u64) -> Option<&'static str> {
     const TEN_YEARS_MS: u64 = 10 * 365 * 86_400_000;
     let units =
         [("seconds", time.saturating_mul(1000)), ("microseconds", time / 1000), ("nanoseconds", time / 1_000_000)];
@@ -244,6 +257,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             records: f(self.records),
             origins: self.origins,
             in_silence: self.in_silence,
+            trail: self.trail,
             is_punctual: self.is_punctual,
             lates: None,
         }
@@ -375,6 +389,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             records: self.records.union(other.records),
             origins,
             in_silence,
+            trail: Trail { slacks: [self.trail.slacks, other.trail.slacks].concat(), ..self.trail },
             is_punctual: self.is_punctual && other.is_punctual,
             lates: None,
         }
@@ -407,6 +422,18 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self
     }
 
+    /// Gives the stream a name and a description, like [`DStream::named`]. A [`join_table`](Self::join_table) is stored under it.
+    ///
+    /// ```
+    /// # fn f(trades: millpond::event::EventStream<'_, (u64, u64)>) {
+    /// let by_seller = trades.map(|(buyer, seller)| (seller, buyer)).named("sellers", "");
+    /// # }
+    /// ```
+    pub fn named(mut self, name: &str, description: &str) -> Self {
+        self.trail.name = name.into();
+        self.apply(|records| records.named(name, description))
+    }
+
     /// Returns the records without their times.
     ///
     /// ```
@@ -428,66 +455,19 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     {
         self.records.clone().map(|(_, record)| record)
     }
+}
 
-    /// Commits each batch's records to a sink, exactly once, like [`DStream::sink`]. Kafka stores their times as timestamps.
-    ///
-    /// A time more than 50 minutes after that of its batch is stored as these 50 minutes, because brokers refuse timestamps from
-    /// more than an hour ahead.
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(bids: EventStream<'_, String>, place: &std::path::Path) {
-    /// bids.sink("bids-out", FileSink::text(place));
-    /// # }
-    /// ```
-    pub fn sink<M>(self, name: &str, sink: impl EncodedSink<T, M>)
-    where
-        T: serde::Serialize,
-    {
-        use millpond_connector::sink::Encode;
-        let (sink, encoder) = sink.into_parts();
-        self.sink_stamped(name, sink, move |record, _, out| encoder.encode(record, out));
-    }
-
-    /// Like [`DStream::sink_records`]. A record that sets no timestamp gets its event time.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(lines: millpond::event::EventStream<'_, String>) {
-    /// lines.sink_records("out", FileSink::text("out"), |line, _, out| {
-    ///     out.record().value(line).end();
-    ///     millpond::Result::<()>::Ok(())
-    /// });
-    /// # }
-    /// ```
-    pub fn sink_records<E: Into<BoxError>>(
-        self,
-        name: &str,
-        sink: impl IntoSink,
-        encode: impl Fn(&T, BatchTime, &mut Records) -> Result<(), E> + Send + Sync + 'static,
-    ) where
-        T: serde::Serialize,
-    {
-        self.sink_stamped(name, sink, move |record, batch, out| {
-            encode(record, batch, out).map_err(super::output::encoding_failed)
-        });
-    }
-
-    fn sink_stamped(
-        self,
-        name: &str,
-        sink: impl IntoSink,
-        encode: impl Fn(&T, BatchTime, &mut Records) -> millpond_connector::Result<()> + Send + Sync + 'static,
-    ) where
-        T: serde::Serialize,
-    {
-        let to_value = |(_, record): &(u64, T)| serde_json::to_value(record);
-        self.records.sink_encoded(name, sink, to_value, move |(time_ms, record), batch, out| {
-            out.stamp(Some((*time_ms).min(batch.as_ms().saturating_add(MOST_AHEAD_MS))));
-            let outcome = encode(record, batch, out);
-            out.stamp(None);
-            outcome
-        });
+impl<T: Clone + Send + 'static> Clone for EventStream<'_, T> {
+    /// Returns a second handle with the same records, times and watermark. Each batch is computed once.
+    fn clone(&self) -> Self {
+        EventStream {
+            records: self.records.clone(),
+            origins: self.origins.clone(),
+            in_silence: self.in_silence.clone(),
+            trail: self.trail.clone(),
+            is_punctual: self.is_punctual,
+            lates: None,
+        }
     }
 }
 

@@ -17,6 +17,12 @@ pub struct Revision<A> {
     pub replaces: Vec<Window>,
 }
 
+impl<A> Revision<A> {
+    pub(super) fn map<B>(self, f: impl FnOnce(A) -> B) -> Revision<B> {
+        Revision { value: f(self.value), timing: self.timing, replaces: self.replaces }
+    }
+}
+
 /// Why a [`Revision`] was put out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Timing {
@@ -96,6 +102,31 @@ impl Triggers {
         Window { start_ms, end_ms: start_ms.saturating_add(length_ms) }
     }
 
+    /// Returns the windows of a record that is not late, the newest first.
+    pub(super) fn windows_of(&self, time_ms: u64, watermark_ms: u64) -> impl Iterator<Item = Window> {
+        std::iter::successors(Some(self.window_of(time_ms)), move |later| {
+            let Extent::Fixed(shape) = self.extent else { return None };
+            let window = self.window_of(later.start_ms.checked_sub(shape.slide_ms)?);
+            (window.end_ms > time_ms && !self.is_over(window.end_ms, watermark_ms)).then_some(window)
+        })
+    }
+
+    /// Returns how far behind the watermark the allowed lateness lets a record be; 0 without any.
+    pub(super) fn slack_ms(&self) -> u64 {
+        let length_ms = match &self.extent {
+            _ if self.lateness_ms == 0 => 0,
+            Extent::Fixed(shape) => shape.size_ms,
+            Extent::Session { gap_ms } => *gap_ms,
+            // No period is longer than that of 15 January 1970, except by a change of the clocks.
+            #[cfg(feature = "calendar")]
+            Extent::Calendar(calendar) => {
+                let window = calendar.window_of(14 * 86_400_000);
+                (window.end_ms - window.start_ms).next_multiple_of(86_400_000) + 2 * 3_600_000
+            }
+        };
+        length_ms + self.lateness_ms
+    }
+
     /// Returns the time from which later windows have the records of this one too.
     pub(super) fn shared_from_ms(&self, window: Window) -> u64 {
         if let Extent::Fixed(shape) = self.extent {
@@ -105,7 +136,7 @@ impl Triggers {
         }
     }
 
-    fn is_over(&self, end_ms: u64, watermark_ms: u64) -> bool {
+    pub(super) fn is_over(&self, end_ms: u64, watermark_ms: u64) -> bool {
         end_ms.saturating_add(self.lateness_ms) <= watermark_ms
     }
 
@@ -127,12 +158,7 @@ impl Triggers {
         merge: impl Fn(A, A) -> A,
     ) {
         let mut windows = Timeline::new(&mut open.windows, pages);
-        let earlier = |later: &Window| {
-            let Extent::Fixed(shape) = self.extent else { return None };
-            let window = self.window_of(later.start_ms.checked_sub(shape.slide_ms)?);
-            (window.end_ms > time_ms && !self.is_over(window.end_ms, watermark_ms)).then_some(window)
-        };
-        for Window { start_ms, end_ms } in std::iter::successors(Some(self.window_of(time_ms)), earlier) {
+        for Window { start_ms, end_ms } in self.windows_of(time_ms, watermark_ms) {
             let mut new = (end_ms, OpenWindow { start_ms, value: None, has_changed: false, shown: Vec::new() });
             if let Extent::Session { .. } = self.extent {
                 let place = windows.position(time_ms + 1);

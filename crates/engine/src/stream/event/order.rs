@@ -5,7 +5,7 @@ use std::time::Duration;
 use millpond_connector::error::Result;
 
 use super::EventStream;
-use super::rules::{CallOf, Rules};
+use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
 use crate::stream::state::{Part, Timeline};
@@ -78,6 +78,10 @@ impl<V: Value> Rules<V> for InOrder {
         "records in time order".to_owned()
     }
 
+    fn holds(&self) -> Holds {
+        Holds::Records
+    }
+
     fn add(&self, state: &mut Self::State, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
         Timeline::new(state, &mut call.first).add((time_ms, value));
     }
@@ -115,6 +119,10 @@ impl<V: Send + 'static> Rules<V> for Once {
 
     fn settings(&self) -> String {
         format!("duplicates within {} ms", self.length_ms)
+    }
+
+    fn holds(&self) -> Holds {
+        Holds::Nothing
     }
 
     fn add(&self, state: &mut Vec<u64>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {

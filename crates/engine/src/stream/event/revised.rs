@@ -12,13 +12,17 @@ use super::rules::{CallOf, Rules};
 use super::watermarks::ms;
 use super::window::{Window, Windowed};
 use crate::rdd::{Key, Value};
+use crate::stream::collections::keep_best;
 use crate::stream::state::Part;
+use crate::stream::{DStream, MaterializedTable};
+
+pub(super) type Revisions<'g, K, A> = EventStream<'g, ((K, Window), Revision<A>)>;
 
 /// Windows that can have several results, at most one in each batch. A record is added to each of its windows.
 #[must_use = "choose what to compute for each window: reduce or fold"]
 pub struct Revised<'g, K, V> {
-    stream: EventStream<'g, (K, V)>,
-    triggers: Triggers,
+    pub(super) stream: EventStream<'g, (K, V)>,
+    pub(super) triggers: Triggers,
 }
 
 impl<'g, K: Key, V: Clone + Send + 'static> Windowed<'g, K, V> {
@@ -95,7 +99,7 @@ impl<'g, K: Key, V: Clone + Send + 'static> Revised<'g, K, V> {
         let merge = f.clone();
         self.compute(
             name,
-            move |before, value| before.into_iter().fold(value, |value, before| f(before, value)),
+            move |before, _, value| before.into_iter().fold(value, |value, before| f(before, value)),
             move |a, b| merge(a, b),
         )
     }
@@ -115,19 +119,95 @@ impl<'g, K: Key, V: Clone + Send + 'static> Revised<'g, K, V> {
         add: impl Fn(A, V) -> A + Send + Sync + 'static,
         merge: impl Fn(A, A) -> A + Send + Sync + 'static,
     ) -> EventStream<'g, ((K, Window), Revision<A>)> {
-        self.compute(name, move |before, value| add(before.unwrap_or_else(|| zero.clone()), value), merge)
+        self.compute(name, move |before, _, value| add(before.unwrap_or_else(|| zero.clone()), value), merge)
+    }
+
+    /// Like [`Windowed::top`].
+    ///
+    /// ```
+    /// # use millpond::{MaterializedTable, prelude::*};
+    /// # use millpond::event::EventStream;
+    /// # fn f<'g>(sales: EventStream<'g, (String, u64)>) {
+    /// let best = sales.tumbling(minutes(60)).early_results().top("best", 3, |cents| *cents);
+    /// # }
+    /// ```
+    pub fn top<R: Ord>(
+        self,
+        name: &str,
+        n: usize,
+        rank: impl Fn(&V) -> R + Send + Sync + 'static,
+    ) -> Revisions<'g, K, Vec<V>>
+    where
+        V: Value,
+    {
+        let rank = Arc::new(rank);
+        let of_merge = rank.clone();
+        let add = move |best: Option<_>, _, value| keep_best(best.unwrap_or_default(), [value], n, &*rank);
+        let tops = self.compute(name, add, move |best, more| keep_best(best, more, n, &*of_merge));
+        tops.records.graph.set_top(name, n);
+        tops
+    }
+
+    /// Like [`Windowed::group`]. Each window stores all its values with their times, as a `Vec<(u64, V)>`.
+    ///
+    /// ```
+    /// # use millpond::{MaterializedTable, prelude::*};
+    /// # use millpond::event::EventStream;
+    /// # fn f<'g>(sales: EventStream<'g, (String, u64)>) {
+    /// let baskets = sales.session(minutes(5)).early_results().group("baskets");
+    /// # }
+    /// ```
+    pub fn group(self, name: &str) -> Revisions<'g, K, Vec<V>>
+    where
+        V: Value,
+    {
+        let append = |mut values: Vec<(u64, V)>, more: Vec<(u64, V)>| {
+            values.extend(more);
+            values
+        };
+        let in_order = |mut values: Vec<(u64, V)>| {
+            values.sort_by_key(|(time_ms, _)| *time_ms);
+            values.into_iter().map(|(_, value)| value).collect()
+        };
+        let groups = self.compute(
+            name,
+            move |values, time_ms, value| append(values.unwrap_or_default(), vec![(time_ms, value)]),
+            append,
+        );
+        groups.convert(|groups| groups.map_values(move |revision| revision.map(in_order)))
     }
 
     fn compute<A: Value>(
-        self,
+        mut self,
         name: &str,
-        add: impl Fn(Option<A>, V) -> A + Send + Sync + 'static,
+        add: impl Fn(Option<A>, u64, V) -> A + Send + Sync + 'static,
         merge: impl Fn(A, A) -> A + Send + Sync + 'static,
     ) -> EventStream<'g, ((K, Window), Revision<A>)> {
+        self.stream.allow_lateness(name, self.triggers.slack_ms());
         let held_ms = self.triggers.lateness_ms;
         self.stream
             .keyed(name, Revising { triggers: self.triggers, add, merge, value: PhantomData }, held_ms)
             .by_window()
+            .convert(|results| results.apply(DStream::replacing))
+    }
+}
+
+impl<'g, K: Value, A: Value> EventStream<'g, ((K, Window), Revision<A>)> {
+    /// Keeps the newest result of each window as a table. A session that has grown into another one is removed.
+    ///
+    /// ```
+    /// # use millpond::{MaterializedTable, prelude::*};
+    /// # use millpond::event::EventStream;
+    /// # fn f<'g>(sales: EventStream<'g, (String, u64)>) {
+    /// let hours = sales.tumbling(minutes(60)).early_results().reduce("sums", |a, b| a + b).into_table("hours");
+    /// # }
+    /// ```
+    pub fn into_table(self, name: &str) -> MaterializedTable<'g, (K, Window), A> {
+        let edits = self.into_stream().flat_map(|((key, window), revision)| {
+            let replaced = revision.replaces.into_iter().map(|window| (window, None));
+            replaced.chain([(window, Some(revision.value))]).map(move |(window, row)| ((key.clone(), window), row))
+        });
+        edits.to_table(name)
     }
 }
 
@@ -140,7 +220,7 @@ struct Revising<A, Add, Merge> {
 
 impl<V: Clone, A: Value, Add, Merge> Rules<V> for Revising<A, Add, Merge>
 where
-    Add: Fn(Option<A>, V) -> A + Send + Sync + 'static,
+    Add: Fn(Option<A>, u64, V) -> A + Send + Sync + 'static,
     Merge: Fn(A, A) -> A + Send + Sync + 'static,
 {
     const KIND: &'static str = "event_time_revised";
@@ -170,7 +250,7 @@ where
             open,
             &mut call.first,
             (time_ms, call.before_ms),
-            |before| (self.add)(before, value.clone()),
+            |before| (self.add)(before, time_ms, value.clone()),
             &self.merge,
         );
     }

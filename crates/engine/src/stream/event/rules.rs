@@ -1,12 +1,30 @@
 //! What each keyed operator over event time defines.
 
+use std::any::Any;
+
 use millpond_connector::error::Result;
 
+use crate::exec::Task;
 use crate::rdd::Value;
+use crate::stream::BatchRun;
 use crate::stream::state::{Item, Overflow, Pages, Part};
 
 /// Results with their times.
 pub(super) type Made<U> = Vec<(u64, U)>;
+
+/// What an operator keeps back until the watermark passes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holds {
+    Windows,
+    Records,
+    /// The watermark only lets it forget.
+    Nothing,
+}
+
+/// Further state of a partition, which is kept if the task succeeds.
+pub(super) trait Locked: Any {
+    fn stage(self: Box<Self>, task: &Task);
+}
 
 /// What an operator does with the state of a key. All times are in ms.
 pub(super) trait Rules<V>: Send + Sync + 'static {
@@ -28,6 +46,24 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
 
     /// Describes the settings that a stored state depends on. A start with others is refused.
     fn settings(&self) -> String;
+
+    fn holds(&self) -> Holds {
+        Holds::Windows
+    }
+
+    /// Returns how far the table has come that the operator waits for. Its keys are then due by that time, and not by the watermark.
+    fn table_ms(&self, _: &BatchRun) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
+    /// Locks what each [`Call`] of a task gets.
+    fn lock(&self, _partition: usize, _: &Task) -> Result<Option<Box<dyn Locked>>> {
+        Ok(None)
+    }
+
+    fn can_be_late(_: &V) -> bool {
+        true
+    }
 
     /// Returns whether a record came too late. `watermark_ms` is that before the batch.
     fn is_late(&self, _: Option<&Self::State>, time_ms: u64, watermark_ms: u64) -> bool {
@@ -57,12 +93,13 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
 
 /// What a call gets besides the state of its key.
 pub(super) struct Call<A: Item, B: Item, U> {
-    /// The watermark before the batch, and after it.
+    /// The watermark before the batch, and the time up to which keys are due in it.
     pub(super) before_ms: u64,
     pub(super) after_ms: u64,
     /// The pages of the key's timelines.
     pub(super) first: Overflow<A>,
     pub(super) second: Overflow<B>,
+    pub(super) locked: Option<Box<dyn Locked>>,
     pub(super) out: Made<U>,
 }
 

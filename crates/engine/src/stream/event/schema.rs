@@ -61,6 +61,9 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     }
 
     fn preceding_operator(&self) -> Option<Arc<dyn AnyOperator>> {
+        if let Some(values) = self.lates.as_ref()?.values.get() {
+            return Some(values.clone());
+        }
         let name = &*self.lates.as_ref()?.operator;
         self.records.graph.with_parts(|parts| parts.operators.iter().find(|known| known.name() == name).cloned())
     }

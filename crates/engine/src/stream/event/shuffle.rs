@@ -147,6 +147,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
             records: received.screened(name).in_scope(scope),
             origins,
             in_silence: self.in_silence,
+            trail: self.trail,
             is_punctual: self.is_punctual,
             lates: None,
         }

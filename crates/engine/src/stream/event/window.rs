@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "calendar")]
 use super::calendar::{Calendar, Period, Periods};
-use super::keyed::Combine;
 use super::panes::{Panes, Shape};
 use super::rules::{CallOf, Rules};
 use super::session::Sessions;
 use super::watermarks::ms;
+use super::wiring::Combine;
 use super::{EventStream, combine};
 use crate::rdd::{Key, Value};
 use crate::stream::state::Part;
@@ -186,7 +186,7 @@ impl<'g, K: Key, V: Send + 'static> Windowed<'g, K, V> {
     ) -> EventStream<'g, ((K, Window), A)> {
         let results = match self.extent {
             Extent::Fixed(shape) => {
-                self.stream.keyed_with(name, Windows { shape, add, merge, value: PhantomData }, 0, combine)
+                self.stream.keyed_with(name, Windows { shape, add, merge, value: PhantomData }, 0, combine, Some)
             }
             #[cfg(feature = "calendar")]
             Extent::Calendar(calendar) => self.stream.keyed(name, Periods { calendar, add, value: PhantomData }, 0),

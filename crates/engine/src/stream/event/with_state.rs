@@ -10,7 +10,7 @@ use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
-use super::rules::{CallOf, Rules};
+use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::END_MS;
 use crate::rdd::{Key, Value};
 use crate::stream::map_with_state::{Change, State, TimerChange, check_timers};
@@ -144,6 +144,10 @@ where
 
     fn settings(&self) -> String {
         "state by key".to_owned()
+    }
+
+    fn holds(&self) -> Holds {
+        Holds::Records
     }
 
     fn add(&self, of_key: &mut Pending<S, V>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {

@@ -29,6 +29,8 @@ pub use feed::{Feed, Lagged, Subscription};
 pub(crate) struct Occasion {
     /// The last batch time of its plan.
     pub(crate) batch: BatchTime,
+    /// The versioned tables, each with the time in ms up to which it is complete after the batch.
+    pub(crate) tables: Vec<(String, u64)>,
     /// Those of earlier attempts. Operators add new ones.
     pub(crate) answers: Answers,
     /// A sink may have the batch, so it must come out as before.
@@ -88,6 +90,18 @@ impl Outside {
         let bytes = Bytes::from(bytes);
         self.occasion().answers.0.push(Section { kind, part: part.into(), time, bytes: bytes.clone() });
         Ok(bytes)
+    }
+
+    /// Returns whether a part may do something in this batch that it does only once. A replay gets the same answer.
+    pub(super) fn claim(&self, part: &str, time: BatchTime) -> Result<bool> {
+        if !self.recorded(Kind::Outcomes, part, time).is_empty() {
+            return Ok(true);
+        }
+        let is_live = self.occasion().is_live;
+        if is_live {
+            self.record(Kind::Outcomes, part, time, Vec::new())?;
+        }
+        Ok(is_live)
     }
 
     /// Refuses requests that are not recorded, if the batch must come out as before.

@@ -85,10 +85,20 @@ pub(crate) type IsOwn<'a> = &'a dyn Fn(u64) -> bool;
 pub(crate) const ENTRIES: &str = "/entries";
 /// The same for the marks that a join of tables has got the rows that were there before it.
 pub(crate) const FILLED: &str = "/filled";
+/// The same for the marks of another reader that was added to a table.
+pub(crate) const ADDED: &str = "/added";
+/// The same for the times at which a table has lost keys.
+pub(crate) const REMOVALS: &str = "/removals";
+
+/// Returns whether a stored operator only has notes, which nobody misses once the program does not open it.
+pub(crate) fn is_dispensable(stored: &str) -> bool {
+    stored.ends_with(ADDED) || stored.ends_with(REMOVALS)
+}
 
 /// Returns whether a stored operator has rows for each partition, such as a schedule or panes, instead of a row for each key.
 pub(crate) fn is_by_partition(stored: &str) -> bool {
-    stored.contains('/') && ![keyed::TIMERS, PAGES, ENTRIES, FILLED].iter().any(|by_key| stored.ends_with(by_key))
+    stored.contains('/')
+        && ![keyed::TIMERS, PAGES, ENTRIES, FILLED, ADDED, REMOVALS].iter().any(|by_key| stored.ends_with(by_key))
 }
 
 /// How a table stays consistent when the program drops what is unreadable.
@@ -155,6 +165,11 @@ impl<V: Value> Stateful<V> {
             access: Arc::default(),
             open: RwLock::default(),
         })
+    }
+
+    /// Returns whether the store has this operator, and has not opened it yet.
+    pub(crate) fn is_in(&self, store: &StateStore) -> bool {
+        store.unopened_operators().iter().any(|stored| *stored.name == *self.name)
     }
 
     /// Returns the codec of the program's keys.

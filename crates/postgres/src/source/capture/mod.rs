@@ -30,7 +30,8 @@ const BACKLOG_AGE: Duration = Duration::from_secs(2);
 /// Time between two looks at table and slot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Connects, and captures changes until the source stops. Sets `is_loaded` when the copy and the backlog are stored.
+/// Connects, and captures changes until the source stops. Whenever `is_loaded` is clear, sets it once the copy and the
+/// backlog are stored.
 pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
     let server = &Server::open(source)?;
     let mut wire = login::replication(&source.options, &server.session)?;
@@ -51,14 +52,13 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         counts_all: source.is_list || tables[0].is_partitioned,
     };
     (0..tables.len()).try_for_each(|at| capture.survey(at))?;
-    let mut backlog_end = match capture.group.position.is_copying() {
-        _ if is_loaded.load(Ordering::Acquire) => None,
-        // The marks of the copy follow the backlog.
-        true => Some(Lsn(0)),
-        false => Some(server.end_of_log()?),
-    };
+    let mut backlog_end = None;
     let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
     while !handle.is_stopped() {
+        if backlog_end.is_none() && !is_loaded.load(Ordering::Acquire) {
+            // The marks of a copy follow the backlog.
+            backlog_end = Some(if capture.group.position.is_copying() { Lsn(0) } else { server.end_of_log()? });
+        }
         capture.receive_some()?;
         let Transaction { is_open, commit, time_ms, .. } = capture.transaction;
         let is_time = acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;

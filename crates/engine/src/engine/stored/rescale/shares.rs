@@ -11,7 +11,7 @@ use crate::engine::base::routes::Routes;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::partitions_of;
-use crate::stream::{GraphParts, Home, is_by_partition};
+use crate::stream::{GROUPS, GraphParts, Home, is_by_partition, is_dispensable};
 use millpond_connector::cluster::task_of_shard;
 use millpond_connector::error::{Error, Result};
 
@@ -62,7 +62,8 @@ fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
 
 /// Refuses a program that cannot continue the old tasks with `count` tasks.
 pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &GraphParts) -> Result<()> {
-    let is_removed = |name: &str| settings.removed.iter().any(|removed| removed == name);
+    let is_removed =
+        |name: &str| settings.removed.iter().any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS)));
     let mut types = BTreeMap::new();
     for task in old {
         // The start would refuse these too, but only after the old application is sealed.
@@ -86,7 +87,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         for operator in task.checkpoint.manifest.operators.iter().filter(|operator| operator.keys > 0) {
             let name = base_of(&operator.name);
             // The watermark of a shuffle's writer follows from the next records, and its inbox is dealt out like its topic.
-            let is_needless = shuffle_of(name).is_some();
+            let is_needless = shuffle_of(name).is_some() || is_dispensable(&operator.name);
             if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle(), or any \

@@ -1,0 +1,144 @@
+//! A reader that is added to an existing table gets all its rows once.
+//!
+//! Only such a reader has marks. They exist from the start that has found it new, and are set by the batch that has filled it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use millpond_connector::doubt::Doubt;
+use millpond_connector::error::Result;
+use millpond_connector::source::Use;
+use millpond_state::{StateStore, hash};
+
+use crate::rdd::RddEnv;
+use crate::stream::outside::each_batch;
+use crate::stream::state::{ADDED, AnyOperator, Stateful};
+use crate::stream::{BatchRun, DStream, Fingerprint, GraphParts, Outside};
+
+/// What a reader gets of its table in a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::stream) enum Share {
+    /// The batch is from before the reader.
+    Nothing,
+    All,
+    Changes,
+}
+
+/// One stream of a table.
+pub(crate) struct Fill {
+    /// The name of the table, at an address of its own.
+    pub(in crate::stream) stream: Arc<str>,
+    /// Set if the stream has a reader with a name.
+    marks: OnceLock<Arc<Stateful<()>>>,
+    is_new: AtomicBool,
+    outside: Arc<Outside>,
+    memo: usize,
+}
+
+impl Fill {
+    pub(super) fn register(table: &DStream<'_, ()>) -> Arc<Self> {
+        let (graph, slide_ms) = (&table.graph, table.slide_ms);
+        let (stream, outside, memo) = (Arc::from(&*table.label), graph.outside(), graph.next_memo());
+        let fill = Arc::new(Fill { stream, marks: OnceLock::new(), is_new: AtomicBool::new(false), outside, memo });
+        let own = fill.clone();
+        let mark = each_batch(&table.label, move |run| match own.marks.get() {
+            Some(marks) if run.env.is_slide(slide_ms) && own.share(run)? == Share::All => set_marks(marks, &run.env),
+            _ => Ok(()),
+        });
+        graph.with_parts(|parts| {
+            parts.upkeep.push(mark);
+            parts.fills.push(fill.clone());
+        });
+        fill
+    }
+
+    pub(in crate::stream) fn share(&self, run: &BatchRun) -> Result<Share> {
+        run.once(self.memo, || {
+            Ok(match self.marks.get().filter(|marks| marks.operator().is_ok_and(|marks| marks.keys() == 0)) {
+                None => Share::Changes,
+                Some(marks) if !run.is_missed && self.outside.claim(marks.name(), run.env.batch)? => Share::All,
+                Some(_) => Share::Nothing,
+            })
+        })
+    }
+
+    /// Decides at a start whether the readers are new.
+    pub(crate) fn compare(&self, earlier: &Fingerprint, parts: &GraphParts) -> Result<()> {
+        let (table, readers) = (&*self.stream, parts.readers_of(&self.stream));
+        let (old, new): (Vec<_>, Vec<_>) =
+            readers.into_iter().partition(|reader| earlier.0.contains_key(&*reader.name));
+        for name in old.iter().map(|reader| &reader.name) {
+            let (were, are) = (earlier.tables_before(name), parts.fingerprint.tables_before(name));
+            if let Some(was) = were.difference(&are).next().filter(|_| !were.contains(table)) {
+                let detail = format!("`{name}` has the rows of `{was}`, and reads `{table}` now");
+                parts.doubts.at(name.clone()).raise(Doubt::REPLACED_TABLE, 1, detail)?;
+            }
+        }
+        let Some(first) = new.first().filter(|_| earlier.0.contains_key(table)) else { return Ok(()) };
+        let is_like_a_new_sink = |was: &String| {
+            new.iter().any(|reader| reader.kind == "sink" && parts.fingerprint.0.get(&*reader.name) == Some(was))
+        };
+        let replaced =
+            earlier.0.iter().find(|(name, was)| !parts.fingerprint.0.contains_key(*name) && is_like_a_new_sink(was));
+        // A row that comes twice does a mirror no harm.
+        let why = match (old.first(), replaced.filter(|_| !parts.mirrors.contains(&first.name))) {
+            (Some(old), _) => format!("`{}` reads the same stream and has them already", old.name),
+            (_, Some((sink, _))) => format!("it may be a new name for `{sink}`"),
+            _ => {
+                self.is_new.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
+        };
+        let detail = format!("`{}` does not get the existing rows of `{table}`, because {why}", first.name);
+        parts.doubts.at(first.name.clone()).raise(Doubt::UNFILLED_READER, 1, detail)
+    }
+}
+
+impl AnyOperator for Fill {
+    fn name(&self) -> &str {
+        self.marks.get().map_or("", |marks| marks.name())
+    }
+
+    fn open(&self, store: &StateStore) -> Result<()> {
+        let marks = self.marks.get().filter(|marks| self.is_new.load(Ordering::Relaxed) || marks.is_in(store));
+        marks.map_or(Ok(()), |marks| marks.open(store))
+    }
+
+    fn close(&self) {
+        self.marks.get().into_iter().for_each(|marks| marks.close());
+    }
+}
+
+/// Leaves a mark in every shard, so that each task has some after a rescale.
+pub(super) fn set_marks(marks: &Stateful<()>, env: &RddEnv) -> Result<()> {
+    let marks = marks.operator()?;
+    let mut rows: Vec<_> = (0..env.partitions).map(|partition| marks.partition(partition)).collect();
+    for shard in 0..=u8::MAX {
+        let hash = hash::beside(u64::from(shard) << 56, &[shard]);
+        let rows = &mut rows[hash::partition_of(hash, env.shards, env.partitions)];
+        let slot = rows.slot(hash, &[shard]);
+        rows.put(slot, Some(()));
+    }
+    rows.iter_mut().try_for_each(|rows| Ok(rows.commit_task()?))
+}
+
+impl GraphParts {
+    /// Does what needs all readers of the tables.
+    pub(in crate::stream) fn finish_tables(&mut self) {
+        let mut readers = Vec::new();
+        for fill in self.fills.clone() {
+            let Some(reader) = self.readers_of(&fill.stream).first().map(|reader| reader.name.clone()) else {
+                continue;
+            };
+            let number = readers.iter().filter(|other| **other == reader).count();
+            fill.marks.get_or_init(|| Stateful::new::<u8>(format!("{reader}/{number}{ADDED}").into(), "marks"));
+            readers.push(reader);
+            self.operators.push(fill);
+        }
+        for table in self.tables.iter().rev() {
+            for (source, name) in table.of_rows.intersection(&table.of_streams).zip(&table.in_source) {
+                self.sources[*source].expect_use(Use::JoinedTable(name));
+            }
+        }
+    }
+}

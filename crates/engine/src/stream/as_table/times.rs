@@ -1,0 +1,179 @@
+//! The times of a table's rows: since when each is valid, and which of two changes is the newer one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::rules::Rules;
+use millpond_connector::source::Stamp;
+use millpond_state::{KeyBytes, Operator, StateStore};
+
+use super::batch::Stored;
+use crate::exec::Task;
+use crate::stream::event::other_unit;
+use crate::stream::state::{AnyOperator, ComputeOnce, StagedState, Stateful, look_up_encoded};
+
+/// For how long a removal overrules older versions that arrive after it. Kafka keeps its tombstones as long.
+const REMOVAL_MS: u64 = 24 * SWEEP_MS;
+/// Time between two searches for older removals.
+const SWEEP_MS: u64 = 3_600_000;
+
+/// A row from some time on.
+#[derive(Clone)]
+pub(in crate::stream) struct Version<R> {
+    pub(in crate::stream) row: Option<R>,
+    /// It may have been valid before.
+    pub(in crate::stream) is_copy: bool,
+}
+
+impl<R> Version<R> {
+    pub(super) const REMOVED: Self = Version { row: None, is_copy: false };
+}
+
+/// The edits of a batch that remove all rows below a generation, each with its time.
+pub(super) type Truncations = BTreeSet<(u64, u64)>;
+
+/// Returns when a row of this generation was removed, if it was.
+pub(super) fn truncated_ms(truncations: &Truncations, generation: u64) -> Option<u64> {
+    truncations.range((generation.checked_add(1)?, 0)..).next().map(|(_, time_ms)| *time_ms)
+}
+
+/// The time of a change in the upper 48 bits, and its partition in the others.
+#[derive(Clone, Copy)]
+pub(super) struct Rank(pub(super) u64);
+
+impl Rank {
+    pub(super) fn of(stamp: Stamp) -> Option<Self> {
+        Some(Rank(stamp.time_ms?.min(u64::MAX >> 16) << 16 | u64::from(stamp.partition)))
+    }
+
+    pub(super) fn time_ms(self) -> u64 {
+        self.0 >> 16
+    }
+
+    /// Returns whether a change that arrives after this one is older.
+    pub(super) fn overrules(self, next: Rank, is_versioned: bool) -> bool {
+        self.time_ms() > next.time_ms() && (is_versioned || self.0 as u16 != next.0 as u16)
+    }
+}
+
+/// By encoded key.
+pub(super) type Removals = BTreeMap<Vec<u8>, Rank>;
+pub(super) type ValidFrom<R> = Box<dyn Fn(&R) -> u64 + Send + Sync>;
+
+pub(super) struct Times<R> {
+    /// Set if the table is versioned: how many ms after its time a change can reach the source.
+    pub(super) versioning: OnceLock<u64>,
+    pub(super) valid_from: OnceLock<ValidFrom<R>>,
+    /// Set if the stamps order the changes of a key, and not their arrival.
+    pub(super) removals: OnceLock<Arc<StoredRemovals>>,
+}
+
+impl<R> Times<R> {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Times { versioning: OnceLock::new(), valid_from: OnceLock::new(), removals: OnceLock::new() })
+    }
+
+    pub(super) fn is_ranked(&self) -> bool {
+        self.removals.get().is_some() && Rules::of_batch() >= Rules::Third
+    }
+
+    /// Returns the rank of a row. Its time is 0 if that is unknown.
+    pub(super) fn rank_of(&self, stored: &Stored<R>) -> Rank {
+        let time_ms = self.valid_from.get().map(|valid_from| valid_from(&stored.row));
+        Rank::of(Stamp { time_ms, ..Stamp::default() }).unwrap_or(Rank(if self.is_ranked() {
+            stored.generation
+        } else {
+            0
+        }))
+    }
+
+    /// Returns the stamp that counts for a change from `before` to `row`.
+    pub(super) fn stamp(
+        &self,
+        mut stamp: Stamp,
+        before: Option<&Stored<R>>,
+        row: Option<&R>,
+        batch_ms: u64,
+    ) -> Result<Stamp> {
+        if let Some(valid_from) = self.valid_from.get() {
+            // A removal also ends a row that is not valid yet.
+            let removed_ms = || Some(stamp.time_ms?.max(before.map_or(0, |before| valid_from(&before.row))));
+            stamp = Stamp { time_ms: row.map(valid_from).or_else(removed_ms), is_copy: false, ..stamp };
+            if let Some(unit) = stamp.time_ms.and_then(|time| other_unit(time, batch_ms)) {
+                Doubts::here().raise(Doubt::TIME_UNIT, 1, format!("the times of valid_from look like {unit}"))?;
+            }
+        }
+        if stamp.time_ms.is_none() && self.versioning.get().is_some() && Rules::of_batch() >= Rules::Third {
+            let what = match row {
+                Some(_) => {
+                    "a row of this versioned table has no time from its source. Take it from a field, with valid_from"
+                }
+                None => {
+                    "a removal from this versioned table has no time from its source. Turn it into a row with a time and a flag"
+                }
+            };
+            return Err(Error::new(ErrorKind::Program, what));
+        }
+        Ok(stamp)
+    }
+
+    fn stored_removals(&self) -> Option<Operator<(u64, u64)>> {
+        self.removals.get()?.0.operator().ok()
+    }
+
+    /// Returns the removals of these keys in earlier batches.
+    pub(super) fn removals_of(&self, partition: usize, keys: &[KeyBytes]) -> Result<Removals> {
+        let Some(stored) = self.stored_removals().filter(|_| !keys.is_empty()) else { return Ok(Removals::new()) };
+        let mut rows = stored.partition(partition);
+        let slots = look_up_encoded(&mut rows, keys.iter().map(KeyBytes::as_bytes))?;
+        Ok(slots
+            .into_iter()
+            .filter_map(|slot| rows.get(slot).map(|row| (rows.key(slot).to_vec(), Rank(row.0))))
+            .collect())
+    }
+
+    /// Stores the removals of a batch, and forgets old ones.
+    pub(super) fn keep_removals(&self, task: &Task, removals: &Removals, interval_ms: u64) -> Result<()> {
+        let batch_ms = task.batch.as_ms();
+        let sweeps = batch_ms % SWEEP_MS < interval_ms;
+        let Some(stored) = self.stored_removals().filter(|_| sweeps || !removals.is_empty()) else { return Ok(()) };
+        let mut state = stored.partition(task.partition);
+        let slots = look_up_encoded(&mut state, removals.keys().map(Vec::as_slice))?;
+        slots.into_iter().zip(removals.values()).for_each(|(slot, rank)| state.put(slot, Some((rank.0, batch_ms))));
+        if sweeps {
+            state.visit_all(|row| {
+                if row.get().is_some_and(|(_, at_ms)| at_ms + REMOVAL_MS < batch_ms) {
+                    row.put(None);
+                }
+                Ok::<_, Error>(())
+            })?;
+        }
+        task.stage(StagedState {
+            state,
+            times: None,
+            timers: None,
+            once: ComputeOnce::begin(&Arc::default(), "removals")?,
+        });
+        Ok(())
+    }
+}
+
+/// The rank and the batch time of each key's last removal.
+pub(super) struct StoredRemovals(pub(super) Arc<Stateful<(u64, u64)>>);
+
+impl AnyOperator for StoredRemovals {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn open(&self, store: &StateStore) -> Result<()> {
+        // Members of an older release may continue this state, and would refuse the table.
+        if Rules::of_batch() >= Rules::Third || self.0.is_in(store) { self.0.open(store) } else { Ok(()) }
+    }
+
+    fn close(&self) {
+        self.0.close();
+    }
+}

@@ -1,0 +1,167 @@
+//! Adds a keyed operator over event time to a graph, with its state and the origins of its watermark.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use millpond_connector::codec;
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::{Error, Result};
+use millpond_state::Operator;
+
+use super::EventStream;
+use super::inputs::{InputKind, Inputs, Origin};
+use super::keyed::{EventRdd, KeepLate, Noted, Paged};
+use super::late::{Late, Lates};
+use super::progress::Progress;
+use super::rules::{Holds, Rules};
+use crate::rdd::{Key, Rdd};
+use crate::stream::BatchRun;
+use crate::stream::state::{PageTable, Row, RowKey, Stateful};
+
+/// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
+pub(super) type Combine<T> =
+    Box<dyn Fn(Rdd<'static, T>, &Arc<str>, codec::KeyCodec, u64) -> Rdd<'static, T> + Send + Sync>;
+
+/// Returns the highest watermark of any partition before a batch.
+fn watermark_ms(noted: &Operator<Noted>) -> Result<u64> {
+    let mut highest_ms = None;
+    for partition in 0..noted.partitions() {
+        noted.partition(partition).visit_all(|row| {
+            highest_ms = highest_ms.max(row.get().and_then(|row| row.watermark_ms));
+            Ok::<_, Error>(())
+        })?;
+    }
+    Ok(highest_ms.unwrap_or(0))
+}
+
+fn keeps_lateness(operator: &Arc<str>) -> bool {
+    Doubts::here().at(operator.clone()).prevents(Doubt::CANCELLED_LATENESS)
+}
+
+impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
+    /// Makes the operators before the window `name` take the records that are up to `slack_ms` behind the watermark.
+    pub(super) fn allow_lateness(&mut self, name: &str, slack_ms: u64) {
+        for (operator, slack) in self.trail.slacks.iter().filter(|_| slack_ms > 0) {
+            slack.fetch_max(slack_ms, Ordering::Relaxed);
+            if keeps_lateness(operator) {
+                self.is_punctual = false;
+            } else {
+                let detail =
+                    format!("`{operator}` drops all records behind the watermark, although `{name}` allows lateness");
+                Doubts::here().at(operator.clone()).note(Doubt::CANCELLED_LATENESS, 1, detail);
+            }
+        }
+    }
+
+    /// Creates the stream of a named operator. Its results are at most `held_ms` older than the watermark.
+    pub(super) fn keyed<R: Rules<V>>(self, name: &str, rules: R, held_ms: u64) -> EventStream<'g, (K, R::Output)> {
+        self.keyed_with(name, rules, held_ms, None, Some)
+    }
+
+    /// Like [`keyed`](Self::keyed), for records that can be merged. `as_late` returns what `split_late` shows of a value.
+    pub(super) fn keyed_with<R: Rules<V>, L: Send + 'static>(
+        self,
+        name: &str,
+        rules: R,
+        held_ms: u64,
+        combine: Option<Combine<(K, (u64, V))>>,
+        as_late: fn(V) -> Option<L>,
+    ) -> EventStream<'g, (K, R::Output)> {
+        let EventStream { records, mut origins, in_silence, mut trail, is_punctual, .. } = self;
+        let graph = records.graph.clone();
+        let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
+        let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
+        graph.add_operator(ends.clone());
+        graph.add_operator(noted.clone());
+        let (lates, rules) = (Lates::of::<(K, L)>(name), Arc::new(rules));
+        let (of_records, settings) = (lates.clone(), rules.settings());
+        let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
+        if !is_punctual {
+            graph.with_parts(|parts| {
+                parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
+            });
+        }
+        let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
+        let progress = has_tasks.then(|| Progress::register(&graph, name));
+        let sources = origins.iter().filter(|origin| origin.is_source()).count();
+        let own =
+            Origin::reported(&graph, name, if has_tasks { InputKind::Operator } else { InputKind::Limit { sources } });
+        if !has_tasks {
+            origins.push(own.clone());
+        } else if !graph.is_elsewhere(&scope) {
+            // Tasks advance at different moments, so later operators follow this one, and not its inputs.
+            origins = vec![own.clone()];
+        }
+        let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
+        if let Some(combine) = combine {
+            let (node, noted, label) = (keyed.node(), noted.clone(), Arc::from(name));
+            // Equal keys under this codec are equal under that of the state.
+            let keys = codec::KeyCodec::of::<K>().with_exact_decimals();
+            keyed.node.replace(Arc::new(move |run: &Arc<BatchRun>| {
+                let records = node.rdd(run)?;
+                Ok(if run.is_missed {
+                    records
+                } else {
+                    combine(records, &label, keys, watermark_ms(&noted.operator()?)?)
+                })
+            }));
+        }
+        let slack_ms = Arc::<AtomicU64>::default();
+        trail.name = name.into();
+        if rules.holds() == Holds::Windows {
+            graph.accumulates(name);
+            trail.slacks.clear();
+        } else {
+            trail.slacks.push((name.into(), slack_ms.clone()));
+        }
+        let pages = Arc::<Paged<R::First, R::Second>>::default();
+        let of_batches = pages.clone();
+        let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
+            let late = of_records.of_batch::<(K, L)>(run)?.map(|records| -> KeepLate<(K, V)> {
+                let shown = move |Late { record: (key, value), time_ms, watermark_ms }| {
+                    Some(Late { record: (key, as_late(value)?), time_ms, watermark_ms })
+                };
+                Box::new(move |partition, late| records.set(partition, late.into_iter().filter_map(shown).collect()))
+            });
+            let slack_ms =
+                Some(slack_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0 && keeps_lateness(&of_records.operator));
+            Ok(EventRdd {
+                slack_ms: slack_ms.unwrap_or(0),
+                table_ms: rules.table_ms(run)?,
+                batch,
+                inputs: inputs(run)?,
+                has_tasks,
+                progress: progress.as_ref().filter(|_| !run.is_missed).map(|state| state.operator()).transpose()?,
+                own: (own.source.reading)(run)?,
+                ends: ends.operator()?,
+                noted: noted.operator()?,
+                late,
+                lates: of_records.clone(),
+                rules: rules.clone(),
+                pages: of_batches.clone(),
+            })
+        });
+        if let Some(types) = results.operator.as_ref().and_then(|operator| operator.stored_types()) {
+            types.set_parts(R::parts());
+            let mut used = R::pages().into_iter().map(|parts| Some(types.followed_at(parts)));
+            if let Some(types) = used.next() {
+                graph.add_operator(pages.0.get_or_init(|| PageTable::overflow(name, types)).clone());
+            }
+            if let Some(types) = used.next() {
+                graph.add_operator(
+                    pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types)).clone(),
+                );
+            }
+        }
+        graph.add_parameter(&results.label, R::KIND, &settings);
+        let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
+        EventStream {
+            records: results.in_scope(scope),
+            origins,
+            in_silence,
+            trail,
+            is_punctual: true,
+            lates: Some(lates),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Which parts read a stream, and whether they take results that replace each other for new facts.
+
+use std::sync::Arc;
+
+use millpond_connector::doubt::{Doubt, Doubts};
+
+use super::{AnyOperator, DStream, Graph, GraphParts, INHERITED, PartInfo};
+
+#[derive(Default)]
+pub(super) struct Replacements {
+    /// The streams in which a record replaces the last one of its key, as [`GraphParts::readers_of`] takes them.
+    streams: Vec<Arc<str>>,
+    accumulating: Vec<String>,
+    /// The tables whose input may have got new keys.
+    pub(super) rekeyed: Vec<String>,
+}
+
+impl GraphParts {
+    /// Returns the first sinks and operators with state behind a stream.
+    ///
+    /// `stream` is the name that it has as its upstream. Its address counts, which tells the streams of one table apart.
+    pub(super) fn readers_of(&self, stream: &Arc<str>) -> Vec<&PartInfo> {
+        let (mut streams, mut shuffles, mut readers) = (vec![stream], Vec::new(), Vec::new());
+        let is_shuffle =
+            |name: &&str| self.inboxes.iter().any(|inbox| inbox.name().strip_suffix(INHERITED) == Some(name));
+        for part in &self.named {
+            let reads = part.upstream.iter().any(|read| streams.iter().any(|stream| Arc::ptr_eq(read, stream)));
+            let passes_on = reads && ["operator", "map_async", "map_recorded"].contains(&&*part.kind);
+            match part.name.strip_suffix(".out").filter(is_shuffle) {
+                _ if passes_on || shuffles.contains(&&*part.name) => streams.push(&part.name),
+                _ if !reads => {}
+                Some(shuffle) => shuffles.push(shuffle),
+                None => readers.push(part),
+            }
+        }
+        readers
+    }
+
+    fn readers_of_replacements(&self) -> impl Iterator<Item = (&Arc<str>, &PartInfo)> {
+        self.replacements
+            .streams
+            .iter()
+            .flat_map(|stream| self.readers_of(stream).into_iter().map(move |part| (stream, part)))
+    }
+
+    pub(super) fn doubt_replacements(&self) {
+        for (stream, PartInfo { name, .. }) in self.readers_of_replacements() {
+            if self.replacements.accumulating.iter().any(|known| **known == **name) {
+                let detail = format!("`{name}` counts each result of `{stream}`, although it replaces an earlier one");
+                Doubts::here().at(name.clone()).note(Doubt::REPLACED_RESULTS, 1, detail);
+            }
+        }
+        for stream in self.fills.iter().map(|fill| &fill.stream) {
+            for PartInfo { name, .. } in self.readers_of(stream) {
+                if self.replacements.rekeyed.iter().any(|known| **known == **name)
+                    && self.fingerprint.join_of(name).is_none()
+                {
+                    let detail =
+                        format!("`{name}` gets the changes of different rows of `{stream}` in no particular order");
+                    Doubts::here().at(name.clone()).note(Doubt::UNORDERED_CHANGES, 1, detail);
+                }
+            }
+        }
+    }
+}
+
+impl Graph<'_> {
+    /// Notes that an operator takes each record for a new fact. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn accumulates(&self, name: &str) {
+        self.with_parts(|parts| parts.replacements.accumulating.push(name.to_owned()));
+    }
+
+    /// Returns the parts whose records replace each other. It is public for the test kit.
+    #[doc(hidden)]
+    pub fn readers_of_replacements(&self) -> Vec<String> {
+        self.with_parts(|parts| parts.readers_of_replacements().map(|(_, part)| part.name.to_string()).collect())
+    }
+}
+
+impl<T> DStream<'_, T> {
+    /// Notes that each record replaces the last one of its key.
+    pub(super) fn replacing(self) -> Self {
+        self.graph.with_parts(|parts| parts.replacements.streams.extend(self.upstream.iter().cloned()));
+        self
+    }
+}
