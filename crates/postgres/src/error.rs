@@ -41,7 +41,8 @@ fn text(error: &DbError) -> String {
 fn advice(code: &SqlState) -> &'static str {
     match code {
         code if *code == SqlState::UNIQUE_VIOLATION => {
-            "To replace rows that exist, name the columns of the constraint with upsert()"
+            "To replace rows that exist, name the columns of the constraint with upsert(). If rows swap the values of \
+             another constraint, declare that DEFERRABLE INITIALLY DEFERRED"
         }
         code if *code == SqlState::INVALID_COLUMN_REFERENCE => {
             "upsert() needs a primary key or a unique index on exactly its columns"

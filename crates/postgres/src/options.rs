@@ -17,6 +17,8 @@ pub(crate) struct Options {
     pub(crate) columns: Vec<String>,
     pub(crate) optional_columns: Vec<String>,
     pub(crate) upsert: Option<Vec<String>>,
+    /// The records are the keys and rows of a table.
+    pub(crate) is_mirror: bool,
     pub(crate) cursor_table: String,
     pub(crate) server_timeout: Duration,
     pub(crate) statement_timeout: Duration,
@@ -31,6 +33,7 @@ impl Options {
             columns: Vec::new(),
             optional_columns: Vec::new(),
             upsert: None,
+            is_mirror: false,
             cursor_table: "millpond_cursors".into(),
             server_timeout: Duration::from_secs(5 * 60),
             statement_timeout: Duration::from_secs(60),

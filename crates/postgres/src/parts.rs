@@ -7,6 +7,8 @@ use crate::rows::note::layout;
 use crate::table::Column;
 use crate::values::Form;
 
+type Field = (String, Option<usize>);
+
 /// A part of a record. Numbers are those of the row's values; a missing part has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Part {
@@ -18,7 +20,7 @@ pub(crate) enum Part {
     Value(Option<usize>),
     /// Seconds and nanoseconds, which fill an `interval`, or two other columns.
     Delta(Option<usize>),
-    Fields(Vec<(String, Option<usize>)>),
+    Fields(Vec<Field>),
     Tuple(Vec<Part>),
 }
 
@@ -56,6 +58,20 @@ impl Part {
             }
             _ => return None,
         })
+    }
+
+    /// Returns the values with a name, and those without.
+    pub(crate) fn fields_and_values(&self) -> (Vec<Field>, Vec<Option<usize>>) {
+        let (mut parts, mut fields, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        self.flatten(&Part::Unknown, &[], &mut parts);
+        for part in parts {
+            match part {
+                Part::Fields(named) => fields.extend(named.iter().cloned()),
+                Part::Value(at) => values.push(*at),
+                _ => values.push(None),
+            }
+        }
+        (fields, values)
     }
 
     /// Adds what `record` shows of its type, without its values.
@@ -121,6 +137,8 @@ pub(crate) struct Target {
     pub(crate) doubtful: Vec<usize>,
     /// The unknown part cannot be one value, because no column is left for it.
     pub(crate) lacks_struct: bool,
+    /// The rows with these keys are deleted.
+    pub(crate) is_removal: bool,
 }
 
 /// How records with the same parts become rows.
@@ -141,10 +159,11 @@ impl Plan {
         let find = |name: &String| position(columns, table, name);
         let fields = parts.iter().flat_map(|part| if let Part::Fields(fields) = part { &fields[..] } else { &[] });
         let named: Vec<usize> = fields.map(|(name, _)| find(name)).collect::<Result<_, _>>()?;
-        let chosen: Vec<usize> = match options.columns.is_empty() {
+        let mut chosen: Vec<usize> = match options.columns.is_empty() {
             true => (0..columns.len()).filter(|at| !columns[*at].is_generated && !columns[*at].is_optional).collect(),
             false => options.columns.iter().map(find).collect::<Result<_, _>>()?,
         };
+        chosen.retain(|at| !(options.is_mirror && named.contains(at)));
         let is_interval = |at: &usize| columns[*at].form == Form::Interval;
         let width = |part: &&Part| match part {
             Part::Delta(_) if !chosen.iter().any(is_interval) => 2,
@@ -189,6 +208,10 @@ impl Plan {
                 plan.fill(*next.next().ok_or_else(too_many)?, source, columns, table)?;
             }
         }
+        // A row of a mirror can lose a field.
+        for at in next.filter(|at| options.is_mirror && !columns[**at].has_default) {
+            plan.fill(*at, Source::Null, columns, table)?;
+        }
         if unknown == 0 {
             return Ok(plan);
         }
@@ -213,6 +236,33 @@ impl Plan {
             plan.fill(at, Source::Null, columns, table)?;
         }
         Ok(plan)
+    }
+
+    /// Like `new`, for a record that removes its key.
+    pub(crate) fn of_removal(
+        record: &Part,
+        known: &Part,
+        columns: &[Column],
+        options: &Options,
+    ) -> Result<Plan, String> {
+        let whole = match record {
+            Part::Tuple(pair) => Plan::new(&pair[0], &Part::Unknown, columns, options)?,
+            _ => Plan::new(record, known, columns, options)?,
+        };
+        let places = whole.places_of_key(columns, options).ok_or_else(|| {
+            format!(
+                "a removed key lacks a column of the upsert into table {}. Write the table with mirror",
+                options.table
+            )
+        })?;
+        let (filled, sources) = places.into_iter().map(|at| (whole.target.filled[at], whole.sources[at])).unzip();
+        Ok(Plan { target: Target { filled, is_removal: true, ..Target::default() }, sources, is_assumed: false })
+    }
+
+    /// Returns where a written row has the columns of the upsert, if it has all.
+    pub(crate) fn places_of_key(&self, columns: &[Column], options: &Options) -> Option<Vec<usize>> {
+        let place = |name: &String| self.target.filled.iter().position(|at| columns[*at].name == *name);
+        options.upsert.iter().flatten().map(place).collect()
     }
 
     /// Returns the columns that get values of the record, in the order of the values.

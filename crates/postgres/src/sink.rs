@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::sink::{Cursor, Encode, EncodedSink, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use millpond_connector::sink::{
+    Cursor, Encode, EncodeRow, EncodedSink, Guarantee, Mirror, Records, Sink, SinkStart, SourcePositions,
+};
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use crate::group::{Group, Groups};
@@ -55,7 +57,7 @@ impl PostgresSink {
     /// index on exactly these columns.
     ///
     /// Of several rows with the same key in one batch, the last one counts. Columns that a record does not have keep their
-    /// values.
+    /// values. Directly after `updates()` of a table, or after `with_removals()`, a key with `None` deletes its row.
     ///
     /// ```
     /// use std::time::Duration;
@@ -140,6 +142,21 @@ where
 
     fn into_parts(self) -> (Self, Rows) {
         (self, Rows)
+    }
+}
+
+/// The key fills the columns of the primary key, or those of [`upsert`](PostgresSink::upsert), and fields of the row with their names must
+/// equal it. Values of the row that have no name fill the other columns from the left. Remaining columns without a default become null.
+impl<K: serde::Serialize, R: serde::Serialize> Mirror<K, R> for PostgresSink {
+    type Sink = Self;
+
+    fn into_mirror(mut self) -> Result<(Self, EncodeRow<K, R>)> {
+        self.options.is_mirror = true;
+        let encode: EncodeRow<K, R> = Box::new(|key, row, is_removed, out| {
+            out.is_removal = is_removed;
+            Rows.encode(&(key, row), out)
+        });
+        Ok((self, encode))
     }
 }
 

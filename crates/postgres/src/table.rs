@@ -7,12 +7,15 @@ use tokio_postgres::Statement;
 
 use crate::options::Options;
 use crate::parts::{Target, position};
+use crate::rivals::Rivals;
 use crate::session::Session;
 use crate::values::Form;
 use crate::waiting::Waiting;
 
 /// Rows are sent when this many bytes wait.
 const CHUNK_BYTES: usize = 1 << 20;
+/// The same if one row may have to make way for another, which only works within a statement.
+const RIVALS_BYTES: usize = 256 << 20;
 /// Column of a temporary table with the number of a row.
 const NUMBER: &str = "millpond_number";
 /// Lists the columns of a table. `types` has the type of a column, and those within its domains and arrays. Records bring the key
@@ -35,8 +38,14 @@ const TABLE: &str = "SELECT format('%I.%I', nspname, relname), row_security_acti
                      NOT has_any_column_privilege(c.oid, 'UPDATE') AS lacks_update, \
                      EXISTS (SELECT FROM pg_constraint, LATERAL (SELECT array_agg(attname::text) AS names FROM pg_attribute WHERE \
                      attrelid = conrelid AND attnum = ANY (conkey)) k WHERE conrelid = c.oid AND contype IN ('p', 'u') AND \
-                     condeferrable AND names @> $2 AND names <@ $2) AS is_deferrable \
+                     condeferrable AND names @> $2 AND names <@ $2) AS is_deferrable, \
+                     (SELECT count(*) > 1 FROM pg_index WHERE indrelid = c.oid AND (indisunique OR indisexclusion)) AS has_rivals, \
+                     relhastriggers AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND (tgtype & 8 = 8 OR NOT tgisinternal)) \
+                     OR relhasrules OR relkind <> 'r' OR NOT has_table_privilege(c.oid, 'DELETE') AS notices_deletion \
                      FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
+
+const PRIMARY_KEY: &str = "SELECT array_agg(attname::text ORDER BY array_position(conkey, attnum)) FROM pg_constraint JOIN pg_attribute \
+                           ON attrelid = conrelid AND attnum = ANY (conkey) WHERE conrelid = to_regclass($1) AND contype = 'p'";
 
 pub(crate) struct Table {
     /// The name of its sink. The last sink that prepares sends the rows of all.
@@ -45,6 +54,10 @@ pub(crate) struct Table {
     /// Schema and name, quoted.
     sql_name: String,
     is_staged: bool,
+    /// Rows of an upsert can be in each other's way, because the table has a second unique index.
+    has_rivals: bool,
+    /// A row cannot be deleted and inserted again without other effects.
+    notices_deletion: bool,
     columns: Vec<Column>,
     inserts: Vec<Insert>,
     waiting: Waiting,
@@ -87,6 +100,10 @@ impl Table {
     pub(crate) fn find(session: &Session, options: &Options, sink: &str) -> Result<Table> {
         let name = &options.table;
         let what = format!("cannot look up table {name}");
+        let mut options = options.clone();
+        if options.is_mirror && options.upsert.is_none() {
+            options.upsert = session.run(&what, session.client().query_one(PRIMARY_KEY, &[name]))?.get(0);
+        }
         let keys = options.upsert.as_deref().unwrap_or_default();
         let found = session.run(&what, session.client().query_opt(TABLE, &[name, &keys]))?;
         let Some(found) = found else {
@@ -114,6 +131,8 @@ impl Table {
             options: options.clone(),
             sql_name: found.get(0),
             is_staged: options.upsert.is_some() || found.get("refuses_copy"),
+            has_rivals: options.upsert.is_some() && found.get("has_rivals"),
+            notices_deletion: found.get("notices_deletion"),
             columns: rows.iter().map(column).collect(),
             inserts: Vec::new(),
             waiting: Waiting::default(),
@@ -140,6 +159,12 @@ impl Table {
             let sql = format!("EXPLAIN INSERT INTO {} DEFAULT VALUES", table.sql_name);
             session.execute(&format!("cannot write to table {name}"), &sql)?;
         }
+        if options.is_mirror {
+            session.execute(
+                &format!("cannot delete from table {name}"),
+                &format!("EXPLAIN DELETE FROM {}", table.sql_name),
+            )?;
+        }
         match table.obstacle(&found, keys) {
             Some(why) => Err(table.refuse(format!("cannot write to table {name}: {why}"))),
             None => Ok(table),
@@ -153,6 +178,10 @@ impl Table {
         let is_filled = |column: &&Column| column.is_not_null && !column.has_default || column.is_optional;
         let updates = !keys.is_empty() && others.iter().any(is_filled);
         let obstacles = [
+            (
+                self.options.is_mirror && keys.is_empty(),
+                "a mirror needs a primary key. Add one, or name a unique key with upsert()",
+            ),
             (found.get("lacks_policy"), "it has row security, and no policy lets this role insert. Create one"),
             (
                 self.is_staged && found.get("lacks_temporary"),
@@ -182,7 +211,7 @@ impl Table {
     /// Adds rows. Sends them if many wait.
     pub(crate) fn write(&mut self, session: &Session, records: &Records) -> Result<()> {
         for record in records.iter() {
-            if self.waiting.push(record) >= CHUNK_BYTES {
+            if self.waiting.push(record) >= if self.has_rivals { RIVALS_BYTES } else { CHUNK_BYTES } {
                 self.send(session)?;
             }
         }
@@ -269,6 +298,9 @@ impl Table {
         let insert = format!("INSERT INTO {table} ({all}) OVERRIDING SYSTEM VALUE");
         let (merge, doubt) = match &self.options.upsert {
             None => (format!("{insert} SELECT {all} FROM {staging} ORDER BY {NUMBER}"), None),
+            Some(_) if target.is_removal => {
+                (format!("DELETE FROM {table} WHERE ({all}) IN (SELECT {all} FROM {staging})"), None)
+            }
             Some(keys) => {
                 // `excluded` has the default of an optional column that is not filled.
                 let changed = self
@@ -285,10 +317,24 @@ impl Table {
                 };
                 let keys = list(keys.iter().map(String::as_str));
                 // In the order of the keys, so that two writers do not wait for each other.
-                let merge = format!(
+                let mut merge = format!(
                     "{insert} SELECT DISTINCT ON ({keys}) {all} FROM {staging} ORDER BY {keys}, {NUMBER} DESC ON \
                      CONFLICT ({keys}) DO {action}"
                 );
+                if self.has_rivals {
+                    let is_whole = self.columns.len() == columns.len() && !self.notices_deletion;
+                    let some =
+                        |columns: &str| format!("SELECT {columns} FROM {staging} WHERE ctid = ANY (millpond_rows)");
+                    merge = Rivals {
+                        all: merge,
+                        newest: format!(
+                            "SELECT DISTINCT ON ({keys}) ctid FROM {staging} ORDER BY {keys}, {NUMBER} DESC"
+                        ),
+                        upsert: format!("{insert} {} ON CONFLICT ({keys}) DO {action}", some(&all)),
+                        delete: is_whole.then(|| format!("DELETE FROM {table} WHERE ({keys}) IN ({})", some(&keys))),
+                    }
+                    .statement();
+                }
                 let doubtful = list(target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
                 let doubt = format!(
                     "SELECT count(*) FROM {table} JOIN {staging} USING ({keys}) WHERE num_nonnulls({doubtful}) > 0"

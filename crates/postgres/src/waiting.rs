@@ -1,11 +1,13 @@
 //! The rows that wait to be sent. They get their columns only then, because a later row may show what a `None` stands for.
 
-use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::RecordView;
 use millpond_connector::{Doubt, Error, Result};
 
+use crate::mirror::with_named_key;
 use crate::options::Options;
 use crate::parts::{Part, Plan, Source, Target};
 use crate::rows::{NULL, note};
@@ -16,6 +18,9 @@ use crate::values::{self, Form, Guesses};
 const WITHOUT_NAMES: &[u8] = &[0; 1600];
 /// Maximum number of different records whose assumed columns are checked later.
 const MOST_ASSUMED: usize = 1024;
+
+/// The input of one `COPY`.
+type Rows = (Target, Vec<u8>);
 
 #[derive(Default)]
 pub(crate) struct Waiting {
@@ -62,23 +67,24 @@ impl Waiting {
     }
 
     /// Removes all rows, and returns them for one `COPY` after the other.
-    pub(crate) fn take(
-        &mut self,
-        columns: &[Column],
-        options: &Options,
-        doubts: &Doubts,
-    ) -> Result<Vec<(Target, Vec<u8>)>> {
+    pub(crate) fn take(&mut self, columns: &[Column], options: &Options, doubts: &Doubts) -> Result<Vec<Rows>> {
         let runs = std::mem::take(&mut self.runs);
         self.clear();
-        let (mut numbers, mut records) = (HashMap::new(), Vec::new());
-        for Run { names, layout, .. } in &runs {
-            numbers.entry((names, layout)).or_insert_with(|| {
-                records.push(Part::of(names, layout));
-                records.len() - 1
-            });
+        let (mut numbers, mut records, mut twins) = (HashMap::new(), Vec::new(), Vec::new());
+        for Run { names, layout, rows, .. } in &runs {
+            if let Entry::Vacant(number) = numbers.entry((names, layout)) {
+                let of_removal = layout.strip_prefix(&[note::layout::REMOVAL]);
+                let record = Part::of(names, of_removal.unwrap_or(layout));
+                let (record, own) =
+                    with_named_key(record, of_removal.is_some(), options).map_err(Error::configuration)?;
+                twins.push(own);
+                number.insert(records.len());
+                records.push((record, of_removal.is_some() && options.upsert.is_some()));
+            }
+            twins[numbers[&(names, layout)]].check(rows, options).map_err(Error::configuration)?;
         }
         let mut known = self.known.clone();
-        records.iter().for_each(|record| known.learn(record));
+        records.iter().for_each(|(record, _)| known.learn(record));
         let has_moved = |(record, written): (&Part, &Vec<usize>)| {
             Plan::new(record, &known, columns, options).is_ok_and(|plan| plan.columns_of_values() != *written)
         };
@@ -90,7 +96,10 @@ impl Waiting {
             )));
         }
         self.known = known;
-        let plans = records.iter().map(|record| Plan::new(record, &self.known, columns, options));
+        let plans = records.iter().map(|(record, is_removal)| match is_removal {
+            true => Plan::of_removal(record, &self.known, columns, options),
+            false => Plan::new(record, &self.known, columns, options),
+        });
         let plans = plans.collect::<Result<Vec<_>, _>>().map_err(Error::configuration)?;
         let plan_of = |run: &Run| &plans[numbers[&(&run.names, &run.layout)]];
         let guessed = runs.iter().filter(|run| plan_of(run).is_assumed).flat_map(|run| &run.rows);
@@ -105,8 +114,8 @@ impl Waiting {
         )?;
         let assumed = records.into_iter().zip(&plans).filter(|(_, plan)| plan.is_assumed);
         let room = MOST_ASSUMED - self.assumed.len();
-        self.assumed.extend(assumed.take(room).map(|(record, plan)| (record, plan.columns_of_values())));
-        let mut copies: Vec<(Target, Vec<u8>)> = Vec::new();
+        self.assumed.extend(assumed.take(room).map(|((record, _), plan)| (record, plan.columns_of_values())));
+        let mut copies: Vec<Rows> = Vec::new();
         let mut guesses = vec![Guesses::default(); columns.len()];
         for run in &runs {
             let plan = plan_of(run);
@@ -119,8 +128,34 @@ impl Waiting {
             run.write(plan, &options.table, columns, &mut guesses, &mut copies[at].1).map_err(Error::configuration)?;
         }
         guesses.iter().zip(columns).try_for_each(|(guesses, column)| guesses.raise(doubts, &column.name))?;
-        Ok(copies)
+        if !plans.iter().any(|plan| plan.target.is_removal) {
+            return Ok(copies);
+        }
+        Ok(removals_first(copies, |target| {
+            plans.iter().find(|plan| plan.target == *target)?.places_of_key(columns, options)
+        }))
     }
+}
+
+/// Moves all removals to the front, where one statement takes them and frees their unique values. Drops the rows that they would remove.
+fn removals_first(copies: Vec<Rows>, places_of_key: impl Fn(&Target) -> Option<Vec<usize>>) -> Vec<Rows> {
+    let (mut removed, mut kept) = (HashSet::new(), Vec::new());
+    for (target, rows) in copies.iter().rev() {
+        let places = places_of_key(target).unwrap_or_default();
+        for row in rows.split_inclusive(|byte| *byte == b'\n').rev() {
+            let key =
+                Vec::from_iter(places.iter().map(|at| row[..row.len() - 1].split(|byte| *byte == b'\t').nth(*at)));
+            if !removed.contains(&key) {
+                kept.push((target, row));
+                removed.extend(target.is_removal.then_some(key));
+            }
+        }
+    }
+    kept.reverse();
+    kept.sort_by_key(|(target, _)| !target.is_removal);
+    let join =
+        |rows: &[(&Target, &[u8])]| (rows[0].0.clone(), rows.iter().flat_map(|(_, row)| *row).copied().collect());
+    kept.chunk_by(|(one, _), (other, _)| one == other).map(join).collect()
 }
 
 impl Run {
@@ -137,7 +172,10 @@ impl Run {
             matches!(source, Source::Value(_)) && column.form == Form::Plain && !column.is_array
         };
         let has_none = self.layout.contains(&note::layout::NONE);
-        if !has_none && targets().all(is_plain) {
+        // A mirror can leave values out, or have them in another order.
+        let values = self.names.iter().filter(|byte| **byte == 0).count();
+        let is_whole = self.layout.is_empty() || plan.sources.iter().copied().eq((0..values).map(Source::Value));
+        if !has_none && is_whole && targets().all(is_plain) {
             out.extend_from_slice(&self.rows);
             return Ok(());
         }

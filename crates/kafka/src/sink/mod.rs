@@ -7,6 +7,7 @@ mod group;
 mod join;
 mod librdkafka;
 mod lingering;
+mod mirror;
 mod needs;
 mod offsets;
 pub(crate) mod own_topic;

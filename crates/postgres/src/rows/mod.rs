@@ -60,7 +60,8 @@ impl Rows {
             return Err(Error::new(ErrorKind::Program, "cannot encode a record as a row: it has no fields"));
         }
         let names = row.is_named.then_some(&row.names[..]);
-        out.push_noted(names, &row.values, &[&row.layout, &[0], row.marks.as_flattened()]);
+        let removal = out.is_removal.then_some(layout::REMOVAL);
+        out.push_noted(names, &row.values, &[removal.as_slice(), &row.layout, &[0], row.marks.as_flattened()]);
         row.keep();
         Ok(())
     }

@@ -10,6 +10,8 @@ use millpond_connector::codec::traced_fields;
 
 /// The letters of a layout. Parentheses enclose a tuple, and braces the values of a struct or a map.
 pub(crate) mod layout {
+    /// Comes first if the record removes its key.
+    pub(crate) const REMOVAL: u8 = b'x';
     /// A value of the row.
     pub(crate) const VALUE: u8 = b'v';
     /// Two values of the row: the seconds and nanoseconds of a `TimeDelta`.
