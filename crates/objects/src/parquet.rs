@@ -35,11 +35,19 @@ pub struct Parquet<T> {
     pub(crate) declared: Option<Declared>,
     pub(crate) names: Vec<String>,
     pub(crate) types: ColumnTypes,
+    /// See [`Shape::key`].
+    pub(crate) key: Vec<String>,
 }
 
 impl<T> Parquet<T> {
     pub(crate) fn new() -> Self {
-        Parquet { encoder: OnceLock::new(), declared: None, names: Vec::new(), types: ColumnTypes::new() }
+        Parquet {
+            encoder: OnceLock::new(),
+            declared: None,
+            names: Vec::new(),
+            types: ColumnTypes::new(),
+            key: Vec::new(),
+        }
     }
 }
 
@@ -49,7 +57,7 @@ impl<T: DeserializeOwned> Parquet<T> {
     }
 
     pub(crate) fn shape(&self) -> Result<Shape> {
-        Shape::new(self.columns()?, &self.types)
+        Shape::new(self.columns()?, &self.types, &self.key)
     }
 
     /// Returns the description of the columns. Fails if a Parquet file cannot have them.
@@ -67,6 +75,7 @@ impl<T> Clone for Parquet<T> {
             declared: self.declared.clone(),
             names: self.names.clone(),
             types: self.types.clone(),
+            key: self.key.clone(),
             ..Parquet::new()
         }
     }
@@ -84,6 +93,9 @@ impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet
         match &self.declared {
             Some(declared) => declared.encode(record, &mut encoded)?,
             None => self.encoder.get_or_init(Encoder::default).encode(record, &mut encoded)?,
+        }
+        if !self.key.is_empty() {
+            encoded.insert(0, out.is_removal.into());
         }
         out.push(None, Some(&encoded));
         Ok(())

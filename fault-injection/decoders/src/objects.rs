@@ -11,7 +11,7 @@ pub(crate) mod table {
 
     use arrow_array::RecordBatch;
 
-    pub(crate) use self::layout::{DataFile, Definition, Layout, failed, malformed, unsupported};
+    pub(crate) use self::layout::{DataFile, Definition, Layout, LiveFiles, Replaced, failed, malformed, unsupported};
 
     pub(crate) fn now_ms() -> i64 {
         1_800_000_000_000

@@ -1,6 +1,6 @@
 //! The actions that this sink commits, as JSON.
 
-use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_ms_to_datetime, timestamp_us_to_datetime};
+use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_ms_to_datetime};
 use serde_json::{Value, json};
 
 use super::paths;
@@ -37,12 +37,11 @@ pub(super) fn add(file: &DataFile, partition_values: &Value, changes_data: bool)
     }})
 }
 
-/// Removes a file whose rows are in another one now.
-pub(super) fn remove(add: &Value) -> Value {
+pub(super) fn remove(add: &Value, changes_data: bool) -> Value {
     json!({"remove": {
         "path": add["path"],
         "deletionTimestamp": now_ms(),
-        "dataChange": false,
+        "dataChange": changes_data,
         "extendedFileMetadata": true,
         "partitionValues": add["partitionValues"],
         "size": add["size"],
@@ -73,17 +72,6 @@ pub(super) fn partition_values<'a>(
     layout: &'a Layout,
     partition: &'a Partition,
 ) -> impl Iterator<Item = (&'a str, Option<String>)> {
-    let text = |value: &Scalar<'_>| match value {
-        Scalar::Bool(value) => Some(value.to_string()),
-        Scalar::Int(value) => Some(value.to_string()),
-        Scalar::Long(value) => Some(value.to_string()),
-        Scalar::Timestamp(us) => Some(timestamp_us_to_datetime(*us)?.format("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()),
-        Scalar::LocalTimestamp(us) => Some(timestamp_us_to_datetime(*us)?.format("%Y-%m-%d %H:%M:%S%.6f").to_string()),
-        Scalar::Decimal(_) | Scalar::Bytes(_) => unreachable!("the start refuses such partition columns"),
-        Scalar::Date(days) => date32_to_datetime(*days).map(|time| time.date().to_string()),
-        // The protocol defines an empty value as null.
-        Scalar::Text(text) => (!text.is_empty()).then(|| text.to_string()),
-    };
     let names = layout.partition_by.iter().map(|(at, _)| layout.fields[*at].name().as_str());
-    names.zip(partition.iter().map(move |value| value.as_ref().and_then(text)))
+    names.zip(partition.iter().map(|value| value.as_ref().and_then(Scalar::partition_text)))
 }

@@ -3,18 +3,15 @@
 use std::sync::Arc;
 
 use arrow_schema::Schema;
-use bytes::Bytes;
-use millpond_connector::error::BoxError;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::Result;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use serde_json::{Value, json};
 
 use super::paths;
 use super::rows::{fields, value_at};
 use super::snapshot::Snapshot;
 use crate::files::ObjectFiles;
-use crate::table::data::NewFile;
+use crate::table::data::{NewFile, open, unreadable};
 use crate::table::failed;
 
 /// Number of actions that become columns together.
@@ -41,20 +38,6 @@ pub(super) fn write(snapshot: &Snapshot, version: u64) -> Result<()> {
     file.finish(&snapshot.files, paths::checkpoint(version), Vec::new())?;
     fail::fail_point!(crate::failpoint::TABLE_CHECKPOINT_WRITTEN);
     snapshot.files.overwrite(paths::LAST_CHECKPOINT, json!({"version": version, "size": actions.len()}).to_string())
-}
-
-/// Fetches a Parquet file of the table.
-pub(super) fn open(files: &ObjectFiles, path: &str) -> Result<ParquetRecordBatchReaderBuilder<Bytes>> {
-    let gone = || Error::new(ErrorKind::Retry, format!("another program has deleted {path}"));
-    let content = Bytes::from(files.read(path)?.ok_or_else(gone)?);
-    // Otherwise the types depend on the program that has written it.
-    let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-    ParquetRecordBatchReaderBuilder::try_new_with_options(content, options).map_err(|error| unreadable(path, error))
-}
-
-pub(super) fn unreadable(path: &str, error: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::Restore, format!("{path} is damaged, or compressed otherwise than with Snappy"))
-        .with_source(error)
 }
 
 /// Passes each action of a checkpoint to `apply`, with its kind.

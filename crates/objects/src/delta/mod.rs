@@ -18,8 +18,8 @@ mod upkeep;
 
 use std::time::Duration;
 
-use millpond_connector::Result;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
+use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ use self::snapshot::Snapshot;
 use self::upkeep::Upkeep;
 use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::{Commit, Definition, Layout, Log, Marks, now_ms};
+use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, now_ms, unsupported};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
 /// Appends a stream to a Delta table, exactly once. [`TableSink`] has the settings.
@@ -86,8 +86,8 @@ impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for Ta
         let Delta { files, compaction_files } = self.format.clone();
         let (definition, commit_interval) = (self.definition.clone(), self.commit_interval);
         let name = format!("Delta table {}", millpond_connector::files::FileStore::root(&files).display());
-        let open = move |_: &Shape| -> Result<Box<dyn Log>> {
-            let (snapshot, definition) = (Snapshot::new(files.separate(), false), definition.clone());
+        let open = move |shape: &Shape| -> Result<Box<dyn Log>> {
+            let (snapshot, definition) = (Snapshot::new(files.separate(), !shape.key.is_empty()), definition.clone());
             Ok(Box::new(DeltaLog { snapshot, definition, compaction_files, commit_interval, upkeep: None }))
         };
         self.build(name, Box::new(open))
@@ -129,14 +129,47 @@ impl Log for DeltaLog {
         paths::data_file(&self.snapshot.state.metadata, layout, partition)
     }
 
+    fn path_beside(&self, path: &str) -> Result<String> {
+        paths::beside(&self.snapshot.state.metadata, path)
+    }
+
+    fn live_files(&mut self) -> Result<LiveFiles> {
+        let state = &mut self.snapshot.state;
+        if !state.has_files {
+            let what =
+                "rows of an upsert are still staged. Start the earlier program once more, and stop it gracefully";
+            return Err(Error::new(ErrorKind::Restore, what));
+        }
+        if state.metadata["configuration"]["delta.appendOnly"]
+            .as_str()
+            .is_some_and(|on| on.eq_ignore_ascii_case("true"))
+        {
+            return Err(unsupported("`delta.appendOnly` with an upsert"));
+        }
+        // Only the upkeep needs them.
+        state.removed.clear();
+        if state.protocol["writerFeatures"]
+            .as_array()
+            .is_some_and(|features| features.contains(&json!("deletionVectors")))
+        {
+            return Err(unsupported("`deletionVectors` with an upsert"));
+        }
+        Ok(state.added.iter().map(|(path, add)| (path.clone(), add["partitionValues"].clone())).collect())
+    }
+
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
         let (layout, changes) = self.plan(commit.shape)?;
-        let mut all = vec![actions::commit_info("STREAMING UPDATE", true)];
+        let mut all = vec![actions::commit_info("STREAMING UPDATE", commit.replaced.is_empty())];
         all.extend(changes);
         let txn = |(id, version)| json!({"txn": {"appId": id, "version": version, "lastUpdated": now_ms()}});
         all.extend(commit.marks.named(commit.writer).map(txn));
         for file in commit.files {
             all.push(actions::add(file, &actions::partition_values(&layout, &file.partition).collect(), true));
+        }
+        for (path, rest) in commit.replaced {
+            let old = &self.snapshot.state.added[path];
+            all.push(actions::remove(old, true));
+            all.extend(rest.iter().map(|rest| actions::add(rest, &old["partitionValues"], true)));
         }
         let is_committed = self.snapshot.commit(&all)?;
         if let Some(upkeep) = &self.upkeep {

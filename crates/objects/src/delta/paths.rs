@@ -50,6 +50,15 @@ pub(super) fn in_family(family: &str) -> Result<String> {
     Ok(format!("{family}-{:032x}.parquet", random()?))
 }
 
+/// Returns a new path for a file with the columns and the partition of another one, which any program may have written.
+pub(super) fn beside(metadata: &Value, path: &str) -> Result<String> {
+    let (name, own) = (file_name(path), own_prefix(metadata));
+    if name.starts_with(&own) {
+        return in_family(family(path));
+    }
+    in_family(&format!("{}{own}{:016x}", &path[..path.len() - name.len()], xxh3_64(name.as_bytes())))
+}
+
 pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }

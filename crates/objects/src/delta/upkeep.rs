@@ -12,14 +12,14 @@ use millpond_connector::files::FileStore;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde_json::Value;
 
-use super::checkpoint::{self, unreadable};
+use super::checkpoint;
 use super::interval::DAY_MS;
 use super::protocol::{self, FILE_RETENTION, LOG_RETENTION, retention_ms};
 use super::replay::{self, State};
 use super::snapshot::Snapshot;
 use super::{actions, paths};
 use crate::files::ObjectFiles;
-use crate::table::data::{NewFile, check_exists};
+use crate::table::data::{NewFile, check_exists, open, unreadable};
 use crate::table::{UNCOMMITTED_LIMIT_MS, now_ms, race};
 
 /// Smaller files are joined.
@@ -161,7 +161,7 @@ impl Work {
             }
             let mut all = vec![actions::commit_info("OPTIMIZE", false)];
             for (group, add) in &joined {
-                all.extend(group.iter().map(|path| actions::remove(&added[path])).chain([add.clone()]));
+                all.extend(group.iter().map(|path| actions::remove(&added[path], false)).chain([add.clone()]));
             }
             Ok(self.snapshot.commit(&all)?.then_some(()))
         })?;
@@ -172,9 +172,9 @@ impl Work {
     fn join(&self, group: &[String]) -> Result<Value> {
         let Snapshot { files, state: State { added, .. }, .. } = &self.snapshot;
         files.check_cancelled()?;
-        let first = checkpoint::open(files, &group[0])?;
+        let first = open(files, &group[0])?;
         let mut joined = NewFile::new(first.schema().clone())?;
-        let opened = std::iter::once(Ok(first)).chain(group[1..].iter().map(|path| checkpoint::open(files, path)));
+        let opened = std::iter::once(Ok(first)).chain(group[1..].iter().map(|path| open(files, path)));
         for (path, file) in group.iter().zip(opened) {
             for rows in file?.build().map_err(|error| unreadable(path, error))? {
                 files.check_cancelled()?;

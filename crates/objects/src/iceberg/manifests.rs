@@ -16,7 +16,7 @@ use crate::files::ObjectFiles;
 use crate::table::scalar::{Scalar, Statistics};
 use crate::table::schema::elements;
 use crate::table::transform::{decimal_bytes, shortest_bytes};
-use crate::table::{DataFile, now_ms, random, unsupported};
+use crate::table::{DataFile, LiveFiles, Replaced, now_ms, random, unsupported};
 
 /// Default of `commit.manifest.min-count-to-merge`.
 const MERGE_MANIFESTS: u64 = 100;
@@ -55,12 +55,13 @@ pub(super) struct NewSnapshot<'a> {
 }
 
 impl<'a> NewSnapshot<'a> {
-    /// Writes the files of a snapshot that appends `data`. Returns the snapshot, and their paths.
+    /// Writes the files of a snapshot that appends `data` and replaces others. Returns the snapshot, and their paths.
     pub(super) fn write(
         files: &'a ObjectFiles,
         metadata: &'a Metadata,
         plan: &'a Plan,
         data: &[DataFile],
+        replaced: &Replaced,
     ) -> Result<(Value, Vec<String>)> {
         let (id, parent) = ((random()? >> 65) as i64, metadata.snapshot());
         let sequence = metadata.0["last-sequence-number"].as_i64().unwrap_or(0).saturating_add(1);
@@ -73,18 +74,18 @@ impl<'a> NewSnapshot<'a> {
             folder: metadata.folder("metadata")?,
             written: Vec::new(),
         };
-        let mut manifests = match parent {
-            Value::Null => Vec::new(),
-            _ => new.read(parent["manifest-list"].as_str().unwrap_or_default())?,
-        };
+        let mut manifests = manifests_of(files, metadata)?;
         for manifest in &mut manifests {
             // A list from before an upgrade to version 2 has neither content nor sequence numbers.
             for id in MANIFEST_SEQUENCE..=517 {
                 manifest.entry(id).or_insert(Number(0));
             }
         }
-        if !data.is_empty() {
-            let mut entries: Vec<Record> = data.iter().map(|file| new.entry(file)).collect();
+        let mut entries: Vec<Record> = data.iter().map(|file| new.entry(file)).collect();
+        if !replaced.is_empty() {
+            entries.extend(new.take_replaced(&mut manifests, replaced)?);
+        }
+        if !entries.is_empty() {
             entries.extend(new.take_small(&mut manifests)?);
             manifests.insert(0, new.write_manifest(&entries)?);
         }
@@ -101,7 +102,7 @@ impl<'a> NewSnapshot<'a> {
             // Catalogs refuse a history that goes back in time.
             "timestamp-ms": now_ms().max(metadata.0["last-updated-ms"].as_i64().unwrap_or(0)),
             "manifest-list": list,
-            "summary": summary(parent, data),
+            "summary": summary(parent, &entries),
             "schema-id": plan.schema["schema-id"],
         });
         if !parent.is_null() {
@@ -112,18 +113,6 @@ impl<'a> NewSnapshot<'a> {
 
     fn location_of(&self, path: &str) -> String {
         format!("{}/{path}", self.metadata.location())
-    }
-
-    fn read(&self, location: &str) -> Result<Vec<Record>> {
-        let url = url_of(location);
-        let path = url.strip_prefix(&url_of(&self.location_of("")));
-        let path = path.ok_or_else(|| unsupported(&format!("metadata outside of its location ({location})")))?;
-        // Its snapshot can have expired since the table was loaded.
-        let missing = || Error::new(ErrorKind::Retry, format!("{location} is missing. If this lasts, restore it"));
-        avro::read(&self.files.read(path)?.ok_or_else(missing)?).ok_or_else(|| {
-            let what = format!("{location} is damaged, or compressed otherwise than with Deflate or Snappy");
-            Error::new(ErrorKind::Restore, what)
-        })
     }
 
     /// Returns location and size of the new file.
@@ -155,18 +144,22 @@ impl<'a> NewSnapshot<'a> {
     }
 
     fn entry(&self, file: &DataFile) -> Record {
+        let values = file.partition.iter().map(|value| value.as_ref().map_or(Null, datum));
+        self.entry_in(file, self.partition_fields().map(|(id, _)| id).zip(values).collect())
+    }
+
+    fn entry_in(&self, file: &DataFile, partition: Record) -> Record {
         let map = |key: i64, value: &dyn Fn(&Statistics) -> Option<Datum>| {
             let pair = |column: &Statistics| Some([(key, Number(id_of(&column.field))), (key + 1, value(column)?)]);
             Array(file.statistics.iter().filter_map(pair).map(|pair| Datum::Record(pair.into())).collect())
         };
         let bound =
             |column: &Statistics, at: usize| Some(binary(&datum(&column.bounds()?[at]), column.field.data_type()));
-        let values = file.partition.iter().map(|value| value.as_ref().map_or(Null, datum));
         let data_file = Record::from([
             (134, Number(0)),
             (100, Bytes(self.location_of(&file.path).into())),
             (101, Bytes("PARQUET".into())),
-            (PARTITION, Datum::Record(self.partition_fields().map(|(id, _)| id).zip(values).collect())),
+            (PARTITION, Datum::Record(partition)),
             (ROWS, Number(file.rows)),
             (104, Number(file.bytes)),
             (109, map(119, &|_| Some(Number(file.rows)))),
@@ -181,6 +174,34 @@ impl<'a> NewSnapshot<'a> {
             .map(|(id, number)| (id, Number(number)))
             .chain([(DATA_FILE, Datum::Record(data_file))])
             .collect()
+    }
+
+    /// Removes the manifests with replaced files or without any, and returns the entries that take their place.
+    fn take_replaced(&self, manifests: &mut Vec<Record>, replaced: &Replaced) -> Result<Vec<Record>> {
+        let mut taken = Vec::new();
+        for manifest in std::mem::take(manifests) {
+            let entries = entries_of(self.files, self.metadata, &manifest)?;
+            if !entries.iter().any(|(path, _)| replaced.contains_key(path)) {
+                manifests.extend((!entries.is_empty()).then_some(manifest));
+                continue;
+            }
+            for (path, mut entry) in entries {
+                // Other programs let an entry inherit these numbers.
+                entry.retain(|_, value| *value != Null);
+                for (id, inherited) in [(1, 503), (SEQUENCE, MANIFEST_SEQUENCE), (FILE_SEQUENCE, MANIFEST_SEQUENCE)] {
+                    entry.entry(id).or_insert(Number(number(&manifest, inherited)));
+                }
+                entry.insert(STATUS, Number(EXISTING));
+                if let Some(rest) = replaced.get(&path) {
+                    entry.extend([(STATUS, Number(DELETED)), (1, Number(self.id))]);
+                    taken.extend(
+                        rest.iter().map(|rest| self.entry_in(rest, inner(inner(&entry, DATA_FILE), PARTITION).clone())),
+                    );
+                }
+                taken.push(entry);
+            }
+        }
+        Ok(taken)
     }
 
     /// Removes this sink's small manifests if there are many, and returns their entries. Otherwise each commit adds one for ever.
@@ -204,7 +225,9 @@ impl<'a> NewSnapshot<'a> {
         }
         manifests.retain(|manifest| own(manifest).is_none_or(|path| !paths.contains(&path)));
         for path in paths {
-            entries.extend(self.read(&path)?.into_iter().filter(|entry| number(entry, STATUS) != DELETED));
+            entries.extend(
+                read(self.files, self.metadata, &path)?.into_iter().filter(|entry| number(entry, STATUS) != DELETED),
+            );
         }
         entries.iter_mut().for_each(|entry| drop(entry.insert(STATUS, Number(EXISTING))));
         Ok(entries)
@@ -235,10 +258,10 @@ impl<'a> NewSnapshot<'a> {
             (503, self.id),
             (ADDED_FILES, with(ADDED).count() as i64),
             (EXISTING_FILES, with(EXISTING).count() as i64),
-            (506, 0),
+            (506, with(DELETED).count() as i64),
             (512, rows(ADDED)),
             (513, rows(EXISTING)),
-            (514, 0),
+            (514, rows(DELETED)),
         ];
         let partitions = self.partition_fields().map(|(id, field)| {
             let values = entries.iter().filter_map(|entry| inner(inner(entry, DATA_FILE), PARTITION).get(&id));
@@ -250,6 +273,53 @@ impl<'a> NewSnapshot<'a> {
         let others = [(MANIFEST_PATH, Bytes(location.into())), (507, Array(partitions.collect()))];
         Ok(numbers.into_iter().map(|(id, number)| (id, Number(number))).chain(others).collect())
     }
+}
+
+fn path_of(metadata: &Metadata, location: &str) -> Result<String> {
+    let path = url_of(location).strip_prefix(&url_of(&format!("{}/", metadata.location()))).map(str::to_owned);
+    path.ok_or_else(|| unsupported(&format!("data or metadata outside of its location ({location})")))
+}
+
+fn read(files: &ObjectFiles, metadata: &Metadata, location: &str) -> Result<Vec<Record>> {
+    // Its snapshot can have expired since the table was loaded.
+    let missing = || Error::new(ErrorKind::Retry, format!("{location} is missing. If this lasts, restore it"));
+    avro::read(&files.read(path_of(metadata, location)?)?.ok_or_else(missing)?).ok_or_else(|| {
+        let what = format!("{location} is damaged, or compressed otherwise than with Deflate or Snappy");
+        Error::new(ErrorKind::Restore, what)
+    })
+}
+
+fn manifests_of(files: &ObjectFiles, metadata: &Metadata) -> Result<Vec<Record>> {
+    match metadata.snapshot() {
+        Value::Null => Ok(Vec::new()),
+        snapshot => read(files, metadata, snapshot["manifest-list"].as_str().unwrap_or_default()),
+    }
+}
+
+/// Returns the entries of a manifest's current files, each after its path.
+fn entries_of(files: &ObjectFiles, metadata: &Metadata, manifest: &Record) -> Result<Vec<(String, Record)>> {
+    let entries = read(files, metadata, &text(manifest, MANIFEST_PATH))?
+        .into_iter()
+        .filter(|entry| number(entry, STATUS) != DELETED);
+    entries.map(|entry| Ok((path_of(metadata, &text(inner(&entry, DATA_FILE), 100))?, entry))).collect()
+}
+
+pub(super) fn live_files(files: &ObjectFiles, metadata: &Metadata) -> Result<LiveFiles> {
+    let mut live = LiveFiles::new();
+    for manifest in manifests_of(files, metadata)? {
+        let entries = entries_of(files, metadata, &manifest)?;
+        if !entries.is_empty()
+            && (number(&manifest, 517) != 0 || metadata.partition_spec()["spec-id"] != number(&manifest, SPEC_ID))
+        {
+            return Err(unsupported("delete files or an earlier partitioning with an upsert"));
+        }
+        live.extend(entries.into_iter().map(|(path, _)| (path, Value::Null)));
+    }
+    Ok(live)
+}
+
+fn text(record: &Record, id: i64) -> String {
+    if let Some(Bytes(text)) = record.get(&id) { String::from_utf8_lossy(text).into_owned() } else { String::new() }
 }
 
 fn number(record: &Record, id: i64) -> i64 {
@@ -282,21 +352,25 @@ fn binary(value: &Datum, data: &DataType) -> Datum {
     }
 }
 
-fn summary(parent: &Value, data: &[DataFile]) -> Value {
-    let mut summary = json!({"operation": "append", "engine-name": "Millpond"});
-    let sum = |of: fn(&DataFile) -> i64| data.iter().map(of).sum::<i64>();
-    let added =
-        [("data-files", sum(|_| 1)), ("records", sum(|file| file.rows)), ("files-size", sum(|file| file.bytes))];
-    for (name, added) in
-        added.into_iter().chain(["delete-files", "position-deletes", "equality-deletes"].map(|name| (name, 0)))
-    {
-        if added > 0 {
-            summary[format!("added-{name}")] = added.to_string().into();
+fn summary(parent: &Value, entries: &[Record]) -> Value {
+    let [added, removed] = [ADDED, DELETED].map(|status| {
+        let files = entries.iter().filter(|entry| number(entry, STATUS) == status).map(|entry| inner(entry, DATA_FILE));
+        let sum = |id| files.clone().map(|file| number(file, id)).fold(0, i64::saturating_add);
+        [files.clone().count() as i64, sum(ROWS), sum(104), 0, 0, 0]
+    });
+    let mut summary =
+        json!({"operation": if removed[0] > 0 { "overwrite" } else { "append" }, "engine-name": "Millpond"});
+    let names = ["data-files", "records", "files-size", "delete-files", "position-deletes", "equality-deletes"];
+    for ((name, added), removed) in names.into_iter().zip(added).zip(removed) {
+        for (how, amount) in [("added", added), (if name == "files-size" { "removed" } else { "deleted" }, removed)] {
+            if amount > 0 {
+                summary[format!("{how}-{name}")] = amount.to_string().into();
+            }
         }
         let total = format!("total-{name}");
         let before = parent["summary"][&total].as_str().and_then(|text| text.parse::<i64>().ok());
         if let Some(before) = before.or(parent.is_null().then_some(0)) {
-            summary[total] = before.saturating_add(added).to_string().into();
+            summary[total] = before.saturating_add(added).saturating_sub(removed).to_string().into();
         }
     }
     summary

@@ -29,7 +29,7 @@ use self::manifests::NewSnapshot;
 use self::metadata::Metadata;
 use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::{Commit, Definition, Layout, Log, Marks, random};
+use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, random};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
 /// Appends a stream to an Iceberg table in a REST catalog, exactly once. [`TableSink`] has the settings.
@@ -138,6 +138,14 @@ impl Log for IcebergLog {
     }
 
     fn new_path(&self, _: &Layout, _: &Partition) -> Result<String> {
+        self.path_beside("")
+    }
+
+    fn live_files(&mut self) -> Result<LiveFiles> {
+        manifests::live_files(&self.files, &self.metadata)
+    }
+
+    fn path_beside(&self, _: &str) -> Result<String> {
         Ok(format!("{}millpond-{:032x}.parquet", self.metadata.folder("data")?, random()?))
     }
 
@@ -150,7 +158,8 @@ impl Log for IcebergLog {
             let kind = if commit.files.is_empty() { ErrorKind::Configuration } else { ErrorKind::Restore };
             raised.map_err(|refusal| Error::new(kind, refusal.to_string()))?;
         }
-        let (snapshot, written) = NewSnapshot::write(&self.files, &self.metadata, &plan, commit.files)?;
+        let (snapshot, written) =
+            NewSnapshot::write(&self.files, &self.metadata, &plan, commit.files, commit.replaced)?;
         let requirements = json!([
             {"type": "assert-table-uuid", "uuid": table["table-uuid"]},
             {"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": snapshot["parent-snapshot-id"]},

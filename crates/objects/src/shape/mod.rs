@@ -14,6 +14,7 @@ use millpond_columns::{Columns, ColumnsBuilder};
 use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use self::convert::{Conversion, collected};
 pub(crate) use self::uuids::{UUID, uuid_mark};
@@ -55,28 +56,46 @@ pub(crate) struct Shape {
     /// The first value of each staged file. With it, another program can still append these records.
     description: Arc<[u8]>,
     pub(crate) fields: Fields,
+    /// The columns by which a row replaces another. If there are any, each record begins with a byte that is 1 for a removal.
+    pub(crate) key: Vec<String>,
 }
 
+/// The columns, their declared types, and the key if there is one.
+#[derive(Deserialize)]
+struct Description(String, ColumnTypes, #[serde(default)] Vec<String>);
+
 impl Shape {
-    pub(crate) fn new(columns: Columns, types: &ColumnTypes) -> Result<Self> {
+    pub(crate) fn new(columns: Columns, types: &ColumnTypes, key: &[String]) -> Result<Self> {
         let (schema, mut unused) = (columns.schema(), types.clone());
         let fields = schema.fields().iter().map(|field| in_table(field, field.name(), &mut unused));
-        let fields = fields.collect::<Result<_>>()?;
+        let fields: Fields = fields.collect::<Result<_>>()?;
         if let Some(name) = unused.keys().next() {
             return Err(Error::configuration(format!("`column_type` names `{name}`, but there is no such column")));
         }
-        let description = serde_json::json!([String::from_utf8_lossy(&columns.description()), types]).to_string();
-        Ok(Shape { columns, description: description.as_bytes().into(), fields })
+        let is_plain = |(_, field): (_, &FieldRef)| !field.data_type().is_nested() && !field.data_type().is_floating();
+        if let Some(name) = key.iter().find(|name| !fields.find(name).is_some_and(is_plain)) {
+            return Err(Error::configuration(format!(
+                "`upsert` names `{name}`, which must be a column, and neither nested nor a float"
+            )));
+        }
+        let mut description = vec![json!(String::from_utf8_lossy(&columns.description())), json!(types)];
+        description.extend((!key.is_empty()).then(|| json!(key)));
+        Ok(Shape { columns, description: json!(description).to_string().as_bytes().into(), fields, key: key.to_vec() })
     }
 
     pub(crate) fn from_description(description: &[u8]) -> Result<Self> {
-        let (columns, types): (String, ColumnTypes) = serde_json::from_slice(description)
+        let Description(columns, types, key) = serde_json::from_slice(description)
             .map_err(|error| Error::new(ErrorKind::Restore, "staged rows are damaged").with_source(error))?;
-        Shape::new(Columns::from_description(columns.as_bytes())?, &types)
+        Shape::new(Columns::from_description(columns.as_bytes())?, &types, &key)
     }
 
     pub(crate) fn description(&self) -> Arc<[u8]> {
         Arc::clone(&self.description)
+    }
+
+    /// Returns whether a staged record is a removal, and its row.
+    pub(crate) fn split<'r>(&self, record: &'r [u8]) -> (bool, &'r [u8]) {
+        record.split_first().filter(|_| !self.key.is_empty()).map_or((false, record), |(flag, row)| (*flag == 1, row))
     }
 
     /// Refuses a value that does not fit its column. After its batch is committed, it would block all later rows.
@@ -86,12 +105,13 @@ impl Shape {
         if self.columns.schema().fields().iter().zip(fields).all(is_same)
             && self.fields.iter().zip(fields).all(is_same)
             && non_empty.is_empty()
+            && self.key.is_empty()
             && named(records).next().is_none()
         {
             return Ok(());
         }
         let mut rows = Rows { is_committed: false, ..self.rows(fields)? };
-        let pushed = records.iter().try_for_each(|record| rows.push(record.value().unwrap_or_default()));
+        let pushed = records.iter().try_for_each(|record| rows.push(self.split(record.value().unwrap_or_default()).1));
         let checked = pushed.and_then(|()| rows.finish());
         let rows = checked.map_err(|error| error.context("a value does not fit its column"))?;
         for at in non_empty {

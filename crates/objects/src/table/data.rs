@@ -5,10 +5,13 @@ use std::path::Path;
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
+use bytes::Bytes;
 use millpond_connector::files::FileStore;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 
+use super::keys::Keys;
 use super::scalar::{Partition, Statistics, split};
 use super::{DataFile, Layout, Log, failed};
 use crate::files::ObjectFiles;
@@ -84,33 +87,70 @@ impl Buffer<'_> {
     }
 }
 
-/// Writes the records of staged files that have the same shape.
+pub(super) type Staged<'a> = &'a mut dyn Iterator<Item = Result<Vec<u8>>>;
+
+/// Writes the records of staged files that have the same shape. Also returns the keys whose rows they replace.
 pub(super) fn write(
     log: &dyn Log,
     shape: &Shape,
     layout: &Layout,
-    staged: &mut dyn Iterator<Item = Result<Vec<u8>>>,
-) -> Result<Vec<DataFile>> {
+    staged: Staged<'_>,
+) -> Result<(Vec<DataFile>, Keys)> {
     let mut buffer = Buffer { log, layout, partitions: BTreeMap::new(), bytes: 0, written: Vec::new() };
-    let (mut rows, mut bytes) = (shape.rows(&layout.fields)?, 0);
+    let (mut keys, mut all) = (Keys::new(shape, layout), Vec::new());
+    read(shape, layout, staged, |rows, removals| {
+        if shape.key.is_empty() {
+            return buffer.add(&rows);
+        }
+        all.push((rows, removals));
+        Ok(())
+    })?;
+    for (rows, removals) in all.into_iter().rev() {
+        buffer.add(&keys.add_earlier(&rows, &removals)?)?;
+    }
+    buffer.flush()?;
+    Ok((buffer.written, keys))
+}
+
+/// Passes the records on as columns, with a flag for each that is set for a removal.
+fn read(
+    shape: &Shape,
+    layout: &Layout,
+    staged: Staged<'_>,
+    mut each: impl FnMut(RecordBatch, Vec<bool>) -> Result<()>,
+) -> Result<()> {
+    let (mut rows, mut removals, mut bytes) = (shape.rows(&layout.fields)?, Vec::new(), 0);
     for file in staged {
-        for record in frames(&file?).skip(1) {
+        for (is_removal, record) in frames(&file?).skip(1).map(|record| shape.split(record)) {
             rows.push(record)?;
+            removals.push(is_removal);
             // A small number takes one byte in a record, and eight in a column.
             bytes += record.len() + 8 * layout.fields.len();
             if bytes >= COLUMNS_BYTES {
-                buffer.add(&rows.finish()?)?;
+                each(rows.finish()?, std::mem::take(&mut removals))?;
                 bytes = 0;
             }
         }
     }
-    buffer.add(&rows.finish()?)?;
-    buffer.flush()?;
-    Ok(buffer.written)
+    each(rows.finish()?, removals)
 }
 
 /// Fails if a cleanup with a short retention has deleted a file that is about to be committed.
 pub(crate) fn check_exists(files: &ObjectFiles, path: &str) -> Result<()> {
     let gone = || Error::new(ErrorKind::Retry, format!("another program has deleted {path} before its commit"));
     files.open(Path::new(path), 0..0)?.map(drop).ok_or_else(gone)
+}
+
+/// Fetches a Parquet file of the table.
+pub(crate) fn open(files: &ObjectFiles, path: &str) -> Result<ParquetRecordBatchReaderBuilder<Bytes>> {
+    let gone = || Error::new(ErrorKind::Retry, format!("another program has deleted {path}"));
+    let content = Bytes::from(files.read(path)?.ok_or_else(gone)?);
+    // Otherwise the types depend on the program that has written it.
+    let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+    ParquetRecordBatchReaderBuilder::try_new_with_options(content, options).map_err(|error| unreadable(path, error))
+}
+
+pub(crate) fn unreadable(path: &str, error: impl Into<BoxError>) -> Error {
+    Error::new(ErrorKind::Restore, format!("{path} is damaged, or compressed otherwise than with Snappy or Zstandard"))
+        .with_source(error)
 }

@@ -38,6 +38,12 @@ pub(crate) struct DataFile {
     pub(crate) statistics: Vec<Statistics>,
 }
 
+/// The paths of a table's data files, each with the texts of the partition columns that the file lacks, as a JSON object.
+pub(crate) type LiveFiles = BTreeMap<String, serde_json::Value>;
+
+/// The paths of the files that a commit removes, each with the file that has the rest of its rows, in the same partition.
+pub(crate) type Replaced = BTreeMap<String, Option<DataFile>>;
+
 pub(crate) fn unsupported(feature: &str) -> Error {
     Error::configuration(format!(
         "the table uses {feature}, which this sink does not support. Write to a table without it"

@@ -4,24 +4,26 @@
 //! repeated shipment is recognized, and a replaced process is refused.
 //!
 //! - `sink` is what programs configure
-//! - `writer` fences, and appends each shipment once
+//! - `writer` fences, and appends each shipment once. `upsert` takes the rows out that have its `keys`
 //! - `schema` matches the columns of staged records with those of a table, and `layout` describes the result
 //! - `data` writes Parquet files, and `scalar` finds their statistics and, with `transform`, their partitions
 
 pub(crate) mod data;
+mod keys;
 mod layout;
 pub(crate) mod scalar;
 pub(crate) mod schema;
 pub(crate) mod sink;
 #[cfg_attr(not(feature = "iceberg"), allow(dead_code, reason = "Delta has only the identity"))]
 pub(crate) mod transform;
+mod upsert;
 pub(crate) mod writer;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millpond_connector::{Error, ErrorKind, Result};
 
-pub(crate) use self::layout::{DataFile, Definition, Layout, failed, malformed, unsupported};
+pub(crate) use self::layout::{DataFile, Definition, Layout, LiveFiles, Replaced, failed, malformed, unsupported};
 use self::scalar::Partition;
 use crate::files::ObjectFiles;
 use crate::shape::Shape;
@@ -61,6 +63,7 @@ pub(crate) struct Commit<'a> {
     /// The commit adds the columns that the table lacks.
     pub(crate) shape: &'a Shape,
     pub(crate) files: &'a [DataFile],
+    pub(crate) replaced: &'a Replaced,
 }
 
 /// A table format. All methods refer to the version that was read last.
@@ -78,6 +81,12 @@ pub(crate) trait Log: Send {
 
     /// Returns a path for a new data file.
     fn new_path(&self, layout: &Layout, partition: &Partition) -> Result<String>;
+
+    /// Returns a path for a file with some of the rows of another.
+    fn path_beside(&self, path: &str) -> Result<String>;
+
+    /// Fails if the table's rows cannot be replaced.
+    fn live_files(&mut self) -> Result<LiveFiles>;
 
     /// Writes the next version. Returns false if there is one already, which can be this one if an answer was lost.
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool>;

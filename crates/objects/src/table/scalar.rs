@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use arrow_array::cast::AsArray;
+use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_us_to_datetime};
 use arrow_array::types::{
     Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, Time64MicrosecondType,
     TimestampMicrosecondType,
@@ -18,7 +19,7 @@ use super::{Layout, failed};
 /// Longer texts are not recorded as bounds, because every reader loads all bounds.
 const BOUND_LIMIT_BYTES: usize = 64;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Scalar<'a> {
     Bool(bool),
     Int(i32),
@@ -38,7 +39,24 @@ pub(crate) enum Scalar<'a> {
 pub(crate) type Partition = Vec<Option<Scalar<'static>>>;
 
 impl Scalar<'_> {
-    fn into_owned(self) -> Scalar<'static> {
+    /// Returns the value as the log of a Delta table has it for a partition.
+    pub(crate) fn partition_text(&self) -> Option<String> {
+        match self {
+            Scalar::Bool(value) => Some(value.to_string()),
+            Scalar::Int(value) => Some(value.to_string()),
+            Scalar::Long(value) => Some(value.to_string()),
+            Scalar::Timestamp(us) => Some(timestamp_us_to_datetime(*us)?.format("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()),
+            Scalar::LocalTimestamp(us) => {
+                Some(timestamp_us_to_datetime(*us)?.format("%Y-%m-%d %H:%M:%S%.6f").to_string())
+            }
+            Scalar::Decimal(_) | Scalar::Bytes(_) => unreachable!("the start refuses such partition columns"),
+            Scalar::Date(days) => date32_to_datetime(*days).map(|time| time.date().to_string()),
+            // The protocol defines an empty value as null.
+            Scalar::Text(text) => (!text.is_empty()).then(|| text.to_string()),
+        }
+    }
+
+    pub(super) fn into_owned(self) -> Scalar<'static> {
         match self {
             Scalar::Bool(value) => Scalar::Bool(value),
             Scalar::Int(value) => Scalar::Int(value),
@@ -54,7 +72,7 @@ impl Scalar<'_> {
 }
 
 /// Returns the values of a column; none if it has another type than a [`Scalar`].
-fn scalars<'a>(column: &'a dyn Array) -> Vec<Option<Scalar<'a>>> {
+pub(super) fn scalars<'a>(column: &'a dyn Array) -> Vec<Option<Scalar<'a>>> {
     fn all<'a, T>(
         values: impl IntoIterator<Item = Option<T>>,
         of: impl Fn(T) -> Scalar<'a>,

@@ -4,9 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_columns::{Declared, FieldType};
+use millpond_connector::sink::{Encode, EncodeRow, EncodedSink, Mirror, ValueOnly};
+use millpond_connector::{Error, Result};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Definition;
+use super::keys::check_mirrored;
 use super::writer::{Open, Writer};
 use crate::shape::ColumnType;
 use crate::{ObjectSink, Parquet};
@@ -88,6 +92,22 @@ impl<T, F> TableSink<T, F> {
         self
     }
 
+    /// Replaces the row with the same values in these columns, instead of appending. A mirror needs those that have the key of its table.
+    ///
+    /// A commit rewrites each file that has one of its keys. To find those, the sink reads the table once after each start, and keeps
+    /// 8 bytes for each row in memory. No other program may add rows with these keys.
+    ///
+    /// ```
+    /// # use millpond::prelude::*;
+    /// # fn f(prices: millpond::MaterializedTable<'_, u64, (u64, i64)>) {
+    /// prices.mirror("copy", DeltaSink::to("s3://shop/prices").columns(["id", "cents"]).upsert(["id"]));
+    /// # }
+    /// ```
+    pub fn upsert<N: Into<String>>(mut self, key: impl IntoIterator<Item = N>) -> Self {
+        self.encoder.key = key.into_iter().map(Into::into).collect();
+        self
+    }
+
     /// Sets a property of a new table. An existing table keeps its properties.
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.definition.properties.insert(key.into(), value.into());
@@ -117,5 +137,27 @@ impl<T, F> TableSink<T, F> {
         let shape = self.encoder.shape();
         let sink = ObjectSink::table(Arc::new(Writer::new(name, shape, open)));
         (sink.object_interval(self.commit_interval).object_limit_bytes(self.commit_limit_bytes), self.encoder)
+    }
+}
+
+/// The rows are written without their keys, so they need fields for them, which [`upsert`](TableSink::upsert) names.
+impl<K: Serialize, T: Serialize + 'static, F> Mirror<K, T> for TableSink<T, F>
+where
+    Self: EncodedSink<T, ValueOnly, Sink = ObjectSink, Encoder = Parquet<T>>,
+    Parquet<T>: Encode<T, ValueOnly>,
+{
+    type Sink = ObjectSink;
+
+    fn into_mirror(self) -> Result<(ObjectSink, EncodeRow<K, T>)> {
+        if self.encoder.key.is_empty() {
+            return Err(Error::configuration("name the columns that have the key of a row with upsert()"));
+        }
+        let (sink, encoder) = self.into_parts();
+        let encode: EncodeRow<K, T> = Box::new(move |key, row, is_removed, out| {
+            check_mirrored(key, row, &encoder)?;
+            out.is_removal = is_removed;
+            encoder.encode(row, out)
+        });
+        Ok((sink, encode))
     }
 }

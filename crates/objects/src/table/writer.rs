@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond_connector::sink::{Records, SinkStart};
 use millpond_connector::{Error, ErrorKind, Result};
 
-use super::{Commit, DataFile, Layout, Log, Marks, UNCOMMITTED_LIMIT_MS, data, now_ms, race};
+use super::keys::Keys;
+use super::upsert::Index;
+use super::{Commit, DataFile, Layout, Log, Marks, Replaced, UNCOMMITTED_LIMIT_MS, data, now_ms, race};
 use crate::files::ObjectFiles;
 use crate::format::{Stage, Table};
 use crate::parquet::frames;
@@ -33,6 +35,7 @@ struct Fenced {
     marks: Marks,
     /// Kept after a failed commit, so that each attempt does not leave another copy in the store.
     written: Option<Written>,
+    index: Index,
 }
 
 struct Written {
@@ -41,6 +44,8 @@ struct Written {
     shape: Shape,
     layout: Layout,
     files: Vec<DataFile>,
+    keys: Keys,
+    replaced: Replaced,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -71,6 +76,9 @@ impl Writer {
         let marks = race(&log.files().clone(), || {
             log.refresh()?;
             *lock(&self.layout) = Some(log.layout(shape)?);
+            if !shape.key.is_empty() {
+                log.live_files()?;
+            }
             let before = log.marks(&writer);
             start.check_epoch(before.epoch)?;
             // Read after the table: the last owner may still commit, and it stages before it appends.
@@ -87,12 +95,14 @@ impl Writer {
             if let Some(outbox) = stage.outbox.filter(|_| marks.fence > known_fences) {
                 outbox.set_fences(marks.fence)?;
             }
-            Ok(log.commit(&Commit { writer: &writer, marks, shape, files: &[] })?.then_some(marks))
+            Ok(log
+                .commit(&Commit { writer: &writer, marks, shape, files: &[], replaced: &Replaced::new() })?
+                .then_some(marks))
         })?;
         if task == 0 {
             log.start_upkeep(&writer, marks.fence)?;
         }
-        Ok(Fenced { log, writer, marks, written: None })
+        Ok(Fenced { log, writer, marks, written: None, index: Index::default() })
     }
 }
 
@@ -154,14 +164,15 @@ impl Fenced {
             return Ok(());
         }
         let last_ms = *batches_ms.end();
-        let written = match self.written.take() {
+        let mut written = match self.written.take() {
             Some(written) if written.last_ms == last_ms && self.accepts(&written)? => written,
             _ => {
                 let Some(first) = staged.next().transpose()? else { return Ok(()) };
                 let (shape, began_ms) = (Shape::from_description(frames(&first).next().unwrap_or_default())?, now_ms());
                 let layout = self.layout(&shape)?;
-                let files = data::write(&*self.log, &shape, &layout, &mut std::iter::once(Ok(first)).chain(staged))?;
-                Written { last_ms, began_ms, shape, layout, files }
+                let (files, keys) =
+                    data::write(&*self.log, &shape, &layout, &mut std::iter::once(Ok(first)).chain(staged))?;
+                Written { last_ms, began_ms, shape, layout, files, keys, replaced: Replaced::new() }
             }
         };
         fail::fail_point!(crate::failpoint::TABLE_FILES_WRITTEN);
@@ -173,8 +184,15 @@ impl Fenced {
             if !self.accepts(&written)? {
                 return Err(Error::new(ErrorKind::Retry, "new files are out of date, and are written again"));
             }
+            self.index.replace(&mut *self.log, &written.layout, &written.keys, &mut written.replaced)?;
             let marks = Marks { batch_ms: last_ms, ..self.marks };
-            let commit = Commit { writer: &self.writer, marks, shape: &written.shape, files: &written.files };
+            let commit = Commit {
+                writer: &self.writer,
+                marks,
+                shape: &written.shape,
+                files: &written.files,
+                replaced: &written.replaced,
+            };
             Ok(self.log.commit(&commit)?.then_some(()))
         });
         self.written = committed.is_err().then_some(written);

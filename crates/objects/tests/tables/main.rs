@@ -11,5 +11,6 @@ mod iceberg;
 mod kills;
 mod partitions;
 mod support;
+mod upserts;
 mod values;
 mod writers;

@@ -185,9 +185,16 @@ pub(crate) struct Started<T> {
 impl<T: Serialize + DeserializeOwned + 'static> Started<T> {
     /// Commits a batch, one second after the last one.
     pub(crate) fn commit(&mut self, rows: &[T]) -> Result<()> {
+        self.change(rows, &[])
+    }
+
+    /// Like `commit`, and then removes some rows.
+    pub(crate) fn change(&mut self, rows: &[T], removed: &[T]) -> Result<()> {
         self.batch_ms += 1000;
         let (batch, mut records) = (BatchTime::from_ms(self.batch_ms), Records::new());
         rows.iter().try_for_each(|row| self.encoder.encode(row, &mut records))?;
+        records.is_removal = true;
+        removed.iter().try_for_each(|row| self.encoder.encode(row, &mut records))?;
         self.sink.begin(batch, &[])?;
         self.sink.write(batch, records)?;
         self.sink.prepare(&Cursor { deployment: [1; 16], run: [0; 16], batch, plans: 0, digest: 0, records: 0 })?;

@@ -75,7 +75,14 @@ pub(super) fn snapshots(bytes: &[u8]) {
     apache_avro::util::max_allocation_bytes(64 << 10);
     let Some((mut table, plan)) = planned(bytes) else { return };
     let (files, data) = (ObjectFiles::default(), input::files(&plan.layout, ""));
-    let write = |table: &Metadata| within(16 << 20, bytes, |_| NewSnapshot::write(&files, table, &plan, &data));
+    let write = |table: &Metadata| {
+        within(16 << 20, bytes, |_| {
+            let live = manifests::live_files(&files, table).unwrap_or_default();
+            let _ =
+                NewSnapshot::write(&files, table, &plan, &data, &live.into_keys().map(|path| (path, None)).collect());
+            NewSnapshot::write(&files, table, &plan, &data, &Default::default())
+        })
+    };
     let content = |path: &str| files.read(path).ok().flatten().expect("it was written");
     let read = |path: &str| avro::read(&content(path)).expect("the sink reads its manifests");
     let Some((first, paths)) = write(&table) else {
