@@ -17,4 +17,4 @@ pub use collecting::{Collected, CollectedRecord, CollectingSink, Collection};
 pub use deprecated::*;
 pub use kills::KillTest;
 pub use output::{Output, OutputBatches};
-pub use pond::{KeyValue, TestPond, json};
+pub use pond::{KeyValue, TestPond, compare_schedules, json};

@@ -2,6 +2,7 @@
 //! manually.
 
 mod results;
+mod schedules;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
+pub use self::schedules::compare_schedules;
 use crate::{Collection, ManualClock, OutputBatches};
 
 /// Maximum time to wait for a batch before the test fails.
