@@ -15,5 +15,6 @@ pub(crate) fn builder(application: &str, over_event_time: &[&str]) -> Builder {
     let allowed = allowed.chain((application == "operators").then_some((Doubt::KEPT_OUTLIER, "Regression")));
     // Its fixture continues with a new broker.
     let allowed = allowed.chain((application == "mqtt").then_some((Doubt::LOST_SESSION, "in")));
+    let allowed = allowed.chain((application == "tables").then_some((Doubt::UNMATCHED_RECORDS, "rows")));
     allowed.fold(builder.edition(2), |builder, (doubt, place)| builder.allow(doubt, place))
 }

@@ -20,6 +20,7 @@ mod connectors;
 mod coverage;
 #[path = "../edition.rs"]
 mod edition;
+mod groups;
 mod large_keys;
 mod newer;
 mod operators;

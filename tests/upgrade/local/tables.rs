@@ -49,7 +49,13 @@ fn run(pipeline: Pipeline, directory: &Path, first: u64, changes: [Change; 3], e
 }
 
 /// Three changes are in the fixture, and three follow it.
-pub(crate) fn continue_changes(name: &str, covers: &[&str], pipeline: Pipeline, output: [&str; 5], ending: Ending) {
+pub(crate) fn continue_changes<const N: usize>(
+    name: &str,
+    covers: &[&str],
+    pipeline: Pipeline,
+    output: [&str; N],
+    ending: Ending,
+) {
     let scenario = Scenario {
         name,
         covers,
