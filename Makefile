@@ -103,7 +103,7 @@ wheel: setup-prebuilt ## the Python package, into target/wheels
 
 # The programs are there when `make test` has run.
 python: setup-prebuilt+postgres+objects+files+mqtt ## the tests of the Python package, installed from a wheel; ARGS go to pytest
-	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --bin priced_orders --example word_count
+	$(LINT) $(CARGO) build --workspace --all-features --bin foreign_victim --bin test_server --bin millpond --bin millpond-kafka --bin priced_orders --bin hourly_turnover --example word_count
 	$(LINT) scripts/test-python $(ARGS)
 
 test-pip-install: setup-prebuilt ## `pip install` from the git URL of this commit; ARGS="--config-settings profile=dev"
@@ -168,6 +168,9 @@ chaos-calls: ## a pipeline that looks up and charges over HTTP is killed, and lo
 
 chaos-python: ## Python's join of two Postgres tables into Delta is killed, and so are connectors in Python; KILLS=50
 	MILLPOND_KILLS=$(or $(KILLS),50) $(MAKE) python ARGS="tests/test_changes.py tests/test_own_connectors.py -k kills --timeout=3600"
+
+chaos-turnover: ## the gallery's service from Postgres to Postgres runs live, after downtime and through kills; KILLS=50
+	MILLPOND_KILLS=$(or $(KILLS),50) $(MAKE) python ARGS="tests/test_mirrors.py -k gallery --timeout=3600"
 
 chaos-tables: setup-prebuilt+objects ## pipelines that write Delta and Iceberg tables are killed; KILLS=300, SEED=1
 	MILLPOND_KILLS=$(or $(KILLS),300) $(if $(SEED),MILLPOND_SEED=$(SEED)) \
