@@ -2,7 +2,7 @@
 
 use millpond::datum::Token;
 use millpond::postgres::{AnyChange, ChangeKind, Columns, PostgresSource};
-use millpond::source::{RowEdit, TableEdit};
+use millpond::source::{RowEdit, Stamp, TableEdit};
 use millpond::{BoxError, Datum, Error, ErrorKind, Graph, Result};
 use pyo3::prelude::*;
 
@@ -71,11 +71,13 @@ fn or_none(text: Option<&str>) -> Datum {
 }
 
 /// Reads a result of `millpond.postgres.edits_of`.
-pub(crate) fn edit(record: Datum) -> Result<TableEdit<Datum, Datum>> {
-    let [kind, generation, key, row]: [Datum; 4] = parts(&record).try_into().map_err(|_| unknown("an edit"))?;
+pub(crate) fn edit(record: Datum) -> Result<(Stamp, TableEdit<Datum, Datum>)> {
+    let [kind, generation, key, row, time]: [Datum; 5] = parts(&record).try_into().map_err(|_| unknown("an edit"))?;
     let generation = generation.as_i64().unwrap_or(0) as u64;
+    let stamp =
+        Stamp { time_ms: time.as_i64().map(i64::unsigned_abs), partition: 0, is_copy: kind.as_str() == Some("copied") };
     let edit = match kind.as_str() {
-        Some("truncate" | "copy_finished") => return Ok(TableEdit::RemoveOlder(generation)),
+        Some("truncate" | "copy_finished") => return Ok((stamp, TableEdit::RemoveOlder(generation))),
         Some("delete" | "partial_insert") => RowEdit::Remove,
         Some("partial_update") => RowEdit::Patch(row.as_bytes().to_vec()),
         Some("copied" | "insert" | "update") if !row.is_null() => RowEdit::Put(row),
@@ -86,7 +88,7 @@ pub(crate) fn edit(record: Datum) -> Result<TableEdit<Datum, Datum>> {
             ));
         }
     };
-    Ok(TableEdit::Row { key: Datum::of(key)?, generation, edit })
+    Ok((stamp, TableEdit::Row { key: Datum::of(key)?, generation, edit }))
 }
 
 pub(crate) fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Option<Datum>, BoxError> {

@@ -4,13 +4,16 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::{self, ThreadId};
 
 use millpond::collections::{Collection, List, Map, SortedMap};
+use millpond::datum::Token;
 use millpond::{Datum, Error, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::guard::{self, Place};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
 use crate::convert::{self, Encoder};
+use crate::events::{Events, KeyedEvents};
 use crate::function::{Function, failed, or_fail, raised, result_of};
 use crate::gil::attach;
 use crate::graph::{self, Records, Stream, count};
@@ -171,9 +174,9 @@ pub(crate) fn lend(
 pub(crate) fn apply<'g>(operator: &str, input: Stream<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
     let (Stream::Keyed(Keyed::Any(pairs)), name) = (input, node.text("name")?) else { return Err(unknown(operator)) };
     Ok(match operator {
-        "count_distinct_by_key" => {
-            Stream::Keyed(Keyed::Any(with_access(pairs.count_distinct_by_key(&name), node)?.map_values(count)))
-        }
+        "count_distinct_by_key" => Stream::Keyed(Keyed::Any(
+            with_access(pairs.filter(is_counted(&name)).count_distinct_by_key(&name), node)?.map_values(count),
+        )),
         "count_window" => {
             let windows = with_access(pairs.count_window(&name, node.get("size")?, node.get("slide")?), node)?;
             Stream::Keyed(Keyed::Any(migrations::add(windows, node)?.map_values(|values| graph::list(&values))))
@@ -189,11 +192,46 @@ pub(crate) fn apply<'g>(operator: &str, input: Stream<'g>, node: &Arguments<'_>)
 fn mapped<'g, C: Collection + Entries>(pairs: Pairs<'g, Datum>, node: &Arguments<'_>) -> Result<Records<'g>> {
     let function = node.function("function")?;
     let results = pairs.map_with_collection(&node.text("name")?, move |time, key, value, collection: &mut C| {
-        graph::parts(&or_fail(lend(
-            collection,
-            &function,
-            &[("key", key), ("value", &value), ("", &count(time.as_ms()))],
-        )))
+        results_of(&function, time.as_ms(), key, &value, collection)
     });
     with_access(results, node)
+}
+
+fn results_of(
+    function: &Function,
+    time_ms: u64,
+    key: &Datum,
+    value: &Datum,
+    entries: &mut (dyn Entries + 'static),
+) -> Vec<Datum> {
+    graph::parts(&or_fail(lend(entries, function, &[("key", key), ("value", value), ("", &count(time_ms))])))
+}
+
+pub(crate) fn of_events<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Events<'g>> {
+    match node.text("kind")?.as_str() {
+        "Map" => migrations::migrated::<Pair, _>(in_order::<HashedPairs>(pairs, node)?, node),
+        "SortedMap" => migrations::migrated::<Pair, _>(in_order::<SortedPairs>(pairs, node)?, node),
+        _ => migrations::migrated::<Datum, _>(in_order::<List<Datum>>(pairs, node)?, node),
+    }
+}
+
+fn in_order<'g, C: Collection + Entries>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Events<'g>> {
+    let function = node.function("function")?;
+    Ok(pairs.map_with_collection(&node.text("name")?, move |time_ms, key, value, collection: &mut C| {
+        results_of(&function, time_ms, key, &value, collection)
+    }))
+}
+
+/// Returns whether a distinct count takes a pair, whose value is a result of `millpond._distinct.distinct`.
+pub(crate) fn is_counted(name: &str) -> impl Fn(&Pair) -> bool + use<> {
+    let name = name.to_owned();
+    move |(_, value)| {
+        if !matches!(value.reader().token(), Ok(Token::Bytes([1]))) {
+            return true;
+        }
+        let doubts = Doubts::here().at(&*name);
+        let counts = !doubts.prevents(Doubt::DISTINCT_NONE);
+        doubts.note(Doubt::DISTINCT_NONE, counts.into(), "None counts as one of the different values");
+        counts
+    }
 }

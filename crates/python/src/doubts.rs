@@ -38,7 +38,8 @@ fn of_part(doubts: &Doubts, part: Option<&str>) -> Doubts {
 
 /// Returns the doubts of a node with a name, while the pipeline is described.
 pub(crate) fn of_node(node: &Arguments<'_>) -> Result<Doubts> {
-    Ok(Doubts::here().at(node.text("name")?))
+    // A join by time has no name of its own.
+    Ok(Doubts::here().at(node.optional("joined")?.map_or_else(|| node.text("name"), Ok)?))
 }
 
 /// Runs `work`, and returns its doubts instead of raising them.

@@ -1,23 +1,23 @@
 //! Operators over event time. Their keys can be of any type.
 
 use millpond::datum::Token;
-use millpond::event::{EventStream, Late, Period, Revision, Side, Timing, Watermarks, Window, Windowed};
+use millpond::event::{EventStream, Late, Period, Revised, Revision, Side, Timing, Watermarks, Window, Windowed};
 use millpond::{Datum, Result};
 
 use crate::arguments::{Arguments, unknown};
 use crate::function::or_fail;
 use crate::graph::{self, Records, Stream, Streams, compose, count};
-use crate::keyed;
 use crate::keys;
 use crate::migrations::{Waiting, migrated};
 use crate::reducer::Reducer;
+use crate::{collections, keyed, outside};
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
 const REVISION: Token<'_> = Token::Record("millpond.events:Revision\0value\0timing\0replaces");
 const LATE: Token<'_> = Token::Record("millpond.events:Late\0record\0time_ms\0watermark_ms");
 
-type Events<'g> = EventStream<'g, Datum>;
-type KeyedEvents<'g> = EventStream<'g, (Datum, Datum)>;
+pub(crate) type Events<'g> = EventStream<'g, Datum>;
+pub(crate) type KeyedEvents<'g> = EventStream<'g, (Datum, Datum)>;
 
 /// Python has made each record a pair of its time and itself.
 pub(crate) fn begin<'g>(timed: Records<'g>, node: &Arguments<'_>) -> Result<Stream<'g>> {
@@ -69,7 +69,7 @@ pub(crate) fn apply<'g>(
             // Python has made each record a pair of its id and itself.
             let once = by_key(input)?.drop_duplicates_within(&name()?, |(id, _)| id.clone(), node.duration("length")?);
             Stream::Events(
-                late.split(migrated::<Datum, _>(once, node)?, |(_, record): (Datum, Datum)| record)
+                late.split(migrated::<Datum, _>(once, node)?, |(_, (_, record)): (Datum, (Datum, Datum))| record)
                     .map(|(_, record)| record),
             )
         }
@@ -93,12 +93,38 @@ pub(crate) fn apply<'g>(
                 by_key(input)?.map_values(Waiting).map_with_state(&name()?, move |time_ms, key, value, state| {
                     keyed::map_with_state(&function, time_ms, key, value.map(|Waiting(value)| value), state)
                 });
-            let results = migrated::<Waiting, _>(migrated::<Datum, _>(results, node)?, node)?;
-            Stream::Events(late.split(results, move |(key, Waiting(value))| pair((key, value))))
+            Stream::Events(late.split(with_records(results, node)?, move |(key, Waiting(value))| pair((key, value))))
         }
+        "named" => Stream::Events(whole(input)?.named(&name()?, "")),
+        "map_async" | "map_recorded" => Stream::Events(outside::look_up_events(operator, whole(input)?, node)?),
+        "join_by_time" => {
+            let Stream::Table(table) = streams.take(node, "other")? else { return Err(unknown(operator)) };
+            let (pairs, show) = (by_key(input)?.map_values(Waiting), move |(key, Waiting(value))| pair((key, value)));
+            Stream::KeyedEvents(match node.flag("keeps_left")? {
+                false => late
+                    .split(with_records(pairs.join_table(&table), node)?, show)
+                    .map_values(move |(Waiting(value), row)| pair((value, row))),
+                true => late
+                    .split(with_records(pairs.left_join_table(&table), node)?, show)
+                    .map_values(move |(Waiting(value), row)| pair((value, row.unwrap_or_default()))),
+            })
+        }
+        "collection" => Stream::Events(late.split(collections::of_events(by_key(input)?, node)?, pair)),
         "windows" | "groups" | "count_distinct" => Stream::Events(of_windows(operator, by_key(input)?, node, late)?),
         other => return Err(unknown(other)),
     })
+}
+
+/// Adds the migrations of an operator that stores waiting records besides other values.
+fn with_records<'g, T: Send + 'static>(
+    results: EventStream<'g, T>,
+    node: &Arguments<'_>,
+) -> Result<EventStream<'g, T>> {
+    migrated::<Waiting, _>(migrated::<Datum, _>(results, node)?, node)
+}
+
+fn revised<'g>(windows: Windowed<'g, Datum, Datum>, node: &Arguments<'_>) -> Result<Revised<'g, Datum, Datum>> {
+    node.set_flag(windows.allowed_lateness(node.duration("lateness")?), "early", Revised::early_results)
 }
 
 fn windows<'g>(pairs: KeyedEvents<'g>, node: &Arguments<'_>) -> Result<Windowed<'g, Datum, Datum>> {
@@ -115,6 +141,9 @@ fn of_windows<'g>(
     node: &Arguments<'_>,
     mut late: Lates<'_, 'g>,
 ) -> Result<Events<'g>> {
+    if operator == "count_distinct" {
+        pairs = pairs.filter(collections::is_counted(&node.text("name")?));
+    }
     // Except in sessions, the key becomes a part of a longer one.
     if operator == "count_distinct" && node.optional::<u64>("gap")?.is_none() {
         let normal = keys::normalizer();
@@ -122,7 +151,13 @@ fn of_windows<'g>(
     }
     let (windows, name) = (windows(pairs, node)?, node.text("name")?);
     let pair = |(key, value): (Datum, Datum)| Datum::pair(&key, &value);
+    let is_revised = node.optional::<u64>("lateness")?.is_some();
     let totals = match operator {
+        "groups" if is_revised => late
+            .split(migrated::<Datum, _>(revised(windows, node)?.group(&name), node)?, pair)
+            .map_values(|one| revision(one, |values| graph::list(&values))),
+        "count_distinct" if is_revised => migrated::<Datum, _>(revised(windows, node)?.count_distinct(&name), node)?
+            .map_values(|one| revision(one, count)),
         "groups" => late
             .split(migrated::<Datum, _>(windows.group(&name), node)?, pair)
             .map_values(|values| graph::list(&values)),
@@ -138,13 +173,12 @@ fn of_windows<'g>(
                 combine(&adder, total, Some(if in_lists { graph::list(&[value]) } else { adder.first(value) }))
             };
             let merge = move |one, other| combine(&merger, one, other);
-            if node.optional::<u64>("lateness")?.is_some() {
-                let revised =
-                    node.set_flag(windows.allowed_lateness(node.duration("lateness")?), "early", |revised| {
-                        revised.early_results()
-                    })?;
-                late.split(migrated::<Option<Datum>, _>(revised.fold(&name, None, add, merge), node)?, pair)
-                    .map_values(revision)
+            if is_revised {
+                late.split(
+                    migrated::<Option<Datum>, _>(revised(windows, node)?.fold(&name, None, add, merge), node)?,
+                    pair,
+                )
+                .map_values(|one| revision(one, Option::unwrap_or_default))
             } else {
                 late.split(migrated::<Option<Datum>, _>(windows.fold(&name, None, add, merge), node)?, pair)
                     .map_values(Option::unwrap_or_default)
@@ -158,16 +192,13 @@ fn window(Window { start_ms, end_ms }: Window) -> Datum {
     compose(WINDOW, &[count(start_ms), count(end_ms)])
 }
 
-fn revision(Revision { value, timing, replaces }: Revision<Option<Datum>>) -> Datum {
+fn revision<A>(Revision { value, timing, replaces }: Revision<A>, show: fn(A) -> Datum) -> Datum {
     let timing = match timing {
         Timing::Early => "early",
         Timing::OnTime => "on_time",
         Timing::Late => "late",
     };
-    compose(
-        REVISION,
-        &[value.unwrap_or_default(), timing.into(), graph::list(&Vec::from_iter(replaces.into_iter().map(window)))],
-    )
+    compose(REVISION, &[show(value), timing.into(), graph::list(&Vec::from_iter(replaces.into_iter().map(window)))])
 }
 
 fn period(name: &str) -> Result<Period> {

@@ -61,7 +61,9 @@ impl<'g> Streams<'g> {
             Some(Stream::Pieces(pieces)) => Some(Stream::Pieces(pieces.clone())),
             Some(Stream::Keyed(keyed)) => Some(Stream::Keyed(keyed.clone())),
             Some(Stream::Table(table)) => Some(Stream::Table(table.clone())),
-            _ => None,
+            Some(Stream::Events(events)) => Some(Stream::Events(events.clone())),
+            Some(Stream::KeyedEvents(pairs)) => Some(Stream::KeyedEvents(pairs.clone())),
+            None => None,
         }
         .ok_or_else(|| unknown(argument))
     }
@@ -90,7 +92,7 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 operator @ ("map_with_collection" | "count_window" | "count_distinct_by_key") => {
                     Some(crate::collections::apply(operator, streams.take(&node, "input")?, &node)?)
                 }
-                operator @ ("to_table" | "join_tables" | "table_updates" | "join_table") => {
+                operator @ ("to_table" | "join_tables" | "table_updates" | "mirrored" | "join_table") => {
                     Some(tables::apply(operator, &node, &mut streams)?)
                 }
                 "discard" => {
@@ -119,6 +121,9 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
             };
             if let Some(n) = node.optional("top")? {
                 graph.set_top(&node.text("name")?, n);
+            }
+            if node.flag("accumulates")? {
+                graph.accumulates(&node.text("name")?);
             }
             streams.0.push((stream, node.get("readers")?));
         }
@@ -164,7 +169,13 @@ fn apply<'g>(
             })));
         }
         "event_time" => return events::begin(records, node),
-        "union" => records.union(streams.take(node, "other")?.records()),
+        "union" => match (streams.take(node, "other")?.records(), node.optional::<String>("of_any_slides")?) {
+            (other, Some(name)) if other.slide() != records.slide() => records
+                .named(&format!("{name}.left"), "")
+                .without_slide()
+                .union(other.named(&format!("{name}.right"), "").without_slide()),
+            (other, _) => records.union(other),
+        },
         "count" => records.count().map(count),
         "reduce" => {
             let (first, reducer) = (Reducer::of(node, "function")?, Reducer::of(node, "function")?);

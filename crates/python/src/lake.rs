@@ -54,6 +54,7 @@ fn with_types<S>(mut sink: S, options: &Arguments<'_>, set: impl Fn(S, String, C
 fn table<F>(sink: TableSink<Datum, F>, options: &Arguments<'_>) -> Result<TableSink<Datum, F>> {
     let mut sink = with_types(sink.schema(schema(options.get("fields")?)?), options, TableSink::column_type)?;
     sink = options.set::<_, Vec<String>>(sink, "partition_by", TableSink::partition_by)?;
+    sink = options.set::<_, Vec<String>>(sink, "upsert", TableSink::upsert)?;
     sink = options.set_each(sink, "properties", TableSink::property)?;
     sink = options.set_duration(sink, "commit_interval", TableSink::commit_interval)?;
     options.set(sink, "commit_limit_bytes", TableSink::commit_limit_bytes)

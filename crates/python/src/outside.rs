@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use crate::arguments::Arguments;
 use crate::convert::{self, Encoder};
 use crate::doubts;
+use crate::events::Events;
 use crate::function::{Function, or_fail};
 use crate::futures::{Feed, RUNTIME, waker};
 use crate::gil::{attach, busy};
@@ -122,6 +123,21 @@ pub(crate) fn look_up<'g>(operator: &str, records: Records<'g>, node: &Arguments
     Ok(answered.try_map_chunks(move |chunk| {
         Ok::<_, BoxError>(chunk.into_iter().map(|(pair, result)| with_result(parts(&pair).1, result)).collect())
     }))
+}
+
+/// Like `look_up`, for records with times.
+pub(crate) fn look_up_events<'g>(operator: &str, events: Events<'g>, node: &Arguments<'_>) -> Result<Events<'g>> {
+    let (name, function, doubts) = (node.text("name")?, node.function("function")?, doubts::of_node(node)?);
+    let (pairs, request) =
+        (events.map(|pair| pair.as_pair().unwrap_or_default()), |pair: &(Datum, Datum)| pair.0.clone());
+    Ok(match operator {
+        "map_async" => pairs
+            .map_async(&name, calls(node)?, request, move |request| call(function.clone(), doubts.clone(), request))
+            .map(|((_, record), result)| with_result(record, result)),
+        _ => pairs
+            .map_recorded(&name, request, move |request| or_fail(function.of_values(["request"], [&request])))
+            .map(|((_, record), answer)| list(&[record, answer])),
+    })
 }
 
 pub(crate) fn call_after_commit<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Result<Records<'g>> {

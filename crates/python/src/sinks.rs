@@ -6,7 +6,7 @@ use millpond::datum::Token;
 use millpond::kafka::{KafkaSink, Partitioner};
 use millpond::objects::{ObjectSink, Parquet};
 use millpond::postgres::{PostgresSink, Rows};
-use millpond::sink::{CsvCells, Encode, Encoded, FileSink, IntoSink, RecordWriter, Records, Sink, ValueOnly};
+use millpond::sink::{CsvCells, Encode, Encoded, FileSink, IntoSink, Mirror, RecordWriter, Records, Sink, ValueOnly};
 use millpond::{BatchTime, Datum, Error, Result};
 
 use crate::arguments::{Arguments, unknown};
@@ -33,7 +33,8 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         _ if sink.part("value_format")?.is_some() => "ROWS",
         _ => "FIELDS",
     });
-    let batch_header = sink.optional("batch_header")?;
+    let (batch_header, is_mirror, deletes) =
+        (sink.optional("batch_header")?, sink.flag("mirror")?, sink.flag("deletes")?);
     let (sink, whole, columns) = match &*sink.text("kind")? {
         "kafka" => {
             Whole::of(&sink, kafka(&sink)?).map(|(kafka, whole)| (AnySink(kafka.into_sink()), Some(whole), None))?
@@ -43,7 +44,7 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         }
         _ => (connect(&sink, format)?, None, None),
     };
-    let encoder = Encoder { format, whole, columns, publisher, batch_header, is_test };
+    let encoder = Encoder { format, whole, columns, publisher, batch_header, is_mirror, deletes, is_test };
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
     let stream = match stream {
@@ -107,7 +108,8 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
             let table = sink.set::<_, String>(table, "cursor_table", PostgresSink::cursor_table)?;
             let table = sink.set_duration(table, "statement_timeout", PostgresSink::statement_timeout)?;
-            sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)?.into_sink()
+            let table = sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)?;
+            if sink.flag("mirror")? { Mirror::<(), ()>::into_mirror(table)?.0.into_sink() } else { table.into_sink() }
         }
         other => return Err(unknown(other)),
     }))
@@ -165,6 +167,10 @@ struct Encoder {
     columns: Option<Parquet<Datum>>,
     publisher: Publisher,
     batch_header: Option<String>,
+    /// Each record is a pair of what to write, and `None` if that is a removal.
+    is_mirror: bool,
+    /// A pair with `None` is a removal.
+    deletes: bool,
     /// A test reads records as Python has made them, but still sees if they cannot be encoded.
     is_test: bool,
 }
@@ -189,6 +195,9 @@ impl Encoder {
 
     #[inline]
     fn write_formatted(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
+        let pair = if self.is_mirror || self.deletes { record.as_pair() } else { None };
+        out.is_removal = pair.as_ref().is_some_and(|(_, second)| second.is_null());
+        let record = pair.as_ref().filter(|_| self.is_mirror).map_or(record, |(first, _)| first);
         let record = &*match self.format {
             Format::Datum => Cow::Borrowed(record),
             _ => self.publisher.form_of(record)?,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use crate::function::or_fail;
 use millpond::datum::Token;
 use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
-use millpond::source::{KeyedChange, RowEdit};
+use millpond::source::{KeyedChange, RowEdit, Stamp};
 use millpond::{BoxError, Datum, MaterializedTable, Result};
 
 use crate::arguments::{Arguments, unknown};
@@ -20,10 +20,18 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
         ("to_table", input) => {
             let (name, may_be_partial) = (node.text("name")?, node.flag("debezium")?);
             let table = match input {
-                Stream::Keyed(Keyed::Any(pairs)) => {
-                    pairs.map(move |(key, row)| Change { key, row, may_be_partial }).to_table(&name)
+                Stream::Keyed(Keyed::Any(pairs)) if node.flag("stamped")? => {
+                    pairs.map(stamped).to_table(&name).ranked()
                 }
-                edits => Table::of_edits(&name, edits.records().try_map(changes::edit), changes::patch),
+                Stream::Keyed(Keyed::Any(pairs)) if may_be_partial => pairs
+                    .map(move |(key, row)| Change { key, row, may_be_partial, stamp: Stamp::default() })
+                    .to_table(&name),
+                // Unlike `map`, this shows that the keys stay.
+                Stream::Keyed(Keyed::Any(pairs)) => {
+                    pairs.map_values(|row| Some(row).filter(|row| !row.is_null())).to_table(&name)
+                }
+                edits => Table::of_edits(&name, edits.records().try_map(changes::edit), changes::patch)
+                    .in_source(node.optional("in_source")?),
             };
             let table = node.set(
                 table,
@@ -32,6 +40,13 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
             )?;
             let table = node
                 .set(table, "join", |table, [kind, left, right]: [String; 3]| table.joined(&kind, [&left, &right]))?;
+            let table = node.set(table, "derived", |table, [kind, from]: [String; 2]| table.derived(&kind, &from))?;
+            let mut table = node.set_duration(table, "delay", Table::versioned)?;
+            if let Ok(time) = node.function("valid_from") {
+                table = table.valid_from(move |row| {
+                    or_fail(time.of_values(["row"], [row])).as_i64().unwrap_or(0).unsigned_abs()
+                });
+            }
             let table = node.set_flag(table, "hidden", Table::hidden)?;
             return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));
         }
@@ -58,6 +73,9 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 _ => Datum::default(),
             })
         }
+        ("mirrored", Stream::Table(table)) => table
+            .mirrored(&node.text("sink")?)
+            .map_values(|(row, is_removed)| Datum::pair(&row, &Token::Bool(is_removed).into())),
         ("table_updates", Stream::Table(table)) if node.flag("with_before")? => table
             .differences()
             .map_values(|rows| Datum::pair(&rows.before.unwrap_or_default(), &rows.after.unwrap_or_default())),
@@ -83,11 +101,24 @@ struct Change {
     row: Datum,
     /// Debezium leaves out large values that have not changed.
     may_be_partial: bool,
+    stamp: Stamp,
+}
+
+/// Reads a result of `millpond.tables.stamped`.
+fn stamped((key, value): (Datum, Datum)) -> Change {
+    let [row, time, partition]: [Datum; 3] = parts(&value).try_into().unwrap_or_default();
+    let time_ms = time.as_i64().and_then(|time_ms| time_ms.try_into().ok());
+    let stamp = Stamp { time_ms, partition: partition.as_i64().unwrap_or(0) as u16, is_copy: false };
+    Change { key, row, may_be_partial: false, stamp }
 }
 
 impl KeyedChange for Change {
     type Key = Datum;
     type Row = Datum;
+
+    fn stamp(&self) -> Stamp {
+        self.stamp
+    }
 
     fn into_edit(self) -> Result<(Datum, RowEdit<Datum>), BoxError> {
         let edit = match self.row {

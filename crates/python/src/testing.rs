@@ -55,6 +55,10 @@ impl Rig {
         }
     }
 
+    fn set_reachable(&self, source: &str, is_reachable: bool) {
+        self.feed.set_reachable(source, is_reachable);
+    }
+
     /// Each record is a key, a value and a timestamp.
     fn feed(&self, source: &str, records: Vec<(Part, Part, u64)>) {
         self.feed

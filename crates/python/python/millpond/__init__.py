@@ -36,6 +36,7 @@ from millpond.errors import (
 )
 from millpond.events import EventStream, Late, Revision, Window, Windowed
 from millpond.feeds import Feed, Subscription
+from millpond.groups import Grouped
 from millpond.inputs import Channel, Queue
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
 from millpond.lake import DeltaSink, IcebergSink, ParquetSink, TableOptions
@@ -71,6 +72,7 @@ __all__ = [
     "FileSink",
     "FileSource",
     "ForkedError",
+    "Grouped",
     "HttpSource",
     "IcebergSink",
     "Intake",

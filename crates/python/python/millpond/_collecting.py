@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import bisect
 import heapq
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
@@ -26,7 +27,20 @@ _CHECKED_KEYS = 100_000
 def best(n: int, by: Callable[[Any], Any] | None) -> Callable[[list[Any], list[Any]], list[Any]]:
     if not isinstance(n, int) or n < 1:
         raise ValueError(f"the number of values to keep must be at least 1, but it is {n!r}")
-    return lambda older, newer: heapq.nlargest(n, older + newer, key=lambda value: _comparable(by(value) if by else value))
+
+    def rank(value: Any) -> tuple[Any, ...]:
+        return _comparable(by(value) if by else value)
+
+    def merge(older: list[Any], newer: list[Any]) -> list[Any]:
+        if len(newer) != 1:
+            return heapq.nlargest(n, older + newer, key=rank)
+        own = rank(newer[0])
+        if len(older) >= n and not rank(older[n - 1]) < own:
+            return older[:n]
+        place = bisect.bisect(older, False, key=lambda other: rank(other) < own)
+        return (older[:place] + newer + older[place:])[:n]
+
+    return merge
 
 
 def _comparable(rank: Any) -> tuple[Any, ...]:
@@ -34,6 +48,31 @@ def _comparable(rank: Any) -> tuple[Any, ...]:
     if isinstance(rank, tuple | list):
         return (tuple(map(_comparable, rank)),)
     return () if rank is None or rank != rank else (rank,)
+
+
+def lending(kind: type[Collection], function: Callable[[Any, Any, Any], Any]) -> dict[str, Any]:
+    """Returns the arguments of a node that calls a function with the collection of each key."""
+    kind = getattr(kind, "__origin__", kind)
+    if kind not in KINDS.values():
+        raise TypeError(f"map_with_collection needs millpond.Map, SortedMap or List after its name, but it got {kind!r}")
+    checked(function, "map_with_collection")
+    checked_keys: set[int] = set()
+
+    def is_first_check(key: object) -> bool:
+        if len(checked_keys) >= _CHECKED_KEYS or (mark := hash(_doubts.trial_bytes(key))) in checked_keys:
+            return False
+        checked_keys.add(mark)
+        return True
+
+    def call(lent: _millpond.Lent, arguments: list[Any]) -> list[Any]:
+        key, value, time_ms = arguments
+        collection = kind(lent, time_ms, lambda: is_first_check(key))
+        made = function(key, value, collection)
+        results = list(made) if isinstance(made, Iterator) else [] if made is None else [made]
+        collection._store()
+        return results
+
+    return {"kind": kind.__name__, "function": call}
 
 
 class Collecting(Generic[T]):
@@ -47,27 +86,7 @@ class Collecting(Generic[T]):
 
         It returns the results that are not None. For several results, use `yield`. `schema` migrates the values of the entries.
         """
-        kind = getattr(kind, "__origin__", kind)
-        if kind not in KINDS.values():
-            raise TypeError(f"map_with_collection needs millpond.Map, SortedMap or List after its name, but it got {kind!r}")
-        checked(function, "map_with_collection")
-        checked_keys: set[int] = set()
-
-        def is_first_check(key: object) -> bool:
-            if len(checked_keys) >= _CHECKED_KEYS or (mark := hash(_doubts.trial_bytes(key))) in checked_keys:
-                return False
-            checked_keys.add(mark)
-            return True
-
-        def call(lent: _millpond.Lent, arguments: list[Any]) -> list[Any]:
-            key, value, time_ms = arguments
-            collection = kind(lent, time_ms, lambda: is_first_check(key))
-            made = function(key, value, collection)
-            results = list(made) if isinstance(made, Iterator) else [] if made is None else [made]
-            collection._store()
-            return results
-
-        results = self._pairs()._by_key("map_with_collection", object, name=name, kind=kind.__name__, function=call)
+        results = self._pairs()._by_key("map_with_collection", object, name=name, **lending(kind, function))
         results._node.key_type = None
         return results
 

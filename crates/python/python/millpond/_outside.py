@@ -24,52 +24,13 @@ R = TypeVar("R")
 A = TypeVar("A")
 
 
-class Outside(Stream, Generic[T]):
-    def map_async(
-        self, name: str, request: Callable[[T], R], call: Callable[[R], Awaitable[A]], calls: Calls | None = None
-    ) -> DStream[tuple[T, A | CallFailed]]:
-        """Awaits `call(request(record))` for each record, and returns the records in order, each with its answer.
-
-        `request` must be deterministic, and `call` need not be. A call may run more than once, but output and state only ever use one
-        answer, and a replay asks nobody. Equal requests of a batch share a call. For calls with effects, use `call_after_commit`.
-
-        Calls run on the event loop that has awaited `start_async` or entered `async with`, and otherwise on a loop of their own.
-        """
-        return self._look_up("map_async", name, request, **self._calling(call, calls, lambda request: request))
-
-    def map_recorded(self, name: str, request: Callable[[T], R], answer: Callable[[R], A]) -> DStream[tuple[T, A]]:
-        """Like `map_async`, for a plain function whose result a replay could not compute again, such as a random id or the time."""
-        return self._look_up("map_recorded", name, request, function=checked(answer, "map_recorded"))
-
-    def call_after_commit(
-        self: Outside[tuple[K, R]],
-        name: str,
-        call: Callable[[Call[K, R]], Awaitable[A]],
-        calls: Calls | None = None,
-        *,
-        hidden: bool = False,
-    ) -> DStream[tuple[Call[K, R], A | CallFailed]]:
-        """Makes a call with an effect for each pair once its batch has committed. Returns each call with its result, in a later batch.
-
-        A call is repeated after a failed attempt, a crash or a takeover, always with the same `Call.id`. The effect happens once only if
-        the other side honours that id. The calls of a key are made one at a time, in order. In a cluster, `shuffle` comes first.
-        `hidden` keeps the open requests out of the console and the command line.
-        """
-        arguments = self._calling(call, calls, lambda fields: Call(*fields))
-        outcomes = self._stream()._by_key("call_after_commit", name=name, hidden=hidden, **arguments)
-        outcomes._node.key_type = None
-        return outcomes._of(outcomes._step("result", lambda fields: (Call(*fields[0]), _result(fields))))
-
-    def publish(self, feed: Feed[Any]) -> None:
-        """Passes the records of each batch to the subscribers of a feed, once all sinks have committed the batch."""
-        if not isinstance(feed, Feed):
-            raise TypeError(f"publish needs a Feed, but it got {feed!r}")
-        self._stream()._then("publish", feed=feed._native)
+class Calling(Stream):
+    """What the calls of streams with and without event time share."""
 
     def _stream(self) -> DStream[Any]:
         return cast("DStream[Any]", self)
 
-    def _look_up(self, operator: str, name: str, request: Callable[[Any], Any], **arguments: Any) -> DStream[Any]:
+    def _look_up(self, operator: str, name: str, request: Callable[[Any], Any], **arguments: Any) -> Any:
         checked(request, f"the request of {operator}")
         pairs = self._stream()._of(self._step("map", lambda record: (request(record), record), can_be_split=False))
         answered = pairs._then(operator, name=name, **arguments)
@@ -106,6 +67,51 @@ class Outside(Stream, Generic[T]):
             "max_open": calls.max_open,
             **times,
         }
+
+
+class Outside(Calling, Generic[T]):
+    def map_async(
+        self, name: str, request: Callable[[T], R], call: Callable[[R], Awaitable[A]], calls: Calls | None = None
+    ) -> DStream[tuple[T, A | CallFailed]]:
+        """Awaits `call(request(record))` for each record, and returns the records in order, each with its answer.
+
+        `request` must be deterministic, and `call` need not be. A call may run more than once, but output and state only ever use one
+        answer, and a replay asks nobody. Equal requests of a batch share a call. For calls with effects, use `call_after_commit`.
+
+        Calls run on the event loop that has awaited `start_async` or entered `async with`, and otherwise on a loop of their own.
+        """
+        return cast(
+            "DStream[Any]", self._look_up("map_async", name, request, **self._calling(call, calls, lambda request: request))
+        )
+
+    def map_recorded(self, name: str, request: Callable[[T], R], answer: Callable[[R], A]) -> DStream[tuple[T, A]]:
+        """Like `map_async`, for a plain function whose result a replay could not compute again, such as a random id or the time."""
+        return cast("DStream[Any]", self._look_up("map_recorded", name, request, function=checked(answer, "map_recorded")))
+
+    def call_after_commit(
+        self: Outside[tuple[K, R]],
+        name: str,
+        call: Callable[[Call[K, R]], Awaitable[A]],
+        calls: Calls | None = None,
+        *,
+        hidden: bool = False,
+    ) -> DStream[tuple[Call[K, R], A | CallFailed]]:
+        """Makes a call with an effect for each pair once its batch has committed. Returns each call with its result, in a later batch.
+
+        A call is repeated after a failed attempt, a crash or a takeover, always with the same `Call.id`. The effect happens once only if
+        the other side honours that id. The calls of a key are made one at a time, in order. In a cluster, `shuffle` comes first.
+        `hidden` keeps the open requests out of the console and the command line.
+        """
+        arguments = self._calling(call, calls, lambda fields: Call(*fields))
+        outcomes = self._stream()._by_key("call_after_commit", name=name, hidden=hidden, **arguments)
+        outcomes._node.key_type = None
+        return outcomes._of(outcomes._step("result", lambda fields: (Call(*fields[0]), _result(fields))))
+
+    def publish(self, feed: Feed[Any]) -> None:
+        """Passes the records of each batch to the subscribers of a feed, once all sinks have committed the batch."""
+        if not isinstance(feed, Feed):
+            raise TypeError(f"publish needs a Feed, but it got {feed!r}")
+        self._stream()._then("publish", feed=feed._native)
 
 
 def _result(fields: list[Any]) -> Any:

@@ -80,11 +80,6 @@ class Plan:
         for node in nodes:
             if node in fused:
                 continue
-            if node.has_event_time and readers[node] > 1:
-                raise ConfigurationError(
-                    "a stream over event time can have only one reader. Call event_time again with another "
-                    "name, or branch after into_stream()"
-                )
             arguments, first = dict(node.arguments), node
             if node.operator == "functions":
                 steps = [node.step]

@@ -67,4 +67,7 @@ class Stream:
             node = self._step("map", _for_kafka, can_be_split=False) if is_limited else node
         if check := sink._arguments.get("check"):
             node = Stream(self._plan, node)._step("map", check, can_be_split=False)
-        self._plan.add(Node("sink", {"name": name, "sink": sink._arguments, "has_key": key is not None}, node))
+        arguments = sink._arguments
+        if arguments["kind"] == "postgres" and node.operator == "table_updates" and not node.arguments.get("with_before"):
+            arguments = arguments | {"deletes": True}
+        self._plan.add(Node("sink", {"name": name, "sink": arguments, "has_key": key is not None}, node))

@@ -2,6 +2,7 @@
 
 import functools
 import operator
+import re
 from collections.abc import Callable
 from datetime import datetime
 from decimal import Decimal
@@ -18,7 +19,7 @@ Seen = tuple[int, str, set[str]]
 def add_check(name: str, check: Callable[[Any, Any], object], *inputs: tuple[Any, Callable[[Any], object]]) -> None:
     """Adds the state `NAME.key-types`. `check` updates it with the pairs that each function finds in the records of its stream."""
     streams = (one._of(one._step("flat_map", find, can_be_split=False)) for one, find in inputs)
-    found = functools.reduce(lambda one, other: one.union(other), streams)
+    found = functools.reduce(lambda one, other: one._then("union", other, of_any_slides=name + ENDING), streams)
     if found._plan.is_shared:
         found = found.reduce_by_key(operator.or_).shuffle(f"{name}{ENDING}-keys")
     found.update_active_by_key(name + ENDING, check).hidden()
@@ -60,12 +61,14 @@ def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | N
         if pair[1] is None:
             return []
         family, form = _form(on(pair[1]) if on and side == 0 else pair[0])
-        return [(family, (side, form))]
+        # Sides without any common kind of key are noted under the empty text.
+        kind = re.sub(r"moment -?\d+", "datetime", family).replace("fraction", "int")
+        return [(family, (side, form)), *([("", (side + 2, kind))] if "NoneType" not in kind else [])]
 
     def check(new: list[tuple[int, str]], seen: set[tuple[int, str]] | None) -> set[tuple[int, str]]:
         seen = {*new, *(seen or ())}
-        ours, theirs = (sorted(form for side, form in seen if side == wanted) for wanted in (0, 1))
-        if ours and theirs and len({*ours, *theirs}) > 1:
+        ours, theirs = (sorted(form for side, form in seen if side % 2 == wanted) for wanted in (0, 1))
+        if ours and theirs and (len({*ours, *theirs}) > 1 if new[0][0] < 2 else set(ours).isdisjoint(theirs)):
             raise TypeError(
                 f"join `{name}` looks for keys of the type {' or '.join(ours)} among keys of the type {' or '.join(theirs)}, which "
                 "never match, even if Python calls them equal. Convert one side, and give the join and any changed table a new name"
@@ -87,7 +90,8 @@ def _form(key: Any) -> tuple[str, str]:
         families, forms = (", ".join(part[at] for part in parts) for at in (0, 1))
         return f"{'' if isinstance(key, tuple) else own}({families})", f"{own}({forms})"
     if isinstance(key, datetime) and key.tzinfo:
-        return "moment", f"datetime in {getattr(key.tzinfo, 'key', None) or format(key, '%z')}"
+        # Offsets change at quarters of an hour, so only the keys within one need the same.
+        return f"moment {int(key.timestamp() // 900)}", f"datetime in {getattr(key.tzinfo, 'key', None) or format(key, '%z')}"
     if cls.__module__ == "numpy" and not key.shape:
         return _form(key.item())
     plain = next((one for one in (bool, int, float, Decimal, str) if isinstance(key, one)), cls).__name__

@@ -279,6 +279,8 @@ class PostgresSink(Sink):
     None in place of a tuple or an object is NULL in each of its columns. None does not show which these are, so name them: those of
     tuples in `columns`, and those of an object that may be missing in `optional_columns`.
 
+    With `deletes`, and directly after `Table.updates`, an upsert deletes the row of a key that is paired with None.
+
     A `str` for a JSON column must contain JSON. With `json_values`, it becomes a JSON string instead, as a `PostgresSource` has read it.
     """
 
@@ -295,7 +297,10 @@ class PostgresSink(Sink):
         statement_timeout: Duration | None = None,
         cursor_table: str | None = None,
         json_values: bool = False,
+        deletes: bool = False,
     ) -> None:
+        if deletes and upsert is None:
+            raise ValueError("deletes=True needs the columns of the key. Name them in upsert=")
         self._arguments = {
             "kind": "postgres",
             "format": "rows",
@@ -309,4 +314,5 @@ class PostgresSink(Sink):
             "statement_timeout": milliseconds(statement_timeout, "statement_timeout"),
             "cursor_table": cursor_table,
             "json_values": json_values,
+            "deletes": deletes,
         }

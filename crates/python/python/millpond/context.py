@@ -39,7 +39,7 @@ from millpond.own_sources import OwnSource
 from millpond.postgres import Change, PostgresSource
 from millpond.running import Running
 from millpond.streams import DStream
-from millpond.tables import Table, pair_of
+from millpond.tables import Table, stamped
 
 T = TypeVar("T")
 
@@ -216,7 +216,11 @@ class StreamingContext:
             )
         arguments = {"key_type": str} | source._arguments | {"keep_records_in_log": not self._plan.is_shared}
         records = self.source(name, Keyed(arguments), row_type)
-        return Table(records if "debezium" in arguments else records.map(pair_of), f"{name}.table")
+        if "debezium" in arguments:
+            return Table(records, f"{name}.table")
+        rows: Table[Any, T] = Table(records.map(stamped), f"{name}.table")
+        rows._node.arguments["stamped"] = True
+        return rows
 
     def dead_letters(self, at_most: int = 10) -> DStream[DeadLetter]:
         """Returns the input records that make a batch fail, and lets the batch go on without them. Write them to a sink.

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Any, Generic, Literal, NamedTuple, TypeVar, overload
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Generic, Literal, NamedTuple, TypeVar, cast, overload
 from zoneinfo import ZoneInfo
 
 from millpond import _functions
-from millpond._collecting import best
+from millpond._collecting import best, lending
 from millpond._distinct import distinct, watch
 from millpond._functions import State, checked
+from millpond._outside import Calling
 from millpond._plan import Node, reducer
-from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
 from millpond.aggregations import Count, count
+from millpond.calls import CallFailed, Calls
+from millpond.collections import Collection
 from millpond.connectors import Sink
 from millpond.streams import DStream, Reduce
+from millpond.tables import Table
 
 T = TypeVar("T", covariant=True)
 U = TypeVar("U")
@@ -48,8 +51,18 @@ class Revision(NamedTuple):
     replaces: list[Window]
 
 
-class EventStream(Stream, Generic[T]):
-    """A stream whose records have a time: see `DStream.event_time`. It can have only one reader.
+def edits_of(pair: tuple[Any, Any]) -> list[tuple[Any, Any]]:
+    """Returns what a result changes in a table."""
+    key, value = pair
+    if not isinstance(value, Revision):
+        return [pair]
+    if value.replaces and not (isinstance(key, tuple) and len(key) == 2 and isinstance(key[1], Window)):
+        raise TypeError("a Revision of a session needs its key and Window as the key. Call to_table first, and then key_by")
+    return [*(((key[0], window), None) for window in value.replaces), (key, value.value)]
+
+
+class EventStream(Calling, Generic[T]):
+    """A stream whose records have a time: see `DStream.event_time`. It can have several readers.
 
     Operators drop late records, count them and warn, unless `split_late` follows them.
     """
@@ -60,7 +73,7 @@ class EventStream(Stream, Generic[T]):
     def _then(self, operator: str, other: EventStream[Any] | None = None, **arguments: Any) -> EventStream[Any]:
         if other is not None and not isinstance(other, EventStream):
             raise TypeError(f"{operator} needs a second stream with event time. Call event_time on it first")
-        has_state = "name" in arguments and operator not in ("shuffle", "gather")
+        has_state = "name" in arguments and operator not in ("shuffle", "gather", "named", "map_async", "map_recorded")
         node = Node(operator, arguments, self._node, other._node if other else None, has_event_time=True, has_state=has_state)
         return self._of(self._plan.add(node))
 
@@ -134,6 +147,49 @@ class EventStream(Stream, Generic[T]):
             keeps_left=True,
         )
 
+    def join_table(self: EventStream[tuple[K, V]], table: Table[K, W]) -> EventStream[tuple[K, tuple[V, W]]]:
+        """Like `left_join_table`, but drops the values without a row."""
+        return self._join_table(table, keeps_left=False)
+
+    def left_join_table(self: EventStream[tuple[K, V]], table: Table[K, W]) -> EventStream[tuple[K, tuple[V, W | None]]]:
+        """Pairs each value with the row that a `versioned` table had at its time, or with None. In a cluster, `shuffle` first.
+
+        The join stores the versions and the records that wait, as `STREAM.TABLE` after the last name in this stream.
+        """
+        return self._join_table(table, keeps_left=True)
+
+    def _join_table(self, table: Table[Any, Any], **arguments: Any) -> EventStream[Any]:
+        if not isinstance(table, Table):
+            raise TypeError(f"join_table needs a Table, but it got {table!r}. Make one with to_table")
+        has_state = "delay" in table._node.arguments
+        if has_state:
+            arguments |= {"joined": table._node.arguments["name"], "migrations": table._node.arguments.get("migrations", [])}
+        return self._of(self._plan.add(Node("join_by_time", arguments, self._node, table._node, None, True, has_state)))
+
+    def named(self, name: str) -> EventStream[T]:
+        """Gives the stream a name, under which a `join_table` is stored."""
+        return self._then("named", name=name)
+
+    def to_table(self: EventStream[tuple[K, Any]], name: str) -> Table[K, Any]:
+        """Like `DStream.to_table`. Of a `Revision` it keeps the value, and removes the sessions that it replaces."""
+        return self.into_stream().flat_map(edits_of).to_table(name)
+
+    def map_async(
+        self, name: str, request: Callable[[T], U], call: Callable[[U], Awaitable[W]], calls: Calls | None = None
+    ) -> EventStream[tuple[T, W | CallFailed]]:
+        """Like `DStream.map_async`. The records keep their times."""
+        return cast("EventStream[Any]", self._look_up("map_async", name, request, **self._calling(call, calls, lambda one: one)))
+
+    def map_recorded(self, name: str, request: Callable[[T], U], answer: Callable[[U], W]) -> EventStream[tuple[T, W]]:
+        """Like `DStream.map_recorded`. The records keep their times."""
+        return cast("EventStream[Any]", self._look_up("map_recorded", name, request, function=checked(answer, "map_recorded")))
+
+    def map_with_collection(
+        self: EventStream[tuple[K, V]], name: str, kind: type[Collection], function: Callable[[K, V, Any], Any]
+    ) -> EventStream[Any]:
+        """Like `DStream.map_with_collection`, in the order of the times. `time_ms` and the expiry of entries are event times."""
+        return self._then("collection", name=name, **lending(kind, function))
+
     def in_time_order(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
         """Holds pairs back until the watermark has passed them, and returns those of each key in the order of their times."""
         return self._then("in_time_order", name=name)
@@ -155,13 +211,13 @@ class EventStream(Stream, Generic[T]):
     ) -> EventStream[T]:
         """Like `DStream.schema`. `migrate` gets a state, the total of a window, or a value that waits in a join or for its turn.
 
-        `map_with_state` also stores the values that wait for the watermark. If their class has changed too, `records` converts them.
+        `map_with_state` and `join_table` also store the values that wait. If their class has changed too, `records` converts them.
         """
         if not self._node.has_state or self._node.operator in ("drop_duplicates_within", "count_distinct"):
             raise TypeError("schema() must directly follow a window, a join, in_time_order or map_with_state")
         if records is not None:
-            if self._node.operator != "map_with_state":
-                raise TypeError("only map_with_state stores records next to its states. Leave out records=")
+            if self._node.operator not in ("map_with_state", "join_by_time"):
+                raise TypeError("only map_with_state and join_table store records next to other values. Leave out records=")
             self._schema(version, records, "record_migrations")
         self._schema(version, migrate)
         return self
@@ -275,3 +331,15 @@ class Revised(Generic[K, V]):
     def count(self, name: str) -> EventStream[tuple[tuple[K, Window], Revision]]:
         """Like `reduce` with `millpond.count`."""
         return self.reduce(name, count)
+
+    def top(self, name: str, n: int, by: Callable[[V], Any] | None = None) -> EventStream[tuple[tuple[K, Window], Revision]]:
+        """Like `Windowed.top`."""
+        return cast("EventStream[Any]", Windowed(self._pairs, self._arguments).top(name, n, by))
+
+    def group(self, name: str) -> EventStream[tuple[tuple[K, Window], Revision]]:
+        """Like `Windowed.group`."""
+        return cast("EventStream[Any]", Windowed(self._pairs, self._arguments).group(name))
+
+    def count_distinct(self, name: str) -> EventStream[tuple[tuple[K, Window], Revision]]:
+        """Like `Windowed.count_distinct`."""
+        return cast("EventStream[Any]", Windowed(self._pairs, self._arguments).count_distinct(name))

@@ -66,8 +66,11 @@ class TableOptions(TypedDict, total=False):
 
     `partition_by` and `properties` are those of a new table. Rows are committed to the table after `commit_interval` (a minute) or at
     `commit_limit_bytes` (128 MiB). `settings` are those of the object store. `help(millpond.lake)` explains `column_types`.
+
+    With `upsert`, a row replaces the one that has the same values in these columns. Each commit then rewrites the files with its keys.
     """
 
+    upsert: str | Sequence[str] | None
     column_types: Mapping[str, str] | None
     partition_by: str | Sequence[str] | None
     properties: Settings | None
@@ -80,6 +83,7 @@ def _of_table(row_type: RowType, given: TableOptions) -> dict[str, Any]:
     if unknown := given.keys() - TableOptions.__annotations__.keys():
         raise TypeError(f"the sink got an unexpected keyword argument {min(unknown)!r}")
     return _of_columns(row_type, given.get("column_types")) | {
+        "upsert": as_list(given.get("upsert")),
         "partition_by": as_list(given.get("partition_by")),
         "properties": as_texts(given.get("properties")),
         "commit_interval": milliseconds(given.get("commit_interval"), "commit_interval"),

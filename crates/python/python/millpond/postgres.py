@@ -119,10 +119,11 @@ class Parser:
         return Change(kind, rows.key(key), rows.row(cells) if kind in _PARTIAL else None, table, *details)
 
 
-def edits_of(table: str | None, change: Change[Any]) -> list[tuple[str, int, Any, Any]]:
+def edits_of(table: str | None, change: Change[Any]) -> list[tuple[str, int, Any, Any, int]]:
     """Returns the effect of a change on a table, for the native module."""
     if not isinstance(change, Change):
         raise TypeError("as_table needs the changes of a PostgresSource. For pairs, use to_table")
     if table not in (None, change.table) or change.kind in ("schema_changed", "copy_started"):
         return []
-    return [(change.kind, change.generation, change.key, (change.columns, change.omitted) if change.omitted else change.row)]
+    row = (change.columns, change.omitted) if change.omitted else change.row
+    return [(change.kind, change.generation, change.key, row, change.time_ms)]

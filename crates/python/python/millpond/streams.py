@@ -332,7 +332,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         if node.operator != "source" or "queue" in node.arguments["source"]:
             raise TypeError(
                 "event_time follows the partitions of a source other than a Queue, so only functions of single records "
-                "and split_errors may stand between them"
+                "and split_errors may stand between them. Joins with tables can follow it"
             )
         self._node.split_unless(lambda record: _types.epoch_ms(time(record)) is not None)
         pairs = self._step("map", lambda record: (_types.epoch_ms(time(record)), record), can_be_split=False)
@@ -370,9 +370,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """Combines all values that a key has ever had. Returns the keys of each batch with their new states."""
         combine = reducer(function, "reduce_state")
         if isinstance(combine, str):
-            return self._by_key("reduce_state", key_type, name=name, function=combine)
+            return self._by_key("reduce_state", key_type, name=name, function=combine, accumulates=True)
         update = _functions.fold(combine, lambda value: value)
-        return self._update("update_active_by_key", name, update, function, key_type)
+        return self._update("update_active_by_key", name, update, function, key_type, accumulates=True)
 
     def fold_state(
         self: DStream[tuple[K, V]], name: str, initial: S, function: Callable[[S, V], S], *, key_type: type | None = None
@@ -382,7 +382,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         fresh, doubts = _doubts.deferred(_functions.copies_of, initial)
         update = _functions.fold(function, lambda value: function(fresh(), value))
         return self._update("update_active_by_key", name, update, function, key_type, type(initial))._option(
-            "fold_state", doubts=doubts
+            "fold_state", doubts=doubts, accumulates=True
         )
 
     @overload

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
-from millpond import _table_keys
+from millpond import _doubts, _mirror, _table_keys
 from millpond._functions import checked
 from millpond._plan import Node
 from millpond._stream import Stream
+from millpond._types import Duration, epoch_ms, milliseconds
+from millpond.connectors import Sink
+from millpond.groups import NEVER_ADDED, Grouped
 from millpond.postgres import edits_of
 from millpond.records import KafkaInput
 
@@ -18,6 +22,8 @@ if TYPE_CHECKING:
 
 K = TypeVar("K")
 R = TypeVar("R")
+G = TypeVar("G")
+V = TypeVar("V")
 
 
 class Table(Stream, Generic[K, R]):
@@ -33,12 +39,95 @@ class Table(Stream, Generic[K, R]):
         self._stream_of = records._of
 
     def differences(self) -> DStream[tuple[K, tuple[R | None, R | None]]]:
-        """Returns each key that a batch has changed, with its rows before and after. None stands for no row."""
+        """Returns each key that a batch has changed, with its rows before and after. None stands for no row.
+
+        A sink or an operator with state that you add later gets each existing row once, as an insertion.
+        """
         return self._stream_of(self._plan.add(Node("table_updates", {"with_before": True}, self._node, key_type="any")))
 
     def updates(self) -> DStream[tuple[K, R | None]]:
-        """Returns the rows that each batch has changed, with None for a removed one. A `KafkaSink` writes that as a tombstone."""
+        """Returns the rows that each batch has changed, with None for a removed one. That is a tombstone or a `DELETE`."""
         return self._stream_of(self._plan.add(Node("table_updates", {}, self._node, key_type="any")))
+
+    def weighted(self) -> DStream[tuple[K, tuple[R, int]]]:
+        """Returns the changes of each batch as rows with weights: -1 for a row that has left, and then 1 for one that has come."""
+        return self.differences().flat_map_values(
+            lambda rows: [(row, weight) for row, weight in zip(rows, (-1, 1), strict=True) if row is not None]
+        )
+
+    def mirror(self, name: str, sink: Sink) -> None:
+        """Keeps a copy of the table in Postgres, a compacted topic, or a Delta or Iceberg table. A new mirror gets the existing rows.
+
+        The key fills the columns of `upsert`, or of the primary key in Postgres, unless the row has fields for them.
+        """
+        _mirror.add(self._stream_of(self._plan.add(Node("mirrored", {"sink": name}, self._node, key_type="any"))), name, sink)
+
+    def filter(self, name: str, function: Callable[[K, R], object]) -> Table[K, R]:
+        """Returns a table of the rows for which `function(key, row)` is true. If you change the function, change `name` too."""
+        checked(function, "filter")
+        return self._each(name, "a filter", lambda key, row: row if function(key, row) else None)
+
+    def map(self, name: str, function: Callable[[K, R], V | None]) -> Table[K, V]:
+        """Returns a table with the rows `function(key, row)`, of which None is none. If you change the function, change `name` too."""
+        return self._each(name, "a map", checked(function, "map"))
+
+    def _each(self, name: str, kind: str, function: Callable[[K, R], Any]) -> Table[K, Any]:
+        rows = self.updates().map(lambda pair: (pair[0], None if pair[1] is None else function(pair[0], pair[1])))
+        return self._derive(rows, name, kind)
+
+    def _derive(self, rows: DStream[Any], name: str, kind: str) -> Table[Any, Any]:
+        table: Table[Any, Any] = Table(rows, name)
+        table._node.arguments["derived"] = [kind, self._node.arguments["name"]]
+        return table
+
+    def group_by(self, function: Callable[[K, R], tuple[G, V]]) -> Grouped[G, V]:
+        """Divides the rows into groups. `function(key, row)` returns the group and the value to aggregate."""
+        checked(function, "group_by")
+
+        def grouped(change: tuple[K, tuple[R, int]]) -> tuple[G, tuple[V, int]]:
+            key, (row, weight) = change
+            if not isinstance(pair := function(key, row), tuple) or len(pair) != 2:
+                raise TypeError(
+                    "the function of group_by must return a tuple of the group and a value, which can be None for count"
+                )
+            return pair[0], (pair[1], weight)
+
+        return Grouped(lambda: self.weighted().map(grouped), self._derive)
+
+    def key_by(self, name: str, function: Callable[[K, R], G]) -> Table[G, R]:
+        """Returns a table of the same rows under the unique key `function(key, row)`. While several have it, the first one stays."""
+        checked(function, "key_by")
+        doubt = "contested_key" if self._plan.is_shared else "duplicate_key"
+
+        def claim(owners: list[list[Any]], owner: tuple[K, R], weight: int) -> list[list[Any]]:
+            known = next((one for one in owners if one[0] == owner[0]), None)
+            if known is None and weight < 0:
+                raise ValueError(NEVER_ADDED)
+            if known is None:
+                return [*owners, list(owner)]
+            # An update keeps the place of its row.
+            known[1] = owner[1] if weight > 0 else None
+            return owners
+
+        def first(owners: list[list[Any]]) -> Any:
+            owners[:] = [one for one in owners if one[1] is not None]
+            if len(owners) > 1:
+                _doubts.raise_(doubt, "several rows have the same new key", count=len(owners) - 1)
+            return owners[0][1]
+
+        return self.group_by(lambda key, row: (function(key, row), (key, row)))._fold(name, "a new key", list, claim, first)
+
+    def versioned(self, delay: Duration, *, valid_from: Callable[[R], datetime | int] | None = None) -> Table[K, R]:
+        """Makes `EventStream.join_table` find the row that was valid at the time of each record.
+
+        A row is valid from Kafka's timestamp or Postgres's commit, or from the time that `valid_from` finds in it. `delay` is how long
+        after its time a change can reach the source, including any difference between the clocks. Each record waits that long.
+        """
+        self._node.arguments["delay"] = milliseconds(delay, "delay") or 0
+        if valid_from is not None:
+            time = checked(valid_from, "valid_from")
+            self._node.arguments["valid_from"] = lambda row: epoch_ms(time(row))
+        return self
 
     def join(
         self,
@@ -99,9 +188,10 @@ def of_changes(changes: DStream[Any], name: str, table: str | None) -> Table[Any
         raise ValueError(f"the source has no table {table!r}. Pass one of {known} as table=")
     if changes._node.origin() is first and len(known) == 1:
         table = known[0]
-    return Table(
-        changes._of(changes._step("flat_map", functools.partial(edits_of, table), can_be_split=False)), name, of_edits=True
-    )
+    edits = changes._of(changes._step("flat_map", functools.partial(edits_of, table), can_be_split=False))
+    rows: Table[Any, Any] = Table(edits, name, of_edits=True)
+    rows._node.arguments["in_source"] = table
+    return rows
 
 
 def join(stream: DStream[Any], table: Table[Any, Any], *, keeps_left: bool) -> DStream[Any]:
@@ -121,3 +211,8 @@ def pair_of(record: KafkaInput[K, R]) -> tuple[K, R | None]:
     if record.key is None:
         raise ValueError("a record of a table has no key. Read its topic with source(), filter it, and call to_table")
     return record.key, record.value
+
+
+def stamped(record: KafkaInput[K, R]) -> tuple[K, tuple[R | None, int | None, int]]:
+    key, row = pair_of(record)
+    return key, (row, record.timestamp_ms, record.partition)

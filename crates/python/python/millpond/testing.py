@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from millpond import _doubts, _millpond
+from millpond import _doubts, _millpond, _mirror, _schedules
 from millpond._types import Duration, milliseconds
 from millpond.context import StreamingContext
 from millpond.errors import Error
@@ -116,6 +116,12 @@ class Pond:
             self._fed_doubts.append((source, doubts))
         return self
 
+    def set_reachable(self, source: str, is_reachable: bool) -> "Pond":
+        """Puts a source out of reach, or brings it back. Meanwhile its records wait, and it counts neither as idle nor as caught up."""
+        self._named("source", source)
+        self._rig.set_reachable(source, is_reachable)
+        return self
+
     def tick(self, batches: int = 1) -> "Pond":
         """Computes and commits the next batches. Raises the error of a batch that fails."""
         interval_ms = milliseconds(self._interval) or 0
@@ -153,8 +159,9 @@ class Pond:
 
     def output(self, sink: str) -> list[Any]:
         """Returns all records that a sink has committed. If it has the functions `key` and `value`, these are their results."""
-        self._named("sink", sink)
+        arguments = self._named("sink", sink)["sink"]
         records = [record for _, batch in self._rig.output(sink) for record in batch]
+        records = [_mirror.shown(record, arguments) for record in records] if arguments.get("mirror") else records
         self._shown[sink] = len(records)
         return records
 
@@ -174,6 +181,22 @@ class Pond:
     def state(self, operator: str) -> LiveState[Any, Any]:
         """Returns the committed state of an operator, until the next `crash`. This restarts the pipeline, to get a checkpoint."""
         return self.stop_gracefully().running().state(operator)
+
+
+def compare_schedules(
+    build: Callable[[StreamingContext], object],
+    records: Iterable[tuple[str, Any]],
+    *,
+    batch_interval: Duration = 1.0,
+    edition: int = 1,
+) -> dict[str, list[Any]]:
+    """Checks that downtime does not change the final results of a pipeline, and returns them by sink.
+
+    `records` are in the order of their arrival, each after the name of its source. They are fed one for each batch, as one backlog, with
+    each source out of reach until the others have ended, and with crashes. Of pairs that replace each other, such as the updates of a
+    table, the last one of each key counts. An `AssertionError` shows the first difference.
+    """
+    return _schedules.compare(lambda: Pond(build, batch_interval=batch_interval, edition=edition), list(records))
 
 
 def _of_one(tables: list[str], change: object) -> Change[Any]:

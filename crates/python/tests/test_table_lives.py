@@ -1,0 +1,438 @@
+"""Tables with time, their aggregates and their readers, under several schedules. DuckDB says what is right."""
+
+import json
+import math
+import os
+import random
+from datetime import datetime
+from decimal import Decimal
+
+import duckdb
+import millpond as mp
+import pytest
+from millpond.testing import Pond, compare_schedules
+from pipelines import collect, source
+from test_doubts import counted, doubted, refusal
+
+NOON, MINUTE = 1_780_315_200_000, 60_000
+FIRST_SEED = int(os.environ.get("MILLPOND_SEED", 0))
+SEEDS = range(FIRST_SEED, FIRST_SEED + 8 * int(os.environ.get("MILLPOND_DEPTH", 1)))
+
+
+def timed(app, name, bound=0, in_silence="stand_still"):
+    """Records are (time, key, value), and become pairs. The key None only moves the time."""
+    events = source(app, name).event_time(f"{name}-time", lambda one: one[0], out_of_orderness=bound, in_silence=in_silence)
+    return events.filter(lambda one: one[1] is not None).map(lambda one: one[1:])
+
+
+def compared(build, records, **options):
+    return compare_schedules(build, records, batch_interval=20, **options)
+
+
+def price(key, cents, at):
+    return mp.KafkaRecord(key.encode(), None if cents is None else json.dumps(cents).encode(), timestamp_ms=at)
+
+
+def prices(app):
+    return app.table("prices", mp.KafkaSource("unused:1", "prices"), int)
+
+
+def priced(app):
+    app.allow("late_records", "sales-time.prices.table")
+    collect(timed(app, "sales", 10).left_join_table(prices(app).versioned(2)))
+
+
+def rows_of(pond, sink="out"):
+    return {key: row for key, row in dict(pond.output(sink)).items() if row is not None}
+
+
+def queried(sql, **tables):
+    """Each table is its columns, and its rows."""
+    with duckdb.connect() as db:
+        for name, (columns, rows) in tables.items():
+            db.sql(f"CREATE TABLE {name} ({columns})")
+            for row in rows:
+                db.execute(f"INSERT INTO {name} VALUES ({', '.join('?' * len(row))})", row)
+        return db.sql(sql).fetchall()
+
+
+def grouped(table):
+    return table.group_by(lambda k, v: (k % 3, v % 5 or None))
+
+
+def of_groups(aggregate):
+    return (
+        f"SELECT * FROM (SELECT k, {aggregate} v FROM (SELECT k % 3 k, nullif(v % 5, 0) v FROM (?)) GROUP BY k) WHERE v NOT NULL"
+    )
+
+
+# Each makes a table of whole numbers `k` and `v` of another one.
+STEPS = [
+    (lambda t, name: t.filter(name, lambda k, v: (k + v) % 4), "FROM (?) WHERE (k + v) % 4 > 0"),
+    (lambda t, name: t.map(name, lambda k, v: v * 3 + k), "SELECT k, v * 3 + k v FROM (?)"),
+    (lambda t, name: t.key_by(name, lambda k, v: k * 5 + v % 5), "SELECT k * 5 + v % 5 k, v FROM (?)"),
+    (lambda t, name: grouped(t).count(name), of_groups("count(*)")),
+    (lambda t, name: grouped(t).sum(name), of_groups("sum(v)")),
+    (lambda t, name: grouped(t).min(name), of_groups("min(v)")),
+    (lambda t, name: grouped(t).max(name), of_groups("max(v)")),
+    (lambda t, name: grouped(t).count_distinct(name), of_groups("count(DISTINCT v)")),
+    (
+        lambda t, name: grouped(t).top(name, 2).map(f"{name}-sum", lambda _, top: sum(top)),
+        of_groups("coalesce(list_sum(max(v, 2)), 0)"),
+    ),
+    (
+        lambda t, name: grouped(t).aggregate(name, 0, lambda a, v: a + (v or 7), lambda a, v: a - (v or 7)),
+        of_groups("sum(coalesce(v, 7))"),
+    ),
+    (
+        lambda t, name: t.join(name, t, on=lambda v: v % 4).map(f"{name}-sum", lambda _, both: sum(both)),
+        "WITH t AS (?) SELECT a.k, a.v + b.v v FROM t a JOIN t b ON b.k = a.v % 4",
+    ),
+]
+
+
+def chained(table, steps):
+    for number, (step, _) in enumerate(steps):
+        table = step(table, f"step-{number}")
+    return table
+
+
+def nested(sql, steps):
+    for _, outer in steps:
+        sql = outer.replace("?", sql)
+    return sql
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_chain_of_tables_equals_its_query_after_each_batch_even_if_it_is_added_later(seed):
+    dice, rows, generation = random.Random(seed), {}, 1
+    steps, added = [STEPS[seed % 8 + 3], *dice.sample(STEPS, 2)], dice.randrange(4)
+    dice.shuffle(steps)
+
+    def table(app):
+        return app.table("rows", mp.PostgresSource("host=unused", "rows"), dict)
+
+    with Pond(table, edition=2) as pond:
+        for batch in range(10):
+            if batch == added:
+                pond.stop_gracefully().build = lambda app: collect(chained(table(app), steps).updates())
+            for _ in range(dice.randrange(12)):
+                key, value, kind = (
+                    dice.randrange(12),
+                    dice.randrange(9),
+                    dice.choices(["update", "delete", "truncate"], [30, 10, 1])[0],
+                )
+                generation += kind == "truncate"
+                rows = {} if kind == "truncate" else rows | {key: value if kind == "update" else None}
+                pond.feed("rows", [mp.Change(kind, key, value, generation=generation)])
+            pond.tick()
+            if batch >= added:
+                assert rows_of(pond) == dict(
+                    queried(nested("FROM t WHERE v NOT NULL", steps), t=("k int, v int", rows.items()))
+                ), batch
+            if dice.random() < 0.2:
+                pond.crash()
+
+
+def drawn_sales(dice, start_ms):
+    """Returns versions and sales, each with a time of its own, and the query of their turnover by item and 10 seconds."""
+    times = [start_ms + 500 * number for number in range(40)]
+    versions = [(at, str(dice.randrange(3)), dice.choice([None, *range(1, 6)])) for at in times if dice.random() < 0.5]
+    sales = [(at + dice.choice([-1, 0, 1]), str(dice.randrange(3)), dice.randrange(1, 4)) for at in times]
+    sql = """SELECT s.item::int + 3 * (s.ms // 10000 % 7) k, sum(pieces * coalesce(cents, 100)) v
+             FROM sales s ASOF LEFT JOIN prices p ON s.item = p.item AND s.ms >= p.ms GROUP BY ALL"""
+    return (
+        versions,
+        sales,
+        sql,
+        {"prices": ("ms long, item text, cents int", versions), "sales": ("ms long, item text, pieces int", sales)},
+    )
+
+
+def turnover(sales, table):
+    cents = sales.shuffle("by-item").left_join_table(table).map_values(lambda both: both[0] * (both[1] or 100))
+    sums = cents.shuffle("again").tumbling(10).early_results().reduce("sums", mp.sum).to_table("windows")
+    return sums.key_by("numbered", lambda key, _: int(key[0]) + 3 * (key[1].start_ms // 10_000 % 7))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_join_by_time_equals_an_asof_join_under_any_schedule(seed):
+    dice = random.Random(seed)
+    (versions, sales, sql, tables), steps = drawn_sales(dice, NOON), dice.sample(STEPS, seed % 3)
+    # Each arrives up to two seconds after its time.
+    waiting = [(at + dice.randrange(2000), "prices", price(key, cents, at)) for at, key, cents in versions]
+    waiting = sorted(waiting + [(sale[0] + dice.randrange(2000), "sales", sale) for sale in sales], key=lambda one: one[0])
+
+    def build(app):
+        app.allow("late_records", "sales-time.prices.table")
+        collect(chained(turnover(timed(app, "sales", 2), prices(app).versioned(2)), steps).updates())
+
+    with Pond(build, start_ms=NOON, edition=2) as pond:
+        for second in range(1, 27):
+            while waiting and waiting[0][0] <= NOON + second * 1000:
+                pond.feed(waiting[0][1], [waiting.pop(0)[2]])
+            for name in "prices", "sales":
+                if dice.random() < 0.3 or second > 23:
+                    pond.set_reachable(name, dice.random() < 0.5 or second > 23)
+            pond.tick()
+            if dice.random() < 0.1:
+                pond.crash()
+        assert (rows_of(pond), pond.doubts()) == (dict(queried(nested(sql, steps), **tables)), [])
+
+
+RISING = [
+    one for n in range(3) for one in [("prices", price("tea", 100 + n, NOON + n * 1000)), ("sales", (NOON + n * 1000, "tea", n))]
+]
+
+
+def test_schedules_agree_on_a_versioned_table_and_show_the_difference_without_versions():
+    assert compared(priced, RISING, edition=2) == {"out": [("tea", (n, 100 + n)) for n in range(3)]}
+    with pytest.raises(
+        AssertionError, match=r"sink `out` has .*\(0, 100\)\) record by record, but .*\(0, 102\)\) as one backlog"
+    ):
+        compared(lambda app: collect(timed(app, "sales").into_stream().join_table(prices(app))), RISING)
+
+
+def test_a_table_that_is_out_of_reach_holds_up_records_and_windows_however_long():
+    def build(app):
+        collect(timed(app, "sales", in_silence="keep_pace").join_table(prices(app).versioned(0)).tumbling(60).group("minutes"))
+
+    with Pond(build, start_ms=NOON, batch_interval=60) as pond:
+        pond.feed("prices", [price("tea", 1, NOON)]).tick().set_reachable("prices", False)
+        pond.feed("prices", [price("tea", 2, NOON + 70_000)]).feed("sales", [(NOON + 80_000, "tea", 5)])
+        assert pond.tick(20).crash().tick().output("out") == []
+        assert [values for _, values in pond.set_reachable("prices", True).tick(3).output("out")] == [[(5, 2)]]
+
+
+def test_copies_truncations_and_partial_updates_have_their_times():
+    def build(app):
+        table = app.table("prices", mp.PostgresSource("host=unused", "prices"), dict).versioned(0)
+        collect(timed(app, "sales").left_join_table(table).map(lambda pair: (pair[0], pair[1][1] and pair[1][1]["cents"])))
+
+    changes = [
+        [mp.Change("copied", key, {"cents": 1, "note": ""}, time_ms=NOON + 5, generation=1) for key in "ab"],
+        [mp.Change("partial_update", "a", columns={"cents": 2}, omitted=("note",), time_ms=NOON + 10, generation=1)],
+        [mp.Change("truncate", time_ms=NOON + 20, generation=2)],
+        [mp.Change("insert", "a", {"cents": 3}, time_ms=NOON + 30, generation=2)],
+    ]
+    records = []
+    for n, step in enumerate(changes):
+        records += [("prices", change) for change in step] + [("sales", (NOON + 10 * n, key, 0)) for key in "ab"]
+    results = compared(build, records)["out"]
+    assert [[cents for key, cents in results if key == wanted] for wanted in "ab"] == [[1, 2, None, 3], [1, 1, None, None]]
+
+
+def test_versions_come_from_a_field_and_a_join_that_is_added_later_gets_the_newest():
+    def table(app):
+        return source(app, "prices").to_table("rows").versioned(0, valid_from=lambda row: row[0])
+
+    with Pond(table, start_ms=NOON + MINUTE) as pond:
+        pond.feed("prices", [("tea", (NOON + 9, "new")), ("tea", (NOON, "old"))]).tick().stop_gracefully()
+        pond.build = lambda app: collect(timed(app, "sales").left_join_table(table(app)))
+        pond.running()
+        pond.crash().feed("sales", [(NOON + 8, "tea", 1), (NOON + 9, "tea", 2)]).tick()
+        assert pond.crash().tick().output("out") == [("tea", (1, None)), ("tea", (2, (NOON + 9, "new")))]
+        with pytest.raises(mp.Error, match="a removal from this versioned table has no time"):
+            pond.feed("prices", [("tea", None)]).tick()
+
+
+def test_late_version():
+    def feed(pond):
+        return pond.feed("sales", [(NOON + 5, "tea", 1)]).tick().feed("prices", [price("tea", 1, NOON)]).tick()
+
+    with Pond(priced) as old, Pond(priced, edition=2) as new:
+        assert counted(feed(old).crash()) == [("late_version", "prices.table", 1, False)]
+        with refusal("late_version", "prices.table"):
+            feed(new)
+
+
+def doubted_at_the_start(doubt, place, build):
+    def allowing(app):
+        app.allow(doubt, place)
+        build(app)
+
+    with Pond(build) as old, Pond(allowing, edition=2) as new:
+        assert [counted(old), counted(new)] == [[(doubt, place, 1, False)], [(doubt, place, 1, True)]]
+    with refusal(doubt, place):
+        Pond(build, edition=2)
+
+
+def test_table_without_time():
+    doubted_at_the_start(
+        "table_without_time", "prices.table", lambda app: collect(timed(app, "sales").left_join_table(prices(app)))
+    )
+
+
+@pytest.mark.parametrize(
+    "chain",
+    [
+        lambda app: source(app).running_count("counts").top_by_key("after", 3),
+        lambda app: source(app).fold_state("sums", 0, max).shuffle("on").count_distinct_by_key("after"),
+        lambda app: prices(app).updates().reduce_state("after", mp.sum),
+        lambda app: (
+            timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes").split_late()[0].tumbling(3600).count("after")
+        ),
+    ],
+)
+def test_replaced_results(chain):
+    doubted_at_the_start("replaced_results", "after", lambda app: collect(chain(app)))
+
+
+def test_unordered_changes():
+    doubted_at_the_start(
+        "unordered_changes", "b", lambda app: prices(app).differences().map(lambda pair: pair[::-1]).to_table("b")
+    )
+
+
+def test_duplicate_key():
+    def by_desk(users):
+        return users.to_table("users").key_by("desks", lambda _, desk: desk).updates()
+
+    assert doubted("duplicate_key", "desks.groups", 1, by_desk, [(1, "a"), (2, "a")]) == [("a", "a")]
+
+
+def test_keys_change_hands_within_a_batch():
+    with Pond(
+        lambda app: collect(source(app).to_table("users").key_by("desks", lambda _, row: row[0]).updates()), edition=2
+    ) as pond:
+        for shift in 0, 1:
+            pond.feed("in", [(user, ((user + shift) % 100, user)) for user in range(100)]).tick()
+        assert rows_of(pond) == {desk: (desk, (desk - 1) % 100) for desk in range(100)}
+
+
+def test_tables_rank_running_counts_and_sum_revised_windows():
+    def build(app):
+        views = timed(app, "views")
+        counts = views.into_stream().reduce_state("counts", mp.count).to_table("rows")
+        collect(counts.group_by(lambda page, count: ("all", (count, page))).top("top", 2).updates())
+        minutes = views.tumbling(60).allowed_lateness(120).reduce("sums", mp.sum).split_late()[0].to_table("minutes")
+        minutes.group_by(lambda key, cents: (key[0], cents)).sum("hours").mirror("copy", mp.PostgresSink("host=unused", "hours"))
+
+    views = [(NOON, "a", 100), (NOON + MINUTE, "b", 5), (NOON + 1, "a", 1), (NOON + 2 * MINUTE, None, 0)]
+    results = compared(build, [("views", view) for view in views], edition=2)
+    assert (results["out"], dict(results["copy"])) == ([("all", [(2, "a"), (1, "b")])], {"a": 101, "b": 5})
+
+
+def test_a_sum_keeps_no_trace_of_what_has_left():
+    with Pond(lambda app: collect(source(app).to_table("rows").group_by(lambda _, row: row).sum("sums").updates())) as pond:
+        pond.feed(
+            "in",
+            [(1, ("f", 0.1)), (2, ("f", 1e20)), (3, ("f", math.nan)), (4, ("d", Decimal("1.50"))), (5, ("d", Decimal("1e-9")))],
+        )
+        assert math.isnan(rows_of(pond.feed("in", [(6, (Decimal("1.5"), 10**30)), (7, (Decimal("1.50"), 1))]).tick())["f"])
+        rows = rows_of(pond.feed("in", [(2, None), (3, None), (5, None)]).tick())
+        assert (rows["f"], str(rows["d"]), rows[Decimal("1.5")]) == (0.1, "1.50", 10**30 + 1)
+
+
+def test_a_changed_grouping_is_refused_and_a_new_name_computes_it_anew():
+    def program(name, group, kind="count"):
+        return lambda app: collect(
+            getattr(source(app).to_table("rows").group_by(lambda _, row: (group, row)), kind)(name).updates()
+        )
+
+    with Pond(program("old", "a")) as pond:
+        pond.feed("in", [(1, 5), (2, 6)]).tick().stop_gracefully().build = program("old", "a", "sum")
+        with pytest.raises(mp.ConfigurationError, match="had counts from `rows`, and has sums from `rows` now"):
+            pond.tick()
+        pond.build = lambda app: (app.removed("old"), program("new", "b", "sum")(app))
+        assert rows_of(pond.tick())["b"] == 11
+        pond.stop_gracefully().build = program("new", "c", "sum")
+        with pytest.raises(mp.Error, match="a row leaves a group that it has never entered"):
+            pond.feed("in", [(1, None)]).tick()
+
+
+def test_a_new_sink_gets_the_existing_rows_once_whenever_a_crash_comes():
+    def build(app, *sinks):
+        table = source(app).to_table("rows")
+        for sink in sinks:
+            collect(table.updates(), sink)
+
+    with Pond(lambda app: build(app, "old"), edition=2) as pond:
+        pond.feed("in", [(1, "a")]).tick().stop_gracefully().build = lambda app: build(app, "old", "new")
+        pond.running()
+        pond.crash().tick().crash().feed("in", [(2, "b")]).tick().stop_gracefully().tick()
+        assert pond.output("old") == pond.output("new") == [(1, "a"), (2, "b")]
+        pond.stop_gracefully().build = lambda app: build(app, "old")
+        assert len(pond.tick().output("old")) == 2
+
+
+@pytest.mark.parametrize("sinks", [["old", "new"], ["new"]])
+def test_unfilled_reader(sinks):
+    def build(app, sinks):
+        updates = source(app).to_table("rows").updates()
+        for sink in sinks:
+            collect(updates, sink)
+
+    with Pond(lambda app: build(app, ["old"]), edition=2) as pond:
+        pond.feed("in", [(1, "a")]).tick().stop_gracefully().build = lambda app: build(app, sinks)
+        with refusal("unfilled_reader", "new"):
+            pond.tick()
+        pond.build = lambda app: (app.allow("unfilled_reader", "new"), build(app, sinks))
+        assert (pond.tick().output("new"), counted(pond)) == ([], [("unfilled_reader", "new", 1, True)])
+
+
+def test_tables_join_across_slides_and_changes_of_the_clocks_but_not_across_types():
+    def build(app):
+        counts = source(app, "views").reduce_by_key_and_window("counts", mp.sum, 4, 2).to_table("a")
+        collect(counts.join("both", source(app, "names").to_table("b")).updates())
+
+    hours = [datetime.fromisoformat(text) for text in ("2026-03-29T01:00+01:00", "2026-03-29T03:00+02:00")]
+    with Pond(build) as pond:
+        for hour in hours:
+            pond.feed("views", [(hour, 1)]).feed("names", [(hour, "tea")]).tick(2)
+        assert rows_of(pond) == dict.fromkeys(hours, (1, "tea"))
+    with Pond(build) as pond, pytest.raises(mp.TaskFailed, match="keys of the type int among keys of the type str"):
+        pond.feed("views", [(7, 1)]).feed("names", [("7", "tea")]).tick(2)
+
+
+def test_replaced_table():
+    def program(table, mirror):
+        def build(app):
+            app.removed("old" if table == "new" else "other")
+            source(app).to_table("rows").filter(table, lambda *_: True).mirror(mirror, mp.PostgresSink("host=unused", "copy"))
+
+        return build
+
+    with Pond(program("old", "out"), edition=2) as pond:
+        pond.feed("in", [(1, "a")]).tick().stop_gracefully().build = program("new", "out")
+        with refusal("replaced_table", "out"):
+            pond.tick()
+        pond.build = program("new", "again")
+        assert rows_of(pond.tick(), "again") == {1: "a"}
+
+
+def test_a_migration_reaches_the_versions_of_a_join_and_is_refused_under_a_sum():
+    def build(app, sums, migrates):
+        table = prices(app).versioned(0)
+        table = table.schema(2, lambda euros: euros * 100) if migrates else table
+        collect(timed(app, "sales").left_join_table(table))
+        collect(table.group_by(lambda *pair: pair).sum(sums).updates(), f"{sums}-out")
+
+    with Pond(lambda app: build(app, "euros", False), start_ms=NOON + MINUTE) as pond:
+        pond.feed("prices", [price("tea", 2, NOON)]).tick().stop_gracefully().build = lambda app: build(app, "euros", True)
+        with pytest.raises(mp.ConfigurationError, match="has sums from schema 2 in"):
+            pond.tick()
+        pond.build = lambda app: (app.removed("euros"), build(app, "cents", True))
+        pond.feed("sales", [(NOON, "tea", 1)]).tick(2)
+        assert (pond.output("out"), rows_of(pond, "cents-out")) == ([("tea", (1, 200))], {"tea": 200})
+
+
+def dated(app):
+    table = app.table("prices", mp.PostgresSource("host=unused", "prices"), dict).versioned(0, valid_from=lambda row: row["at"])
+    collect(timed(app, "sales").left_join_table(table))
+
+
+@pytest.mark.parametrize(("kind", "generation"), [("delete", 1), ("truncate", 2)])
+def test_a_row_comes_back_with_its_old_time(kind, generation):
+    row = {"at": NOON}
+    steps = enumerate([("insert", 1), (kind, generation), ("insert", generation), ("copied", generation + 1)])
+    records = [("prices", mp.Change(what, "tea", row, time_ms=NOON + n, generation=number)) for n, (what, number) in steps]
+    assert compared(dated, [*records, ("sales", (NOON + 9, "tea", 1))]) == {"out": [("tea", (1, row))]}
+
+
+def test_versions_in_seconds_are_doubted_and_no_results_are_no_agreement():
+    with Pond(dated, start_ms=NOON) as pond:
+        pond.feed("prices", [mp.Change("insert", "tea", {"at": NOON // 1000})]).tick()
+        assert counted(pond) == [("time_unit", "prices.table", 1, False)]
+    with pytest.raises(AssertionError, match="no sink has a result"):
+        compared(priced, RISING[:1])
