@@ -8,8 +8,8 @@ use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
     Failure, batchwise, calls, checkpoint, csv_rows, event_close, event_count, files, kafka_latency, kafka_throughput,
-    keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, shapes, tasks, timeouts, wal,
-    window,
+    keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, shapes, tables, tasks, timeouts,
+    wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -37,6 +37,8 @@ enum Workload {
     KeyedCount(keyed_count::Options),
     /// Count records per key and window of event time, in one process, with disorder.
     EventCount(event_count::Options),
+    /// A join by time beside `join_table`, and changes to a large group of a table beside those to a small one.
+    Tables(tables::Options),
     /// Time of a batch in which a window of event time closes for all keys.
     EventClose(event_close::Options),
     /// Time of a small batch with a large state in memory.
@@ -109,6 +111,7 @@ impl Arguments {
             let directory = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(&self.within)?;
             let report: Report = match &self.workload {
                 Workload::KeyedCount(options) => keyed_count::run(options, directory.path())?,
+                Workload::Tables(options) => tables::run(options, directory.path())?,
                 Workload::EventCount(options) => event_count::run(options, directory.path())?,
                 Workload::EventClose(options) => event_close::run(options, directory.path())?,
                 Workload::Resident(options) => resident::run(options, directory.path())?,

@@ -29,6 +29,7 @@ mod report;
 mod resident;
 mod sales;
 mod shapes;
+mod tables;
 mod tasks;
 mod ten_fields;
 mod timeouts;
