@@ -36,6 +36,9 @@ struct PerBatch;
 #[doc = include_str!("../docs/operators/joins.md")]
 struct Joins;
 
+#[doc = include_str!("../docs/operators/tables.md")]
+struct TableOperators;
+
 #[doc = include_str!("../docs/operators/collections.md")]
 struct Collections;
 
