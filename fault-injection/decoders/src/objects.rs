@@ -56,8 +56,8 @@ pub(crate) mod files {
     pub(crate) struct ObjectFiles(pub(crate) RefCell<BTreeMap<PathBuf, Vec<u8>>>);
 
     impl ObjectFiles {
-        pub(crate) fn read(&self, path: &str) -> Result<Option<Vec<u8>>> {
-            Ok(self.0.borrow().get(Path::new(path)).cloned())
+        pub(crate) fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>> {
+            Ok(self.0.borrow().get(path.as_ref()).cloned())
         }
 
         pub(crate) fn write_once(&self, path: &Path, content: &[u8]) -> Result<Finished> {
