@@ -236,9 +236,11 @@ def test_versions_come_from_a_field_and_a_join_that_is_added_later_gets_the_newe
             pond.feed("prices", [("tea", None)]).tick()
 
 
-def test_late_version():
+@pytest.mark.parametrize("newest", [NOON, NOON + MINUTE])
+def test_late_version(newest):
     def feed(pond):
-        return pond.feed("sales", [(NOON + 5, "tea", 1)]).tick().feed("prices", [price("tea", 1, NOON)]).tick()
+        pond.feed("prices", [price("tea", 2, NOON - 1)]).feed("sales", [(NOON + 5, "tea", 1), (newest, None, 0)]).tick()
+        return pond.feed("prices", [price("tea", 1, NOON)]).tick()
 
     with Pond(priced) as old, Pond(priced, edition=2) as new:
         assert counted(feed(old).crash()) == [("late_version", "prices.table", 1, False)]

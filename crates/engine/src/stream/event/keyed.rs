@@ -88,6 +88,11 @@ impl<K, U> Output<'_, '_, K, U> {
         for (time_ms, one) in made.drain(..) {
             self.chunk.push((time_ms, (key()?, one)));
         }
+        self.pass_on_if_full()
+    }
+
+    #[inline]
+    fn pass_on_if_full(&mut self) -> Result<()> {
         if self.chunk.len() >= chunk_len::<(u64, (K, U))>() { self.pass_on() } else { Ok(()) }
     }
 
@@ -147,6 +152,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         &self,
         state: &mut PartitionGuard<OfKey<R::State>>,
         buckets: Vec<Bucket<Keyed<K, (u64, V)>>>,
+        passed_ms: u64,
         call: &mut CallOf<R, V>,
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
@@ -159,6 +165,18 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 late.push(Late { record: (key, value), time_ms, watermark_ms });
                 return Ok(());
             }
+            let passed = if time_ms < passed_ms {
+                R::pass(state.get(slot).map(|of_key| &of_key.state), time_ms, value)
+            } else {
+                Err(value)
+            };
+            let value = match passed {
+                Ok(result) => {
+                    output.chunk.push((time_ms, (key, result)));
+                    return output.pass_on_if_full();
+                }
+                Err(value) => value,
+            };
             call.select(state.key(slot));
             let of_key = state.get_mut(slot).get_or_insert_with(OfKey::default);
             for_key(&key, || self.rules.add(&mut of_key.state, time_ms, value, call));
@@ -301,7 +319,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         };
         // Before any new entry, which can be in the same bucket but later than the watermark.
         self.take_due(&mut state, &mut ends, &mut agenda)?;
-        let late = self.add(&mut state, buckets, &mut call, &mut agenda, &mut output)?;
+        let passed_ms = noted.watermark_ms.min(self.table_ms).unwrap_or(0);
+        let late = self.add(&mut state, buckets, passed_ms, &mut call, &mut agenda, &mut output)?;
         let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
         let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
         self.report_dropped(&late, late_by_pacing)?;

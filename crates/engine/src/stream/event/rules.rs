@@ -70,6 +70,11 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
         time_ms < watermark_ms
     }
 
+    /// Returns the result of a record that the watermark passes in this batch, if it needs no change of the state. Otherwise returns the record.
+    fn pass(_: Option<&Self::State>, _time_ms: u64, value: V) -> Result<Self::Output, V> {
+        Err(value)
+    }
+
     /// Adds a record that is not late.
     fn add(&self, state: &mut Self::State, time_ms: u64, value: V, call: &mut CallOf<Self, V>);
 

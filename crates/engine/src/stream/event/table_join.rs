@@ -110,7 +110,7 @@ struct AtItsTime {
 pub(super) struct Versions<V, R> {
     rows: Vec<(u64, Option<R>)>,
     records: Vec<(u64, V)>,
-    /// Only records before this time can have been joined.
+    /// Only records before this time, or before the watermark, can have been joined.
     joined_ms: Option<u64>,
     /// When to look for versions to drop.
     tidy_ms: Option<u64>,
@@ -187,9 +187,25 @@ impl<V: Value, R: Value> Rules<Side<V, Version<R>>> for AtItsTime {
         matches!(side, Side::Left(_))
     }
 
+    #[inline]
+    fn pass(
+        state: Option<&Versions<V, R>>,
+        time_ms: u64,
+        side: Side<V, Version<R>>,
+    ) -> Result<Self::Output, Side<V, Version<R>>> {
+        match (side, state) {
+            (Side::Left(value), None) => Ok((value, None)),
+            (Side::Left(value), Some(Versions { rows, records, .. }))
+                if records.is_empty() && Timeline::is_whole(rows) =>
+            {
+                Ok((value, rows.iter().rfind(|(from_ms, _)| *from_ms <= time_ms).and_then(|(_, row)| row.clone())))
+            }
+            (side, _) => Err(side),
+        }
+    }
+
     fn add(&self, state: &mut Versions<V, R>, time_ms: u64, side: Side<V, Version<R>>, call: &mut Call<V, R>) {
-        // An earlier state of the key may have been dropped.
-        let joined_ms = *state.joined_ms.get_or_insert(call.before_ms);
+        let joined_ms = state.joined_ms.unwrap_or(0).max(call.before_ms);
         match side {
             Side::Left(value) if time_ms < call.after_ms && state.records.is_empty() => {
                 state.join(time_ms, value, call)
@@ -202,10 +218,7 @@ impl<V: Value, R: Value> Rules<Side<V, Version<R>>> for AtItsTime {
                 let time_ms =
                     last.filter(|last| self.is_ordered && last.1.is_none()).map_or(time_ms, |last| last.0.max(time_ms));
                 if time_ms < joined_ms {
-                    let detail = format!(
-                        "a row arrives after records were joined that are up to {} ms newer",
-                        joined_ms - time_ms
-                    );
+                    let detail = format!("a row arrives when the join is {} ms past its time", joined_ms - time_ms);
                     Doubts::here().at(self.table.clone()).note(Doubt::LATE_VERSION, 1, detail);
                 }
                 let from_ms = if is_copy && state.rows.is_empty() { 0 } else { time_ms };

@@ -51,6 +51,11 @@ impl<'a, T: Item<Rank = u64>> Timeline<'a, T> {
         timeline
     }
 
+    /// Returns whether a row is too short to continue in pages.
+    pub(crate) fn is_whole(row: &[T]) -> bool {
+        row.len() < LEAST
+    }
+
     /// Returns the pages if they have items.
     #[inline]
     fn rest(&mut self) -> Option<&mut Pages<T>> {
