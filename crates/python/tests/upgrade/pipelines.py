@@ -144,6 +144,40 @@ def collections(pairs):
     yield windows("d").early_results().count("early").into_stream()
 
 
+def groups(pairs):
+    async def same(number):
+        return number
+
+    def note(key, value, seen):
+        seen[value] = True
+        return key, len(seen)
+
+    def in_the_last_batch(key, value, state):
+        """A record can wait for its table until after the next start."""
+        seen, last_ms = [*(state.get() or []), *(value or [])], ZERO_MS + 13 * INTERVAL * 1000
+        if state.time_ms == last_ms:
+            return key, seen
+        state.update(seen)
+        state.set_timer(last_ms)
+
+    rows = pairs.to_table("rows").filter("kept", lambda *_: True).map("twice", lambda _, row: 2 * row)
+    values = rows.key_by("upper", lambda key, _: key.upper()).group_by(lambda _, row: ("all", row))
+    for name in "count", "count_distinct", "sum", "min", "max":
+        yield getattr(values, name)(name).differences()
+    yield values.top("top", 2).differences()
+    yield values.aggregate("own", 0, operator.add, operator.sub).differences()
+    events = pairs.event_time("time", lambda pair: pair[1] * 1000, out_of_orderness=40, idle_after=None)
+    events = events.map_async("asked", len, same).map_recorded("recorded", len, str).map(lambda one: one[0][0])
+    versions = pairs.to_table("versions").versioned(0, valid_from=lambda row: row * 1000 + 1)
+    joined = events.filter(lambda pair: pair[1] == 33).named("last").left_join_table(versions).into_stream()
+    yield joined.map_with_state("held", in_the_last_batch, timers=True)
+    yield events.map_with_collection("seen", mp.Map, note).into_stream()
+    windows = events.tumbling(40).early_results()
+    for results in windows.top("best", 2), windows.group("group"):
+        yield results.into_stream()
+    yield windows.count_distinct("different").to_table("counts").differences()
+
+
 def calls(pairs):
     async def double(number):
         return 2 * number
@@ -194,6 +228,8 @@ if hasattr(mp, "Change"):
     PIPELINES["changes"] = (changes, PAIRS)
 if hasattr(mp, "Map"):
     PIPELINES["collections"] = (collections, PAIRS)
+if hasattr(mp.EventStream, "join_table"):
+    PIPELINES["groups"] = (groups, PAIRS)
 if hasattr(mp, "Table"):  # Only the stored row shows that the last record changes nothing.
     PIPELINES["tables"] = (tables, [*PAIRS[:5], [("a", None), ("z", 1), ("c", 6)]])
 
