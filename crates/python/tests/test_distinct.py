@@ -35,8 +35,9 @@ def test_counts_of_two_tasks_can_be_renamed_and_removed(brokers, tmp_path):
         with app.start():
             until("the count", lambda: dict(reader.read()) == {b"a": expected})
 
-    run("1122", b"6", "old", lambda app: None)
-    run("23", b"8", "new", lambda app: app.renamed("old", "new"))
+    # Each count needs the last record of both partitions, so that none is left over for the next run.
+    run("1123", b"8", "old", lambda app: None)
+    run("3245", b"12", "new", lambda app: app.renamed("old", "new"))
     run("11", b"3", "other", lambda app: app.removed("new"))
 
 
