@@ -71,14 +71,14 @@ def test_records_are_parsed_and_set_aside_before_they_get_their_time():
     assert outputs(pipeline, ["7", "seven"]) == [[(7000, 7)]]
 
 
-def test_a_second_reader_is_refused_with_the_way_out(pond):
+def test_a_second_reader_gets_the_same_records(pond):
     def build(app):
         events = timed(source(app))
         collect(events)
         collect(events, "again")
 
-    with pytest.raises(mp.ConfigurationError, match="into_stream"):
-        pond(build)
+    test = pond(build).feed("in", [("a", 7, 1)]).tick()
+    assert test.output("out") == test.output("again") == [("a", 7)]
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from decimal import Decimal
 import millpond as mp
 import pytest
 from confluent_kafka import Producer
-from conftest import BUILT, put, until
+from conftest import BUILT, LIMIT_SECONDS, put, until
 from test_changes import KILLS, psql, server, shop  # noqa: F401
 from test_connectors import Reader, create
 from test_lake import read
@@ -20,7 +20,8 @@ from test_table_lives import NOON, STEPS, chained, drawn_sales, nested, queried,
 
 
 def context(directory, name="mirrors", **options):
-    return mp.StreamingContext(name, directory=directory / name, batch_interval=0.1, task_attempts=1, **options)
+    options |= {"task_attempts": 1, "graceful_stop_timeout": LIMIT_SECONDS}
+    return mp.StreamingContext(name, directory=directory / name, batch_interval=0.1, **options)
 
 
 def wait(running, what, look):
