@@ -20,8 +20,8 @@ from test_table_lives import NOON, STEPS, chained, drawn_sales, nested, queried,
 
 
 def context(directory, name="mirrors", **options):
-    options |= {"task_attempts": 1, "graceful_stop_timeout": LIMIT_SECONDS}
-    return mp.StreamingContext(name, directory=directory / name, batch_interval=0.1, **options)
+    options = {"batch_interval": 0.1, "task_attempts": 1, "graceful_stop_timeout": LIMIT_SECONDS} | options
+    return mp.StreamingContext(name, directory=directory / name, **options)
 
 
 def wait(running, what, look):
@@ -203,7 +203,7 @@ def test_a_cluster_joins_by_time_and_aggregates_through_a_rescale_and_fills_a_ne
     for count, (tasks, new) in enumerate([(2, slice(0, 20)), (2, slice(20, 20)), (4, slice(20, 40))], 1):
         sinks = list(readers)[:count]
         send(brokers, "asof-sales", [(sale[0], sale[1], sale) for sale in sales[new]])
-        app = context(tmp_path, f"asof-{tasks}", cluster=clusters[tasks], partitions=1)
+        app = context(tmp_path, f"asof-{tasks}", cluster=clusters[tasks], partitions=1, batch_interval=0.5)
         if tasks == 4:
             app.rescale_from("asof-2", clusters[2])
         table = app.table("prices", mp.KafkaSource(brokers, "asof-prices"), int).versioned(1)
