@@ -35,6 +35,7 @@ mod source_ranges;
 mod source_records;
 mod source_retention;
 mod source_starts;
+mod table_copy;
 mod tables;
 mod threads;
 mod whole_records;
