@@ -49,12 +49,23 @@ struct Inner {
     message: String,
     source: Option<BoxError>,
     is_later: bool,
+    is_of_record: bool,
+    is_limited: bool,
 }
 
 impl Error {
     /// Creates an error. The message should say what failed and what to do.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Error { inner: Box::new(Inner { kind, message: message.into(), source: None, is_later: false }) }
+        Error {
+            inner: Box::new(Inner {
+                kind,
+                message: message.into(),
+                source: None,
+                is_later: false,
+                is_of_record: false,
+                is_limited: false,
+            }),
+        }
     }
 
     /// Creates the error for data in a format that this program does not know yet. Its kind is
@@ -85,7 +96,7 @@ impl Error {
         causes.find_map(|cause| cause.downcast_ref::<Error>()).is_some_and(|error| error.kind() == ErrorKind::Retry)
     }
 
-    /// Makes a `Retry` postpone its batch without limit. The engine's own errors of that kind count against `recovery_attempts`.
+    /// Makes a `Retry` postpone its batch without limit, whatever `recovery_attempts` is.
     #[doc(hidden)]
     pub fn or_later(mut self) -> Self {
         self.inner.is_later = self.kind() == ErrorKind::Retry;
@@ -95,6 +106,30 @@ impl Error {
     #[doc(hidden)]
     pub fn is_later(&self) -> bool {
         self.inner.is_later
+    }
+
+    /// Notes that the batch could go on without some record, although a setting can help too.
+    #[doc(hidden)]
+    pub fn of_record(mut self) -> Self {
+        self.inner.is_of_record = true;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn is_of_record(&self) -> bool {
+        self.inner.is_of_record || self.kind() == ErrorKind::Program
+    }
+
+    /// Notes whether the program has limited the wait for the part that has failed.
+    #[doc(hidden)]
+    pub fn limited(mut self, is_limited: bool) -> Self {
+        self.inner.is_limited |= is_limited;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn is_limited(&self) -> bool {
+        self.inner.is_limited
     }
 
     /// Adds the underlying cause.

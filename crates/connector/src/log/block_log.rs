@@ -29,6 +29,8 @@ const WAIT: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct Budget {
     limit_bytes: AtomicU64,
+    /// 0 for none.
+    pace: AtomicU64,
     used: Mutex<Used>,
     room: Condvar,
 }
@@ -45,7 +47,12 @@ struct Used {
 impl Budget {
     /// Creates a budget of `limit_bytes`.
     pub fn new(limit_bytes: u64) -> Arc<Self> {
-        Arc::new(Budget { limit_bytes: AtomicU64::new(limit_bytes), used: Mutex::default(), room: Condvar::new() })
+        Arc::new(Budget {
+            limit_bytes: AtomicU64::new(limit_bytes),
+            pace: AtomicU64::new(0),
+            used: Mutex::default(),
+            room: Condvar::new(),
+        })
     }
 
     /// Reserves `bytes`. Blocks until there is room, as long as `keep_waiting` returns true. A block larger than the
@@ -153,6 +160,17 @@ impl Budget {
     pub fn set_limit(&self, bytes: u64) {
         self.limit_bytes.store(bytes, Ordering::Relaxed);
         self.room.notify_all();
+    }
+
+    /// Returns how many records the pipeline manages in a batch, if that is what limits plans, and not a rate.
+    #[doc(hidden)]
+    pub fn pace(&self) -> Option<u64> {
+        Some(self.pace.load(Ordering::Relaxed)).filter(|records| *records > 0)
+    }
+
+    #[doc(hidden)]
+    pub fn set_pace(&self, records: u64) {
+        self.pace.store(records, Ordering::Relaxed);
     }
 
     /// Returns the reserved bytes.

@@ -114,6 +114,12 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns whether the program has limited the wait for the sink's server. Errors of the kind [`ErrorKind::Retry`] then count
+    /// against `recovery_attempts`. Default: false, and the pipeline waits until the server is back.
+    fn has_time_limit(&self) -> bool {
+        false
+    }
+
     /// Begins the output of `batch`. `positions` are the sources' positions after the batch. A sink may publish them
     /// for monitoring; Millpond never reads them back.
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()>;
@@ -248,6 +254,11 @@ impl Shared {
         made
     }
 }
+
+/// In [`Shared`]: the context stops, so a sink should not wait for its server any longer.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct GivenUp(pub std::sync::OnceLock<()>);
 
 /// A sink whose output readers may see again after a crash. Created by [`at_least_once`].
 ///

@@ -79,6 +79,12 @@ doubts! {
     OLD_DECIMAL_KEYS "old_decimal_keys": Shown,
         "State of `fdf0251` keeps the decimals 10 and 10.0 as two keys.",
         both: "Give all keys the same scale, or begin again under a new name.";
+    UNFINISHED_STOP "unfinished_stop": Shown,
+        "A graceful stop has no time for all that was received. The next start processes the rest.",
+        both: "Start again, or raise `graceful_stop_timeout`.";
+    TIMER_BEHIND_BATCHES "timer_behind_batches": Shown,
+        "While batch time is ahead of the clock, a timer is set for a time between the two. It waits for the clock.",
+        both: "Count timers from the time of the batch, or use event time.";
     REPLAY_BY_OTHER_RULES "replay_by_other_rules": Shown,
         "A replay differs from what an older release has committed, which stays.",
         both: "Stop gracefully before an upgrade.";

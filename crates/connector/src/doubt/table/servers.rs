@@ -76,6 +76,9 @@ doubts! {
     SECONDS_AS_TIMESTAMP "seconds_as_timestamp": Stops,
         "A timestamp column of Parquet, Delta or Iceberg takes milliseconds, and gets numbers that look like seconds.",
         both: "Multiply seconds by 1000.";
+    ENDLESS_SNAPSHOTS "endless_snapshots": SafeDefault("expires them"),
+        "An Iceberg table has snapshots that are older than five days, and no retention, so its metadata grows with each commit.",
+        both: "Set the table's property `history.expire.max-snapshot-age-ms`.";
     DROPPED_COLUMN "dropped_column": Stops,
         "`IcebergSink` adds a column again that another program has dropped.",
         both: "Add the column yourself. To drop it, first run the program without its field.";
