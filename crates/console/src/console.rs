@@ -36,6 +36,16 @@ pub trait Application: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns what has given no sign of life for so long that only a restart helps. It fails `/livez`. Default: `None`.
+    fn hang(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns by how many ms batch time is ahead of the real time, if that is worth a warning. Default: `None`.
+    fn lead_ms(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns all metrics in the Prometheus text format.
     fn metrics(&self) -> String;
 
@@ -236,7 +246,9 @@ impl Console {
 
     fn probe(&self, is_liveness: bool) -> Result<(), String> {
         match &self.subject {
-            Subject::Application(application) if is_liveness => live(&application.status()),
+            Subject::Application(application) if is_liveness => {
+                application.hang().map_or_else(|| live(&application.status()), Err)
+            }
             Subject::Application(application) => ready(&application.status()),
             Subject::Cluster(member) if is_liveness => member.tasks().values().try_for_each(|task| task.probe(true)),
             Subject::Cluster(member) if member.is_leaving() => Err("the process is leaving the cluster".into()),
@@ -286,7 +298,10 @@ impl Console {
                 let status = application.status();
                 let (summary, doubts) = (Summary::of(&status), application.doubts());
                 serde_json::to_string(&Shown {
-                    summary: Summary { verdict: summary.verdict.with_doubts(&doubts), ..summary },
+                    summary: Summary {
+                        verdict: summary.verdict.with_lead(application.lead_ms()).with_doubts(&doubts),
+                        ..summary
+                    },
                     doubts,
                     status,
                     passed_over: application.passed_over(),

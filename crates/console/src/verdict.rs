@@ -41,10 +41,21 @@ impl Verdict {
             0 => String::new(),
             more => format!(", and {more} more"),
         };
-        let doubted = format!("Results are in doubt: {name} at `{place}`{more}.");
+        self.with_warning("results in doubt", &format!("Results are in doubt: {name} at `{place}`{more}."))
+    }
+
+    pub(crate) fn with_lead(self, lead_ms: Option<u64>) -> Verdict {
+        let Some(lead) = lead_ms.map(duration) else { return self };
+        self.with_warning(
+            "ahead of the clock",
+            &format!("Batch time is {lead} ahead of the clock, and is returning to it."),
+        )
+    }
+
+    fn with_warning(self, title: &str, warning: &str) -> Verdict {
         match self.level {
-            Level::Good => verdict(Level::Warning, "results in doubt", format!("{doubted} {}", self.sentence)),
-            _ => Verdict { sentence: format!("{}. {doubted}", self.sentence.trim_end_matches('.')), ..self },
+            Level::Good => verdict(Level::Warning, title, format!("{warning} {}", self.sentence)),
+            _ => Verdict { sentence: format!("{}. {warning}", self.sentence.trim_end_matches('.')), ..self },
         }
     }
 }
@@ -69,8 +80,8 @@ fn verdict(level: Level, title: impl Into<String>, sentence: impl Into<String>) 
 /// Returns the verdict of the first rule that applies.
 pub(crate) fn judge(status: &Status, summary: &Summary) -> Verdict {
     stopped(status)
-        .or_else(|| keeps_failing(status))
         .or_else(|| waits(status))
+        .or_else(|| keeps_failing(status))
         .or_else(|| starts(status))
         .or_else(|| source_fails(status))
         .or_else(|| backlog(status, summary))
