@@ -62,8 +62,10 @@ impl<V: StateValue> Partition<V> {
         if self.fresh.len() < self.released.fresh + EVERY_SLOTS { Ok(()) } else { self.release() }
     }
 
+    /// Like [`release_loaded`](Self::release_loaded), however few slots were loaded. For large values.
+    #[doc(hidden)]
     #[cold]
-    fn release(&mut self) -> Result<()> {
+    pub fn release(&mut self) -> Result<()> {
         self.report();
         if !self.operator.shared.has_room() && !self.has_misses() && !matches!(self.evicted, Evicted::Nothing) {
             let freed =

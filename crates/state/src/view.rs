@@ -111,6 +111,8 @@ struct Keys<V> {
     table: Table<Versions<V>>,
     /// Number of times that keys were removed. A reader may add a key only if none was removed since it looked.
     removals: u64,
+    /// At least the number of keys without a value.
+    emptied: usize,
 }
 
 struct Versions<V> {
@@ -145,7 +147,7 @@ fn in_stored_order(missing: Vec<Missing>, keys: &[KeyBytes], shards: u16) -> (Ve
 impl<V: StateValue> View<V> {
     /// Creates the view of an operator whose state after `batch` is in the database. It shows nothing yet.
     pub(crate) fn new(batch: u64) -> Self {
-        let keys = || Mutex::new(Keys { table: Table::new(), removals: 0 });
+        let keys = || Mutex::new(Keys { table: Table::new(), removals: 0, emptied: 0 });
         View {
             tables: (0..TABLES).map(|_| keys()).collect(),
             hidden: std::sync::Mutex::new(Hidden { batches: VecDeque::new(), lost: None }),
@@ -189,7 +191,7 @@ impl<V: StateValue> View<V> {
         let lost = || lock(&self.hidden).lost.filter(|(oldest, _)| *oldest <= batch);
         if let Some((_, newest)) = lost() {
             self.shown.store(0, Ordering::SeqCst);
-            self.remove(|versions| versions.newest.batch <= newest);
+            self.remove(|_| true, |versions| versions.newest.batch <= newest);
         }
         let (mut replaced, shown) = (Vec::new(), self.shown.load(Ordering::Acquire));
         while let Some(changes) = self.next(batch) {
@@ -224,7 +226,7 @@ impl<V: StateValue> View<V> {
     }
 
     /// Called when the database contains the state. If the view takes more than its share of memory, removes all keys that
-    /// the database has.
+    /// the database has. Otherwise it removes those without a value, from each table of which they may be half.
     pub(crate) fn stored(&self, operator: &OperatorShared) {
         let mut reported = lock(&self.changing);
         let stored = self.stored.load(Ordering::SeqCst);
@@ -233,20 +235,27 @@ impl<V: StateValue> View<V> {
             hidden.lost = hidden.lost.filter(|(_, newest)| *newest > stored);
         }
         if self.room_bytes.load(Ordering::Relaxed) <= 0 {
-            self.remove(|versions| versions.newest.batch <= stored);
-            self.measure(&mut reported, operator);
+            self.remove(|_| true, |versions| versions.newest.batch <= stored);
+        } else {
+            self.remove(
+                |keys| 2 * keys.emptied > keys.table.entries.len(),
+                |versions| versions.newest.batch <= stored && versions.newest.value.is_none(),
+            );
         }
+        self.measure(&mut reported, operator);
     }
 
-    fn remove(&self, is_removed: impl Fn(&Versions<V>) -> bool) {
+    fn remove(&self, is_due: impl Fn(&Keys<V>) -> bool, is_removed: impl Fn(&Versions<V>) -> bool) {
         let mut removed = Vec::new();
-        for keys in &self.tables {
-            let mut keys = keys.lock();
+        for mut keys in self.tables.iter().map(Mutex::lock).filter(|keys| is_due(keys)) {
             keys.removals += 1;
+            let mut emptied = 0;
             keys.table.retain(|entry| {
                 removed.extend(entry.value.take_if(|versions| is_removed(versions)));
+                emptied += usize::from(entry.value.as_ref().is_some_and(|versions| versions.newest.value.is_none()));
                 entry.value.is_some()
             });
+            keys.emptied = emptied;
         }
         discard(removed);
     }
@@ -369,6 +378,7 @@ impl<V> Keys<V> {
         Change { key, value, heap_bytes }: Change<V>,
         shown: u64,
     ) -> Option<Version<V>> {
+        self.emptied += usize::from(value.is_none());
         let newest = Version { batch, value, heap_bytes };
         let position = match self.table.find(hash, key.as_bytes()) {
             Some(position) => position,

@@ -197,3 +197,22 @@ fn changes_beyond_the_limit_are_seen_once_they_are_written() {
     assert_eq!((batch, &values[..6]), (3, &[Some(3), Some(3), Some(3), Some(3), Some(3), Some(2)][..]));
     assert!(values[5..].iter().all(|value| *value == Some(2)));
 }
+
+#[test]
+fn removed_keys_leave_the_memory_of_readers() {
+    let (place, options) = (tempfile::tempdir().unwrap(), StoreOptions { partitions: 1, ..StoreOptions::default() });
+    let store = StateStore::open(&place.path().join("live"), None, options.clone()).unwrap();
+    let operator = store.operator(OperatorSpec::<u64>::new("sessions", "count").served(true)).unwrap();
+    let sessions = |batch: u64| keys(1000 * batch..1000 * (batch + 1));
+    let bytes = Vec::from_iter((1..=60).map(|batch| {
+        set(&operator, &options, &sessions(batch), Some(batch));
+        set(&operator, &options, &sessions(batch - 1), None);
+        store.computed(batch);
+        store.show(batch);
+        store.write_behind(store.freeze(batch, &on_this_thread).unwrap()).unwrap();
+        store.evict();
+        assert_eq!(read(&operator, &keys([1000 * batch - 1, 1000 * batch])), Some((batch, vec![None, Some(batch)])));
+        store.memory_bytes()
+    }));
+    assert!(bytes[59] < 2 * bytes[..10].iter().max().unwrap(), "{bytes:?}");
+}
