@@ -1,7 +1,8 @@
 //! The cursor file of a file sink. It is replaced as a whole, and its rename is the commit (H23).
 //!
 //! Layout (docs/formats.md): magic `MPFS`, version, length-prefixed cursor, times of the batches with staged output,
-//! CRC-32 of everything before it. Version 1 had the name of one staged directory instead of the times.
+//! CRC-32 of everything before it. Version 1 had the name of one staged directory instead of the times. Version 3 is
+//! written only with an open directory, which follows the times.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,7 +15,7 @@ use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{failed, rename, sync_directory, sync_file};
 
 const MAGIC: [u8; 4] = *b"MPFS";
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 const NAME: &str = "cursor";
 const NEW: &str = "cursor.new";
 /// Prefix of a batch's directory name. The batch time follows.
@@ -26,15 +27,29 @@ pub(crate) struct Committed {
     pub(crate) cursor: Cursor,
     /// Committed batches with output, in order. Their directories are then renamed to their final names.
     pub(crate) staged: Vec<BatchTime>,
+    pub(crate) open: Option<OpenDirectory>,
+}
+
+/// How much of a directory is committed, while later batches still add to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OpenDirectory {
+    pub(crate) first: BatchTime,
+    pub(crate) parts: u32,
+    pub(crate) last_part_bytes: u64,
 }
 
 impl Committed {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::new();
         out.fixed(&MAGIC);
-        out.u8(VERSION);
+        out.u8(if self.open.is_some() { VERSION } else { 2 });
         out.bytes(&self.cursor.encode());
         out.list(&self.staged, |out, batch| out.u64(batch.as_ms()));
+        if let Some(open) = self.open {
+            out.u64(open.first.as_ms());
+            out.u32(open.parts);
+            out.u64(open.last_part_bytes);
+        }
         let checksum = crc32fast::hash(out.as_bytes());
         out.u32(checksum);
         out.into_bytes()
@@ -56,9 +71,17 @@ impl Committed {
             1 => from_name(&reader.text()?).ok_or_else(|| reader.broken("its staged directory has a strange name"))?,
             _ => reader.list(|reader| reader.u64().map(BatchTime::from_ms))?,
         };
+        let open = match version {
+            ..3 => None,
+            _ => Some(OpenDirectory {
+                first: BatchTime::from_ms(reader.u64()?),
+                parts: reader.u32()?,
+                last_part_bytes: reader.u64()?,
+            }),
+        };
         let _checksum = reader.u32()?;
         reader.end()?;
-        Ok(Committed { cursor: Cursor::decode(cursor)?, staged })
+        Ok(Committed { cursor: Cursor::decode(cursor)?, staged, open })
     }
 }
 
@@ -138,7 +161,10 @@ mod tests {
             out.text(name);
             let checksum = crc32fast::hash(out.as_bytes());
             out.u32(checksum);
-            assert_eq!(Committed::decode(out.as_bytes()).ok(), Some(Committed { cursor: cursor(), staged }));
+            assert_eq!(
+                Committed::decode(out.as_bytes()).ok(),
+                Some(Committed { cursor: cursor(), staged, open: None })
+            );
         }
     }
 
@@ -146,7 +172,7 @@ mod tests {
     fn a_cursor_comes_back_as_written_and_every_flip_and_cut_is_noticed() {
         for staged in [vec![], vec![BatchTime::from_ms(1000)], vec![BatchTime::from_ms(1000), BatchTime::from_ms(2000)]]
         {
-            let committed = Committed { cursor: cursor(), staged };
+            let committed = Committed { cursor: cursor(), staged, open: None };
             let bytes = committed.encode();
             assert_eq!(Committed::decode(&bytes).ok(), Some(committed));
             for bit in 0..bytes.len() * 8 {

@@ -33,6 +33,10 @@ impl FileFormat {
         FileFormat::Csv(Box::new(CsvTable::new(options)))
     }
 
+    pub(super) fn extension(&self) -> &'static str {
+        if matches!(self, FileFormat::Csv(_)) { ".csv" } else { "" }
+    }
+
     /// Looks at records before they are appended to a file in `place`. Returns whether they must begin a new file.
     #[doc(hidden)]
     pub fn admit(&mut self, records: &Records, place: &Path) -> Result<bool> {

@@ -25,6 +25,7 @@ mod format;
 #[cfg(test)]
 mod formats_tests;
 mod options;
+mod roll;
 mod staged;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ pub use self::csv_table::{CsvOptions, csv_header};
 pub use self::format::FileFormat;
 
 use self::cursor_file::{BATCH, Committed};
+use self::roll::Roll;
 use self::staged::{Staged, discard};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::check_local_path;
@@ -93,6 +95,7 @@ pub struct FileSink<E = Text> {
     part_limit_bytes: u64,
     lock: Option<DirectoryLock>,
     output: Output,
+    roll: Option<Roll>,
     /// A directory was renamed into place, and the rename is not synced yet.
     rename_to_sync: bool,
     /// The directory is inside that of an application, for a sink that moves the output on.
@@ -121,6 +124,7 @@ impl<E: Send + 'static> FileSink<E> {
             part_limit_bytes: 128 << 20,
             lock: None,
             output: Output::None,
+            roll: None,
             rename_to_sync: false,
             is_staging: false,
         }
@@ -147,7 +151,9 @@ impl<E: Send + 'static> FileSink<E> {
         let own = self.own();
         cursor_file::unstage(&own)?;
         let promised = committed.map_or(&[][..], |committed| &committed.staged);
-        for name in promised.iter().copied().map(name_of) {
+        let open = committed.and_then(|committed| committed.open);
+        open.iter().try_for_each(|open| roll::cut(&own, open))?;
+        for name in promised.iter().copied().chain(open.map(|open| open.first)).map(name_of) {
             let (staged, finished) = (own.join(&name), self.directory.join(&name));
             if staged.exists() {
                 if finished.exists() {
@@ -156,7 +162,7 @@ impl<E: Send + 'static> FileSink<E> {
                 rename(&staged, &finished)?;
             }
         }
-        if !promised.is_empty() {
+        if !promised.is_empty() || open.is_some() {
             // Needed even if an earlier process did the renames, because it may have died before syncing them.
             sync_directory(&self.directory)?;
         }
@@ -167,6 +173,14 @@ impl<E: Send + 'static> FileSink<E> {
             }
         }
         sync_directory(&own)
+    }
+
+    /// Gives readers what is committed of a directory that collects batches.
+    fn end_roll(&mut self) -> Result<()> {
+        let Some(roll) = self.roll.as_mut().filter(|_| self.lock.is_some()) else { return Ok(()) };
+        roll.growing = None;
+        cursor_file::sync(&self.own())?;
+        self.settle(cursor_file::read(&self.own())?.as_ref())
     }
 
     /// Error for a sink that has committed to the directory `before`, but finds no cursor now. Raised before anything
@@ -200,10 +214,10 @@ impl<E: Send + 'static> FileSink<E> {
     }
 
     /// Runs `work` on the staged output. If it fails, the batch cannot continue.
-    fn staged(&mut self, call: &str, work: impl FnOnce(&mut Staged, &mut FileFormat) -> Result<()>) -> Result<()> {
+    fn staged(&mut self, call: &str, work: impl FnOnce(&mut Staged, &mut Self) -> Result<()>) -> Result<()> {
         match std::mem::take(&mut self.output) {
             Output::Open(mut staged) => {
-                let outcome = work(&mut staged, &mut self.format);
+                let outcome = work(&mut staged, self);
                 self.output = if outcome.is_ok() { Output::Open(staged) } else { Output::Failed(staged) };
                 outcome
             }
@@ -305,6 +319,7 @@ impl<E: Send + 'static> Sink for FileSink<E> {
 
     fn fence(&mut self, _start: &SinkStart) -> Result<Option<Cursor>> {
         self.output = Output::None;
+        self.roll.iter_mut().for_each(|roll| roll.growing = None);
         if self.is_staging {
             create_private(&self.directory).map_err(|error| failed("make the directory", &self.directory, error))?;
         }
@@ -351,16 +366,21 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         if records.is_empty() && matches!(self.output, Output::Open(_)) {
             return Ok(());
         }
-        self.staged("write", |staged, format| staged.write(batch, &records, format))
+        let own = self.own();
+        self.staged("write", |staged, sink| match &mut sink.roll {
+            Some(roll) => roll.write(&own, batch, &records, &mut sink.format, sink.part_limit_bytes),
+            None => staged.write(batch, &records, &mut sink.format),
+        })
     }
 
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
         self.staged("prepare", |staged, _| staged.finish())?;
         let own = self.own();
-        let staged = match &self.output {
+        let mut staged = match &self.output {
             Output::Open(staged) => staged.batches().to_vec(),
             _ => Vec::new(),
         };
+        let open = self.roll.as_mut().map_or(Ok(None), |roll| roll.prepare(cursor.batch, &mut staged))?;
         let finished = staged.iter().map(|batch| self.directory.join(name_of(*batch)));
         if let Some(finished) = finished.into_iter().find(|finished| finished.exists()) {
             return Err(occupied(&finished));
@@ -373,7 +393,7 @@ impl<E: Send + 'static> Sink for FileSink<E> {
             sync_directory(&self.directory).inspect_err(|_| self.rename_to_sync = true)?;
         }
         fail::fail_point!(failpoints::OUTPUT_WRITTEN);
-        cursor_file::stage(&own, &Committed { cursor: cursor.clone(), staged: staged.clone() })?;
+        cursor_file::stage(&own, &Committed { cursor: cursor.clone(), staged: staged.clone(), open })?;
         self.output = Output::Prepared(staged);
         Ok(())
     }
@@ -404,6 +424,7 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         }
         cursor_file::unstage(&own)?;
         match output {
+            _ if self.roll.is_some() => self.end_roll(),
             Output::None => Ok(()),
             Output::Open(staged) | Output::Failed(staged) => staged.discard(),
             Output::Prepared(batches) => discard(&own, &batches),
@@ -411,6 +432,9 @@ impl<E: Send + 'static> Sink for FileSink<E> {
     }
 
     fn close(&mut self) {
+        if let Err(error) = self.end_roll() {
+            tracing::warn!(%error, "committed output appears only after the next start");
+        }
         if std::mem::take(&mut self.rename_to_sync)
             && let Err(error) = sync_directory(&self.directory)
         {

@@ -1,9 +1,33 @@
 //! The formats that a [`FileSink`] can have, and their options.
 
 use std::path::Path;
+use std::time::Duration;
 
 use super::{CsvCells, CsvOptions, FileFormat, FileSink};
 use millpond_connector::sink::{Json, Text};
+
+impl<E> FileSink<E> {
+    /// Collects batches in one directory for this long. It has the name of its first batch, and appears when its time is over or the
+    /// context stops or recovers. Each batch is still committed at once. Default: a directory for each batch.
+    ///
+    /// ```
+    /// let hourly = millpond::sink::FileSink::json("/var/lib/orders").roll_interval(millpond::minutes(60));
+    /// ```
+    pub fn roll_interval(mut self, interval: Duration) -> Self {
+        self.roll.get_or_insert_default().interval = Some(interval);
+        self
+    }
+
+    /// Like [`roll_interval`](Self::roll_interval), until a commit has brought the directory to this size. With both, the first counts.
+    ///
+    /// ```
+    /// let large = millpond::sink::FileSink::json("/var/lib/orders").roll_limit_bytes(256 << 20);
+    /// ```
+    pub fn roll_limit_bytes(mut self, bytes: u64) -> Self {
+        self.roll.get_or_insert_default().limit_bytes = Some(bytes);
+        self
+    }
+}
 
 impl FileSink {
     /// Writes text: one line per record. A pair becomes key, tab, value. Without [`escape`](Self::escape), line breaks and tabs

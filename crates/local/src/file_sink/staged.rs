@@ -97,7 +97,7 @@ impl StagedBatch {
         fs::create_dir(&directory).map_err(|error| failed("make the directory", &directory, error))?;
         let buffer = Vec::with_capacity(BUFFER + BUFFER / 4);
         let files = LocalFiles::staging(&directory);
-        let extension = if matches!(format, FileFormat::Csv(_)) { ".csv" } else { "" };
+        let extension = format.extension();
         Ok(StagedBatch { files, part_limit_bytes, buffer, part: None, part_bytes: 0, parts: 0, extension })
     }
 

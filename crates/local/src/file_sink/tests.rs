@@ -384,3 +384,44 @@ fn a_volume_that_is_not_mounted_is_left_alone() {
     assert!(error.to_string().contains("has no cursor") && error.to_string().contains("mount"), "{error}");
     assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0, "nothing is made under the mount point");
 }
+
+fn rolling(directory: &Path) -> FileSink {
+    let mut sink = FileSink::text(directory).roll_interval(std::time::Duration::from_secs(3)).roll_limit_bytes(20);
+    sink.fence(&start()).unwrap();
+    sink
+}
+
+#[test]
+fn a_directory_rolls_at_its_age_at_its_size_and_at_a_stop() {
+    let directory = TempDir::new().unwrap();
+    let mut sink = rolling(directory.path());
+    let steps: [(&[&str], _); 6] =
+        [(&["a"], 0), (&["b"], 0), (&[], 0), (&[], 1), (&["more than twenty bytes"], 2), (&["c"], 2)];
+    for ((lines, shown), second) in steps.into_iter().zip(1..) {
+        prepare(&mut sink, 1000 * second, lines);
+        sink.commit().unwrap();
+        assert_eq!(visible(directory.path()).len(), shown);
+    }
+    sink.close();
+    assert_eq!(Vec::from_iter(visible(directory.path()).into_values()), ["a\nb\n", "more than twenty bytes\n", "c\n"]);
+}
+
+#[test]
+fn after_a_kill_or_an_abort_a_rolling_directory_has_only_what_was_committed() {
+    for (aborts, part_limit_bytes) in [(false, 1), (false, 100), (true, 100)] {
+        let directory = TempDir::new().unwrap();
+        let mut sink = rolling(directory.path()).part_limit_bytes(part_limit_bytes);
+        prepare(&mut sink, 1000, &["a"]);
+        sink.commit().unwrap();
+        prepare(&mut sink, 2000, &["b"]);
+        if aborts {
+            sink.abort().unwrap();
+        }
+        drop(sink);
+        let stored = fs::read(directory.path().join("_millpond/cursor")).unwrap();
+        let open_directory = [0xe8, 3, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0];
+        assert!(stored.starts_with(b"MPFS\x03") && stored[..stored.len() - 4].ends_with(&open_directory));
+        assert_eq!(open(directory.path()).1, Some(BatchTime::from_ms(1000)));
+        assert_eq!(visible(directory.path()), batches([("batch-0000000001000", "a\n")]));
+    }
+}

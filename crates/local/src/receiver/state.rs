@@ -139,7 +139,7 @@ impl State {
     }
 
     pub(super) fn add(&mut self, run: Run<'_>, reliable: bool) -> Result<Added> {
-        let now_ms = self.check_open()?.clock.now_ms();
+        let (now_ms, pace) = self.check_open().map(|outside| (outside.clock.now_ms(), outside.log.budget().pace()))?;
         if run.records == 0 && run.position.is_none() {
             return Ok(Added::Yes(None));
         }
@@ -158,6 +158,7 @@ impl State {
         }
         let fits = |block: &Block| {
             block.ticket.is_some() == reliable
+                && pace.is_none_or(|pace| block.records < pace)
                 && block.bytes() - self.layout.shape_bytes() + bytes <= self.limits.block_bytes
         };
         if self.building.as_ref().is_some_and(|block| !fits(block)) && !self.cut() {
@@ -334,7 +335,7 @@ impl State {
             let interval_ms = (request.interval.as_millis() as u64).max(1);
             let asked = request
                 .max_records
-                .filter(|records| *records > 0)
+                .filter(|records| *records > 0 && outside.log.budget().pace().is_none())
                 .map(|records| records.saturating_mul(1000) / interval_ms);
             self.rate.update(asked, outside.clock.now_ms());
         }

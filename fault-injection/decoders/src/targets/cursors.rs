@@ -35,7 +35,7 @@ pub(super) fn run(input: &[u8]) {
         6 => comes_back(&cursor(&mut Fields(bytes)), Cursor::decode, Cursor::encode),
         _ => {
             let mut fields = Fields(bytes);
-            let committed = Committed { cursor: cursor(&mut fields), staged: fields.list(Fields::time) };
+            let committed = Committed { cursor: cursor(&mut fields), staged: fields.list(Fields::time), open: None };
             comes_back(&committed, Committed::decode, Committed::encode);
             let (run, at) = (fields.fixed(), fields.time());
             let noted = Noted { run, committed: at, sinks: fields.list(|fields| (fields.text(), fields.text())) };
