@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use crate::shape::{ColumnTypes, Rows, Shape, uuid_mark};
 
 /// Records become columns when they have about this size.
-pub(crate) const COLUMNS_BYTES: usize = 8 << 20;
+pub(crate) const COLUMNS_BYTES: usize = 2 << 20;
 /// A buffer of this size rarely has to grow while a record is encoded.
 const USUAL_RECORD_BYTES: usize = 512;
 

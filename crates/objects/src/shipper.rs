@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millpond_connector::files::{FileStore, Finished};
+use millpond_connector::sink::SinkStart;
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use crate::files::ObjectFiles;
@@ -25,6 +26,25 @@ pub(crate) struct Schedule {
     pub(crate) object_limit_bytes: u64,
     /// Once the oldest output has waited this long.
     pub(crate) object_interval: Duration,
+    /// The program has set no size, so it may be lowered.
+    pub(crate) follows_memory: bool,
+}
+
+/// Returns the largest object that a sink builds by default. With its copies, it takes about a third of the context's `memory`.
+pub(crate) fn object_room(start: &SinkStart) -> u64 {
+    start.buffer_bytes.saturating_mul(3)
+}
+
+impl Schedule {
+    pub(crate) fn new(default_bytes: u64) -> Self {
+        Schedule { object_limit_bytes: default_bytes, object_interval: Duration::from_secs(60), follows_memory: true }
+    }
+
+    pub(crate) fn fit(&mut self, start: &SinkStart) {
+        if self.follows_memory {
+            self.object_limit_bytes = self.object_limit_bytes.min(object_room(start));
+        }
+    }
 }
 
 /// Moves output until it is dropped.
@@ -203,7 +223,7 @@ impl Work {
                 return Ok(());
             };
             let since = *self.since.get_or_insert_with(Instant::now);
-            let Schedule { object_limit_bytes, object_interval } = self.schedule;
+            let Schedule { object_limit_bytes, object_interval, .. } = self.schedule;
             let bytes: u64 = waiting.iter().map(|file| file.bytes).sum();
             let is_due = everything && newest.as_ref().is_some_and(|newest| oldest.file <= *newest);
             if !is_due && bytes < object_limit_bytes && since.elapsed() < object_interval {

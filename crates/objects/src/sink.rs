@@ -224,13 +224,14 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
 
 impl<E> ObjectSink<E> {
     fn new(files: ObjectFiles, encoder: E, format: Format) -> Self {
-        let schedule = Schedule { object_limit_bytes: 64 << 20, object_interval: Duration::from_secs(60) };
+        let schedule = Schedule::new(if format.table().is_some() { 128 << 20 } else { 64 << 20 });
         ObjectSink { files, encoder, format, schedule, started: None, task: None, commits: None }
     }
 
-    /// Approximate maximum size of an object, which is kept in memory while it is written. Default: 64 MiB; at most 512 MiB.
+    /// Approximate maximum size of an object, which is kept in memory while it is written. Default: 64 MiB, or 12 % of the
+    /// context's `memory` if that is less; at most 512 MiB.
     pub fn object_limit_bytes(mut self, bytes: u64) -> Self {
-        self.schedule.object_limit_bytes = bytes.min(LARGEST_OBJECT_BYTES);
+        (self.schedule.object_limit_bytes, self.schedule.follows_memory) = (bytes.min(LARGEST_OBJECT_BYTES), false);
         self
     }
 
@@ -319,6 +320,7 @@ where
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
+        self.schedule.fit(start);
         let (outbox, format) = (Outbox(start.directory.clone()), self.format.staged()?);
         if self.task.is_some() || outbox.has_moved() {
             let task = self.task.as_ref().map_or(0, |task| task.number);

@@ -178,8 +178,9 @@ impl Log for DeltaLog {
         Ok(is_committed)
     }
 
-    fn start_upkeep(&mut self, writer: &str, fence: u64) -> Result<()> {
-        self.upkeep = Some(Upkeep::start(self.files(), writer, fence, self.compaction_files, self.commit_interval)?);
+    fn start_upkeep(&mut self, writer: &str, fence: u64, room_bytes: u64) -> Result<()> {
+        self.upkeep =
+            Some(Upkeep::start(self.files(), writer, fence, self.compaction_files, room_bytes, self.commit_interval)?);
         Ok(())
     }
 }

@@ -19,6 +19,7 @@ pub(super) struct State {
     pub(super) transactions: BTreeMap<String, Value>,
     /// By decoded path.
     pub(super) added: BTreeMap<String, Value>,
+    /// Only those after the checkpoint, because a week of them can be larger than the memory.
     pub(super) removed: BTreeMap<String, Value>,
 }
 

@@ -19,12 +19,22 @@ pub(super) struct Snapshot {
     /// Hash of the commit of this version.
     hash: Option<u64>,
     pub(super) checkpoint_version: u64,
+    pub(super) checkpoint_actions: u64,
+    checkpoint_parts: Vec<String>,
     pub(super) state: State,
 }
 
 impl Snapshot {
     pub(super) fn new(files: ObjectFiles, has_files: bool) -> Self {
-        Snapshot { files, version: None, hash: None, checkpoint_version: 0, state: State::new(has_files) }
+        Snapshot {
+            files,
+            version: None,
+            hash: None,
+            checkpoint_version: 0,
+            checkpoint_actions: 0,
+            checkpoint_parts: Vec::new(),
+            state: State::new(has_files),
+        }
     }
 
     pub(super) fn marks(&self, writer: &str) -> Marks {
@@ -59,6 +69,27 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Passes on each tombstone, after its decoded path.
+    pub(super) fn each_removed(&self, each: &mut dyn FnMut(&str, &Value) -> Result<()>) -> Result<()> {
+        let State { added, removed, .. } = &self.state;
+        for part in &self.checkpoint_parts {
+            checkpoint::read(&self.files, part, &["remove"], &mut |_, remove| {
+                let path = remove["path"].as_str().map(replay::decode_path);
+                path.filter(|path| !added.contains_key(path) && !removed.contains_key(path))
+                    .map_or(Ok(()), |path| each(&path, &remove))
+            })?;
+        }
+        removed.iter().try_for_each(|(path, remove)| each(path, remove))
+    }
+
+    /// Continues from a new checkpoint with this many actions. After an error, the next refresh looks for a sound one.
+    pub(super) fn checkpointed(&mut self, version: u64, actions: Result<u64>) -> Result<()> {
+        self.checkpoint_actions = actions.inspect_err(|_| self.hash = None)?;
+        (self.checkpoint_version, self.checkpoint_parts) = (version, vec![paths::checkpoint(version)]);
+        self.state.removed.clear();
+        Ok(())
+    }
+
     fn hash_of(&self, version: u64) -> Result<Option<u64>> {
         Ok(self.files.read(paths::commit(version))?.map(|content| xxh3_64(&content)))
     }
@@ -75,8 +106,15 @@ impl Snapshot {
         let mut unreadable = None;
         while let Some((version, parts)) = replay::newest_checkpoint(&listed) {
             let has_files = self.state.has_files;
-            let read =
-                |part| checkpoint::read(&files, part, has_files, &mut |kind, action| self.state.apply(kind, action));
+            let kinds = &["protocol", "metaData", "txn", "add"][..if has_files { 4 } else { 3 }];
+            self.checkpoint_parts = parts.iter().map(|part| part.to_string()).collect();
+            let read = |part| {
+                self.checkpoint_actions += checkpoint::read(&files, part, kinds, &mut |kind, action| {
+                    self.state.apply(kind, action);
+                    Ok(())
+                })?;
+                Ok::<_, Error>(())
+            };
             match parts.into_iter().try_for_each(read) {
                 Err(error) if error.kind() == ErrorKind::Restore => {
                     // An earlier checkpoint and the commits since then say the same.

@@ -22,14 +22,13 @@ use crate::files::ObjectFiles;
 use crate::table::data::{NewFile, check_exists, open, unreadable};
 use crate::table::{UNCOMMITTED_LIMIT_MS, now_ms, race};
 
-/// Smaller files are joined.
-const SMALL_BYTES: u64 = 32 << 20;
-/// Maximum size of the files that become one.
+/// Maximum size of the files that become one. Each has less than a quarter of it.
 const JOINED_LIMIT_BYTES: u64 = 128 << 20;
 /// Time after which a compaction commits what it has joined, and leaves the rest to the next one.
 const COMPACTION_LIMIT_MS: i64 = 30_000;
-/// Default of `delta.checkpointInterval`.
-const CHECKPOINT_VERSIONS: u64 = 10;
+/// Without `delta.checkpointInterval`, the versions between two checkpoints follow their size, within these limits.
+const CHECKPOINT_VERSIONS: (u64, u64) = (10, 200);
+const ACTIONS_PER_VERSION: u64 = 250;
 /// Maximum time between two cleanups. Each lists the whole table.
 const CLEANUP_INTERVAL_MS: i64 = DAY_MS / 4;
 
@@ -44,6 +43,7 @@ struct Work {
     writer: String,
     fence: u64,
     compaction_files: usize,
+    room_bytes: u64,
     cleaned_ms: i64,
 }
 
@@ -53,10 +53,11 @@ impl Upkeep {
         writer: &str,
         fence: u64,
         compaction_files: usize,
+        room_bytes: u64,
         commit_interval: Duration,
     ) -> Result<Self> {
         let snapshot = Snapshot::new(files.clone(), true);
-        let work = Work { snapshot, writer: writer.to_owned(), fence, compaction_files, cleaned_ms: 0 };
+        let work = Work { snapshot, writer: writer.to_owned(), fence, compaction_files, room_bytes, cleaned_ms: 0 };
         // Other tasks commit too, and do not wake it.
         let pause = commit_interval.clamp(Duration::from_secs(1), Duration::from_secs(60));
         let (wake, woken) = sync_channel(1);
@@ -115,10 +116,11 @@ impl Work {
     /// Returns groups of files that each become one. Files of similar size are joined, so a row is rewritten only a few times.
     fn due_groups(&self) -> Vec<Vec<String>> {
         let prefix = paths::own_prefix(&self.snapshot.state.metadata);
+        let limit_bytes = JOINED_LIMIT_BYTES.min(self.room_bytes);
         let mut classes = BTreeMap::<_, Vec<(&String, u64)>>::new();
         for (path, add) in &self.snapshot.state.added {
-            let bytes = add["size"].as_u64().unwrap_or(SMALL_BYTES);
-            if bytes < SMALL_BYTES && paths::file_name(path).starts_with(&prefix) {
+            let bytes = add["size"].as_u64().unwrap_or(u64::MAX);
+            if bytes < limit_bytes / 4 && paths::file_name(path).starts_with(&prefix) {
                 let class = (paths::family(path), add["partitionValues"].to_string(), bytes.max(1000).ilog10());
                 classes.entry(class).or_default().push((path, bytes));
             }
@@ -127,7 +129,7 @@ impl Work {
             let mut total = 0;
             let fitting = files.into_iter().take_while(|(_, bytes)| {
                 total += bytes;
-                total <= JOINED_LIMIT_BYTES
+                total <= limit_bytes
             });
             fitting.take(1000).map(|(path, _)| path.clone()).collect()
         };
@@ -188,17 +190,17 @@ impl Work {
     fn write_checkpoint(&mut self) -> Result<()> {
         let snapshot = &mut self.snapshot;
         let versions = snapshot.state.metadata["configuration"]["delta.checkpointInterval"].as_str();
-        let versions = versions.and_then(|text| text.parse().ok()).unwrap_or(CHECKPOINT_VERSIONS).max(1);
+        let by_size =
+            (snapshot.checkpoint_actions / ACTIONS_PER_VERSION).clamp(CHECKPOINT_VERSIONS.0, CHECKPOINT_VERSIONS.1);
+        let versions = versions.and_then(|text| text.parse().ok()).unwrap_or(by_size).max(1);
         let version = snapshot.version.unwrap_or(0);
         if version - snapshot.checkpoint_version < versions {
             return Ok(());
         }
         // A tombstone stays a day longer than its file, so that a cleanup sees it expire.
         let expired_ms = now_ms() - DAY_MS - retention_ms(&snapshot.state.metadata, FILE_RETENTION)?;
-        snapshot.state.removed.retain(|_, remove| removed_ms(remove) > expired_ms);
-        checkpoint::write(snapshot, version)?;
-        snapshot.checkpoint_version = version;
-        Ok(())
+        let written = checkpoint::write(snapshot, version, |remove| removed_ms(remove) > expired_ms);
+        snapshot.checkpointed(version, written)
     }
 
     /// Deletes this sink's data files that were replaced long ago or never committed, and the expired part of the log.
@@ -213,17 +215,22 @@ impl Work {
         let ages_ms: BTreeMap<String, i64> = ages_ms.collect();
         // The listing can take long.
         self.refresh()?;
-        let Snapshot { files, state: State { metadata, added, removed, .. }, .. } = &self.snapshot;
+        let Snapshot { files, state: State { metadata, added, .. }, .. } = &self.snapshot;
         let delete = |path: &String| files.check_cancelled().and_then(|()| files.delete(Path::new(path)));
         let mut outcome = Ok(());
         // By name, which is unique, because other programs may spell the directory differently.
         let live: BTreeSet<&str> = added.keys().map(|path| paths::file_name(path)).collect();
-        let removed: BTreeMap<_, _> = removed.iter().map(|(path, remove)| (paths::file_name(path), remove)).collect();
+        let mut removed: BTreeMap<&str, Option<i64>> =
+            ages_ms.keys().map(|path| (paths::file_name(path), None)).collect();
+        self.snapshot.each_removed(&mut |path, remove| {
+            removed.get_mut(paths::file_name(path)).into_iter().for_each(|ms| *ms = Some(removed_ms(remove)));
+            Ok(())
+        })?;
         let prefix = paths::own_prefix(metadata);
         for (path, age_ms) in &ages_ms {
             let name = paths::file_name(path);
-            let has_expired = match removed.get(name) {
-                Some(remove) => removed_ms(remove) <= now_ms - kept_ms,
+            let has_expired = match removed[name] {
+                Some(removed_ms) => removed_ms <= now_ms - kept_ms,
                 None => *age_ms > kept_ms.max(DAY_MS),
             };
             if has_expired && name.starts_with(&prefix) && !live.contains(name) {

@@ -38,7 +38,7 @@ const FILE_SEQUENCE: i64 = 4;
 const DATA_FILE: i64 = 2;
 const PARTITION: i64 = 102;
 const ROWS: i64 = 103;
-const MANIFEST_PATH: i64 = 500;
+pub(super) const MANIFEST_PATH: i64 = 500;
 const SPEC_ID: i64 = 502;
 const ADDED_FILES: i64 = 504;
 const EXISTING_FILES: i64 = 505;
@@ -275,12 +275,12 @@ impl<'a> NewSnapshot<'a> {
     }
 }
 
-fn path_of(metadata: &Metadata, location: &str) -> Result<String> {
+pub(super) fn path_of(metadata: &Metadata, location: &str) -> Result<String> {
     let path = url_of(location).strip_prefix(&url_of(&format!("{}/", metadata.location()))).map(str::to_owned);
     path.ok_or_else(|| unsupported(&format!("data or metadata outside of its location ({location})")))
 }
 
-fn read(files: &ObjectFiles, metadata: &Metadata, location: &str) -> Result<Vec<Record>> {
+pub(super) fn read(files: &ObjectFiles, metadata: &Metadata, location: &str) -> Result<Vec<Record>> {
     // Its snapshot can have expired since the table was loaded.
     let missing = || Error::new(ErrorKind::Retry, format!("{location} is missing. If this lasts, restore it"));
     avro::read(&files.read(path_of(metadata, location)?)?.ok_or_else(missing)?).ok_or_else(|| {
@@ -297,7 +297,7 @@ fn manifests_of(files: &ObjectFiles, metadata: &Metadata) -> Result<Vec<Record>>
 }
 
 /// Returns the entries of a manifest's current files, each after its path.
-fn entries_of(files: &ObjectFiles, metadata: &Metadata, manifest: &Record) -> Result<Vec<(String, Record)>> {
+pub(super) fn entries_of(files: &ObjectFiles, metadata: &Metadata, manifest: &Record) -> Result<Vec<(String, Record)>> {
     let entries = read(files, metadata, &text(manifest, MANIFEST_PATH))?
         .into_iter()
         .filter(|entry| number(entry, STATUS) != DELETED);
@@ -318,7 +318,7 @@ pub(super) fn live_files(files: &ObjectFiles, metadata: &Metadata) -> Result<Liv
     Ok(live)
 }
 
-fn text(record: &Record, id: i64) -> String {
+pub(super) fn text(record: &Record, id: i64) -> String {
     if let Some(Bytes(text)) = record.get(&id) { String::from_utf8_lossy(text).into_owned() } else { String::new() }
 }
 

@@ -5,10 +5,12 @@
 //!
 //! - `catalog` sends the requests
 //! - `metadata` reads what the catalog says about a table, and `ids` checks the numbers in it
+//! - `expiry` chooses the snapshots that a commit removes
 //! - `manifests` lists data files, in the format of `avro`
 
 mod avro;
 mod catalog;
+mod expiry;
 mod ids;
 mod manifests;
 mod metadata;
@@ -29,7 +31,7 @@ use self::manifests::NewSnapshot;
 use self::metadata::Metadata;
 use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, random};
+use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, now_ms, random};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
 /// Appends a stream to an Iceberg table in a REST catalog, exactly once. [`TableSink`] has the settings.
@@ -181,9 +183,22 @@ impl Log for IcebergLog {
         let marks = Value::from_iter(commit.marks.named(commit.writer).map(|(key, value)| (key, value.to_string())));
         updates.push(json!({"action": "add-snapshot", "snapshot": snapshot}));
         updates.extend([branch, json!({"action": "set-properties", "updates": marks})]);
+        let expired = expiry::expired(&self.metadata, now_ms(), &self.doubts);
+        if !expired.is_empty() {
+            let ids = Value::from_iter(expired.iter().map(|[snapshot, _]| snapshot["snapshot-id"].clone()));
+            updates.push(json!({"action": "remove-snapshots", "snapshot-ids": ids}));
+        }
         let sequence = table["last-sequence-number"].clone();
         let refusal = match self.catalog.commit(&json!({"requirements": requirements, "updates": updates})) {
             Ok(false) => None,
+            Ok(true) => {
+                if let Err(error) =
+                    expired.iter().try_for_each(|pair| expiry::delete_files(&self.files, &self.metadata, *pair))
+                {
+                    tracing::warn!(%error, "some files of expired snapshots stay in the table's folder");
+                }
+                return Ok(true);
+            }
             Err(error) if error.kind() == ErrorKind::Configuration => Some(error),
             outcome => return outcome,
         };

@@ -92,7 +92,7 @@ pub(crate) trait Log: Send {
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool>;
 
     /// Starts the background work that one writer does for all. It ends with the log, or with the writer's fence.
-    fn start_upkeep(&mut self, _writer: &str, _fence: u64) -> Result<()> {
+    fn start_upkeep(&mut self, _writer: &str, _fence: u64, _room_bytes: u64) -> Result<()> {
         Ok(())
     }
 }

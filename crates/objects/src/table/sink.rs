@@ -41,7 +41,7 @@ pub struct TableSink<T, F> {
     pub(crate) format: F,
     pub(crate) definition: Definition,
     pub(crate) commit_interval: Duration,
-    commit_limit_bytes: u64,
+    commit_limit_bytes: Option<u64>,
     encoder: Parquet<T>,
 }
 
@@ -51,7 +51,7 @@ impl<T, F> TableSink<T, F> {
             format,
             definition: Definition::default(),
             commit_interval: Duration::from_secs(60),
-            commit_limit_bytes: 128 << 20,
+            commit_limit_bytes: None,
             encoder: Parquet::new(),
         }
     }
@@ -122,10 +122,10 @@ impl<T, F> TableSink<T, F> {
         self
     }
 
-    /// Size at which staged rows are committed to the table, before compression. A batch is never divided. Default: 128 MiB; at
-    /// most 512 MiB.
+    /// Size at which staged rows are committed to the table, before compression. A batch is never divided. Default: 128 MiB, or
+    /// 12 % of the context's `memory` if that is less; at most 512 MiB.
     pub fn commit_limit_bytes(mut self, bytes: u64) -> Self {
-        self.commit_limit_bytes = bytes;
+        self.commit_limit_bytes = Some(bytes);
         self
     }
 
@@ -136,7 +136,13 @@ impl<T, F> TableSink<T, F> {
     {
         let shape = self.encoder.shape();
         let sink = ObjectSink::table(Arc::new(Writer::new(name, shape, open)));
-        (sink.object_interval(self.commit_interval).object_limit_bytes(self.commit_limit_bytes), self.encoder)
+        (
+            self.commit_limit_bytes
+                .into_iter()
+                .fold(sink, ObjectSink::object_limit_bytes)
+                .object_interval(self.commit_interval),
+            self.encoder,
+        )
     }
 }
 

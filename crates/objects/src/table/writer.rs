@@ -100,7 +100,7 @@ impl Writer {
                 .then_some(marks))
         })?;
         if task == 0 {
-            log.start_upkeep(&writer, marks.fence)?;
+            log.start_upkeep(&writer, marks.fence, crate::shipper::object_room(start))?;
         }
         Ok(Fenced { log, writer, marks, written: None, index: Index::default() })
     }

@@ -57,3 +57,22 @@ fn doubt_dropped_column() {
     assert_says(write(Way::With, sink(), &[4], drop_column).unwrap_err(), "doubt dropped_column at `out:shop`");
     assert_eq!(columns(), "id");
 }
+
+#[test]
+fn doubt_endless_snapshots() {
+    let run = |way| {
+        let table = Table::iceberg();
+        let Table::Iceberg { catalog, name } = &table else { unreachable!() };
+        table.python("create(); append(1); append(2); age_snapshots(6)");
+        let raised = write(way, IcebergSink::to(catalog, name), &[3], || ())?;
+        assert_eq!(table.ids(), [1, 2, 3]);
+        Ok((raised, table.python("print(min(one.sequence_number for one in table().snapshots()))")))
+    };
+    let shown = |way| {
+        run(way).map(|(raised, oldest): (Vec<RaisedDoubt>, String)| {
+            (raised.iter().any(|one| one.doubt == Doubt::ENDLESS_SNAPSHOTS), oldest)
+        })
+    };
+    let results: Result<Vec<_>> = [Way::Without, Way::With].into_iter().map(shown).collect();
+    assert_eq!(results.unwrap(), [(true, "1".into()), (false, "2".into())]);
+}

@@ -133,3 +133,25 @@ fn the_catalog_can_name_another_address_and_separator() {
     );
     assert_says(Machine::new().refusal(IcebergSink::to(url(&front), "eu.shop.orders").into_parts()), "arrived");
 }
+
+#[test]
+fn expired_snapshots_go_with_the_files_that_only_they_need() {
+    let (table, machine) = (Table::iceberg(), Machine::new());
+    table.python(
+        "create(properties={'history.expire.max-snapshot-age-ms': '1', 'history.expire.min-snapshots-to-keep': '2', \
+         'commit.manifest.min-count-to-merge': '3'})",
+    );
+    let mut started = machine.start(sink!(table)).unwrap();
+    for id in 0..8 {
+        started.commit_each(id..id + 1);
+        table.wait_for(&format!("len(read()) > {id}"));
+    }
+    assert_eq!(table.ids(), Vec::from_iter(0..8));
+    assert_eq!(
+        table.python(
+            "print([len(table().scan(snapshot_id=one.snapshot_id).to_arrow()) for one in table().snapshots()])"
+        ),
+        "[6, 7, 8]"
+    );
+    table.wait_for("not unused_manifests()");
+}

@@ -56,6 +56,22 @@ def age(paths, days):
         os.utime(path, (time.time() - days * 86400,) * 2)
 
 
+def age_snapshots(days):
+    path = table().metadata_location.removeprefix("file:")
+    metadata = json.load(open(path))
+    for snapshot in metadata["snapshots"] + metadata["snapshot-log"]:
+        snapshot["timestamp-ms"] -= days * 86_400_000
+    with open(path, "w") as file:
+        json.dump(metadata, file)
+
+
+def unused_manifests():
+    t = table()
+    used = [path for one in t.snapshots() for path in [one.manifest_list, *(m.manifest_path for m in one.manifests(t.io))]]
+    stored = glob.glob(t.location().removeprefix("file:") + "/**/*.avro", recursive=True)
+    return set(map(os.path.basename, stored)) ^ set(map(os.path.basename, used))
+
+
 def create(id_type=pyarrow.int64(), properties={}, more=[]):
     schema = pyarrow.schema([pyarrow.field("id", id_type, nullable=False), ("shop", pyarrow.string()), *more])
     if DELTA:
