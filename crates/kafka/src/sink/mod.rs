@@ -76,6 +76,7 @@ pub(crate) struct Options {
     pub(crate) settings: Settings,
     pub(crate) placement: Placement,
     pub(crate) broker_timeout: Duration,
+    pub(crate) has_time_limit: bool,
     /// The task that it belongs to, in a cluster.
     pub(crate) task: Option<Task>,
 }
@@ -130,6 +131,7 @@ impl KafkaSink {
             settings: Settings::default(),
             placement: Placement::default(),
             broker_timeout: Duration::from_secs(5 * 60),
+            has_time_limit: false,
             task: None,
         };
         KafkaSink::of(options, Arc::new(Librdkafka))
@@ -192,7 +194,7 @@ impl KafkaSink {
 
     /// Maximum time that the start waits for an unavailable broker. Default: 5 minutes.
     pub fn broker_timeout(mut self, limit: Duration) -> Self {
-        self.options.broker_timeout = limit;
+        (self.options.broker_timeout, self.options.has_time_limit) = (limit, true);
         self
     }
 
@@ -318,6 +320,10 @@ impl Sink for KafkaSink {
 
     fn is_at_least_once_by_name(&self) -> bool {
         self.plain.is_some()
+    }
+
+    fn has_time_limit(&self) -> bool {
+        self.options.has_time_limit
     }
 
     fn describe(&self) -> String {

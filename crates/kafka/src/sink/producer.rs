@@ -394,5 +394,12 @@ pub(super) fn refused(record: &Undelivered) -> Error {
         Code::UnknownTopicOrPartition => ErrorKind::Configuration,
         code => kind_of(Some(*code)),
     };
-    Error::new(kind, what)
+    match code {
+        Code::MessageSizeTooLarge
+        | Code::InvalidMessageSize
+        | Code::InvalidRecord
+        | Code::InvalidTimestamp
+        | Code::UnknownPartition => Error::new(kind, what).of_record(),
+        _ => Error::new(kind, what),
+    }
 }
