@@ -63,6 +63,7 @@ impl Groups {
         let group = match known {
             Some(group) => group,
             None => {
+                let options = &Options { given_up: start.shared.get(), ..options.clone() };
                 let session = Session::open(options, &start.application)?;
                 let database = identify(&session)?;
                 match groups.iter().find(|group| group.database == database) {

@@ -1,8 +1,10 @@
 //! The settings of a sink, and how sinks and sources connect.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_connector::sink::GivenUp;
 use millpond_connector::{Error, Result};
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
@@ -21,6 +23,8 @@ pub(crate) struct Options {
     pub(crate) is_mirror: bool,
     pub(crate) cursor_table: String,
     pub(crate) server_timeout: Duration,
+    pub(crate) has_time_limit: bool,
+    pub(crate) given_up: Arc<GivenUp>,
     pub(crate) statement_timeout: Duration,
     pub(crate) root_certificate: Option<PathBuf>,
 }
@@ -36,6 +40,8 @@ impl Options {
             is_mirror: false,
             cursor_table: "millpond_cursors".into(),
             server_timeout: Duration::from_secs(5 * 60),
+            has_time_limit: false,
+            given_up: Arc::default(),
             statement_timeout: Duration::from_secs(60),
             root_certificate: None,
         }

@@ -64,7 +64,8 @@ impl Session {
                 }
                 Err(error) => error,
             };
-            if error.kind() == ErrorKind::Configuration || began.elapsed() + REST >= options.server_timeout {
+            let is_over = began.elapsed() + REST >= options.server_timeout || options.given_up.0.get().is_some();
+            if error.kind() == ErrorKind::Configuration || is_over {
                 return Err(error.context(format!("cannot connect to {place}")));
             }
             tracing::debug!(place, %error, "no connection yet");

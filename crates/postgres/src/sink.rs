@@ -102,7 +102,7 @@ impl PostgresSink {
 
     /// Maximum time that a start, or a recovery, waits for a server that is unavailable or read-only. Default: 5 minutes.
     pub fn server_timeout(mut self, limit: Duration) -> Self {
-        self.options.server_timeout = limit;
+        (self.options.server_timeout, self.options.has_time_limit) = (limit, true);
         self
     }
 
@@ -163,6 +163,10 @@ impl<K: serde::Serialize, R: serde::Serialize> Mirror<K, R> for PostgresSink {
 impl Sink for PostgresSink {
     fn guarantee(&self) -> Guarantee {
         Guarantee::Transactional
+    }
+
+    fn has_time_limit(&self) -> bool {
+        self.options.has_time_limit
     }
 
     fn describe(&self) -> String {
