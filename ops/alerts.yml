@@ -4,7 +4,10 @@ groups:
   - name: millpond
     rules:
       - alert: MillpondNoResults
-        expr: time() - millpond_cursor_timestamp_seconds{cursor="committed"} > 60 or absent(millpond_build_info)
+        expr: |
+          time() - millpond_cursor_timestamp_seconds{cursor="committed"} > 60
+            or time() - millpond_cursor_timestamp_seconds{cursor="committed"} + ignoring (cursor) group_left millpond_clock_lead_seconds > 60
+            or absent(millpond_build_info)
         for: 2m
         labels: { severity: page }
         annotations:
@@ -93,3 +96,22 @@ groups:
         annotations:
           summary: "{{ $labels.application }}: {{ $labels.source }} has reported errors for a quarter of an hour"
           description: "The console lists them. The source tries again, but may receive nothing meanwhile."
+      - alert: MillpondOutage
+        expr: millpond_outage_seconds > 300
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.application }} has waited for a sink, a store or disk space for {{ $value | humanizeDuration }}"
+          description: "The console names it. The pipeline goes on by itself when it is back."
+      - alert: MillpondCallFails
+        expr: millpond_oldest_call_seconds > 600
+        labels: { severity: page }
+        annotations:
+          summary: "A call of {{ $labels.application }} has had no result for {{ $value | humanizeDuration }}"
+          description: "The log has the operator and the error. If the call can never succeed, give it up with `millpond skip`."
+      - alert: MillpondAheadOfClock
+        expr: millpond_clock_lead_seconds > 60 + 2 * millpond_batch_interval_seconds
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The batch time of {{ $labels.application }} is {{ $value | humanizeDuration }} ahead of the clock"
+          description: "The clock was set back, or was wrong before. Batch time runs a tenth slower until they meet."

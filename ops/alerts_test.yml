@@ -133,3 +133,16 @@ tests:
       - expr: 'count(ALERTS{alertname="MillpondSourceErrors",alertstate="firing"})'
         eval_time: 17m
         exp_samples: [{ value: 1 }]
+  - name: an outage and a failing call last, while batch time is two hours ahead
+    interval: 1m
+    input_series:
+      - { series: 'millpond_outage_seconds{application="a"}', values: "0+60x20" }
+      - { series: 'millpond_oldest_call_seconds{application="a"}', values: "0+60x20" }
+      - { series: 'millpond_clock_lead_seconds{application="a"}', values: "7200-6x20" }
+      - { series: 'millpond_batch_interval_seconds{application="a"}', values: "1x20" }
+      - { series: 'millpond_cursor_timestamp_seconds{application="a",cursor="committed"}', values: "7200x20" }
+    promql_expr_test:
+      - { expr: 'ALERTS{application="a",alertstate="firing"}', eval_time: 3m }
+      - expr: 'count(ALERTS{application="a",alertname=~"Millpond(Outage|CallFails|AheadOfClock|NoResults)",alertstate="firing"})'
+        eval_time: 12m
+        exp_samples: [{ value: 4 }]

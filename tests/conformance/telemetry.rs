@@ -173,6 +173,8 @@ fn compare_with_the_manual() {
             graph.source("silent", ReceiverSource::new(Grumbles)).sink("nothing", collection.sink());
             graph.source("stuck", Stuck).sink("none", collection.sink());
             let rows = graph.source("rows", source(&queue_of(vec![vec![(1_u8, None::<u8>)]])));
+            let echo = |key: u8| std::future::ready(Ok::<_, &str>(key));
+            rows.clone().map_async("echo", crate::service::calls(), |row| row.0, echo).discard();
             rows.clone().join_table(&rows.to_table("table")).sink("joined", collection.sink());
             let clicks = graph.source("clicks", source(&clicks));
             let clicks =

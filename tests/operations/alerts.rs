@@ -128,7 +128,7 @@ fn prometheus_scrapes_every_metric_that_alerts_and_dashboard_name_and_no_alert_i
     while Instant::now() < until {
         let rules = prometheus.get("/api/v1/rules").unwrap();
         let rules = rules["data"]["groups"][0]["rules"].as_array().unwrap().clone();
-        assert_eq!(rules.len(), 11);
+        assert_eq!(rules.len(), 14);
         // `pending` means that the expression is true, but not for long enough.
         let pending = rules.iter().filter(|rule| rule["state"] != "inactive");
         assert_eq!(pending.map(|rule| rule["name"].clone()).collect::<Vec<_>>(), Vec::<Value>::new());

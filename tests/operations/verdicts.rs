@@ -136,6 +136,8 @@ fn a_pipeline_that_keeps_failing_says_why_and_its_next_process_remembers() {
     for recoveries in 1..=2 {
         collection.fail_next_commit("out");
         status_when(&running, "recovered", |_| running.progress().recoveries == recoveries);
+        let committed = running.progress().committed;
+        status_when(&running, "the end of the outage", |_| running.progress().committed > committed);
     }
     let failing = status_when(&running, "failing", |status| verdict(status).0 == "keeps failing");
     assert!(verdict(&failing).1.contains("sink `out`"), "{}", verdict(&failing).1);

@@ -34,6 +34,8 @@ pub mod state {
     pub use crate::engine::{AsOf, ClusterState, Get, GetMany, LiveState, Scan};
 }
 
+#[doc(hidden)]
+pub use engine::notify_systemd;
 pub use engine::{
     Builder, ClusterContext, ClusterStatus, ContextState, InCluster, MemberStatus, MissedSlides, Progress, Running,
     RunningCluster, StreamingContext, TaskMove, TaskStatus,

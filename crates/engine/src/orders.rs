@@ -19,14 +19,17 @@ pub(crate) const FOLDER: &str = "orders";
 pub(crate) const KEY: &str = "order/";
 /// An order expires after this time, so that it cannot apply to a later incident.
 pub(crate) const VALID_MS: u64 = 3_600_000;
-const VERSION: u32 = 1;
+/// Orders that version 1 had are still written with it.
+const VERSION: u32 = 2;
+/// The file in which an application answers [`Order::Records`], relative to its directory.
+pub const RECORDS_FILE: &str = "orders/records.jsonl";
 
 /// What the next start should do. An order expires if it is not used within an hour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Order {
-    /// Finds the records that make the next failing batch fail, and leaves them out.
+    /// Finds the records that make a batch fail, and leaves them out. It ends with the batches that wait at the next start.
     SkipFailing {
         /// If more records fail, none is skipped.
         at_most: u32,
@@ -36,11 +39,11 @@ pub enum Order {
         /// If more records fail, none is skipped.
         at_most: u32,
     },
-    /// Leaves out one record that no sink has committed.
+    /// Leaves out one record that no sink has committed, or gives up one call of `call_after_commit`.
     Skip {
-        /// The name of its source.
+        /// The name of its source, or of the operator.
         source: String,
-        /// `TOPIC/PARTITION@OFFSET`, or the record's origin as an error shows it.
+        /// `TOPIC/PARTITION@OFFSET`, the record's origin as an error shows it, or the id of the call.
         record: String,
     },
     /// Moves a source after the batches that are planned already. State stays, so records that are read again count again.
@@ -56,6 +59,22 @@ pub enum Order {
     Accept {
         /// The newest batch that may differ.
         batch: BatchTime,
+    },
+    /// Drops the state and the timers of one key, before the first batch that no sink has committed.
+    Forget {
+        /// The name of a `map_with_state`, `fold_state` or similar operator over batch time.
+        operator: String,
+        /// As JSON, like an error shows it. A text needs quotes only if it is JSON itself.
+        key: String,
+    },
+    /// Withdraws the plans that no sink has committed, even if `for_each_rdd` has seen them. Their input is planned again.
+    Replan,
+    /// Lists the records of the oldest batches that are not committed in [`RECORDS_FILE`]. An application that is stuck needs no restart for it.
+    Records,
+    /// Closes an order that is not carried out yet, and is not kept itself.
+    Cancel {
+        /// The [id](GivenOrder::id) of that order.
+        id: String,
     },
 }
 
@@ -94,6 +113,15 @@ impl Order {
 
     /// Returns the record of a new order. One that waits already is renewed, so a repeated command does not apply twice.
     pub(crate) fn given(self, task: Option<u32>, earlier: Vec<GivenOrder>) -> Result<GivenOrder> {
+        if let Order::Cancel { id } = &self {
+            let open = earlier
+                .into_iter()
+                .find(|given| given.id == *id && given.outcome.is_none() && given.sought_after.is_none());
+            let open = open
+                .ok_or_else(|| Error::configuration(format!("no order `{id}` waits. `millpond orders` lists them")))?;
+            return Ok(GivenOrder { outcome: Some("Cancelled".into()), ..open });
+        }
+        let version = if matches!(self, Order::Forget { .. } | Order::Replan | Order::Records) { VERSION } else { 1 };
         let given_ms = SystemClock::new().wall_ms();
         let is_same = |given: &GivenOrder| given.outcome.is_none() && (&given.order, given.task) == (&self, task);
         if let Some(same) = earlier.into_iter().find(is_same) {
@@ -102,7 +130,7 @@ impl Order {
         let random =
             getrandom::u32().map_err(|error| Error::new(ErrorKind::Retry, format!("no random number: {error}")))?;
         let id = format!("{given_ms}-{random:08x}");
-        Ok(GivenOrder { version: VERSION, id, given_ms, task, order: self, outcome: None, sought_after: None })
+        Ok(GivenOrder { version, id, given_ms, task, order: self, outcome: None, sought_after: None })
     }
 }
 
@@ -186,6 +214,11 @@ impl fmt::Display for GivenOrder {
                 write!(f, "move {} of `{source}` to {to}", partition.as_deref().unwrap_or("all partitions"))
             }
             Order::Accept { batch } => write!(f, "accept a replay that differs, up to batch {batch}"),
+            // The key may be hidden, and this goes into the log.
+            Order::Forget { operator, .. } => write!(f, "drop the state of a key of `{operator}`"),
+            Order::Replan => write!(f, "plan again what is not committed"),
+            Order::Records => write!(f, "list the records that are not committed"),
+            Order::Cancel { id } => write!(f, "cancel order {id}"),
         }?;
         write!(
             f,

@@ -9,6 +9,7 @@ use millpond_connector::log::{BatchLog, LogEntry, ShortPlan};
 use millpond_wal::LocalBatchLog;
 
 use super::judge::Life;
+use super::log::withdrawn_after_ms;
 use super::pipeline::{COUNTS, INPUT, LATE, OPERATORS, PUSHED, SINKS, operator};
 use super::start::log_options;
 use super::world::{World, snapshot_ms};
@@ -49,6 +50,8 @@ impl World {
             }
         }
         let (found, planned_ms) = self.found()?;
+        // A stop may have withdrawn the plans of an earlier program.
+        self.lives.iter_mut().for_each(|life| life.planned_ms = life.planned_ms.min(planned_ms));
         let expected = expected(&found, &self.program);
         if self.program != self.stored {
             let (program, stored) = (&self.program, &self.stored);
@@ -87,7 +90,18 @@ impl World {
         let log = LocalBatchLog::on(Arc::new(self.home.disk.image()), Path::new("/log"), log_options());
         found.untouched = self.zero_ms == Some(snapshot_ms);
         let (mut blocks, mut planned_ms) = (BTreeMap::new(), snapshot_ms);
+        let mut entries = Vec::new();
         let outcome = log.recover(&mut |at, entry| {
+            match withdrawn_after_ms(&entry) {
+                Some(after_ms) => entries.retain(|(_, entry)| match entry {
+                    LogEntry::Plan(plan) | LogEntry::ShortPlan(ShortPlan { plan, .. }) => plan.last.as_ms() <= after_ms,
+                    _ => true,
+                }),
+                None => entries.push((at, entry)),
+            }
+            Ok(())
+        });
+        for (at, entry) in entries {
             match entry {
                 LogEntry::Block(block) => {
                     blocks.insert(at, known(&block.source));
@@ -97,7 +111,7 @@ impl World {
                         blocks.remove(block);
                     }
                     if plan.last.as_ms() <= snapshot_ms {
-                        return Ok(());
+                        continue;
                     }
                     planned_ms = plan.last.as_ms();
                     found.untouched = false;
@@ -109,8 +123,7 @@ impl World {
                 }
                 LogEntry::Run(_) | LogEntry::SinkIntroduced(_) => {}
             }
-            Ok(())
-        });
+        }
         outcome.and_then(|()| log.close()).map_err(|error| format!("the log cannot be read: {error}"))?;
         found.waiting = blocks.into_values().collect();
         Ok((found, planned_ms))

@@ -1,6 +1,6 @@
 //! Observes the engine's log, and records what it has acknowledged as durable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond::Result;
@@ -17,12 +17,34 @@ pub(super) struct Acknowledged {
     pub(super) planned_ms: u64,
     /// Blocks that are in no plan.
     blocks: BTreeSet<BlockId>,
+    /// The others, each with its batch.
+    taken: BTreeMap<BlockId, u64>,
 }
 
 impl Acknowledged {
     /// Discards the blocks that are in no plan, together with their source.
     pub(super) fn give_up_blocks(&mut self) {
         self.blocks.clear();
+        self.taken.clear();
+    }
+
+    fn note(&mut self, at: BlockId, entry: &LogEntry) {
+        match (entry, withdrawn_after_ms(entry)) {
+            (_, Some(after_ms)) => {
+                self.planned_ms = after_ms;
+                self.blocks.extend(self.taken.iter().filter(|(_, ms)| **ms > after_ms).map(|(block, _)| block));
+                self.taken.retain(|_, ms| *ms <= after_ms);
+            }
+            (LogEntry::Plan(plan) | LogEntry::ShortPlan(ShortPlan { plan, .. }), _) => {
+                self.planned_ms = plan.last.as_ms();
+                for block in plan.sources.iter().flat_map(|source| &source.plan.blocks) {
+                    self.blocks.remove(block);
+                    self.taken.insert(*block, self.planned_ms);
+                }
+            }
+            (LogEntry::Block(_), _) => _ = self.blocks.insert(at),
+            _ => {}
+        }
     }
 }
 
@@ -35,47 +57,33 @@ pub(super) struct WatchedLog {
     pub(super) snapshot_ms: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
-impl WatchedLog {
-    fn note(&self, at: BlockId, entry: &LogEntry) {
-        let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        match entry {
-            LogEntry::Plan(plan) | LogEntry::ShortPlan(ShortPlan { plan, .. }) => {
-                acknowledged.planned_ms = plan.last.as_ms();
-                for block in plan.sources.iter().flat_map(|source| &source.plan.blocks) {
-                    acknowledged.blocks.remove(block);
-                }
-            }
-            LogEntry::Block(_) => {
-                acknowledged.blocks.insert(at);
-            }
-            LogEntry::Run(_) | LogEntry::SinkIntroduced(_) => {}
-        }
-    }
+/// Returns the batch after which an entry voids all plans.
+pub(super) fn withdrawn_after_ms(entry: &LogEntry) -> Option<u64> {
+    let LogEntry::Block(block) = entry else { return None };
+    block.payload.last_chunk().filter(|_| block.source == "/withdrawn").map(|ms| u64::from_le_bytes(*ms))
 }
 
 impl BatchLog for WatchedLog {
     fn recover(&self, visit: &mut dyn FnMut(BlockId, LogEntry) -> Result<()>) -> Result<()> {
         let mut found = Acknowledged { planned_ms: (self.snapshot_ms)(), ..Acknowledged::default() };
-        let mut taken = BTreeSet::new();
+        let (mut present, mut newest_ms) = (BTreeSet::new(), found.planned_ms);
         self.log.recover(&mut |at, entry| {
-            match &entry {
-                LogEntry::Plan(plan) | LogEntry::ShortPlan(ShortPlan { plan, .. }) => {
-                    found.planned_ms = plan.last.as_ms();
-                    taken.extend(plan.sources.iter().flat_map(|source| &source.plan.blocks).copied());
-                }
-                LogEntry::Block(_) => drop(found.blocks.insert(at)),
-                _ => {}
+            present.insert(at);
+            found.note(at, &entry);
+            // A withdrawal that was not acknowledged may be in the log too.
+            if matches!(entry, LogEntry::Plan(_) | LogEntry::ShortPlan(_)) {
+                newest_ms = found.planned_ms;
             }
             visit(at, entry)
         })?;
         let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        if found.planned_ms < acknowledged.planned_ms {
+        if newest_ms < acknowledged.planned_ms {
             let (was, is) = (acknowledged.planned_ms, found.planned_ms);
             self.scheduler.broken(format!("the plan of batch {was} ms was acknowledged, but the log ends at {is} ms"));
         }
         // A plan that was not acknowledged may still be in the log. Its blocks are then taken.
-        acknowledged.blocks.retain(|block| !taken.contains(block));
-        let lost: Vec<&BlockId> = acknowledged.blocks.difference(&found.blocks).collect();
+        acknowledged.blocks.retain(|block| !found.taken.contains_key(block));
+        let lost: Vec<&BlockId> = acknowledged.blocks.difference(&present).collect();
         if !lost.is_empty() {
             self.scheduler.broken(format!("acknowledged blocks are not in the log: {lost:?}"));
         }
@@ -86,7 +94,10 @@ impl BatchLog for WatchedLog {
     fn append(&self, entry: &LogEntry) -> Result<BlockId> {
         let outcome = self.log.append(entry);
         if let Ok(at) = &outcome {
-            self.note(*at, entry);
+            self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).note(*at, entry);
+            if let Some(after_ms) = withdrawn_after_ms(entry) {
+                self.scheduler.note(|| format!("the plans after {after_ms} are withdrawn"));
+            }
         }
         outcome
     }

@@ -11,7 +11,7 @@ const HOUR_MS: u64 = 3_600_000;
 pub(super) struct Plan {
     pub(super) checkpoint_every: u32,
     pub(super) retained: usize,
-    pub(super) recovery_attempts: u32,
+    pub(super) recovery_attempts: Option<u32>,
     pub(super) task_attempts: u32,
     pub(super) rocksdb: bool,
     pub(super) kafka: Option<Generation>,
@@ -33,6 +33,8 @@ pub(super) struct Plan {
     pub(super) interval_ms: u64,
     /// Save the changes of each batch, not only in full checkpoints.
     pub(super) saves_changes: bool,
+    /// Graceful stops run out of time.
+    pub(super) late_stops: bool,
 }
 
 impl Plan {
@@ -42,7 +44,7 @@ impl Plan {
         let mut plan = Plan {
             checkpoint_every: 1 + dice.below(4) as u32,
             retained: 1 + dice.below(3) as usize,
-            recovery_attempts: 1 + dice.below(4) as u32,
+            recovery_attempts: Some(1 + dice.below(4) as u32),
             task_attempts: 1 + dice.below(3) as u32,
             rocksdb: dice.below(100) == 0,
             kafka: [None, Some(Generation::V1), Some(Generation::V1), Some(Generation::V2)][dice.below(4) as usize],
@@ -55,6 +57,7 @@ impl Plan {
             changes: dice.below(2) == 0,
             operators: vec![vec![], vec![], vec!["window"], vec!["timeout"]].swap_remove(dice.below(4) as usize),
             events: false,
+            late_stops: false,
             interval_ms: 1000,
             saves_changes: dice.below(2) == 0,
         };
@@ -64,6 +67,8 @@ impl Plan {
             plan.interval_ms = HOUR_MS;
         }
         plan.events = plan.operators.is_empty() && !plan.changes && !plan.copies && dice.below(2) == 0;
+        plan.recovery_attempts.take_if(|_| dice.below(3) == 0);
+        plan.late_stops = dice.below(3) == 0;
         plan
     }
 }

@@ -86,13 +86,15 @@ impl World {
             .batch_interval(interval)
             .checkpoint_interval(self.plan.checkpoint_every * interval)
             .retained_checkpoints(self.plan.retained)
-            .recovery_attempts(self.plan.recovery_attempts)
             .task_attempts(self.plan.task_attempts)
             .partitions(self.program.partitions)
             .clock(Arc::new(SimulatedClock::new(&self.scheduler)))
             .test_hooks(hooks);
         let simulator: Arc<dyn Simulator> = self.scheduler.clone();
         let backend = if self.plan.rocksdb { StateBackend::RocksDb } else { StateBackend::Memory };
+        if let Some(attempts) = self.plan.recovery_attempts {
+            builder = builder.recovery_attempts(attempts);
+        }
         for name in &self.program.removed {
             builder = builder.removed(*name);
         }

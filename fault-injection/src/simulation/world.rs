@@ -176,6 +176,7 @@ impl World {
                 scheduler.note(|| format!("partition {partition:?} cannot be read"));
                 self.input.lose(partition);
             }
+            124..136 if self.plan.late_stops => self.stop_late()?,
             130..136 => self.ask_to_stop(),
             136..150 if self.plan.disk_fails => self.break_disk(),
             150..160 if self.plan.functions_fail => {
@@ -236,6 +237,7 @@ impl World {
             self.crash_disk();
         } else if stopped {
             let error = running.await_termination().err();
+            let is_drained = running.doubts().iter().all(|raised| raised.doubt != millpond::Doubt::UNFINISHED_STOP);
             self.process = None;
             self.ended_ms = Some(self.scheduler.outside_ms());
             self.scheduler.bury(Some(process));
@@ -243,7 +245,7 @@ impl World {
             self.scheduler.note(|| format!("process {process} stopped: {said}"));
             // An operator or supervisor takes some time to restart it.
             self.scheduler.pause(Duration::from_millis(self.scheduler.below(2000)));
-            if error.is_none() {
+            if error.is_none() && is_drained {
                 self.forget_names();
             }
             if error.as_ref().is_some_and(|error| self.was_to_be_refused(error)) {
@@ -319,6 +321,21 @@ impl World {
             self.scheduler.note(|| format!("process {process} is asked to stop"));
             simulation::begin_graceful_stop(running);
         }
+    }
+
+    /// Asks for a stop, and stalls for most of its ten seconds.
+    fn stop_late(&mut self) -> Result<(), String> {
+        self.feed();
+        self.ask_to_stop();
+        for _ in 0..self.scheduler.below(8) {
+            self.step().and_then(|()| self.look())?;
+        }
+        let since_ms = self.scheduler.outside_ms();
+        self.scheduler.pause(Duration::from_secs(7));
+        if self.process.is_some() {
+            self.feed_backlog(since_ms);
+        }
+        Ok(())
     }
 
     fn break_disk(&mut self) {

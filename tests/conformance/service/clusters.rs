@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond::orders::Order;
 use millpond::source::PartitionedSource;
 use millpond::{ClusterStatus, Feed, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};

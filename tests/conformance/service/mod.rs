@@ -4,10 +4,17 @@ mod calls;
 mod clusters;
 mod futures;
 mod on_call;
+mod outages;
+mod overload;
+mod poison;
+mod store;
+mod wrong_clocks;
 
+use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use millpond::calls::Calls;
+use millpond::orders::{self, Order};
 use millpond::prelude::*;
 use millpond::source::{Pusher, channel};
 use millpond::{Builder, Result, StateBackend};
@@ -25,7 +32,7 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
 
-fn calls() -> Calls {
+pub(crate) fn calls() -> Calls {
     static CALLS: LazyLock<Calls> = LazyLock::new(|| {
         let runtime = runtime();
         let calls = Calls::on(runtime.handle().clone()).timeout(LIMIT);
@@ -145,4 +152,23 @@ fn error_at_start(bench: &Bench, pipeline: &dyn Fn(Pairs<'_>)) -> String {
         Ok(())
     });
     context.and_then(|context| context.start()?.await_termination_for(LIMIT)).unwrap_err().to_string()
+}
+
+fn pond(bench: &Bench) -> PathBuf {
+    bench.directory.path().join("pond")
+}
+
+fn outcomes(bench: &Bench) -> String {
+    Vec::from_iter(orders::list(pond(bench)).unwrap().into_iter().map(|given| given.outcome.unwrap())).join("|")
+}
+
+fn values(records: &[MalformedRecord]) -> Vec<Pair> {
+    records.iter().map(|record| serde_json::from_slice(record.value.as_ref().unwrap()).unwrap()).collect()
+}
+
+/// Returns the first sentence of the console.
+fn verdict(running: &Running) -> String {
+    let status =
+        running.console().respond(&millpond::console::Request::get("/status").with_header("Host", "localhost"));
+    serde_json::from_slice::<serde_json::Value>(&status.body).unwrap()["summary"]["verdict"]["sentence"].to_string()
 }

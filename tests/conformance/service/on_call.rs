@@ -1,25 +1,11 @@
 //! Errors that name a record, dead letters, and orders.
 
-use std::path::PathBuf;
-
-use millpond::orders::{self, Order, SeekTo};
+use millpond::orders::SeekTo;
 use millpond::source::PartitionedSource;
 
 use super::*;
 use crate::support::until;
 use crate::task_times::Clicks;
-
-fn pond(bench: &Bench) -> PathBuf {
-    bench.directory.path().join("pond")
-}
-
-fn outcomes(bench: &Bench) -> String {
-    Vec::from_iter(orders::list(pond(bench)).unwrap().into_iter().map(|given| given.outcome.unwrap())).join("|")
-}
-
-fn values(records: &[MalformedRecord]) -> Vec<Pair> {
-    records.iter().map(|record| serde_json::from_slice(record.value.as_ref().unwrap()).unwrap()).collect()
-}
 
 /// Runs a pipeline on a log until it has committed this many records in all.
 fn run_log(bench: &Bench, clicks: &Clicks, count: usize, pipeline: fn(Pairs<'_>) -> Pairs<'_>) -> Result<Vec<u64>> {
@@ -163,7 +149,7 @@ fn an_order_expires_and_one_of_a_newer_program_is_called_newer() {
     Life::start(&bench, &pipeline).error(&[(1, 0)]);
     let file = pond(&bench).join("orders/0-0.json");
     std::fs::create_dir(file.parent().unwrap()).unwrap();
-    std::fs::write(&file, r#"{"version":2}"#).unwrap();
+    std::fs::write(&file, r#"{"version":3}"#).unwrap();
     assert_has(&error_at_start(&bench, &pipeline), &["0-0.json", "newer Millpond"]);
     std::fs::write(&file, r#"{"version":1,"id":"0-0","given_ms":0,"order":{"skip_failing":{"at_most":1}}}"#).unwrap();
     bench.clock.advance(minutes(60));
@@ -219,8 +205,10 @@ fn records_that_pass_together_stay_and_one_that_only_closes_a_window_is_not_blam
             .discard();
     });
     life.batch(&[(1, 0), (2, 0), (3, 0), (1, 1), (2, 1)]);
-    assert_has(&life.error(&[(4, 2000), (4, 2000)]), &["closed", "when the watermark completes"]);
     assert_eq!(values(&output(&bench.collection, "dead")), [(3, 0)]);
+    life.batch(&[(4, 2000), (4, 2000)]);
+    let origins = output::<MalformedRecord>(&bench.collection, "dead").into_iter().skip(1).map(|record| record.origin);
+    assert_eq!(Vec::from_iter(origins), ["operator `least`, a window that ends at 1000 ms"; 2]);
 }
 
 #[test]

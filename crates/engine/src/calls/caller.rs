@@ -1,18 +1,19 @@
 //! Runs calls within their limits. The thread that waits for them keeps the time, so the runtime needs no timers.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
-use millpond_connector::{codec, guard, printable};
+use millpond_connector::{guard, printable};
 
-use super::{CallFailed, Calls, FAILED};
+use super::{Calls, encode_failure};
+use crate::exec::Watch;
 use crate::reply::Reply;
 
 /// Maximum time for which [`Caller::step`] blocks.
@@ -24,8 +25,10 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(1);
 const ERROR_CHARS: usize = 1000;
 
-/// The outer error fails the attempt, and the inner one the batch.
-type Attempted = Result<Result<Vec<u8>>, BoxError>;
+/// Minimum time between two updates of the [`Figures`].
+const COUNT_EVERY: Duration = Duration::from_millis(200);
+
+type Attempted = Result<Vec<u8>, BoxError>;
 
 /// Makes an attempt of a call, whose output is the encoded answer.
 pub(crate) type Job = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Attempted> + Send>> + Send>;
@@ -35,10 +38,26 @@ type OnOutage = Box<dyn Fn(&Arc<str>, bool) + Send + Sync>;
 /// What the driver and the callers of a context tell each other.
 #[derive(Default)]
 pub(crate) struct Signals {
-    /// The context stops or recovers, so no answer is needed any more.
-    pub(crate) is_interrupted: AtomicBool,
+    /// It is interrupted when the context stops or recovers, so that no answer is needed any more.
+    pub(crate) watch: Arc<Watch>,
+    figures: Mutex<BTreeMap<Arc<str>, Figures>>,
     /// Gets the name of an operator when its calls begin and cease to fail.
     pub(crate) on_outage: OnceLock<OnOutage>,
+}
+
+/// The calls of one operator, for the metrics.
+#[derive(Default)]
+pub(crate) struct Figures {
+    pub(crate) open: usize,
+    /// Failed attempts that the metrics lack.
+    pub(crate) failures: u64,
+    pub(crate) oldest: Option<Instant>,
+}
+
+impl Signals {
+    pub(crate) fn figures(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Figures>> {
+        self.figures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Runs the calls of one operator. `I` identifies a call. Dropping it cancels them all.
@@ -57,6 +76,16 @@ pub(crate) struct Caller<I> {
     warned: Option<Instant>,
     /// A call that keeps failing for [`PATIENCE`] fails the batch.
     pub(crate) is_impatient: bool,
+    /// Set for effects: returns the id by which an order can give one up.
+    pub(super) id_of: Option<fn(&I) -> &str>,
+    /// Number of calls that wait for an earlier one of their key.
+    pub(super) queued: usize,
+    /// Effects whose pause has ended, those with the fewest attempts first.
+    rested: BTreeMap<(u32, u64), Active<I>>,
+    /// Number of running first attempts, and of further ones.
+    running: [usize; 2],
+    was_first: bool,
+    counted: Option<Instant>,
 }
 
 struct Active<I> {
@@ -107,6 +136,12 @@ impl<I> Caller<I> {
             failing: 0,
             warned: None,
             is_impatient: false,
+            id_of: None,
+            queued: 0,
+            rested: BTreeMap::new(),
+            running: [0; 2],
+            was_first: false,
+            counted: None,
         }
     }
 
@@ -115,22 +150,50 @@ impl<I> Caller<I> {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.active.is_empty()
+        self.waiting.is_empty() && self.active.is_empty() && self.rested.is_empty()
+    }
+
+    /// Returns whether calls give up their places during pauses, because some may fail for ever.
+    fn shares_places(&self) -> bool {
+        self.id_of.is_some() && self.calls.retry_for == Duration::MAX
+    }
+
+    /// Takes the next call that there is room for. First attempts and further ones take turns.
+    fn next(&mut self, now: Instant) -> Option<Active<I>> {
+        let [first, further] = self.running;
+        if (if self.shares_places() { first + further } else { self.active.len() }) >= self.calls.in_flight {
+            return None;
+        }
+        let retries = 2 * further < self.calls.in_flight && (self.was_first || self.waiting.is_empty());
+        let call = retries.then(|| self.rested.pop_first()).flatten().map(|(_, call)| call).or_else(|| {
+            let (id, job) = self.waiting.pop_front()?;
+            Some(Active { id, job, began: now, deadline: now, attempts: 0, is_failing: false, running: None })
+        });
+        call.inspect(|call| self.was_first = call.attempts == 0)
+    }
+
+    fn count(&mut self, now: Instant) {
+        self.counted = Some(now);
+        let open = self.waiting.len() + self.active.len() + self.rested.len() + self.queued;
+        let oldest = self.active.values().chain(self.rested.values()).map(|call| call.began).min();
+        self.report(|figures| (figures.open, figures.oldest) = (open, oldest));
+    }
+
+    fn report(&self, change: impl FnOnce(&mut Figures)) {
+        change(self.signals.figures().entry(self.name.clone()).or_default());
     }
 
     /// Starts the calls that there is room for, and waits a moment. Returns a call that has ended, with its encoded result.
     pub(crate) fn step(&mut self) -> Result<Option<(I, Vec<u8>)>> {
-        if self.signals.is_interrupted.load(Ordering::Relaxed) {
+        if self.signals.watch.is_interrupted() {
             return Err(Error::new(ErrorKind::Stopped, "its calls are cancelled"));
         }
         let now = Instant::now();
-        while self.active.len() < self.calls.in_flight
-            && let Some((id, job)) = self.waiting.pop_front()
-        {
-            self.attempt(
-                Active { id, job, began: now, deadline: now, attempts: 0, is_failing: false, running: None },
-                now,
-            );
+        while let Some(call) = self.next(now) {
+            self.attempt(call, now);
+        }
+        if self.counted.is_none_or(|counted| now >= counted + COUNT_EVERY) {
+            self.count(now);
         }
         let next = self.deadlines.first().copied().filter(|(deadline, _)| *deadline <= now + STEP);
         let Ok((number, result)) = self.reports.1.recv_deadline(next.map_or(now + STEP, |(deadline, _)| deadline))
@@ -139,7 +202,7 @@ impl<I> Caller<I> {
         };
         let Some(call) = self.take(number) else { return Ok(None) };
         match result {
-            Some(Ok(answer)) => Ok(Some((self.end(call), answer?))),
+            Some(Ok(answer)) => Ok(Some((self.end(call), answer))),
             Some(Err(error)) => {
                 let error = Error::new(ErrorKind::Retry, error.to_string()).with_source(error);
                 self.failed(call, &error.to_string(), Instant::now())
@@ -177,6 +240,7 @@ impl<I> Caller<I> {
     fn overdue(&mut self, number: u64, now: Instant) -> Result<Option<(I, Vec<u8>)>> {
         let (Some(mut call), timeout) = (self.take(number), self.calls.timeout) else { return Ok(None) };
         match call.running.as_ref().map(|running| running.first_polled.get().copied()) {
+            None if self.shares_places() => drop(self.rested.insert((call.attempts, number), call)),
             None => self.attempt(call, now),
             Some(Some(began)) if began + timeout > now => self.keep(number, call, began + timeout),
             Some(Some(_)) => return self.failed(call, &format!("no answer within {timeout:?}"), now),
@@ -195,10 +259,10 @@ impl<I> Caller<I> {
     fn failed(&mut self, mut call: Active<I>, error: &str, now: Instant) -> Result<Option<(I, Vec<u8>)>> {
         let error: String = error.chars().take(ERROR_CHARS).collect();
         self.warn(&mut call, &error, now);
+        self.report(|figures| figures.failures += 1);
         let left = self.calls.retry_for.saturating_sub(now - call.began);
         if left.is_zero() {
-            let mut result = vec![FAILED];
-            codec::encode(&CallFailed { attempts: call.attempts, error }, &mut result)?;
+            let result = encode_failure(call.attempts, error)?;
             return Ok(Some((self.end(call), result)));
         }
         if self.is_impatient && now >= call.began + PATIENCE {
@@ -213,7 +277,8 @@ impl<I> Caller<I> {
     fn warn(&mut self, call: &mut Active<I>, error: &str, now: Instant) {
         if self.warned.is_none_or(|warned| now >= warned + WARN_EVERY) {
             self.warned = Some(now);
-            tracing::warn!(operator = %self.name, error = %printable::lines(error), attempt = call.attempts, "a call has failed");
+            let id = self.id_of.map(|id_of| id_of(&call.id));
+            tracing::warn!(operator = %self.name, id, error = %printable::lines(error), attempt = call.attempts, "a call has failed");
         }
         if !std::mem::replace(&mut call.is_failing, true) {
             self.set_failing(self.failing + 1);
@@ -222,6 +287,9 @@ impl<I> Caller<I> {
 
     fn end(&mut self, call: Active<I>) -> I {
         self.set_failing(self.failing - usize::from(call.is_failing));
+        if self.is_idle() {
+            self.count(Instant::now());
+        }
         call.id
     }
 
@@ -234,16 +302,21 @@ impl<I> Caller<I> {
 
     fn keep(&mut self, number: u64, call: Active<I>, deadline: Instant) {
         self.deadlines.insert((deadline, number));
+        self.running[usize::from(call.attempts > 1)] += usize::from(call.running.is_some());
         self.active.insert(number, Active { deadline, ..call });
     }
 
     fn take(&mut self, number: u64) -> Option<Active<I>> {
-        self.active.remove(&number).inspect(|call| _ = self.deadlines.remove(&(call.deadline, number)))
+        let call = self.active.remove(&number)?;
+        self.deadlines.remove(&(call.deadline, number));
+        self.running[usize::from(call.attempts > 1)] -= usize::from(call.running.is_some());
+        Some(call)
     }
 }
 
 impl<I> Drop for Caller<I> {
     fn drop(&mut self) {
         self.set_failing(0);
+        self.report(|figures| (figures.open, figures.oldest) = (0, None));
     }
 }

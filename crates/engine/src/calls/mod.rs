@@ -14,7 +14,7 @@ use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use caller::{Caller, Job, Signals};
+pub(crate) use caller::{Caller, Figures, Job, Signals};
 pub(crate) use sender::{Request, Sender};
 
 /// Maximum of [`Calls::in_flight`].
@@ -63,7 +63,10 @@ impl Calls {
         Calls { spawn: Arc::new(spawn), in_flight: 64, timeout, retry_for, max_open: 10_000 }
     }
 
-    /// Sets the maximum number of calls at a time, from 1 to 100,000. A call that waits for its next attempt counts. Default: 64.
+    /// Sets the maximum number of calls at a time, from 1 to 100,000. Default: 64.
+    ///
+    /// A call that waits for its next attempt counts, except for an effect without [`retry_for`](Self::retry_for). Further attempts of
+    /// those get half of the places, so that they cannot hold up other keys.
     ///
     /// ```
     /// # fn f(calls: millpond::calls::Calls) {
@@ -157,18 +160,23 @@ pub struct Call<K, R> {
     pub request: R,
 }
 
-/// The first byte of a stored result. An encoded answer or [`CallFailed`] follows.
+/// The first byte of a stored result. An encoded answer, [`CallFailed`] or the text of an error follows.
 const ANSWERED: u8 = 0;
 const FAILED: u8 = 1;
+const UNSTORABLE: u8 = 2;
 
-pub(crate) fn encode_answer<A: Serialize + DeserializeOwned>(
-    codec: &Codec<A>,
-    answer: &A,
-    out: &mut Vec<u8>,
-) -> Result<()> {
+pub(crate) fn encode_failure(attempts: u32, error: String) -> Result<Vec<u8>> {
+    let mut result = vec![FAILED];
+    codec::encode(&CallFailed { attempts, error }, &mut result).map(|()| result)
+}
+
+/// Fills `out`. An answer that cannot be stored fails only when it is used, so that a search can find its record.
+pub(crate) fn encode_answer<A: Serialize + DeserializeOwned>(codec: &Codec<A>, answer: &A, out: &mut Vec<u8>) {
+    out.clear();
     out.push(ANSWERED);
-    let encoded = codec.encode_stable(answer, out);
-    encoded.map_err(|error| Error::configuration("an answer cannot be stored").with_source(error))
+    if let Err(error) = codec.encode_stable(answer, out) {
+        *out = [&[UNSTORABLE], error.to_string().as_bytes()].concat();
+    }
 }
 
 /// Decodes a result whose answer was written with `shape`.
@@ -180,6 +188,9 @@ pub(crate) fn decode_result<A: Serialize + DeserializeOwned>(
     match result {
         [ANSWERED, answer @ ..] => Shaped::new(shape, answer).read(codec).map(Ok).map_err(changed_type),
         [FAILED, failure @ ..] => codec::decode(failure).map(Err),
+        [UNSTORABLE, why @ ..] => Err(Error::configuration("an answer cannot be stored")
+            .with_source(String::from_utf8_lossy(why))
+            .of_record()),
         _ => Err(Error::new(ErrorKind::Restore, "a recorded answer is damaged")),
     }
 }
@@ -207,7 +218,8 @@ where
             let (call, request) = (call.clone(), request.clone());
             Box::pin(async move {
                 let (answer, mut encoded) = (call(request).await.map_err(Into::into)?, Vec::new());
-                Ok(encode_answer(&codec, &answer, &mut encoded).map(|()| encoded))
+                encode_answer(&codec, &answer, &mut encoded);
+                Ok(encoded)
             })
         })
     }

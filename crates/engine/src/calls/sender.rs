@@ -26,7 +26,8 @@ pub(crate) struct Sender {
 impl Sender {
     pub(crate) fn start(name: &Arc<str>, calls: &Calls, signals: &Arc<Signals>) -> Result<Sender> {
         let ((requests, inbox), (outbox, outcomes)) = (crossbeam_channel::unbounded(), crossbeam_channel::unbounded());
-        let caller = Caller::new(name, calls, signals);
+        let mut caller = Caller::<Address>::new(name, calls, signals);
+        caller.id_of = Some(|(_, id)| id);
         let thread = std::thread::Builder::new().name(format!("{name}-calls")).spawn(move || {
             let sent = guard::call(Place::Output, || send(caller, &inbox, &outbox));
             if let Ok(Err(error)) | Err(error) = sent.map_err(|panic| Error::configuration(panic.message())) {
@@ -65,7 +66,10 @@ fn send(
     loop {
         match if caller.is_idle() { inbox.recv().map_err(Into::into) } else { inbox.try_recv() } {
             Ok((address, job)) => match later.entry(address.0.clone()) {
-                Entry::Occupied(queue) => queue.into_mut().push_back((address, job)),
+                Entry::Occupied(queue) => {
+                    queue.into_mut().push_back((address, job));
+                    caller.queued += 1;
+                }
                 Entry::Vacant(free) => {
                     free.insert(VecDeque::new());
                     caller.add(address, job);
@@ -75,7 +79,10 @@ fn send(
             Err(TryRecvError::Empty) => {
                 let Some((address, result)) = caller.step()? else { continue };
                 match later.get_mut(&address.0).and_then(VecDeque::pop_front) {
-                    Some((next, job)) => caller.add(next, job),
+                    Some((next, job)) => {
+                        caller.add(next, job);
+                        caller.queued -= 1;
+                    }
                     None => drop(later.remove(&address.0)),
                 }
                 let _ = outbox.send(Ok((address, result)));

@@ -32,4 +32,5 @@ pub use context::StreamingContext;
 pub use context::builder::Builder;
 pub use context::live_state::{AsOf, Get, GetMany, LiveState, Scan};
 pub use context::running::Running;
+pub use context::supervisor::notify_systemd;
 pub use parts::status::{ContextState, Progress};

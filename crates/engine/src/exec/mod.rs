@@ -13,11 +13,13 @@ mod speculate;
 mod stage;
 mod task;
 mod waits;
+mod watch;
 
 pub use accumulator::Accumulator;
 pub(crate) use executor::{Executor, run_stages};
 pub(crate) use pool::Pool;
-pub(crate) use reports::{EventTime, Reported, Trial};
+pub(crate) use reports::{EventTime, Reported, TaskReports, Trial};
 pub use speculate::Speculation;
 pub(crate) use stage::Stage;
 pub(crate) use task::{Effect, Task};
+pub(crate) use watch::Watch;

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::Watch;
 use super::waits::Waits;
 use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::rules::Rules;
@@ -21,6 +22,8 @@ pub(crate) struct Reported {
     pub(crate) malformed: Vec<Malformed>,
     /// How far event time is in each operator over event time.
     pub(crate) event_times: Vec<EventTime>,
+    /// Size of the largest output of a task.
+    pub(crate) output_bytes: u64,
     /// Number of attempts after a failed one.
     pub(crate) retries: u64,
     /// Number of attempts started while a slow first one ran.
@@ -72,9 +75,16 @@ pub(crate) struct Malformed {
 
 /// Collects the reports of a batch's tasks.
 #[derive(Debug, Default)]
-pub(crate) struct TaskReports(Mutex<Reported>);
+pub(crate) struct TaskReports {
+    reported: Mutex<Reported>,
+    pub(crate) watch: Arc<Watch>,
+}
 
 impl TaskReports {
+    pub(crate) fn watched_by(watch: Arc<Watch>) -> Self {
+        TaskReports { reported: Mutex::default(), watch }
+    }
+
     /// Says how the failures of this batch are treated.
     pub(crate) fn on_failure(&self, trial: Option<Trial>, hidden: &Arc<[Arc<str>]>) {
         let mut reported = self.lock();
@@ -85,7 +95,7 @@ impl TaskReports {
         self.lock().trial
     }
 
-    pub(super) fn hides(&self, operator: &Arc<str>) -> bool {
+    pub(crate) fn hides(&self, operator: &Arc<str>) -> bool {
         self.lock().hidden.contains(operator)
     }
 
@@ -126,7 +136,7 @@ impl TaskReports {
     }
 
     fn lock(&self) -> MutexGuard<'_, Reported> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use super::accumulator;
 use super::reports::{EventTime, TaskReport, TaskReports};
+use super::watch::{Watch, Whereabouts, lock};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
@@ -26,7 +27,7 @@ pub(crate) struct Task {
     pub(crate) batch: BatchTime,
     pub(crate) partition: usize,
     /// The operator whose function is running, for error messages.
-    operator: RefCell<Option<Arc<str>>>,
+    operator: Arc<Whereabouts>,
     report: RefCell<Option<TaskReport>>,
     effects: RefCell<Vec<Box<dyn Effect>>>,
     /// Set by the first attempt to finish, if several can run at the same time.
@@ -50,7 +51,7 @@ impl Task {
         Task {
             batch,
             partition,
-            operator: RefCell::new(None),
+            operator: Arc::default(),
             report: RefCell::new(None),
             effects: RefCell::new(Vec::new()),
             claim: None,
@@ -68,6 +69,7 @@ impl Task {
 
     /// Measures how long each operator runs.
     pub(crate) fn with_reports(self, reports: &Arc<TaskReports>) -> Self {
+        reports.watch.add(&self.operator);
         Task { report: RefCell::new(Some(TaskReport::start(reports))), reports: Some(reports.clone()), ..self }
     }
 
@@ -81,9 +83,16 @@ impl Task {
         self.claimed.get()
     }
 
+    pub(crate) fn watch(&self) -> &Watch {
+        static UNWATCHED: LazyLock<Watch> = LazyLock::new(Watch::default);
+        self.reports.as_ref().map_or_else(|| &*UNWATCHED, |reports| &reports.watch)
+    }
+
     /// Records the operator whose function runs next. Called once per chunk.
     pub(crate) fn enter(&self, operator: &Arc<str>) {
-        let mut current = self.operator.borrow_mut();
+        // The next place that can fail ends an interrupted task.
+        let _ = self.watch().go_on();
+        let mut current = lock(&self.operator);
         match &*current {
             Some(current) if Arc::ptr_eq(current, operator) => {}
             _ => {
@@ -132,8 +141,9 @@ impl Task {
     /// Runs the task's work, then applies or undoes its effects. Returns false if another attempt counts.
     pub(crate) fn attempt(self, work: impl FnOnce(&Task) -> Result<()>) -> Result<bool, Failed> {
         let doubts = self.reports.as_ref().map_or_else(Doubts::here, |reports| reports.doubts());
-        let ((outcome, raised), added) =
-            accumulator::stage(|| doubts.watch(|| guard::call(Place::Task, || work(&self))?));
+        let ((outcome, raised), added) = accumulator::stage(|| {
+            doubts.watch(|| guard::call(Place::Task, || self.watch().go_on().and_then(|()| work(&self)))?)
+        });
         let (effects, key) = (self.effects.take(), super::blame::take_key());
         let lost = match outcome {
             Ok(()) => !self.claims(),
@@ -155,7 +165,7 @@ impl Task {
         let ended = ended.and_then(|ended| ended);
         if let Some(mut report) = self.report.take() {
             // Applying the effects belongs to the last operator, which has staged most of them.
-            report.lap(self.operator.borrow().as_ref());
+            report.lap(lock(&self.operator).as_ref());
             report.finish(counts);
         }
         let has_left_half = ended.is_err();
@@ -163,7 +173,7 @@ impl Task {
             Ok(()) => Ok(counts),
             Err(_) if lost && !has_left_half => Ok(false),
             Err(error) => {
-                let operator = self.operator.take();
+                let operator = lock(&self.operator).take();
                 let is_hidden =
                     self.reports.zip(operator.as_ref()).is_some_and(|(reports, operator)| reports.hides(operator));
                 let key = key.filter(|_| !is_hidden).map(|key| format!("key {key}"));

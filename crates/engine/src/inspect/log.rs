@@ -44,6 +44,7 @@ pub(super) fn read(place: &Place, newest: &Manifest) -> Result<FoundLog> {
         }
         Err(error) => problems.push(format!("the log at {position}: {error}")),
     })?;
+    problems.extend(state.check_end().err().map(|error| error.to_string()));
     report.unplanned_blocks = state.unplanned.len() as u64;
     report.entries = scanned.frames;
     report.payload_bytes = scanned.payload_bytes;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Metrics;
 use super::families::*;
+use crate::calls::Figures;
 use crate::listen::BatchInfo;
 use crate::stream::PartInfo;
 use millpond_connector::time::BatchTime;
@@ -214,6 +215,21 @@ impl Metrics {
 
     pub(crate) fn rate(&self, source: &str, records_per_second: f64) {
         self.set(&RATE_LIMIT, source, records_per_second);
+    }
+
+    pub(crate) fn troubles(&self, outage_ms: u64, lead_ms: u64) {
+        self.set(&OUTAGE, "", seconds(outage_ms));
+        self.set(&CLOCK_LEAD, "", seconds(lead_ms));
+    }
+
+    /// Takes the failures out of the figures of each operator's calls.
+    pub(crate) fn calls(&self, all: &mut BTreeMap<Arc<str>, Figures>) {
+        for (operator, figures) in all.iter_mut() {
+            self.set(&OPEN_CALLS, operator, figures.open as f64);
+            self.add(&FAILED_ATTEMPTS, operator, std::mem::take(&mut figures.failures));
+        }
+        let oldest = all.values().filter_map(|figures| figures.oldest).min();
+        self.set(&OLDEST_CALL, "", oldest.map_or(0.0, |began| began.elapsed().as_secs_f64()));
     }
 
     pub(crate) fn disk_free(&self, bytes: u64) {

@@ -104,5 +104,10 @@ families! {
     STATE_DISK: Gauge "millpond_state_disk_bytes" "operator", "Size of an operator's state on disk.";
     CRASH_COST: Gauge "millpond_crash_cost_seconds",
         "Estimated time from the start of a new process to the next result if this one were killed now.";
+    OUTAGE: Gauge "millpond_outage_seconds", "How long a sink, a store or space on a disk has been away; 0 if none is.";
+    CLOCK_LEAD: Gauge "millpond_clock_lead_seconds", "How far batch time is ahead of the real time.";
+    OPEN_CALLS: Gauge "millpond_open_calls" "operator", "Calls that are due and have no result yet.";
+    FAILED_ATTEMPTS: Counter "millpond_failed_call_attempts_total" "operator", "Attempts of calls that have failed or timed out.";
+    OLDEST_CALL: Gauge "millpond_oldest_call_seconds", "Time since this process first tried the oldest call that has no result.";
     DISK_FREE: Gauge "millpond_disk_free_bytes", "Free space on the disk of the application's directory.";
 }

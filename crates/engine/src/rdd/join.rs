@@ -204,10 +204,8 @@ fn pairs<K: Clone, V: Clone, W: Clone, U>(
     left: Vec<V>,
     right: Vec<W>,
     pair: impl Fn(V, W) -> U,
-) -> Vec<(K, U)> {
-    let mut pairs = Vec::with_capacity(left.len() * right.len());
-    for v in &left {
-        pairs.extend(right.iter().map(|w| (key.clone(), pair(v.clone(), w.clone()))));
-    }
-    pairs
+) -> impl Iterator<Item = (K, U)> {
+    let width = right.len();
+    let places = (0..left.len()).flat_map(move |v| (0..width).map(move |w| (v, w)));
+    places.map(move |(v, w)| (key.clone(), pair(left[v].clone(), right[w].clone())))
 }

@@ -18,7 +18,7 @@ struct Narrow<A, F> {
 impl<A, B, F> Compute<B> for Narrow<A, F>
 where
     A: Send + 'static,
-    F: Fn(Vec<A>, &mut Out<'_, B>) -> Result<()> + Send + Sync,
+    F: Fn(Vec<A>, &Task, &mut Out<'_, B>) -> Result<()> + Send + Sync,
 {
     fn partitions(&self) -> usize {
         self.parent.op.partitions()
@@ -31,7 +31,8 @@ where
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, B>) -> Result<()> {
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
-            (self.each_chunk)(chunk, out)
+            task.watch().go_on()?;
+            (self.each_chunk)(chunk, task, out)
         })
     }
 
@@ -54,6 +55,14 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         each_chunk: impl Fn(Vec<T>, &mut Out<'_, U>) -> Result<()> + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
+        self.narrow_in_task(label, move |chunk, _, out| each_chunk(chunk, out))
+    }
+
+    pub(crate) fn narrow_in_task<U: Send + 'static>(
+        self,
+        label: &Arc<str>,
+        each_chunk: impl Fn(Vec<T>, &Task, &mut Out<'_, U>) -> Result<()> + Send + Sync + 'static,
+    ) -> Rdd<'b, U> {
         let env = self.env.clone();
         Rdd::new(env, Narrow { parent: self.unbound(), label: label.clone(), each_chunk })
     }
@@ -63,7 +72,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         f: impl Fn(T) -> U + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        self.narrow(label, move |chunk, out| out(chunk.into_iter().map(&f).collect()))
+        self.narrow_in_task(label, move |chunk, task, out| out(chunk.into_iter().map(watched(task, &f)).collect()))
     }
 
     pub(crate) fn try_map_labelled<U: Send + 'static>(
@@ -71,7 +80,9 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         f: impl Fn(T) -> Result<U> + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        self.narrow(label, move |chunk, out| out(chunk.into_iter().map(&f).collect::<Result<_>>()?))
+        self.narrow_in_task(label, move |chunk, task, out| {
+            out(chunk.into_iter().map(watched(task, &f)).collect::<Result<_>>()?)
+        })
     }
 
     pub(crate) fn filter_labelled(
@@ -79,8 +90,12 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         f: impl Fn(&T) -> bool + Send + Sync + 'static,
     ) -> Rdd<'b, T> {
-        self.narrow(label, move |mut chunk, out| {
-            chunk.retain(|record| f(record));
+        self.narrow_in_task(label, move |mut chunk, task, out| {
+            let watch = task.watch();
+            chunk.retain(|record| {
+                watch.pulse();
+                f(record)
+            });
             if chunk.is_empty() { Ok(()) } else { out(chunk) }
         })
     }
@@ -94,15 +109,17 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         U: Send + 'static,
         I: IntoIterator<Item = U>,
     {
-        self.narrow(label, move |records, out| {
-            let mut made = chunk();
+        let own = label.clone();
+        self.narrow_in_task(label, move |records, task, out| {
+            let (mut made, f) = (chunk(), watched(task, &f));
             for record in records {
-                let yielded = f(record).into_iter();
-                // Flush first, so that a chunk exceeds its capacity by at most the output of one record.
-                if made.len() + yielded.size_hint().0.max(1) > chunk_len::<U>() && !made.is_empty() {
-                    out(std::mem::replace(&mut made, chunk()))?;
+                for result in f(record) {
+                    if made.len() == chunk_len::<U>() {
+                        out(std::mem::replace(&mut made, chunk()))?;
+                        task.enter(&own);
+                    }
+                    made.push(result);
                 }
-                made.extend(yielded);
             }
             if made.is_empty() { Ok(()) } else { out(made) }
         })
@@ -113,12 +130,13 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         f: impl Fn(T, &mut Vec<U>) + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        self.narrow(label, move |records, out| {
-            let mut made = chunk();
+        self.narrow_in_task(label, move |records, task, out| {
+            let (mut made, watch) = (chunk(), task.watch());
             for record in records {
                 if made.len() >= chunk_len::<U>() {
                     out(std::mem::replace(&mut made, chunk()))?;
                 }
+                watch.go_on()?;
                 f(record, &mut made);
             }
             if made.is_empty() { Ok(()) } else { out(made) }
@@ -283,6 +301,15 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Returns the partitions of all `parents`, in order.
     pub(crate) fn union_of(env: impl Into<Env>, parents: Vec<Rdd<'static, T>>) -> Rdd<'b, T> {
         Rdd::new(env, Union { parents })
+    }
+}
+
+/// Makes each call of a function a sign of life, because a slow one can take minutes for a chunk.
+fn watched<T, U>(task: &Task, f: impl Fn(T) -> U) -> impl Fn(T) -> U {
+    let watch = task.watch();
+    move |record| {
+        watch.pulse();
+        f(record)
     }
 }
 

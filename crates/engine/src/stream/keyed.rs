@@ -132,6 +132,23 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         self.try_map_chunks(move |pairs| map_seconds(pairs, &f)).in_scope(scope)
     }
 
+    /// Like [`try_map_pieces`](Self::try_map_pieces), with exactly one result for each value. For the Python package.
+    #[doc(hidden)]
+    pub fn try_map_value_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
+        self,
+        f: impl Fn(Vec<V>) -> I + Send + Sync + 'static,
+    ) -> DStream<'g, (K, U)> {
+        let scope = self.scope.clone();
+        self.try_map_pieces(move |pairs| {
+            let (keys, values): (Vec<K>, Vec<V>) = pairs.into_iter().unzip();
+            let mut keys = keys.into_iter();
+            f(values).map(move |piece| {
+                piece.map(|piece| piece.into_iter().zip(&mut keys).map(|(value, key)| (key, value)).collect())
+            })
+        })
+        .in_scope(scope)
+    }
+
     /// Maps each value to any number of values with the same key. The function must be deterministic.
     ///
     /// ```

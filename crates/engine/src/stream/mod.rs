@@ -58,7 +58,7 @@ pub use map_with_state::State;
 pub use outside::{Feed, Lagged, Subscription};
 pub use parts::PartInfo;
 pub use remember::Slices;
-pub(crate) use state::{is_by_partition, is_dispensable};
+pub(crate) use state::{FORGOTTEN, is_by_partition, is_dispensable};
 pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 

@@ -216,10 +216,29 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self,
         f: impl Fn(Vec<T>) -> Result<Vec<U>, E> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
+        self.try_map_pieces(move |chunk| std::iter::once(f(chunk)))
+    }
+
+    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
+    #[doc(hidden)]
+    pub fn try_map_pieces<U: Send + 'static, E: Into<BoxError>, I: Iterator<Item = Result<Vec<U>, E>>>(
+        self,
+        f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
         let (f, source) = (Arc::new(f), self.source);
         let mapped = self.apply("try_map_chunks", move |rdd, label, _| {
-            let f = f.clone();
-            Ok(rdd.narrow(label, move |chunk, out| in_chunks(f(chunk).map_err(failed)?, out)))
+            let (f, own) = (f.clone(), label.clone());
+            Ok(rdd.narrow_in_task(label, move |chunk, task, out| {
+                let mut pieces = f(chunk);
+                while let Some(piece) = pieces.next() {
+                    in_chunks(piece.map_err(failed)?, out)?;
+                    if pieces.size_hint().1 != Some(0) {
+                        task.enter(&own);
+                        task.watch().go_on()?;
+                    }
+                }
+                Ok(())
+            }))
         });
         // It can be the decoder of a source, and `event_time` can follow.
         DStream { source, ..mapped }

@@ -15,7 +15,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
     Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, SeekTo, Source,
-    SourceEvents, SourcePartition, SourceStart, SourceStatus, Use,
+    SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -80,6 +80,10 @@ pub(crate) trait AnySource: Send {
     }
     /// Returns the planned records; `None` plans a batch without input.
     fn read(&mut self, plan: Option<&Plan>) -> Result<Input>;
+    /// Passes on the planned records as they were read.
+    fn list(&mut self, _: &Plan, _: &mut dyn FnMut(MalformedRecord)) -> Result<()> {
+        Ok(())
+    }
     fn release(&mut self, committed: BatchTime);
     fn stop_receiving(&mut self, limit: Duration) -> Result<()>;
     fn next_time(&self) -> Option<NextTime> {
@@ -218,6 +222,12 @@ impl<S: Source> AnySource for Typed<S> {
         let surveyed = plan.watermark_ms.filter(|_| self.surveys).map_or(Surveyed::Never, Surveyed::AsOf);
         Ok(Arc::<Planned<S::Item>>::new((partitions, surveyed)))
     }
+    fn list(&mut self, plan: &Plan, each: &mut dyn FnMut(MalformedRecord)) -> Result<()> {
+        self.call(Place::SourceRead, |source| {
+            source.read(plan)?.iter().try_for_each(|part| part.compute(&mut Listing(each)))
+        })
+    }
+
     fn release(&mut self, committed: BatchTime) {
         let released = self.source.call(Place::SourceRelease, |source| source.release(committed));
         self.report(released);
@@ -264,6 +274,35 @@ impl<S: Source> AnySource for Typed<S> {
         let fed = self.source.ask(Place::SourceRead, |source| source.feed(records))??;
         Ok(Arc::<Planned<S::Item>>::new((vec![fed], Surveyed::Never)))
     }
+}
+
+/// Looks at each record, and has none decoded.
+struct Listing<'a>(&'a mut dyn FnMut(MalformedRecord));
+
+impl<T> SourceOutput<T> for Listing<'_> {
+    fn records(&mut self, _: Vec<T>) -> Result<()> {
+        Err(Error::configuration("a source does not say where its records are from"))
+    }
+
+    fn screens(&self) -> bool {
+        true
+    }
+
+    fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
+        self.0(record());
+        false
+    }
+
+    fn wants_malformed(&self) -> bool {
+        true
+    }
+
+    fn malformed(&mut self, record: MalformedRecord) -> Result<()> {
+        self.0(record);
+        Ok(())
+    }
+
+    fn skipped(&mut self, _: u64, _: &str) {}
 }
 
 type InputParts = (Vec<InputPart>, Surveyed);

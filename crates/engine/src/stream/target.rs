@@ -19,6 +19,7 @@ type HandRecords = Box<dyn Fn(BatchTime, Records) + Send + Sync>;
 #[derive(Default)]
 struct Order {
     digest: Digest,
+    largest_bytes: usize,
     next: usize,
     early: BTreeMap<usize, Records>,
 }
@@ -42,6 +43,11 @@ impl OutputTarget {
         self.lock().digest
     }
 
+    /// Returns the size of the largest output of a task, which is in memory as a whole.
+    pub(crate) fn largest_bytes(&self) -> u64 {
+        self.lock().largest_bytes as u64
+    }
+
     /// The tasks of the next batch of a stretch begin.
     pub(super) fn begin(&self) {
         let mut order = self.lock();
@@ -51,6 +57,7 @@ impl OutputTarget {
     pub(super) fn take(&self, batch: BatchTime, partition: usize, records: Records) {
         let mut order = self.lock();
         order.digest.merge(records.digest());
+        order.largest_bytes = order.largest_bytes.max(records.bytes());
         order.early.insert(partition, records);
         while let Some(records) = order.next_in_order() {
             order.next += 1;

@@ -10,6 +10,7 @@ use millpond_state::KeyBytes;
 use millpond_state::{KeyBlock, PartitionGuard, Slot, prefetch_key};
 
 use super::DStream;
+use super::outside::json;
 use super::state::{Gathered, KeyedBatch, StagedState, Times, find};
 use super::updates::{END, Group, Updated, Updates, Values};
 use crate::exec::{Stage, Task};
@@ -410,8 +411,13 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         let mut made = Vec::new();
         if let Some(update) = &self.f.others {
             let touched = |slot: Slot| groups.of_slot.get(slot.index()).is_some_and(|&group| group != 0);
+            let mut due = self.batch.due.begin(&self.batch.env, partition)?;
             state.visit_all(|visited| {
                 if visited.slot().is_some_and(touched) {
+                    return Ok(());
+                }
+                if !due.admits("an update without values", visited.key(), task.batch.as_ms(), &|| json(&visited.get()))
+                {
                     return Ok(());
                 }
                 let key: K = codec::decode(visited.key())?;

@@ -9,7 +9,8 @@
 //!                                          ^              |                           |
 //!                                          |              v                           v
 //!                                          +---------- (Freeze ----> Frozen) ----> (Write ----> Written)
-//!   Failed --> Recover --> Recovered
+//!   Failed --> (Wait --> Rested) --> Recover --> Recovered
+//!   StopIsLate --> (Recover --> Recovered) --> Withdraw --> Withdrawn
 //! ```
 //!
 //! Rules enforced here:
@@ -27,6 +28,7 @@ mod later;
 mod messages;
 mod outside;
 mod recovery;
+mod stop;
 
 use std::collections::VecDeque;
 
@@ -89,7 +91,7 @@ pub(crate) struct Machine {
     pub(crate) planned: BatchTime,
     pub(crate) computed: BatchTime,
     /// The newest batch that was ever committed. After a recovery, C can be older if a sink keeps no cursor.
-    reached: BatchTime,
+    pub(crate) reached: BatchTime,
     /// Plans after the newest checkpoint, oldest first.
     plans: VecDeque<Planned>,
     pub(crate) computing: Option<BatchTime>,
@@ -113,6 +115,12 @@ pub(crate) struct Machine {
     attempts: u32,
     recoveries: u32,
     postponed: later::Postponed,
+    outage: later::Outage,
+    stop: stop::Stop,
+    /// Number of records that the pipeline manages in one batch.
+    pub(crate) capacity: u64,
+    /// The batches up to this one share no commit, so that it shows which of them a sink refuses.
+    pub(crate) singly_until: BatchTime,
     /// The answers of the batch that was computed last are not durable yet.
     logs_answers: bool,
     /// A graceful stop does not end before [`Event::CallsEnded`].
@@ -153,6 +161,10 @@ impl Machine {
             attempts: 0,
             recoveries: 0,
             postponed: later::Postponed::default(),
+            outage: later::Outage::default(),
+            stop: stop::Stop::default(),
+            capacity: u64::MAX,
+            singly_until: BatchTime::default(),
             logs_answers: false,
             awaits_calls: false,
         }
@@ -190,7 +202,17 @@ impl Machine {
     fn has_fallen_behind(&self) -> bool {
         let ahead = || self.plans.iter().rev().take_while(|plan| plan.last > self.computed);
         let missed = ahead().any(|plan| plan.first < plan.last);
-        ahead().count() >= if missed { MAX_MISSED_PLANS_AHEAD } else { MAX_PLANS_AHEAD }
+        ahead().count() >= if missed { MAX_MISSED_PLANS_AHEAD } else { MAX_PLANS_AHEAD } || self.is_overloaded()
+    }
+
+    /// Returns whether a full batch waits for the compute thread, or three for their commit.
+    fn is_overloaded(&self) -> bool {
+        let uncommitted = self.plans.iter().rev().take_while(|plan| plan.last > self.committed);
+        self.waiting_records().max(uncommitted.skip(1).map(|plan| plan.records).sum::<u64>() / 2) >= self.capacity
+    }
+
+    fn shares_commits(&self) -> bool {
+        self.schedule.shares_commits && self.committed >= self.singly_until
     }
 
     /// Returns the number of planned records that wait for the compute thread.
@@ -263,28 +285,22 @@ impl Machine {
                 self.over_limit &= batch != self.computed;
                 self.snapshot = batch;
                 self.plans.retain(|plan| plan.last > batch);
+                if self.plans.is_empty() {
+                    self.outage.failures = 0;
+                }
             }
             Event::Failed(failure) => self.failed(failure, &mut commands),
             Event::Postponed { batch } => self.postpone(batch, &mut commands),
-            Event::Rested => self.postponed.is_resting = false,
+            Event::Rested => self.rested(&mut commands),
             Event::Recovered { snapshot, committed } => self.recovered(snapshot, committed),
             Event::TookOver { committed, plans } => {
                 self.planned = plans.last().map_or(self.planned, |plan| plan.last);
                 self.plans.extend(plans);
                 self.took_over(committed, &mut commands);
             }
-            Event::StopGracefully => match self.phase {
-                Phase::Following => {
-                    self.phase = Phase::Finished;
-                    commands.push(Command::Finish { failed: false });
-                }
-                Phase::Live => {
-                    self.phase = Phase::Draining { drained: false };
-                    commands.push(Command::StopReceiving);
-                }
-                Phase::Recovering { .. } => self.phase = Phase::Recovering { draining: true },
-                _ => {}
-            },
+            Event::StopGracefully => self.begin_stop(&mut commands),
+            Event::StopIsLate { kept } => self.cut_short(kept, &mut commands),
+            Event::Withdrawn { after } => self.withdrawn(after),
             Event::Waiting(waiting) => self.drain(waiting, &mut commands),
         }
         self.advance(&mut commands);
@@ -308,7 +324,8 @@ impl Machine {
 
     /// Returns the newest committed batch whose state may be shown.
     pub(crate) fn visible_batch(&self) -> Option<BatchTime> {
-        (self.computed >= self.committed && self.committed >= self.reached).then_some(self.committed)
+        (!self.is_waiting() && self.computed >= self.committed && self.committed >= self.reached)
+            .then_some(self.committed)
     }
 
     /// Requests the next commit: of each batch as soon as it is computed, or, with shared commits, of all computed
@@ -317,8 +334,7 @@ impl Machine {
     fn commit_what_waits(&mut self, commands: &mut Vec<Command>) {
         let Some(&newest) = self.uncommitted.back() else { return };
         if self.committing == Some(newest)
-            || self.schedule.shares_commits
-                && (self.committing.is_some() || self.computing.is_some() || self.logs_answers)
+            || self.shares_commits() && (self.committing.is_some() || self.computing.is_some() || self.logs_answers)
         {
             return;
         }
@@ -335,23 +351,11 @@ impl Machine {
         }
     }
 
-    /// Continues a graceful stop: creates plans without waiting for the clock until the sources are empty.
-    fn drain(&mut self, waiting: bool, commands: &mut Vec<Command>) {
-        if !matches!(self.phase, Phase::Draining { .. }) {
-            return;
-        }
-        if waiting {
-            let time = self.next_time();
-            commands.push(Command::Plan { time, until: time });
-        } else if self.phase == (Phase::Draining { drained: false }) {
-            self.phase = Phase::Draining { drained: true };
-        }
-    }
-
     /// Issues all commands that are possible in the current state.
     fn advance(&mut self, commands: &mut Vec<Command>) {
         if matches!(self.phase, Phase::Recovering { .. } | Phase::RecoveringToClose | Phase::Finished)
             || self.logs_answers
+            || self.continue_stop(commands)
         {
             return;
         }
@@ -388,7 +392,7 @@ impl Machine {
     fn compute_now(&self) -> Option<BatchTime> {
         let hold = (self.over_limit || self.was_long) && self.frozen.is_some();
         let may_wait = match self.urgent_commits {
-            0 if self.schedule.shares_commits => MAX_SHARING_BATCHES,
+            0 if self.shares_commits() => MAX_SHARING_BATCHES,
             0 => 1,
             _ => 0,
         };

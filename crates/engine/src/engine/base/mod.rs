@@ -4,6 +4,7 @@
 pub(crate) mod actor;
 pub(crate) mod aside;
 pub(crate) mod batch_clock;
+pub(crate) mod capacity;
 pub(crate) mod input_rules;
 pub(crate) mod lag;
 pub(crate) mod machine;

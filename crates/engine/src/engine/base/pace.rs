@@ -22,7 +22,7 @@ const MISSED_BATCHES_LIMIT: u64 = 100_000;
 /// sink cannot write it within the transaction timeout, every start fails at this batch.
 const FIRST_RECORDS: u64 = 25_000;
 /// The same if an earlier process has committed as many in a batch. No more, because the program may have become slower.
-const PROVEN_RECORDS: u64 = 4 * FIRST_RECORDS;
+pub(crate) const PROVEN_RECORDS: u64 = 4 * FIRST_RECORDS;
 /// Minimum value of the record limit.
 pub(crate) const LEAST_RECORDS: u64 = 1000;
 /// Minimum time that a backlog batch may take. With a shorter one, its fixed cost could leave no time for records.

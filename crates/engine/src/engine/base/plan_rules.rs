@@ -36,20 +36,26 @@ pub(crate) fn entry(rules: Rules, edition: &Edition) -> Option<SourcePlan> {
     (rules > Rules::First).then(|| SourcePlan { source: NAME.into(), plan: Plan { read, ..Plan::default() } })
 }
 
-/// Adds to the entry up to which time, in ms, each versioned table is complete after the batch.
-pub(crate) fn with_tables(mut entry: SourcePlan, tables: Vec<(String, u64)>) -> SourcePlan {
+/// Adds to the entry up to which time, in ms, each versioned table is complete after the batch, and the [lead](lead_ms).
+pub(crate) fn with_times(mut entry: SourcePlan, tables: Vec<(String, u64)>, lead_ms: Option<u64>) -> SourcePlan {
+    entry.plan.watermark_ms = lead_ms;
     let position = |(partition, ms): (String, u64)| PartitionPosition { partition, position: ms.to_le_bytes().into() };
     entry.plan.positions = tables.into_iter().map(position).collect();
     entry
 }
 
-/// Returns what [`with_tables`] has added.
+/// Returns the tables that [`with_times`] has added.
 pub(crate) fn tables(plan: &BatchPlan) -> Vec<(String, u64)> {
     let positions =
         plan.sources.last().filter(|last| last.source == NAME).into_iter().flat_map(|last| &last.plan.positions);
     positions
         .filter_map(|one| Some((one.partition.clone(), u64::from_le_bytes(*one.position.first_chunk()?))))
         .collect()
+}
+
+/// Returns how far the batches of a plan were ahead of the real time, in ms.
+pub(crate) fn lead_ms(plan: &BatchPlan) -> Option<u64> {
+    plan.sources.last().filter(|last| last.source == NAME)?.plan.watermark_ms
 }
 
 /// Returns the rules and the edition with which a plan was made.

@@ -5,10 +5,21 @@ use std::collections::VecDeque;
 use super::input_rules::Traces;
 use super::machine::Planned;
 use crate::answers::{self, Answers, Pieces};
+use millpond_connector::bytes::Reader;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::log::{BatchPlan, LogEntry, ShortPlan, WholePlan};
+use millpond_connector::log::{BatchPlan, Block, LogEntry, ShortPlan, WholePlan};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
+
+/// A withdrawal is logged as a block of this source. No real one has a slash in its name.
+const WITHDRAWN: &str = "/withdrawn";
+const WITHDRAWAL_VERSION: u8 = 1;
+
+/// Returns the entry that voids all earlier plans of batches after this one (docs/formats.md, "Entries of the log").
+pub(crate) fn withdrawal(after: BatchTime) -> LogEntry {
+    let payload = [&[WITHDRAWAL_VERSION][..], &after.as_ms().to_le_bytes()].concat();
+    LogEntry::Block(Block { source: WITHDRAWN.into(), records: 0, position: Vec::new(), payload })
+}
 
 /// The position of a plan in the log.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +95,15 @@ impl Plans {
         self.iter().map(|plan| Planned { first: plan.first, last: plan.last, records: plan.records() }).collect()
     }
 
+    /// Removes the plans after a batch, with their answers.
+    pub(crate) fn withdraw(&mut self, after: BatchTime) -> Vec<BatchPlan> {
+        let gone =
+            self.after_snapshot.split_off(self.after_snapshot.partition_point(|stored| stored.plan.last <= after));
+        let answered = self.after_snapshot.iter().rfind(|stored| !stored.answers.0.is_empty());
+        self.answered = answered.map(|stored| stored.plan.last).unwrap_or_default();
+        gone.into_iter().map(|stored| stored.plan).collect()
+    }
+
     /// Drops the plans up to a published checkpoint.
     pub(crate) fn forget(&mut self, batch: BatchTime) {
         while self.after_snapshot.front().is_some_and(|stored| stored.plan.last <= batch) {
@@ -114,14 +134,16 @@ pub(crate) struct LogState {
     /// The last complete plan, which short plans refer to.
     whole: Option<WholePlan>,
     pieces: Pieces,
+    /// The blocks that a withdrawal would free, each after its batch.
+    taken: Vec<(BatchTime, (BlockId, String))>,
+    /// The first plan after S whose positions are missing from the log.
+    incomplete: Option<(BatchTime, Error)>,
 }
 
 impl LogState {
     /// Processes the next entry. `snapshot` is S. Blocks before `needed` are obsolete: they are part of a plan, or
     /// their source was removed.
-    ///
-    /// # Errors
-    /// Fails if a plan after S refers to a plan that is missing from the log.
+    /// Call [`check_end`](Self::check_end) after the last entry.
     pub(crate) fn read(&mut self, at: BlockId, entry: LogEntry, snapshot: BatchTime, needed: BlockId) -> Result<()> {
         self.entries += 1;
         match entry {
@@ -130,6 +152,7 @@ impl LogState {
                     self.plans.set_answers(batch, answers);
                 }
             }
+            LogEntry::Block(block) if block.source == WITHDRAWN => self.withdraw(&block.payload)?,
             LogEntry::Block(_) if at < needed => {}
             LogEntry::Block(block) => self.unplanned.push((at, block.source)),
             LogEntry::Plan(plan) => {
@@ -145,8 +168,11 @@ impl LogState {
             LogEntry::ShortPlan(short) => {
                 self.take_blocks(&short.plan);
                 if short.plan.last > snapshot {
-                    let whole = Some(short.whole);
-                    self.plans.push(self.complete(short)?, Logged { at, whole });
+                    let (batch, whole) = (short.plan.last, Some(short.whole));
+                    match self.complete(short) {
+                        Ok(plan) => self.plans.push(plan, Logged { at, whole }),
+                        Err(error) => _ = self.incomplete.get_or_insert((batch, error)),
+                    }
                 } else {
                     self.saved_records = short.plan.records();
                 }
@@ -157,12 +183,30 @@ impl LogState {
         Ok(())
     }
 
+    /// Fails if a plan after S that is not withdrawn refers to a plan that is missing from the log.
+    pub(crate) fn check_end(&mut self) -> Result<()> {
+        self.incomplete.take().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    fn withdraw(&mut self, payload: &[u8]) -> Result<()> {
+        let mut reader = Reader::new("a withdrawal of plans", payload);
+        reader.version(WITHDRAWAL_VERSION)?;
+        let after = BatchTime::from_ms(reader.u64()?);
+        self.plans.withdraw(after);
+        self.incomplete.take_if(|(batch, _)| *batch > after);
+        self.unplanned.extend(self.taken.extract_if(.., |(batch, _)| *batch > after).map(|(_, block)| block));
+        self.unplanned.sort();
+        self.saved_records = 0;
+        reader.end()
+    }
+
     /// Removes the plan's blocks from the unplanned ones.
     fn take_blocks(&mut self, plan: &BatchPlan) {
         let blocks = plan.sources.iter().flat_map(|source| source.plan.blocks.iter().copied());
         let planned: std::collections::HashSet<BlockId> = blocks.collect();
         if !planned.is_empty() {
-            self.unplanned.retain(|(block, _)| !planned.contains(block));
+            let taken = self.unplanned.extract_if(.., |(block, _)| planned.contains(block));
+            self.taken.extend(taken.map(|block| (plan.last, block)));
         }
     }
 
@@ -175,5 +219,21 @@ impl LogState {
             return Err(Error::new(ErrorKind::Restore, what));
         };
         whole.complete(short)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millpond_connector::error::ErrorKind;
+
+    #[test]
+    fn a_withdrawal_keeps_its_layout_and_a_cut_or_newer_one_is_refused() {
+        let stored = [1, 0xb8, 0x0b, 0, 0, 0, 0, 0, 0];
+        let LogEntry::Block(block) = withdrawal(BatchTime::from_ms(3000)) else { panic!("no block") };
+        assert_eq!((&*block.source, &*block.payload), ("/withdrawn", &stored[..]));
+        let read = |payload: &[u8]| LogState::default().withdraw(payload).map_err(|error| error.kind());
+        assert_eq!((read(&stored), read(&[2])), (Ok(()), Err(ErrorKind::Configuration)));
+        (0..stored.len()).for_each(|length| assert_eq!(read(&stored[..length]), Err(ErrorKind::Restore)));
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) fixed_parts: FixedParts,
     pub(crate) max_missed_batches: Option<u64>,
     pub(crate) task_attempts: u32,
-    pub(crate) recovery_attempts: u32,
+    pub(crate) recovery_attempts: Option<u32>,
     pub(crate) retained_checkpoints: usize,
     pub(crate) missed_slides: MissedSlides,
     /// How far a source may be ahead of others.
@@ -58,8 +58,8 @@ pub(crate) struct Settings {
     pub(crate) backpressure: Option<Backpressure>,
     pub(crate) speculation: Option<Speculation>,
     pub(crate) state_backend: StateBackend,
-    /// How long a plan waits for space on a full disk before the context stops.
-    pub(crate) full_disk_wait: Duration,
+    /// How long a plan waits for space on a full disk before the context stops. `None`: as in any other outage.
+    pub(crate) full_disk_wait: Option<Duration>,
     /// How long batches may compute before their changes are saved. A restart computes the others again.
     pub(crate) unsaved_limit: Duration,
 }
@@ -79,7 +79,7 @@ impl Settings {
             fixed_parts: FixedParts::default(),
             max_missed_batches: None,
             task_attempts: 4,
-            recovery_attempts: 3,
+            recovery_attempts: None,
             retained_checkpoints: 10,
             missed_slides: MissedSlides::default(),
             align_ms: None,
@@ -95,7 +95,7 @@ impl Settings {
             backpressure: None,
             speculation: None,
             state_backend: StateBackend::default(),
-            full_disk_wait: Duration::from_secs(300),
+            full_disk_wait: None,
             unsaved_limit: Duration::from_millis(100),
         }
     }
@@ -123,6 +123,11 @@ impl Settings {
     /// Returns the timeout; default 10 batch intervals, at least 10 s.
     pub(crate) fn graceful_stop_timeout(&self) -> Duration {
         self.graceful_stop_timeout.unwrap_or_else(|| (10 * self.batch_interval).max(Duration::from_secs(10)))
+    }
+
+    /// Returns the time from which a batch, a call of a connector or a lead over the clock is worth a warning.
+    pub(crate) fn overdue(&self) -> Duration {
+        (2 * self.batch_interval).max(Duration::from_secs(10))
     }
 
     /// Returns the log's options. Small segments have smaller frames and preallocate less.

@@ -323,12 +323,12 @@ impl ClusterContext {
         let running = self.start()?;
         let stopper = running.clone();
         let signals = StopSignals::new(move || {
-            supervisor::notify("STOPPING=1");
+            supervisor::notify_systemd("STOPPING=1");
             stopper.ask_to_stop();
         })?;
-        running.watch();
+        running.give_signs_of_life();
         if running.await_ready(Duration::MAX).is_ok() {
-            supervisor::notify("READY=1");
+            supervisor::notify_systemd("READY=1");
             ready(&running);
         }
         let outcome = running.await_termination();

@@ -277,7 +277,8 @@ impl RunningCluster {
     }
 
     /// Gives signs of life to systemd until the process has ended all tasks.
-    pub(super) fn watch(&self) {
+    #[doc(hidden)]
+    pub fn give_signs_of_life(&self) {
         let (waiting, watched) = (self.clone(), self.clone());
         let has_stopped = move |limit| waiting.wait(Some(limit), |state| state.outcome.is_some()).outcome.is_some();
         supervisor::give_signs(has_stopped, move || watched.tasks().values().any(supervisor::is_hung));

@@ -185,14 +185,15 @@ impl<C> Builder<C> {
         self
     }
 
-    /// Maximum number of consecutive in-process recoveries without a commit before the context stops. Default: 3.
+    /// Maximum number of consecutive in-process recoveries without a commit before the context stops. Default: 3, and no
+    /// limit while a server or space on a disk is away.
     ///
     /// ```
     /// # use millpond::StreamingContext;
     /// let builder = StreamingContext::builder("word-count").recovery_attempts(10);
     /// ```
     pub fn recovery_attempts(mut self, attempts: u32) -> Self {
-        self.settings.recovery_attempts = attempts;
+        self.settings.recovery_attempts = Some(attempts);
         self
     }
 

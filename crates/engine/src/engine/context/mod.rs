@@ -49,6 +49,9 @@ use millpond_wal::Process;
 use running::Running;
 use signals::StopSignals;
 
+/// How long a context that does not wait through outages still waits for room in its log.
+const FULL_DISK_WAIT: Duration = Duration::from_secs(300);
+
 /// The user's function that adds the pipeline to a graph.
 type DescribeOnce<'a> = Box<dyn FnOnce(&Graph<'_>) -> Result<()> + 'a>;
 
@@ -119,7 +122,7 @@ impl Builder {
         let doubts = resources.doubts.as_ref().map_or_else(|| settings.doubts(), Doubts::of_task);
         doubts.run(|| settings.validate())?;
         let replace_log = hooks.log.take();
-        settings.full_disk_wait = hooks.full_disk_wait.unwrap_or(settings.full_disk_wait);
+        settings.full_disk_wait = hooks.full_disk_wait.or((!resources.waits(&settings)).then_some(FULL_DISK_WAIT));
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
         let parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
@@ -145,7 +148,8 @@ impl Builder {
         let status = Arc::new(Status::new());
         // Slightly longer than the driver's own limit, because the driver's error says more.
         status.update(|shown| {
-            shown.stop_limit = settings.graceful_stop_timeout().saturating_add(Duration::from_millis(500))
+            shown.stop_limit = settings.graceful_stop_timeout().saturating_add(Duration::from_millis(500));
+            (shown.watch, shown.overdue) = (parts.outside.signals.watch.clone(), settings.overdue());
         });
         let bus = Arc::new(Bus::default());
         listeners.into_iter().try_for_each(|(name, listener)| bus.add(name, listener))?;
@@ -383,10 +387,10 @@ impl StreamingContext {
     /// ```
     pub fn run_until_signal_with(self, ready: impl FnOnce(&Running)) -> Result<()> {
         let running = self.spawn()?;
-        supervisor::watch(&running);
+        running.give_signs_of_life();
         let stopper = running.clone();
         let signals = StopSignals::new(move || {
-            supervisor::notify("STOPPING=1");
+            supervisor::notify_systemd("STOPPING=1");
             stopper.ask_to_stop();
         });
         let signals = signals.inspect_err(|_| drop(running.outbox.send(Message::StopNow)))?;
@@ -396,7 +400,7 @@ impl StreamingContext {
         });
         exit::stop_at_exit(&running);
         if is_ready == Some(true) {
-            supervisor::notify("READY=1");
+            supervisor::notify_systemd("READY=1");
             ready(&running);
         }
         let outcome = running.await_stop_or_abandon();

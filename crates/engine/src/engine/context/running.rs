@@ -355,6 +355,9 @@ impl Running {
     /// Stops after all received records are processed and committed and a final checkpoint is written. Calling this
     /// again is harmless. On a listener's thread it returns immediately.
     ///
+    /// An overloaded application commits what it can in two thirds of the timeout. It leaves the rest to the next start, with the doubt
+    /// `unfinished_stop`. The program can be changed or rescaled after such a stop too.
+    ///
     /// ```
     /// # use millpond::{Result, Running};
     /// # fn f(running: &Running) -> Result<()> {
@@ -402,7 +405,8 @@ impl Running {
         match self.await_termination_for(limit)? {
             true => Ok(()),
             false => {
-                let waits_for = self.status.read().waits_for.clone();
+                let shown = self.status.read();
+                let waits_for = shown.waits_for.clone() + &shown.holdup();
                 Err(Error::new(
                     ErrorKind::Stopped,
                     format!(

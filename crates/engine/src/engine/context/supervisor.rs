@@ -12,11 +12,10 @@ use crate::engine::parts::status::{ContextState, StatusSnapshot};
 const SOCKET: &str = "NOTIFY_SOCKET";
 /// The time within which systemd wants a sign of life, in µs.
 const WATCHDOG: &str = "WATCHDOG_USEC";
-/// How long the driver may do nothing, without a reason, until the process counts as hung. As for the console's `/livez`.
-const HUNG_MS: u64 = 60_000;
 
 /// Sends a message such as `READY=1`.
-pub(crate) fn notify(message: &str) {
+#[doc(hidden)]
+pub fn notify_systemd(message: &str) {
     let Some(socket) = std::env::var_os(SOCKET) else { return };
     if let Err(error) = send(&socket.to_string_lossy(), message) {
         tracing::warn!(%error, message, "systemd does not hear from this service");
@@ -31,18 +30,21 @@ fn send(socket: &str, message: &str) -> io::Result<()> {
     UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }
 
-/// Gives signs of life until the context stops, if systemd wants them. A context that waits for a broker or for space on a
-/// disk is alive: a restart would only add a recovery.
-pub(crate) fn watch(running: &Running) {
-    let running = running.clone();
-    let is_stopped = |shown: &StatusSnapshot| (shown.state == ContextState::Stopped).then_some(());
-    let status = running.status.clone();
-    give_signs(move |limit| status.wait(Some(limit), is_stopped).is_some(), move || is_hung(&running));
+impl Running {
+    /// Gives signs of life until the context stops, if systemd wants them. A context that waits for a broker or for space on a
+    /// disk is alive: a restart would only add a recovery.
+    #[doc(hidden)]
+    pub fn give_signs_of_life(&self) {
+        let running = self.clone();
+        let is_stopped = |shown: &StatusSnapshot| (shown.state == ContextState::Stopped).then_some(());
+        let status = running.status.clone();
+        give_signs(move |limit| status.wait(Some(limit), is_stopped).is_some(), move || is_hung(&running));
+    }
 }
 
 /// Whether the driver of a context does nothing any more.
 pub(crate) fn is_hung(running: &Running) -> bool {
-    running.status.read().is_hung(running.clock.now_ms(), HUNG_MS)
+    running.status.read().is_hung(running.clock.now_ms())
 }
 
 /// Gives signs of life, if systemd wants them, unless `is_hung`. `has_stopped` waits for the end, up to a limit.
@@ -56,7 +58,7 @@ pub(crate) fn give_signs(
         // Half of the interval, as systemd recommends.
         while !has_stopped(interval / 2) {
             if !is_hung() {
-                notify("WATCHDOG=1");
+                notify_systemd("WATCHDOG=1");
             }
         }
     };

@@ -2,8 +2,10 @@
 //! [`super::checkpoints`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Driver;
+use super::search::Suspect;
 use crate::engine::base::BatchTimes;
 use crate::engine::base::machine::{Command, Event, Planned};
 use crate::engine::base::pace::Done;
@@ -51,6 +53,11 @@ impl Driver {
                 self.rest_ends = Some(self.clock.now() + pause);
                 Ok(Vec::new())
             }
+            Command::Wait(pause) => {
+                self.rest_ends = Some(self.clock.now() + pause);
+                self.halt().map(|()| Vec::new())
+            }
+            Command::Withdraw { after } => self.withdraw(after).map(|event| vec![event]),
             Command::Finish { .. } => Ok(Vec::new()),
         };
         outcome.unwrap_or_else(|error| vec![self.failed(None, 0, error)])
@@ -66,8 +73,12 @@ impl Driver {
             has_break: self.turn.has_break(),
             rules: self.resources.control.rules(),
         };
-        let plan =
-            self.inputs.plan(time, until, &limits)?.chained(self.journal.chain, limits.rules, &self.settings.edition);
+        let plan = self.inputs.plan(time, until, &limits)?.chained(
+            self.journal.chain,
+            limits.rules,
+            &self.settings.edition,
+            self.notable_lead_ms(),
+        );
         fail::fail_point!("plan-appended");
         let waits = self.reporting.on_full_disk(self.clock.now_ms());
         let logged = match self.journal.append(&plan, &self.clock.runtime, self.settings.full_disk_wait, &waits) {
@@ -79,6 +90,7 @@ impl Driver {
         };
         fail::fail_point!("plan-synced");
         self.inputs.planned(&plan);
+        self.bound_orders(plan.last);
         self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
         self.reporting.planned(&plan, self.clock.now_ms());
         let planned = Planned { first: plan.first, last: plan.last, records: plan.records() };
@@ -110,6 +122,7 @@ impl Driver {
 
     fn compute(&mut self, batch: BatchTime) -> Result<()> {
         let job = self.job(batch, false)?;
+        self.begun = self.begun.max(batch);
         *self.contacts.outside.occasion() = self.occasion(batch);
         let is_new = batch > self.machine.committed && !self.is_following();
         if let Some(plan) = self.journal.plans.get(batch).filter(|_| is_new) {
@@ -122,7 +135,7 @@ impl Driver {
         }
         self.read_state();
         let is_told = self.reporting.observer.started(batch, now_ms);
-        let listener_clock = is_told.then_some(ListenerClock { clock_offset_ms: self.clock.offset_ms });
+        let listener_clock = is_told.then_some(ListenerClock { clock_offset_ms: self.clock.offset_ms() });
         self.state.compute(Compute::Batch(job, listener_clock), now, now_ms);
         Ok(())
     }
@@ -140,6 +153,19 @@ impl Driver {
                     let allowed =
                         self.turn.time(reported.waits.slowdown()).unwrap_or(self.settings.batch_interval + queued);
                     self.inputs.pace.computed(plan.records(), took + unread, allowed);
+                    if let Some(capacity) = &mut self.inputs.capacity {
+                        let answers = self
+                            .contacts
+                            .unlogged
+                            .get(&batch)
+                            .map_or_else(|| self.journal.plans.answers(batch).bytes(), |new| new.bytes());
+                        capacity.computed(largest_input(plan), took, allowed);
+                        capacity.held(
+                            largest_input(plan),
+                            answers.max(reported.output_bytes),
+                            self.settings.limits.input / 2,
+                        );
+                    }
                 }
                 if self.ends_replay(batch) {
                     self.replayed();
@@ -178,11 +204,8 @@ impl Driver {
                 if !differing.is_empty() && error.kind() == ErrorKind::Restore {
                     self.advise_to_accept();
                 }
-                if error.kind() == ErrorKind::Program
-                    && self.machine.computing == Some(batch)
-                    && batch > self.fixed_until()
-                {
-                    if self.suspects(batch) {
+                if error.is_of_record() && self.machine.computing == Some(batch) && batch > self.fixed_until() {
+                    if self.suspects(Suspect { batch, is_refused: false }) {
                         return self.postpone(batch, error);
                     }
                     self.advise_to_skip(batch);
@@ -191,12 +214,6 @@ impl Driver {
                 self.failed(to_blame.then_some(batch), attempts, error)
             }
         }
-    }
-
-    fn postpone(&mut self, batch: BatchTime, error: Error) -> Event {
-        self.member.iter_mut().for_each(|member| member.probation.end(None));
-        self.reporting.postponed(batch, error, self.clock.now_ms());
-        Event::Postponed { batch }
     }
 
     /// Compares replayed output with what the sinks have committed. Returns the sinks whose mismatch is accepted.
@@ -215,18 +232,23 @@ impl Driver {
         checked.inspect_err(|_| self.advise_to_accept())
     }
 
-    fn commit(&mut self, batch: BatchTime) -> Option<Event> {
-        let cursors = self.outputs.next_cursors(&Cursor {
+    /// Returns what the cursors of all sinks have in common.
+    pub(super) fn cursor_at(&self, batch: BatchTime) -> Cursor {
+        let plans = self.journal.chain_at(batch, self.journal.chain);
+        Cursor {
             deployment: self.journal.manifest.deployment,
             run: self.journal.run,
             batch,
-            plans: self.journal.chain_at(batch, self.journal.chain),
-            // Each sink has its own.
+            plans,
             digest: 0,
             records: 0,
-        });
+        }
+    }
+
+    fn commit(&mut self, batch: BatchTime) -> Option<Event> {
+        let cursors = self.outputs.next_cursors(&self.cursor_at(batch));
         if cursors.is_empty() {
-            return Some(self.committed(batch));
+            return Some(self.committed(batch, Duration::ZERO));
         }
         let positions = self.positions_after(batch);
         let own = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
@@ -258,7 +280,8 @@ impl Driver {
         self.inputs.positions_after(self.journal.plans.get(batch), &self.journal.manifest)
     }
 
-    pub(super) fn committed(&mut self, batch: BatchTime) -> Event {
+    /// `busy` is how long the sinks have worked for the commit.
+    pub(super) fn committed(&mut self, batch: BatchTime, busy: Duration) -> Event {
         tracing::debug!(%batch, "committed");
         self.state.totals.committed(batch);
         let Done { plans, batches, .. } =
@@ -270,6 +293,8 @@ impl Driver {
         self.tell_role(role::Event::Committed(batch));
         let is_news = |plan: &BatchPlan| plan.last > self.machine.committed && plan.last <= batch && plan.records() > 0;
         self.resources.control.lock().has_continued |= self.journal.plans.iter().any(is_news);
+        let records = self.journal.plans.iter().filter(|plan| is_news(plan)).map(largest_input).sum();
+        self.inputs.capacity.iter_mut().for_each(|capacity| capacity.written(records, busy));
         self.inputs.release(batch);
         self.release(batch);
         self.end_quiet();
@@ -292,6 +317,7 @@ impl Driver {
             self.reporting.observer.source(number).stopped();
         }
         self.reporting.waits_for("the last batches".into());
+        self.clock.reserve_end();
     }
 
     /// Reports whether a source still has records that are in no plan.
@@ -299,4 +325,9 @@ impl Driver {
         // Only full checkpoints are uploaded, and the next owner needs one of the last batch (CL14).
         Event::Waiting(self.inputs.have_unlogged() || self.member.is_some() && self.machine.ends_with_changes())
     }
+}
+
+/// Returns the number of records from the source that has most, because each source may fill the capacity.
+fn largest_input(plan: &BatchPlan) -> u64 {
+    plan.sources.iter().map(|source| source.plan.records).max().unwrap_or(0)
 }

@@ -10,6 +10,7 @@ use super::{Driver, Flow};
 use crate::engine::base::machine::{Event, Planned};
 use crate::engine::stored::record::TaskRecord;
 use crate::engine::task::role::{self, CAUGHT_UP_PLANS};
+use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 

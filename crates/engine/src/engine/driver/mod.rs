@@ -7,8 +7,10 @@
 
 mod checkpoints;
 mod commands;
+mod failures;
 mod follower;
 pub(crate) mod lifecycle;
+mod listing;
 mod on_call;
 mod outside;
 mod recover;
@@ -17,18 +19,21 @@ pub(crate) mod resources;
 mod search;
 pub(crate) mod start;
 mod verify;
+mod waiting;
 mod watch;
+mod withdraw;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crate::engine::base::batch_clock::BatchClock;
-use crate::engine::base::machine::{Command, Event, Failure, Machine};
+use crate::engine::base::machine::{Command, Event, Machine};
 use crate::engine::base::memory::Memory;
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::barriers::Barriers;
 use crate::engine::parts::inputs::Inputs;
+use crate::engine::parts::lookout::Lookout;
 use crate::engine::parts::mailbox::{Mailbox, Message, died};
 use crate::engine::parts::outputs::Outputs;
 use crate::engine::parts::program_state::ProgramState;
@@ -41,13 +46,16 @@ use crate::engine::stored::journal::Journal;
 use crate::engine::task::control::Goal;
 use crate::engine::task::member::Member;
 use crate::engine::task::role;
-use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::printable;
+use millpond_connector::error::{Error, Result};
+
 use millpond_connector::time::BatchTime;
 use on_call::OnCall;
 use outside::Contacts;
 use replay::Replay;
 use resources::Resources;
+
+/// Maximum time between two steps, so that metrics and probes are current while nothing happens.
+const SAMPLE_LIMIT: Duration = Duration::from_secs(2);
 
 /// Whether the context continues, and if not, the error that stops it.
 pub(crate) type Flow = ControlFlow<Option<Error>>;
@@ -77,7 +85,12 @@ pub(crate) struct Driver {
     start_took: Duration,
     /// The commands being executed freeze the state after the last computed batch.
     is_freezing_next: bool,
-    /// When a postponed batch may be computed again.
+    /// The newest batch that this process or an earlier one may have begun to compute.
+    begun: BatchTime,
+    /// In an outage: whether the state of C could be computed for readers, once that was tried.
+    has_committed_state: Option<bool>,
+    lookout: Option<Lookout>,
+    /// When the pause of a postponed batch or of an outage ends.
     rest_ends: Option<Instant>,
     replay: Replay,
 }
@@ -105,6 +118,7 @@ impl Driver {
         if self.clock.stop_is_overdue() {
             return Flow::Break(Some(self.stop_took_too_long()));
         }
+        self.follow_clock()?;
         let event = match message {
             Some(message) => self.take(message),
             None => Ok(self.tick()),
@@ -127,6 +141,8 @@ impl Driver {
         }
         self.serve_questions();
         self.pass_barriers();
+        self.look_at_orders();
+        self.hurry_stop()?;
         self.finish_calls()?;
         self.follow()
     }
@@ -173,6 +189,7 @@ impl Driver {
             self.rest_ends,
             self.barriers.due,
             self.calls_due(now),
+            self.clock.runtime.has_threads().then(|| now + SAMPLE_LIMIT),
         ]
         .into_iter()
         .flatten()
@@ -184,6 +201,7 @@ impl Driver {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let has_recovered = matches!(event, Event::Recovered { .. });
+            self.machine.capacity = self.inputs.capacity();
             let commands = self.machine.handle(event);
             // In a simulation, the committer cannot wait for another thread.
             let freezes = |command: &Command| matches!(command, Command::Freeze { .. });
@@ -229,19 +247,9 @@ impl Driver {
         }
     }
 
-    /// Returns the error to report when the machine has finished; `None` after a stop without problems.
-    fn reason_to_stop(&mut self, failed: bool) -> Option<Error> {
-        let failure = self.reporting.take_failure().filter(|_| failed);
-        let failure = failure.map(|error| match self.on_call.advice.take() {
-            Some(advice) => Error::new(error.kind(), format!("{error}.\n{advice}")),
-            None => error,
-        });
-        let failure = failure.or_else(|| self.reporting.take_stop_failure());
-        failure.or_else(|| self.mailbox.source_failure())
-    }
-
     fn go_live(&mut self) {
         self.clock.continue_from(self.machine.planned);
+        self.show_clock();
         self.begin_contacts();
         self.show();
         let now_ms = self.clock.now_ms();
@@ -263,31 +271,6 @@ impl Driver {
         let is_replayed = self.machine.is_live() && self.machine.computed >= committed;
         self.resources.control.lock().has_offsets |=
             is_replayed && committed > self.journal.manifest.zero && self.inputs.have_positions();
-    }
-
-    fn stop_took_too_long(&mut self) -> Error {
-        if let Some(error) = self.reporting.take_stop_failure() {
-            return error;
-        }
-        let progress = self.machine.waiting_batches();
-        let waiting = self.inputs.sources.iter().filter(|source| source.has_pending());
-        let waiting: Vec<String> = waiting.map(|source| format!("`{}`", source.name())).collect();
-        let sources = if waiting.is_empty() {
-            String::new()
-        } else {
-            format!(", sources with records left: {}", waiting.join(", "))
-        };
-        let calls = String::from_iter(
-            self.reporting.status.read().outages.keys().map(|name| format!(", the calls of `{name}` fail")),
-        );
-        Error::new(
-            ErrorKind::Stopped,
-            format!(
-                "the graceful stop took longer than {:?}: {progress} batches are planned and not committed{sources}{calls}. Nothing is \
-                 lost: the next start recovers",
-                self.settings.graceful_stop_timeout()
-            ),
-        )
     }
 
     /// Converts a message to an event for the machine. `Err` stops the context immediately.
@@ -345,30 +328,13 @@ impl Driver {
             }
             Message::Outcome(outcome) => Some(match outcome.result {
                 Ok(()) => {
+                    let busy = outcome.busy.iter().map(|(_, busy)| *busy).sum();
                     self.reporting.observer.busy(outcome.batch, outcome.busy);
-                    self.committed(outcome.batch)
+                    self.committed(outcome.batch, busy)
                 }
-                Err(error) => {
-                    self.tell_role(role::Event::SinkFailed);
-                    self.failed(None, 0, error)
-                }
+                Err(error) => self.sink_failed(outcome.batch, error),
             }),
         })
-    }
-
-    /// Keeps the error for the report, and returns the failure event.
-    fn failed(&mut self, batch: Option<BatchTime>, attempts: u32, error: Error) -> Event {
-        let hopeless = matches!(error.kind(), ErrorKind::Restore | ErrorKind::Stopped | ErrorKind::TakenOver)
-            || error.kind() == ErrorKind::Configuration
-            || error.kind() == ErrorKind::Restart && batch.is_none();
-        if error.kind() == ErrorKind::TakenOver || self.resources.control.has_other_owner() {
-            tracing::info!(%error, "the task moves to another process");
-        } else {
-            tracing::error!(error = %printable::lines(&error), hopeless, "a batch or a part of the context failed");
-        }
-        self.resources.control.lock().cannot_replay = self.machine.computed < self.machine.committed;
-        self.reporting.failed(error);
-        Event::Failed(Failure { batch, attempts, hopeless })
     }
 
     fn pass_barriers(&mut self) {
@@ -421,6 +387,7 @@ impl Driver {
         journal.close();
         inputs.stop(&reporting.observer);
         reporting.close_listeners();
+        drop(self.lookout);
         // Release the lock before reporting the stop, because the caller may reopen the directory immediately.
         drop(directory);
         reporting.stopped(failure);

@@ -1,20 +1,25 @@
 //! Carries out the [orders](crate::orders) of the person on call, and names them in errors.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
 use super::Driver;
+use super::search::Suspect;
 use crate::engine::task::probation::partitions;
 use crate::orders::{self, GivenOrder, Order};
 use crate::rdd::Skipped;
-use crate::stream::ToSkip;
+use crate::stream::{FORGOTTEN, ToSkip};
 
 /// Maximum wait for the member log to store an order.
 const STORE_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum number of partitions or records that a message lists.
 const LISTED: usize = 20;
+/// Minimum time between two looks at orders that were given or cancelled since the start.
+const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct OnCall {
@@ -23,18 +28,52 @@ pub(super) struct OnCall {
     /// The way out of the newest failure.
     pub(super) advice: Option<String>,
     /// The batch whose failing records the next recovery looks for.
-    pub(super) suspect: Option<BatchTime>,
+    pub(super) suspect: Option<Suspect>,
     /// The newest batch that was searched, and why that has not helped.
-    pub(super) searched: Option<(BatchTime, Option<String>)>,
+    pub(super) searched: Option<(Suspect, Option<String>)>,
+    /// The newest batch that a sink had at the start.
+    fixed: BatchTime,
+    /// The last batch whose failure an order can have been given for, once it is planned.
+    until: Option<BatchTime>,
+    /// When the orders were last looked at, and C then.
+    looked: Option<(Instant, BatchTime)>,
 }
 
 impl OnCall {
-    pub(super) fn is_impatient(&self) -> bool {
-        self.open.iter().any(|given| given.outcome.is_none() && matches!(given.order, Order::SkipUnanswered { .. }))
+    /// Returns the orders that allow a search in a batch, each with its limit.
+    fn searching(&self, batch: BatchTime) -> impl Iterator<Item = (&GivenOrder, u32)> {
+        self.open.iter().filter_map(move |given| {
+            let (Order::SkipFailing { at_most } | Order::SkipUnanswered { at_most }) = given.order else { return None };
+            (given.outcome.is_none() && self.until.is_none_or(|until| batch <= until)).then_some((given, at_most))
+        })
     }
 
-    pub(super) fn to_skip(&self) -> Vec<ToSkip> {
+    pub(super) fn is_impatient(&self, batch: BatchTime) -> bool {
+        self.searching(batch).any(|(given, _)| matches!(given.order, Order::SkipUnanswered { .. }))
+    }
+
+    /// Returns the newest plan after which a source has been moved.
+    pub(super) fn sought_after(&self) -> Option<BatchTime> {
+        self.open.iter().filter_map(|given| given.sought_after).max()
+    }
+}
+
+impl Driver {
+    /// Returns the records, calls and states that orders name.
+    pub(super) fn to_skip(&self, batch: BatchTime) -> Vec<ToSkip> {
+        let fixed = self.on_call.fixed;
+        let is_first = || {
+            self.journal.manifest.batch <= fixed
+                && self.journal.plans.iter().all(|plan| plan.last <= fixed || plan.last >= batch)
+        };
         let wanted = |given: &GivenOrder| {
+            if let Order::Forget { operator, key } = &given.order {
+                return is_first().then(|| ToSkip {
+                    order: given.id.clone(),
+                    source: format!("{operator}{FORGOTTEN}"),
+                    origins: vec![key.clone()],
+                });
+            }
             let Order::Skip { source, record } = &given.order else { return None };
             let mut origins = vec![record.clone()];
             if let Some((partition, offset)) = record.rsplit_once('@') {
@@ -44,24 +83,41 @@ impl OnCall {
             }
             Some(ToSkip { order: given.id.clone(), source: source.clone(), origins })
         };
-        self.open.iter().filter_map(wanted).collect()
+        self.on_call.open.iter().filter_map(wanted).collect()
     }
-}
 
-impl Driver {
+    pub(super) fn all_orders(&self) -> Result<Vec<GivenOrder>> {
+        let mut all = orders::read(self.state.directory.path())?;
+        all.extend(self.resources.control.lock().orders.iter().cloned());
+        Ok(all)
+    }
+
     /// Reads the orders before the sources start, and moves those that should seek.
     ///
     /// # Errors
     /// An order does not fit the program. It is closed, so that the next start runs without it.
-    pub(super) fn take_orders(&mut self) -> Result<()> {
-        let mut all = orders::read(self.state.directory.path())?;
-        all.extend(self.resources.control.lock().orders.iter().cloned());
-        let planned = self.journal.plans.iter().last().map_or(self.journal.manifest.batch, |plan| plan.last);
-        for mut given in all.into_iter().filter(|given| given.outcome.is_none()) {
+    pub(super) fn take_orders(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<()> {
+        self.on_call.open = self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()).collect();
+        if let Some(number) =
+            self.on_call.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given))
+        {
+            self.on_call.open[number].outcome = Some(self.replan(unplanned)?);
+            self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
+        }
+        let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
+        self.on_call.fixed = self.fixed_until();
+        // Another machine of a cluster lacks the plan that has failed.
+        self.on_call.until = Some(planned).filter(|planned| *planned > self.on_call.fixed && self.member.is_none());
+        for mut given in std::mem::take(&mut self.on_call.open) {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
             let outcome = match &given.order {
                 Order::Seek { source, partition, to } if is_due => self.inputs.seek(source, partition.as_deref(), *to),
-                Order::Skip { source, .. } if is_due => self.inputs.find(source).map(drop),
+                Order::Skip { source, .. } if is_due && !outside.obeys(source) => self.inputs.find(source).map(drop),
+                Order::Forget { operator, .. } if is_due && !outside.obeys(&format!("{operator}{FORGOTTEN}")) => {
+                    Err(Error::configuration(format!(
+                        "no operator `{operator}` keeps one state for each key over batch time"
+                    )))
+                }
                 _ => Ok(()),
             };
             if let Err(error) = outcome {
@@ -78,11 +134,37 @@ impl Driver {
         Ok(())
     }
 
-    fn has_expired(&self, given: &GivenOrder) -> bool {
+    /// If the start has found no failed plan, orders to skip end with the plan that has all the input which waited then.
+    pub(super) fn bound_orders(&mut self, planned: BatchTime) {
+        if self.on_call.until.is_none() && self.on_call.searching(planned).next().is_some() {
+            // Each source has to learn of its first call.
+            let loading =
+                self.inputs.sources.iter_mut().map(|source| source.is_loaded()).filter(|is_loaded| !is_loaded).count();
+            self.on_call.until = (loading == 0).then_some(planned);
+        }
+    }
+
+    /// Drops the orders that were cancelled, and lists records for a person who sees no commits.
+    pub(super) fn look_at_orders(&mut self) {
+        let (now, committed) = (self.clock.now(), self.machine.committed);
+        if self.on_call.looked.is_some_and(|(at, _)| now < at + LOOK) || self.is_following() {
+            return;
+        }
+        if self.on_call.looked.replace((now, committed)).is_none_or(|(_, before)| before == committed) {
+            self.list_records();
+        }
+        if !self.on_call.open.is_empty() {
+            // The next start reports an order that cannot be read.
+            let all = self.all_orders().unwrap_or_default();
+            self.on_call.open.retain(|open| !all.iter().any(|given| given.id == open.id && given.outcome.is_some()));
+        }
+    }
+
+    pub(super) fn has_expired(&self, given: &GivenOrder) -> bool {
         given.sought_after.is_none() && self.clock.clock.wall_ms() > given.given_ms.saturating_add(orders::VALID_MS)
     }
 
-    fn store_order(&self, given: &GivenOrder) -> Result<()> {
+    pub(super) fn store_order(&self, given: &GivenOrder) -> Result<()> {
         let (control, runtime) = (&self.resources.control, &self.clock.runtime);
         let Some(process) = control.process.as_ref().filter(|_| given.task.is_some()) else {
             return given.write(self.state.directory.path());
@@ -122,6 +204,14 @@ impl Driver {
             Order::Seek { .. } if given.sought_after.is_some_and(|after| after < committed) => {
                 given.sought_after.map(|after| format!("Done after batch {after}"))
             }
+            Order::SkipFailing { .. } | Order::SkipUnanswered { .. }
+                if self.on_call.until.is_some_and(|until| until <= committed) =>
+            {
+                Some("Not needed: the batches that waited have committed".into())
+            }
+            Order::Forget { .. } if self.on_call.fixed < committed => {
+                Some("Nothing was dropped, because the key has no state".into())
+            }
             // Until then, a crash replays the batch again.
             Order::Accept { batch } if self.journal.manifest.batch >= batch => Some("Done".into()),
             _ => self.has_expired(given).then(|| "Expired without effect".into()),
@@ -147,11 +237,9 @@ impl Driver {
     }
 
     /// Returns how many failing records a batch may leave out, and the order that allows it.
-    pub(super) fn allowance(&self) -> Option<(u32, Option<String>)> {
-        let ordered = self.on_call.open.iter().filter_map(|given| {
-            let (Order::SkipFailing { at_most } | Order::SkipUnanswered { at_most }) = given.order else { return None };
-            let left = at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32);
-            given.outcome.is_none().then(|| (left, Some(given.id.clone())))
+    pub(super) fn allowance(&self, batch: BatchTime) -> Option<(u32, Option<String>)> {
+        let ordered = self.on_call.searching(batch).map(|(given, at_most)| {
+            (at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32), Some(given.id.clone()))
         });
         let standing = self.contacts.outside.dead_letters.get().map(|at_most| (*at_most, None));
         ordered
@@ -186,17 +274,13 @@ impl Driver {
     }
 
     pub(super) fn advise_to_skip(&mut self, batch: BatchTime) {
-        let Some(plan) = self
-            .journal
-            .plans
-            .get(batch)
-            .filter(|plan| plan.records() > 0 || self.contacts.unlogged.contains_key(&batch))
-        else {
-            return;
-        };
+        self.list_records();
+        let can_skip =
+            self.contacts.unlogged.contains_key(&batch) || !self.contacts.outside.with_due_calls().is_empty();
+        let Some(plan) = self.journal.plans.get(batch).filter(|plan| plan.records() > 0 || can_skip) else { return };
         let input = plan.sources.iter().flat_map(partitions).map(|(partition, range)| format!("{partition} {range}"));
         let way_out = match &self.on_call.searched {
-            Some((searched, Some(why))) if *searched == batch => format!("No record was skipped, because {why}"),
+            Some((searched, Some(why))) if searched.batch == batch => format!("No record was skipped, because {why}"),
             _ => {
                 format!("To go on without the records that fail, run `millpond skip {}`, and start again", self.place())
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::{Duration, Instant};
 
 use crate::engine::base::plan_rules;
@@ -30,6 +30,8 @@ pub(super) struct Contacts {
     pub(super) unlogged: BTreeMap<BatchTime, Answers>,
     /// The newest batch that a subscriber may have seen.
     pub(super) published: BatchTime,
+    /// `for_each_rdd` sees batches before their commit.
+    pub(super) has_effects: bool,
 }
 
 impl Contacts {
@@ -38,18 +40,24 @@ impl Contacts {
         let report = move |name: &Arc<str>, has_begun| drop(driver.send(Message::Outage(name.clone(), has_begun)));
         outside.signals.on_outage.get_or_init(|| Box::new(report));
         let after_commit = std::mem::take(&mut parts.after_commit);
-        Contacts { outside, after_commit, unlogged: BTreeMap::new(), published: BatchTime::default() }
+        Contacts {
+            outside,
+            after_commit,
+            unlogged: BTreeMap::new(),
+            published: BatchTime::default(),
+            has_effects: parts.with_effects.is_some(),
+        }
     }
 
-    /// Cancels all calls, so that the compute thread does not wait for them.
+    /// Cancels all calls and the running batch.
     pub(super) fn interrupt(&self) {
-        self.outside.signals.is_interrupted.store(true, Ordering::Relaxed);
+        self.outside.signals.watch.set_interrupted(true);
     }
 
     /// Drops what is not committed. The compute thread must be idle.
     pub(super) fn reset(&self) {
         self.each(|part| part.reset());
-        self.outside.signals.is_interrupted.store(false, Ordering::Relaxed);
+        self.outside.signals.watch.set_interrupted(false);
     }
 
     /// What the operators drop has types of the user.
@@ -84,18 +92,19 @@ impl Driver {
             let renamed = self.settings.renamed.iter().find(|(old, _)| name.split('/').next() == Some(old));
             renamed.into_iter().for_each(|(old, new)| name.replace_range(..old.len(), new));
         }
-        let forgets_input = self.inputs.sources.iter().any(|source| source.replay() == Replay::None);
+
         Occasion {
             batch,
             answers,
             is_fixed,
-            may_differ: !self.is_following() && (self.accepts(batch) || forgets_input),
+            may_differ: !self.is_following() && (self.accepts(batch) || self.inputs.can_lose_records()),
             tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
             is_news: !self.is_following() && batch > self.contacts.published,
-            to_skip: if is_fixed { Vec::new() } else { self.on_call.to_skip() },
+            to_skip: if is_fixed { Vec::new() } else { self.to_skip(batch) },
+            lead_ms: self.journal.plans.get(batch).and_then(plan_rules::lead_ms),
             run: self.journal.run,
-            is_impatient: self.on_call.is_impatient(),
+            is_impatient: self.on_call.is_impatient(batch),
             ..Occasion::default()
         }
     }
@@ -120,7 +129,7 @@ impl Driver {
             })?;
             for Skipped { strand: (source, ..), record, order, .. } in Skipped::all_in(&new)? {
                 tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
-                self.reporting.observer.metrics().skipped(&source);
+                self.reporting.observer.metrics().skipped(source.split('/').next().unwrap_or_default());
             }
         }
         self.contacts.unlogged.retain(|of, _| *of > batch);

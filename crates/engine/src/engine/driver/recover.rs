@@ -1,6 +1,7 @@
 //! Recovery: the same algorithm at every start, regardless of how the process ended, and inside the process after a
 //! failure that was not retried in place (H10). See "Recovery, step by step" in docs/design.md.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
@@ -17,6 +18,7 @@ use crate::engine::stored::status_file::Noted;
 use crate::engine::task::member::Member;
 use crate::engine::task::role;
 use crate::stream::{GROUPS, is_dispensable};
+use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::LogEntry;
 use millpond_connector::sink::{Cursor, SinkStart};
@@ -83,15 +85,16 @@ impl Driver {
     }
 
     /// Starts the sources after the newest plan.
-    pub(super) fn start_sources(&mut self, unplanned: Vec<(BlockId, String)>) -> Result<()> {
+    pub(super) fn start_sources(&mut self, mut unplanned: Vec<(BlockId, String)>) -> Result<()> {
         self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         if !self.is_following() {
-            self.take_orders()?;
+            self.take_orders(&mut unplanned)?;
         }
+        let clock: Arc<dyn Clock> = self.clock.clock.clone();
         let context = SourceContext {
             settings: &self.settings,
             log: &self.journal.log,
-            clock: &self.clock.clock,
+            clock: &clock,
             zero: self.journal.manifest.zero,
             observer: &self.reporting.observer,
             mailbox: &self.mailbox,
@@ -105,28 +108,16 @@ impl Driver {
     /// Recovers inside the process: drops the state, reopens S and reads the sinks' cursors. Sources and log have not
     /// failed and keep running. The plans since S are still in memory.
     pub(super) fn recover_inside(&mut self) -> Result<Event> {
-        tracing::warn!("recovering from the newest checkpoint");
+        if self.machine.outage_failures() <= 3 {
+            tracing::warn!("recovering from the newest checkpoint");
+        }
         let began_ms = self.clock.now_ms();
-        self.mailbox.incarnation += 1;
-        self.inputs.pace.interrupted();
-        self.state.saving = None;
-        self.contacts.interrupt();
-        self.outputs.abort()?;
-        self.state.await_threads(&self.clock.runtime)?;
-        self.mailbox.drop_reports();
-        self.questions.recover();
-        self.state.close_store();
-        self.ask_role(role::Event::Recovering)?;
-        // Also abort what the old epoch wrote between the first abort and the end of its last task.
-        self.outputs.abort()?;
+        self.halt()?;
         self.adopt_newest_checkpoint()?;
-
-        let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
-        let peeked = self.outputs.cursors(false, &starts)?;
-        self.outputs.check_peeked(&peeked, &self.journal)?;
-        let fenced = self.outputs.cursors(true, &starts)?;
-        self.check_owner()?;
-        self.outputs.check_cursors(&fenced, &self.journal)?;
+        // Readers keep their state until the sinks are back.
+        let fenced = self.fence_again(Self::serve_committed)?;
+        self.check_room()?;
+        self.drop_state()?;
         let manifest = &self.journal.manifest;
         self.state.totals.recover(&manifest.accumulators);
         self.outputs.recover(manifest);
@@ -140,6 +131,39 @@ impl Driver {
         self.begin_replay();
         self.reporting.recovered(committed, began_ms, replayed, self.clock.now_ms());
         Ok(Event::Recovered { snapshot, committed })
+    }
+
+    /// Gives up all batches that are not committed. The state stays open.
+    pub(super) fn halt(&mut self) -> Result<()> {
+        self.mailbox.incarnation += 1;
+        self.inputs.pace.interrupted();
+        self.state.saving = None;
+        self.contacts.interrupt();
+        self.outputs.abort()?;
+        self.state.await_threads(&self.clock.runtime)?;
+        self.mailbox.drop_reports();
+        self.questions.recover();
+        // Also abort what the old epoch wrote between the first abort and the end of its last task.
+        self.outputs.abort()
+    }
+
+    /// Settles what the sinks have left open, and returns their cursors. Calls `meanwhile` again and again.
+    pub(super) fn fence_again(&mut self, meanwhile: fn(&mut Self)) -> Result<Vec<Option<Cursor>>> {
+        self.ask_role(role::Event::Recovering)?;
+        let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
+        let peeked = self.await_cursors(false, &starts, meanwhile)?;
+        self.outputs.check_peeked(&peeked, &self.journal)?;
+        let fenced = self.await_cursors(true, &starts, meanwhile)?;
+        self.check_owner()?;
+        self.outputs.check_cursors(&fenced, &self.journal).map(|()| fenced)
+    }
+
+    pub(super) fn drop_state(&mut self) -> Result<()> {
+        self.contacts.interrupt();
+        self.state.await_threads(&self.clock.runtime)?;
+        self.state.close_store();
+        self.has_committed_state = None;
+        Ok(())
     }
 
     /// Opens the state of S again.

@@ -46,6 +46,11 @@ impl Resources {
         Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), turns, ..Resources::default() })
     }
 
+    /// Returns whether the context waits through an outage. A task ends instead, so that any process can try it again.
+    pub(crate) fn waits(&self, settings: &Settings) -> bool {
+        self.storage.is_none() && settings.recovery_attempts.is_none()
+    }
+
     /// Returns what a task needs to join its cluster; `None` for a context that runs alone.
     pub(crate) fn joining<'a>(&'a self, settings: &'a Settings, runtime: &'a Runtime) -> Option<Joining<'a>> {
         Some(Joining { storage: self.storage.as_ref()?, settings, control: &self.control, runtime })

@@ -1,29 +1,38 @@
-//! Finds the records that make a batch fail, by bisection. Each trial starts from the checkpoint, and writes to no sink.
+//! Finds the records that make a batch fail, by bisection. Each trial starts from the checkpoint, and commits to no sink.
 //!
 //! The finding is logged with the answers of the batch, so a replay leaves out the same records without a search.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::engine::parts::mailbox::Message;
+use crate::engine::parts::orders::Order;
 use crate::exec::Trial;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::sink::Guarantee;
 use millpond_connector::time::BatchTime;
 
 use super::Driver;
+use super::waiting::STEP;
 use crate::answers::Answers;
-use crate::engine::parts::workers::Computed;
+use crate::engine::parts::workers::{Computed, Job};
 use crate::rdd::{Probe, Skipped, Strand};
-use crate::stream::Occasion;
+use crate::stream::{Occasion, OutputTarget};
 
 /// Maximum duration of the search in one batch.
-const LIMIT: Duration = Duration::from_secs(300);
-/// Interval at which the driver attends to its other duties meanwhile.
-const STEP: Duration = Duration::from_millis(50);
+pub(super) const LIMIT: Duration = Duration::from_secs(300);
+
 /// Maximum number of findings of which all pairs are tried.
 const PAIRED_RECORDS: usize = 10;
 /// Maximum length of the error in a dead letter.
 const REASON_CHARS: usize = 4000;
+
+/// A batch that has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Suspect {
+    pub(super) batch: BatchTime,
+    /// By a sink, so each trial is written to the sinks and aborted.
+    pub(super) is_refused: bool,
+}
 
 struct Search<'d> {
     driver: &'d mut Driver,
@@ -32,47 +41,49 @@ struct Search<'d> {
     answers: Answers,
     found: Vec<Skipped>,
     deadline: Instant,
+    is_refused: bool,
+    /// The operator whose due calls are searched; `None` for the input.
+    part: Option<String>,
+    /// The operators that make no due calls meanwhile.
+    idle: Vec<String>,
+    /// The failure does not come from the input alone.
+    is_older: bool,
 }
 
 impl Driver {
     /// Returns whether the next recovery searches a batch that has failed.
-    pub(super) fn suspects(&mut self, batch: BatchTime) -> bool {
-        let is_new = self.on_call.searched.as_ref().is_none_or(|(searched, _)| *searched != batch);
-        self.on_call.suspect = Some(batch).filter(|_| is_new && self.machine.is_live() && self.allowance().is_some());
+    pub(super) fn suspects(&mut self, suspect: Suspect) -> bool {
+        let is_new = self.on_call.searched.as_ref().is_none_or(|(searched, _)| *searched != suspect);
+        self.on_call.suspect =
+            Some(suspect).filter(|_| is_new && self.machine.is_live() && self.allowance(suspect.batch).is_some());
         self.on_call.suspect.is_some()
-    }
-
-    /// Keeps the time limits of futures and stops during a search. Fails if the context has to stop.
-    fn attend(&mut self) -> Result<()> {
-        let mut stops = self.clock.stop_is_overdue();
-        for message in self.mailbox.take_all() {
-            match message {
-                Message::Await(barrier) => {
-                    self.add_barrier(barrier);
-                    continue;
-                }
-                Message::StopGracefully => self.clock.begin_stop(self.settings.graceful_stop_timeout()),
-                Message::StopNow => stops = true,
-                _ => {}
-            }
-            let _ = self.mailbox.sender().send(message);
-        }
-        self.pass_barriers();
-        if stops { Err(Error::new(ErrorKind::Stopped, "the context stops")) } else { Ok(()) }
     }
 
     /// Called in a recovery, while the state is closed.
     pub(super) fn search(&mut self) -> Result<()> {
-        let suspect = self.on_call.suspect.take().filter(|batch| *batch > self.fixed_until());
-        let Some((batch, (at_most, order))) = suspect.zip(self.allowance()) else { return Ok(()) };
+        let Some(suspect @ Suspect { batch, is_refused }) = self.on_call.suspect.take() else { return Ok(()) };
+        let Some((at_most, order)) = self.allowance(batch) else { return Ok(()) };
+        if batch <= self.fixed_until() {
+            return Ok(());
+        }
         let waits = (format!("the search for the records that make batch {batch} fail"), self.clock.now_ms());
         self.reporting.status.update(|shown| shown.stuck = Some(waits));
         let deadline = self.clock.now() + LIMIT;
-        let mut search =
-            Search { answers: self.occasion(batch).answers, driver: self, batch, found: Vec::new(), deadline };
+        let mut search = Search {
+            answers: self.occasion(batch).answers,
+            driver: self,
+            batch,
+            found: Vec::new(),
+            deadline,
+            is_refused,
+            part: None,
+            idle: Vec::new(),
+            is_older: false,
+        };
         let unseen = || {
             no_help(
-                "the batch does not fail without its outputs. Name the record with `millpond skip DIR SOURCE RECORD`",
+                "the batch does not fail without its outputs. Name the record with `millpond skip DIR SOURCE RECORD`. \
+                 `millpond records DIR` lists them",
             )
         };
         let outcome =
@@ -84,28 +95,83 @@ impl Driver {
                 for skipped in found {
                     answers.0.push(Skipped { order: order.clone(), ..skipped }.section()?);
                 }
-                self.on_call.searched = Some((batch, None));
+                self.on_call.searched = Some((suspect, None));
             }
             Err(error) if error.is_later() || error.kind() == ErrorKind::Stopped => {}
+            Err(error) if matches!(error.kind(), ErrorKind::Retry | ErrorKind::TakenOver) => return Err(error),
             Err(why) => {
                 order.iter().for_each(|order| self.close_order(order, &why.to_string()));
-                self.on_call.searched = Some((batch, Some(why.to_string())));
+                self.on_call.searched = Some((suspect, Some(why.to_string())));
             }
         }
         self.contacts.unlogged.insert(batch, answers);
         Ok(())
     }
+
+    /// Computes the first plans after S for their state alone.
+    pub(super) fn try_batches(&mut self, is_wanted: impl Fn(BatchTime) -> bool, deadline: Instant) -> Result<()> {
+        for batch in Vec::from_iter(self.journal.plans.iter().map(|plan| plan.last).filter(|last| is_wanted(*last))) {
+            let job = self.job(batch, true)?;
+            self.try_job(job, Trial::Whole, self.occasion(batch), deadline)?.map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    fn try_job(&mut self, job: Job, trial: Trial, occasion: Occasion, deadline: Instant) -> Result<Option<Error>> {
+        *self.contacts.outside.occasion() =
+            Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
+        let report = self.state.try_batch(job, trial);
+        while self.clock.now() < deadline {
+            self.attend()?;
+            match self.clock.runtime.receive_within(&report, STEP) {
+                Some(Computed::Failed { error, .. }) => return blamed(error),
+                Some(_) => return Ok(None),
+                None => {}
+            }
+        }
+        Err(no_help(&format!("the search has taken more than {LIMIT:?}")))
+    }
 }
 
 impl Search<'_> {
+    /// Searches the input. If what earlier batches have left is at fault, it also searches the calls that have become due, operator by operator.
     fn run(&mut self, at_most: usize) -> Result<()> {
+        let of_input = self.search_input(at_most);
+        self.idle = self.driver.contacts.outside.with_due_calls();
+        if of_input.is_ok() || !self.is_older || self.idle.is_empty() {
+            return of_input;
+        }
+        self.found.clear();
+        self.search_input(at_most)?;
+        while !self.idle.is_empty() {
+            self.part = Some(self.idle.remove(0));
+            if self.trial(None)?.is_some() {
+                // A call can make further ones due.
+                let lengths =
+                    Vec::from_iter(self.lengths()?.into_iter().map(|(strand, length)| (strand, 4 * length + 16)));
+                self.bisect(&lengths, at_most)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts what can be left out.
+    fn lengths(&mut self) -> Result<Vec<(Strand, u64)>> {
         let none = Arc::new(Probe::default());
         if self.trial(Some(&none))?.is_some() {
+            self.is_older = true;
             return Err(no_help("the batch also fails without the records that can be left out"));
         }
-        let mut lengths = Vec::from_iter(
-            none.seen().iter().map(|(strand, seen)| (strand.clone(), seen.0)).filter(|(_, length)| *length > 0),
-        );
+        Ok(none
+            .seen()
+            .iter()
+            .map(|(strand, seen)| (strand.clone(), seen.0))
+            .filter(|(_, length)| *length > 0)
+            .collect())
+    }
+
+    fn search_input(&mut self, at_most: usize) -> Result<()> {
+        let mut lengths = self.lengths()?;
         let outcome = self.bisect(&lengths, at_most);
         if lengths.iter().all(|((source, ..), _)| *source == lengths[0].0.0) {
             return outcome;
@@ -157,7 +223,10 @@ impl Search<'_> {
                 self.trial(Some(&passed))?.is_none() && self.trial(Some(&first_records(lengths, bad)))?.is_some();
             let next = lengths.iter().find_map(|(strand, _)| passed.seen().remove(strand)?.1).filter(|_| is_confirmed);
             let mut next = next.ok_or_else(|| no_help("the batch does not always fail at the same record"))?;
-            if self.trial_as(Trial::WithoutWatermark, Some(&first_records(lengths, bad)))?.is_none() {
+            if self.part.is_none()
+                && self.trial_as(Trial::WithoutWatermark, Some(&first_records(lengths, bad)))?.is_none()
+            {
+                self.is_older = true;
                 return Err(no_help(
                     "it fails when the watermark completes what earlier records have left. Correct the program",
                 ));
@@ -195,44 +264,54 @@ impl Search<'_> {
     fn trial_as(&mut self, trial: Trial, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
         self.driver.open_state()?;
         let outcome = self.compute(trial, probe);
-        self.driver.contacts.interrupt();
-        self.driver.state.await_threads(&self.driver.clock.runtime)?;
-        self.driver.state.close_store();
+        self.driver.drop_state()?;
         self.driver.contacts.reset();
         outcome
     }
 
     fn compute(&mut self, trial: Trial, probe: Option<&Arc<Probe>>) -> Result<Option<Error>> {
-        let earlier =
-            Vec::from_iter(self.driver.journal.plans.iter().map(|plan| plan.last).filter(|last| *last < self.batch));
-        for batch in earlier {
-            self.compute_one(Trial::Whole, self.driver.occasion(batch))?.map_or(Ok(()), Err)?;
-        }
+        let (driver, batch) = (&mut *self.driver, self.batch);
+        driver.try_batches(|earlier| earlier < batch, self.deadline)?;
         let mut answers = Answers(self.found.iter().map(Skipped::section).collect::<Result<_>>()?);
         answers.0.extend_from_slice(&self.answers.0);
-        let failure =
-            self.compute_one(trial, Occasion { answers, probe: probe.cloned(), ..self.driver.occasion(self.batch) })?;
-        self.answers.0 = self.driver.contacts.outside.occasion().answers.0.split_off(self.found.len());
-        Ok(failure)
-    }
-
-    fn compute_one(&mut self, trial: Trial, occasion: Occasion) -> Result<Option<Error>> {
-        let driver = &mut *self.driver;
-        let job = driver.job(occasion.batch, true)?;
-        *driver.contacts.outside.occasion() =
-            Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
-        let report = driver.state.try_batch(job, trial);
-        while driver.clock.now() < self.deadline {
-            driver.attend()?;
-            match driver.clock.runtime.receive_within(&report, STEP) {
-                Some(Computed::Failed { error, .. }) if error.kind() == ErrorKind::Program => return Ok(Some(error)),
-                Some(Computed::Failed { error, .. }) => return Err(error),
-                Some(_) => return Ok(None),
-                None => {}
-            }
+        let (probed, idle) = (self.part.clone(), self.idle.clone());
+        let occasion = Occasion { answers, probe: probe.cloned(), probed, idle, ..driver.occasion(batch) };
+        let (mut job, mut cursors, (written, output)) =
+            (driver.job(batch, true)?, Vec::new(), crossbeam_channel::unbounded());
+        // Other sinks cannot take their output back.
+        for (number, _) in driver
+            .outputs
+            .sinks
+            .iter()
+            .enumerate()
+            .filter(|(_, sink)| self.is_refused && sink.guarantee == Guarantee::Transactional)
+        {
+            let written = written.clone();
+            job.targets[number] =
+                OutputTarget::new(Some(Box::new(move |of, records| drop(written.send((number, of, records))))));
+            cursors.push((number, driver.cursor_at(batch)));
         }
-        Err(no_help(&format!("the search has taken more than {LIMIT:?}")))
+        let failure = driver.try_job(job, trial, occasion, self.deadline)?;
+        self.answers.0 = driver.contacts.outside.occasion().answers.0.split_off(self.found.len());
+        if failure.is_some() || cursors.is_empty() {
+            return Ok(failure);
+        }
+        let (output, positions) = (output.try_iter().collect(), driver.positions_after(batch));
+        let Err(refusal) =
+            driver.outputs.committer.ask(|answer| Order::Rehearse { cursors, output, positions, answer })?
+        else {
+            return Ok(None);
+        };
+        if !refusal.is_of_record() {
+            driver.tell_role(crate::engine::task::role::Event::SinkFailed);
+        }
+        driver.fence_again(|_| ()).and_then(|_| blamed(refusal))
     }
+}
+
+/// Returns an error as the result of a trial if a record can have caused it.
+fn blamed(error: Error) -> Result<Option<Error>> {
+    if error.is_of_record() { Ok(Some(error)) } else { Err(error) }
 }
 
 /// Names the first of some records that is not among the others.

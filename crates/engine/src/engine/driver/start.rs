@@ -16,6 +16,7 @@ use crate::engine::base::memory::Memory;
 use crate::engine::base::routes;
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::inputs::Inputs;
+use crate::engine::parts::lookout::Lookout;
 use crate::engine::parts::mailbox::Mailbox;
 use crate::engine::parts::observe::Observer;
 use crate::engine::parts::outputs::Outputs;
@@ -90,8 +91,7 @@ impl Opened {
         }
         let manifest = &journal.manifest;
         if settings.max_missed_batches.is_some() && parts.needs_every_batch {
-            let planned = journal.plans.iter().last().map_or(manifest.batch, |plan| plan.last);
-            settings.check_missed_batches(planned, clock.now_ms())?;
+            settings.check_missed_batches(journal.planned(), clock.now_ms())?;
         }
 
         let reporter = mailbox.reporter("commits");
@@ -111,7 +111,12 @@ impl Opened {
         };
         let member = resources.joining(&settings, &runtime).map(member).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
-        let inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
+        let mut inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
+        let lookout =
+            runtime.has_threads().then(|| Lookout::start(settings.application.clone(), status.clone())).transpose()?;
+        let clock = BatchClock::new(runtime, clock);
+        inputs.capacity.take_if(|_| clock.is_manual);
+        inputs.at_work = status.read().source_at_work.clone();
         let schedule = Schedule {
             zero: manifest.zero,
             interval_ms: settings.interval_ms(),
@@ -122,7 +127,8 @@ impl Opened {
                 .map_or(0, |storage| settings.checkpoint_lead_ms(&storage.task)),
             unsaved_limit_ms: u64::try_from(settings.unsaved_limit.as_millis()).unwrap_or(u64::MAX),
             max_attempts: settings.task_attempts,
-            max_recoveries: settings.recovery_attempts,
+            max_recoveries: settings.recovery_attempts.unwrap_or(3),
+            waits: resources.waits(&settings),
             shares_commits: outputs.shares_commits,
         };
         let mut driver = Driver {
@@ -132,7 +138,10 @@ impl Opened {
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
             turn: Turn::new(resources.turns.clone(), mailbox.sender()),
             settings,
-            clock: BatchClock::new(runtime, clock),
+            clock,
+            lookout,
+            begun: journal.planned(),
+            has_committed_state: None,
             mailbox,
             inputs,
             outputs,

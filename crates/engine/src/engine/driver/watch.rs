@@ -1,6 +1,8 @@
 //! What the driver does for those who watch: it takes samples, and answers questions about the state.
 
-use super::Driver;
+use millpond_connector::time::BatchTime;
+
+use super::{Driver, Flow};
 use crate::engine::parts::samples::Behind;
 
 impl Driver {
@@ -29,11 +31,49 @@ impl Driver {
         let files =
             sources.filter_map(|source| self.samples.files(source.name(), source.passed_over()?, metrics)).collect();
         self.reporting.status.update(|shown| (shown.behind, shown.passed_over) = (behind, files));
+        self.free_bytes().into_iter().for_each(|bytes| metrics.disk_free(bytes));
+        let outage_ms =
+            self.reporting.status.read().away.as_ref().map_or(0, |(_, since_ms)| now_ms.saturating_sub(*since_ms));
+        metrics.troubles(outage_ms, self.clock.lead_ms());
+        metrics.calls(&mut self.contacts.outside.signals.figures());
+    }
+
+    pub(super) fn free_bytes(&self) -> Option<u64> {
         // A simulation's directory is not on this disk.
-        if self.clock.runtime.has_threads()
-            && let Ok(disk) = rustix::fs::statvfs(self.state.directory.path())
-        {
-            metrics.disk_free(disk.f_bavail * disk.f_frsize);
+        let disk = self.clock.runtime.has_threads().then(|| rustix::fs::statvfs(self.state.directory.path()))?.ok()?;
+        Some(disk.f_bavail * disk.f_frsize).filter(|_| disk.f_blocks > 0)
+    }
+
+    /// Follows a step of the wall clock. One forward is like downtime.
+    pub(super) fn follow_clock(&mut self) -> Flow {
+        if let Some(step_ms) = self.clock.follow_wall() {
+            tracing::warn!(step_ms, "the clock has stepped forward, and batch time follows it");
+            if self.inputs.missed.needs_every_batch
+                && let Err(error) = self.settings.check_missed_batches(self.machine.planned, self.clock.now_ms())
+            {
+                return Flow::Break(Some(error));
+            }
+        }
+        self.show_clock();
+        Flow::Continue(())
+    }
+
+    /// Returns the lead of batch time, if it is more than the last batches of a stop cause.
+    pub(super) fn notable_lead_ms(&self) -> Option<u64> {
+        Some(self.clock.lead_ms()).filter(|lead_ms| u128::from(*lead_ms) > self.settings.overdue().as_millis())
+    }
+
+    pub(super) fn show_clock(&self) {
+        let (lead_ms, offset_ms, now_ms) = (self.notable_lead_ms(), self.clock.offset_ms(), self.clock.now_ms());
+        let mut shown = self.reporting.status.read();
+        let is_news = shown.lead_ms.is_none();
+        (shown.lead_ms, shown.offset_ms, shown.active_ms) = (lead_ms, offset_ms, now_ms);
+        drop(shown);
+        if let Some(lead_ms) = lead_ms.filter(|_| is_news) {
+            tracing::warn!(
+                "batch time is {} s ahead of the clock, and runs a tenth slower until they meet",
+                lead_ms / 1000
+            );
         }
     }
 
@@ -43,7 +83,9 @@ impl Driver {
             return;
         }
         self.questions.answer(self.machine.committed, self.clock.now());
-        if self.machine.computing.is_none() {
+        if self.machine.is_waiting() {
+            self.serve_committed();
+        } else if self.machine.computing.is_none() {
             self.read_state();
         }
     }
@@ -52,7 +94,10 @@ impl Driver {
     /// expire, and changes that it spills could keep them from being read.
     pub(super) fn read_state(&mut self) {
         // During a replay, the state is older than the output.
-        let Some(batch) = self.machine.readable_batch() else { return };
+        self.machine.readable_batch().into_iter().for_each(|batch| self.read_state_after(batch));
+    }
+
+    pub(super) fn read_state_after(&mut self, batch: BatchTime) {
         if let Some(reading) =
             self.questions.begin_reading(self.mailbox.incarnation, batch, self.settings.batch_interval)
         {

@@ -24,17 +24,24 @@ pub(crate) struct Outcome {
     pub(crate) busy: Vec<(Arc<str>, Duration)>,
 }
 
-/// The sink that is at work, and since when. The console shows it when the context waits.
+/// The sink or source that is at work, and since when. The console shows it when the context waits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AtWork(Arc<Mutex<Option<Call>>>);
 
-/// A call of a sink: its name, and when it began.
+/// A call of a connector: its name, and when it began.
 type Call = (Arc<str>, Instant);
 
 impl AtWork {
     pub(crate) fn now(&self) -> Option<(Arc<str>, Duration)> {
         let at_work = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         at_work.as_ref().map(|(sink, since)| (sink.clone(), since.elapsed()))
+    }
+
+    pub(crate) fn during<R>(&self, name: Arc<str>, call: impl FnOnce() -> R) -> R {
+        self.set(Some((name, Instant::now())));
+        let result = call();
+        self.set(None);
+        result
     }
 
     fn set(&self, at_work: Option<Call>) {
@@ -99,8 +106,7 @@ impl Committer {
 
     /// Sends an order and waits for the answer. The sinks' own timeouts limit the wait.
     pub(crate) fn ask<A>(&self, order: impl FnOnce(Sender<A>) -> Order) -> Result<A> {
-        let died = || Error::new(ErrorKind::Restart, "the thread that commits has died");
-        self.worker.ask(order).ok_or_else(died)
+        self.worker.ask(order).ok_or_else(has_died)
     }
 
     pub(crate) fn close(self) {
@@ -109,12 +115,17 @@ impl Committer {
     }
 }
 
+pub(crate) fn has_died() -> Error {
+    Error::new(ErrorKind::Restart, "the thread that commits has died")
+}
+
 impl NamedSink {
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut dyn Sink) -> Result<R>) -> Result<R> {
-        self.at_work.set(Some((self.name.clone(), Instant::now())));
-        let outcome = self.doubts.at(self.name.clone()).run(|| self.sink.call(place, |sink| run(&mut **sink))?);
-        self.at_work.set(None);
-        outcome
+        let call = || self.doubts.at(self.name.clone()).run(|| self.sink.call(place, |sink| run(&mut **sink))?);
+        let outcome = self.at_work.during(self.name.clone(), call);
+        outcome.map_err(|error| {
+            error.limited(self.sink.ask(Place::SinkDescribe, |sink| sink.has_time_limit()).unwrap_or(true))
+        })
     }
 
     /// Like [`call`](NamedSink::call), but adds the sink and the batch to the error.
@@ -162,6 +173,15 @@ impl<F: Fn(Outcome)> Work<F> {
                 let batch = cursor.batch;
                 let written = self.write(batch, batch, sink, records, &[]);
                 let _ = answer.send(written.and_then(|()| self.commit(batch, &[(sink, cursor)], &[], None)));
+            }
+            Order::Rehearse { cursors, output, positions, answer } => {
+                let batch = cursors.first().map(|(_, cursor)| cursor.batch).unwrap_or_default();
+                let written = output
+                    .into_iter()
+                    .try_for_each(|(sink, of, records)| self.write(batch, of, sink, records, &positions));
+                let prepared = written.and_then(|()| self.prepare(batch, &cursors, &positions));
+                self.abort();
+                let _ = answer.send(prepared);
             }
             Order::Abort { done } => {
                 self.abort();
@@ -225,6 +245,15 @@ impl<F: Fn(Outcome)> Work<F> {
         self.sinks[sink].of_batch(of, Place::SinkWrite, |sink| sink.write(of, records))
     }
 
+    fn prepare(&mut self, batch: BatchTime, cursors: &[(usize, Cursor)], positions: &[SourcePositions]) -> Result<()> {
+        // A batch without output has not begun yet. Its cursor must still be committed.
+        cursors.iter().try_for_each(|(sink, _)| self.begin(batch, *sink, positions))?;
+        for (sink, cursor) in cursors {
+            self.sinks[*sink].of_batch(batch, Place::SinkPrepare, |sink| sink.prepare(cursor))?;
+        }
+        Ok(())
+    }
+
     fn commit(
         &mut self,
         batch: BatchTime,
@@ -232,11 +261,7 @@ impl<F: Fn(Outcome)> Work<F> {
         positions: &[SourcePositions],
         saving: Option<Saving>,
     ) -> Result<()> {
-        // A batch without output has not begun yet. Its cursor must still be committed.
-        cursors.iter().try_for_each(|(sink, _)| self.begin(batch, *sink, positions))?;
-        for (sink, cursor) in cursors {
-            self.sinks[*sink].of_batch(batch, Place::SinkPrepare, |sink| sink.prepare(cursor))?;
-        }
+        self.prepare(batch, cursors, positions)?;
         // Of a committed batch whose changes are saved, a restart computes nothing again.
         if let Some(Saving { saved, limit }) = saving {
             let _ = saved.recv_timeout(limit);

@@ -39,15 +39,15 @@ impl Outputs {
         starts: &[SinkStart],
         is_chosen: impl Fn(usize) -> bool,
     ) -> Result<Vec<Option<Cursor>>> {
-        let epoch = if fence { self.epoch.get() } else { 0 };
-        let starts = starts
-            .iter()
-            .map(|start| SinkStart { epoch, ..start.clone() })
-            .enumerate()
-            .filter(|(sink, _)| is_chosen(*sink))
-            .collect();
+        let starts = self.numbered(fence, starts).filter(|(sink, _)| is_chosen(*sink)).collect();
         let mut found = self.committer.ask(|answer| Order::Cursors { fence, starts, answer })??.into_iter();
         Ok((0..self.sinks.len()).map(|sink| is_chosen(sink).then(|| found.next()?)?).collect())
+    }
+
+    /// Returns the starts as [`Order::Cursors`] takes them.
+    pub(crate) fn numbered(&self, fence: bool, starts: &[SinkStart]) -> impl Iterator<Item = (usize, SinkStart)> {
+        let epoch = if fence { self.epoch.get() } else { 0 };
+        starts.iter().map(move |start| SinkStart { epoch, ..start.clone() }).enumerate()
     }
 
     /// Drops cursors that do not count: those of other deployments in sinks that this one may take over from a

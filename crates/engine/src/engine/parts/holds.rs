@@ -99,6 +99,10 @@ impl Holds {
         self.tables.iter().filter(|(table, _)| table.is_joined_by_time).map(complete).collect()
     }
 
+    pub(crate) fn feeds_table(&self, source: usize) -> bool {
+        self.tables.iter().any(|(table, _)| table.of_rows.contains(&source))
+    }
+
     pub(crate) fn is_held(&self, source: usize) -> bool {
         self.awaited_by(source).any(|(_, progress)| progress.waits_ms.is_some())
     }

@@ -1,18 +1,21 @@
 //! The inputs of a context: its sources with their positions, and the part of planning that concerns them.
 
 mod align;
+mod limits;
 mod seek;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::committer::AtWork;
 use super::holds::{Budgets, Holds, Moment};
 use super::mailbox::{Mailbox, Message};
 use super::observe::Observer;
+use crate::engine::base::capacity::Capacity;
 use crate::engine::base::manifest::{Manifest, SourceState};
 use crate::engine::base::missed::{Extent, Missed};
-use crate::engine::base::pace::{LEAST_RECORDS, Pace};
+use crate::engine::base::pace::{PROVEN_RECORDS, Pace};
 use crate::engine::base::plan_rules;
 use crate::engine::base::plans::Plans;
 use crate::engine::base::settings::Settings;
@@ -24,7 +27,7 @@ use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, SourcePlan, Unplann
 use millpond_connector::rules::Rules;
 use millpond_connector::sink::SourcePositions;
 use millpond_connector::source::{
-    BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, SourceEvents, SourceStart, Use,
+    BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, SourceEvents, SourceStart, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -36,12 +39,17 @@ pub(crate) struct Inputs {
     budgets: Budgets,
     holds: Holds,
     /// Blocks in the log that are in no plan.
-    unplanned: Arc<Unplanned>,
+    pub(crate) unplanned: Arc<Unplanned>,
     /// A plan that could not be completed or logged.
     begun: Option<UnloggedPlan>,
     batch_interval: Duration,
-    missed: Missed,
+    pub(crate) missed: Missed,
     pub(crate) pace: Pace,
+    /// `None` with a manual clock.
+    pub(crate) capacity: Option<Capacity>,
+    /// `backpressure` sets the rate of receivers.
+    has_rates: bool,
+    pub(crate) at_work: AtWork,
     /// How far a source may be ahead of others.
     align_ms: Option<u64>,
     /// The newest plan has no records, so no batch will make room for others.
@@ -70,7 +78,7 @@ pub(crate) struct PlanLimits<'a> {
     pub(crate) state_fits: bool,
     /// Number of planned records that wait to be computed.
     pub(crate) waiting_records: u64,
-    /// During a graceful stop, plans have no limit: additional batches would advance the batch time beyond the clock and
+    /// During a graceful stop, only the capacity limits plans: additional batches would advance the batch time beyond the clock and
     /// age the state.
     pub(crate) is_stopping: bool,
     /// Other tasks compute before the next plan.
@@ -124,6 +132,9 @@ impl Inputs {
             },
             pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max())
                 .with_calls(in_flight, max_open),
+            capacity: Some(Capacity::new(settings.batch_interval, saved_records.min(PROVEN_RECORDS), in_flight)),
+            has_rates: settings.backpressure.is_some(),
+            at_work: AtWork::default(),
             align_ms: settings.align_ms,
             is_idle: false,
             is_full: false,
@@ -150,6 +161,7 @@ impl Inputs {
     pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
         let SourceContext { settings, log, clock, zero, observer, mailbox, follows } = context;
         self.holds.reset();
+        self.announce_capacity();
         let mut by_source: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
         for (block, source) in blocks {
             self.unplanned.add(block);
@@ -200,6 +212,7 @@ impl Inputs {
     /// After an error, the next call completes the same plan.
     pub(crate) fn plan(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<UnloggedPlan> {
         self.budgets.all.iter().for_each(|budget| budget.set_breaks(limits.has_break));
+        self.announce_capacity();
         let batch_ms = self.begun.as_ref().map_or(time, |begun| begun.extent.last).as_ms();
         let moment = Moment { batch_ms, now_ms: until.as_ms(), has_reports: limits.rules > Rules::First };
         self.holds.update(&mut self.sources, moment)?;
@@ -266,11 +279,13 @@ impl Inputs {
             let request =
                 PlanRequest { until_ms, max_records: if is_held { Some(0) } else { request.max_records }, ..request };
             let source = &mut self.sources[number];
-            let mut plan = unchanged.map_or_else(|| source.plan(&request), Ok).map_err(|error| {
-                // The source may have removed records that are now in no plan. Only a restart returns them.
-                let kind = if error.kind() == ErrorKind::Retry { ErrorKind::Restart } else { error.kind() };
-                Error::new(kind, format!("source `{}`, batch {}: {error}", source.name(), extent.last))
-            })?;
+            let mut plan = unchanged
+                .map_or_else(|| self.at_work.during(source.name().clone(), || source.plan(&request)), Ok)
+                .map_err(|error| {
+                    // The source may have removed records that are now in no plan. Only a restart returns them.
+                    let kind = if error.kind() == ErrorKind::Retry { ErrorKind::Restart } else { error.kind() };
+                    Error::new(kind, format!("source `{}`, batch {}: {error}", source.name(), extent.last))
+                })?;
             if is_held && plan.records == 0 {
                 plan.watermark_ms = WITHHELD;
             } else if is_held {
@@ -286,28 +301,6 @@ impl Inputs {
         }
         *tables = self.holds.complete(&mut self.sources, extent.last.as_ms());
         Ok(())
-    }
-
-    /// Returns whether a source waits for a table or for calls. At a stop, its records wait for the next start if it can keep them.
-    fn is_held(&self, source: usize, is_stopping: bool) -> bool {
-        let has_backlog = || backlog_of(&*self.sources[source]) > self.pace.records(0).max(LEAST_RECORDS);
-        let waits = self.holds.is_held(source) || self.is_full || is_stopping && self.has_calls && has_backlog();
-        waits && !(is_stopping && self.sources[source].replay() == Replay::None)
-    }
-
-    /// Returns the sources that the next plan can take records from, with their numbers.
-    fn active(&self, is_stopping: bool) -> impl Iterator<Item = (usize, &dyn AnySource)> {
-        self.sources.iter().map(Box::as_ref).enumerate().filter(move |(number, _)| !self.is_held(*number, is_stopping))
-    }
-
-    fn request(&self, source: usize, time: BatchTime, limits: &PlanLimits<'_>) -> PlanRequest {
-        let backlog =
-            (self.sources[source].replay() == Replay::ByPosition).then(|| self.pace.records(limits.waiting_records));
-        let max_records = match limits.is_stopping {
-            true => None,
-            false => [limits.observer.max_records(source), backlog].into_iter().flatten().min(),
-        };
-        PlanRequest { time, interval: self.batch_interval, max_records, ..PlanRequest::default() }
     }
 
     /// Keeps a plan that the log did not accept.
@@ -339,7 +332,9 @@ impl Inputs {
                 Some(Plan { records: 0, watermark_ms: WITHHELD, .. }) => {
                     source.read(None).map(|empty| Arc::new(Withheld(empty)) as Input)
                 }
-                plan => source.read(plan.filter(|plan| !plan.read.is_empty() || !plan.blocks.is_empty())),
+                plan => self.at_work.during(source.name().clone(), || {
+                    source.read(plan.filter(|plan| !plan.read.is_empty() || !plan.blocks.is_empty()))
+                }),
             };
             let at = || format!("source `{}`, batch {}", source.name(), plan.last);
             inputs.push(input.map_err(|error| error.context(at()))?);
@@ -468,9 +463,10 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
-    pub(crate) fn chained(self, chain: u64, rules: Rules, edition: &Edition) -> BatchPlan {
+    pub(crate) fn chained(self, chain: u64, rules: Rules, edition: &Edition, lead_ms: Option<u64>) -> BatchPlan {
         let UnloggedPlan { extent, sources, tables } = self;
-        let entry = plan_rules::entry(rules, edition).map(|entry| plan_rules::with_tables(entry, tables));
+        let entry = plan_rules::entry(rules, edition)
+            .map(|entry| plan_rules::with_times(entry, tables, lead_ms.filter(|_| rules >= Rules::Third)));
         let sources = sources.into_values().chain(entry).collect();
         let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
         plan.chain = plan.chain_from(chain);

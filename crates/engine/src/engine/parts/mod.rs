@@ -8,6 +8,7 @@ pub(crate) mod committer;
 pub(crate) mod cursors;
 pub(crate) mod holds;
 pub(crate) mod inputs;
+pub(crate) mod lookout;
 pub(crate) mod mailbox;
 pub(crate) mod observe;
 pub(crate) mod orders;

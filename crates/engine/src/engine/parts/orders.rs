@@ -42,6 +42,14 @@ pub(crate) enum Order {
         cursor: Cursor,
         answer: Sender<Result<()>>,
     },
+    /// Write and prepare a batch, and abort it, to see whether the sinks take it. No batch is open.
+    Rehearse {
+        cursors: Vec<(usize, Cursor)>,
+        /// Each after its sink and its batch time.
+        output: Vec<(usize, BatchTime, Records)>,
+        positions: Vec<SourcePositions>,
+        answer: Sender<Result<()>>,
+    },
     /// Abort open batches. After a failure, all orders before this one are ignored.
     Abort {
         done: Sender<()>,

@@ -36,7 +36,7 @@ pub(crate) struct Outputs {
 pub(crate) struct SinkInfo {
     pub(crate) name: Arc<str>,
     pub(crate) description: String,
-    guarantee: Guarantee,
+    pub(crate) guarantee: Guarantee,
     /// Its cursor at the last recovery.
     pub(crate) cursor: Option<Cursor>,
     /// This process has fenced it. A follower has not, and sends it nothing.

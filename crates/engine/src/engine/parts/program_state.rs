@@ -190,6 +190,11 @@ impl ProgramState {
         self.computer.send(Compute::Read(reading));
     }
 
+    /// Returns whether readers see the state of a served operator.
+    pub(crate) fn is_served(&self) -> bool {
+        self.shown.is_some()
+    }
+
     /// Shows the state after a batch to readers of served operators.
     pub(crate) fn show(&mut self, batch: BatchTime) {
         if let (Some(viewer), Some(store), true) = (&self.viewer, &self.store, self.shown < Some(batch)) {

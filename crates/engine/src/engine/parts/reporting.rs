@@ -72,6 +72,9 @@ impl Reporting {
     ) {
         self.status.update(|shown| {
             shown.active_ms = now_ms;
+            if machine.outage_failures() == 0 && shown.away.take().is_some() {
+                shown.stuck = None;
+            }
             shown.progress.missed_batches = missed_batches;
             shown.progress.snapshot = machine.snapshot;
             shown.progress.committed = machine.committed;
@@ -114,6 +117,12 @@ impl Reporting {
             keep(&mut shown.batch_us, took);
             shown.postponed.take_if(|(postponed, _)| *postponed <= batch);
         });
+    }
+
+    /// Reports what is away. An outage keeps its beginning and its first words, because later errors often follow from it.
+    pub(crate) fn away(&self, error: &Error, now_ms: u64) {
+        let what = || without_record(&error.to_string()).lines().take(1).collect();
+        self.status.update(|shown| _ = shown.away.get_or_insert_with(|| (what(), now_ms)));
     }
 
     /// Reports that a function or a decoder has said "later".
@@ -164,11 +173,16 @@ impl Reporting {
 
     /// Reports a recovery inside the process that began at `start_ms`.
     pub(crate) fn recovered(&mut self, committed: BatchTime, start_ms: u64, replayed_batches: u64, now_ms: u64) {
-        let reason = self.failure.as_ref().map(Error::to_string).unwrap_or_default();
+        let reason = self.failure.as_ref().map_or("a graceful stop had no time for its batch".into(), Error::to_string);
         let took_ms = now_ms.saturating_sub(start_ms);
         self.status.update(|shown| shown.progress.recoveries += 1);
         let why = without_record(&reason);
-        self.remember(Entry { at_ms: start_ms, took_ms, recovered: true, replayed_batches, why });
+        // An outage is one entry, however often it is tried.
+        let away_since_ms = self.status.read().away.as_ref().map(|(_, since_ms)| *since_ms);
+        let newest = self.history.entries().first().filter(|newest| newest.recovered);
+        if away_since_ms.zip(newest).is_none_or(|(since_ms, newest)| newest.at_ms < since_ms) {
+            self.remember(Entry { at_ms: start_ms, took_ms, recovered: true, replayed_batches, why });
+        }
         let took = Duration::from_millis(took_ms);
         self.observer.recovered(committed, RecoveryInfo { start_ms, took, replayed_batches, reason }, now_ms);
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::committer::AtWork;
 use super::samples::Behind;
 use crate::engine::stored::history::Entry;
+use crate::exec::Watch;
 use crate::fork::ForkMutex;
 use crate::listen::CheckpointInfo;
 use crate::metrics::OperatorState;
@@ -74,6 +75,8 @@ pub(crate) struct StatusSnapshot {
     pub(crate) waits_for: String,
     /// What keeps the driver from going on, and since when: a full disk.
     pub(crate) stuck: Option<(String, u64)>,
+    /// The server or the space on a disk that is away, and since when.
+    pub(crate) away: Option<(String, u64)>,
     /// The batch that has to be computed later, what has said so, and since when.
     pub(crate) postponed: Option<(BatchTime, (String, u64))>,
     /// The operators whose calls fail, and since when.
@@ -96,6 +99,14 @@ pub(crate) struct StatusSnapshot {
     pub(crate) passed_over: Vec<(Arc<str>, PassedOver)>,
     /// The sink that is at work.
     pub(crate) sink_at_work: AtWork,
+    pub(crate) source_at_work: AtWork,
+    pub(crate) watch: Arc<Watch>,
+    /// The time from which a batch or a call of a connector is overdue.
+    pub(crate) overdue: Duration,
+    /// Batch time, which all times here have, minus that of the context's clock.
+    pub(crate) offset_ms: i64,
+    /// How far batch time is ahead of the real time, if that is worth a warning.
+    pub(crate) lead_ms: Option<u64>,
     /// Durations of batches and checkpoints since the start, in µs, for benchmarks.
     pub(crate) batch_us: Vec<u64>,
     pub(crate) checkpoint_us: Vec<u64>,
@@ -145,6 +156,12 @@ impl Default for StatusSnapshot {
             behind: Vec::new(),
             passed_over: Vec::new(),
             sink_at_work: AtWork::default(),
+            source_at_work: AtWork::default(),
+            away: None,
+            watch: Arc::default(),
+            overdue: Duration::MAX,
+            offset_ms: 0,
+            lead_ms: None,
             batch_us: Vec::new(),
             checkpoint_us: Vec::new(),
         }
@@ -216,16 +233,6 @@ impl StatusSnapshot {
             self.checkpoints.pop_front();
         }
         self.checkpoints.push_back(checkpoint);
-    }
-
-    /// Returns whether the driver has done nothing for a long time, and nothing is known that it waits for.
-    pub(crate) fn is_hung(&self, now_ms: u64, limit_ms: u64) -> bool {
-        let is_silent = now_ms.saturating_sub(self.active_ms) > limit_ms;
-        is_silent
-            && self.state == ContextState::Active
-            && self.stuck.is_none()
-            && self.outages.is_empty()
-            && self.sink_at_work.now().is_none()
     }
 
     /// Returns the error that stopped the context.

@@ -15,7 +15,7 @@ use crate::engine::base::actor::Runtime;
 use crate::engine::base::aside::on_threads;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::Directory;
-use crate::exec::{Accumulator, Executor, Pool, Reported, Trial, accumulator};
+use crate::exec::{Accumulator, Executor, Pool, Reported, TaskReports, Trial, accumulator};
 use crate::listen::{Bus, Event, OutputOperationInfo};
 use crate::metrics::{Metrics, OperatorState};
 use crate::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
@@ -68,7 +68,7 @@ pub(crate) struct Job {
 #[derive(Clone, Copy)]
 pub(crate) struct ListenerClock {
     /// Offset that the driver adds to the clock.
-    pub(crate) clock_offset_ms: u64,
+    pub(crate) clock_offset_ms: i64,
 }
 
 /// Reports from the compute thread.
@@ -139,6 +139,7 @@ impl BatchRunner {
         let mut executor = Executor::new(pool, settings.task_attempts);
         executor.has_accumulators = !parts.accumulators.is_empty();
         executor.speculation = settings.speculation;
+        executor.reports = Arc::new(TaskReports::watched_by(parts.outside.signals.watch.clone()));
         Ok(BatchRunner {
             before_outputs: std::mem::take(&mut parts.before_outputs),
             outputs: std::mem::take(&mut parts.outputs),
@@ -201,11 +202,13 @@ impl BatchRunner {
             self.executor.reports.begin(rules, doubts);
             caught(|| self.compute(times, inputs, empty, &outputs, listener_clock))
         };
-        let ((outcome, raised), outside_tasks) = rules.apply(|| doubts.watch(compute));
+        let ((outcome, raised), outside_tasks) =
+            self.executor.reports.watch.during(times.last, || rules.apply(|| doubts.watch(compute)));
         self.executor.reports.not_kept(not_kept.or(outside_tasks));
         store.computed(times.last.as_ms());
         let mut reported = self.executor.reports.take();
         reported.raised = raised;
+        reported.output_bytes = outputs.targets.iter().map(|target| target.largest_bytes()).max().unwrap_or(0);
         self.metrics.tasks(reported.retries, reported.second_attempts);
         match outcome {
             Ok(()) => Computed::Batch {
@@ -301,11 +304,13 @@ impl BatchRunner {
         let run = BatchRun::new(Arc::new(env), inputs, is_missed);
         let run_all = |parts: &[Box<dyn Output>]| {
             parts.iter().try_for_each(|part| {
+                self.executor.reports.watch.enter(part.name())?;
                 caught(|| part.run(&run, outputs)).map_err(|error| error.context(format!("operator `{}`", part.name())))
             })
         };
         run_all(&self.before_outputs)?;
         self.outputs.iter().enumerate().try_for_each(|(number, output)| {
+            self.executor.reports.watch.enter(output.name())?;
             let span = tracing::info_span!("output", name = output.name());
             let _entered = span.enter();
             let operation = listener_clock.map(|(listener_clock, batch)| {
@@ -328,7 +333,7 @@ impl BatchRunner {
     }
 
     fn now_ms(&self, listener_clock: ListenerClock) -> u64 {
-        self.clock.now_ms() + listener_clock.clock_offset_ms
+        self.clock.now_ms().saturating_add_signed(listener_clock.clock_offset_ms)
     }
 }
 

@@ -98,6 +98,7 @@ impl Directory {
             retained_snapshots: settings.retained_checkpoints,
             backend: settings.state_backend,
             defer_compaction: true,
+            open_files_limit: open_files_limit(storage.map_or(1, |storage| storage.task.count)),
             ..StoreOptions::default()
         };
         let mut directory =
@@ -406,6 +407,12 @@ fn look_for_strangers(path: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns how many table files a database may keep open. All tasks together get a quarter of the process's descriptors.
+fn open_files_limit(tasks: u32) -> i32 {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+    (limit / 4 / u64::from(tasks)).clamp(64, 1000) as i32
 }
 
 #[cfg(test)]

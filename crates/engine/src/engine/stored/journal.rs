@@ -10,7 +10,7 @@ use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
 use crate::engine::base::plan_rules;
-use crate::engine::base::plans::{LogState, Logged, Plans};
+use crate::engine::base::plans::{LogState, Logged, Plans, withdrawal};
 use crate::engine::base::routes::{self, Routes};
 use crate::engine::base::rules::{self, Stored};
 use crate::engine::base::settings::Settings;
@@ -78,6 +78,7 @@ impl Journal {
     ) -> Result<(Journal, Found)> {
         let mut state = LogState::default();
         log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
+        state.check_end()?;
         fail::fail_point!("recovery-log-read");
         rules::check_plans(&directory, &manifest, state.plans.iter())?;
         state.plans.iter().try_for_each(|plan| plan_rules::of(plan).map(drop))?;
@@ -171,7 +172,7 @@ impl Journal {
         &mut self,
         plan: &BatchPlan,
         runtime: &Runtime,
-        limit: Duration,
+        limit: Option<Duration>,
         waits: &dyn Fn(&Error),
     ) -> Result<Logged> {
         if !self.awaits_syncs() {
@@ -195,12 +196,27 @@ impl Journal {
         self.plans.push(plan, logged);
     }
 
+    /// Returns P.
+    pub(crate) fn planned(&self) -> BatchTime {
+        self.plans.iter().last().map_or(self.manifest.batch, |plan| plan.last)
+    }
+
+    /// Voids the plans after a batch durably, and returns them.
+    pub(crate) fn withdraw(&mut self, after: BatchTime) -> Result<Vec<BatchPlan>> {
+        if after < self.planned() {
+            self.log.append(&withdrawal(after))?;
+        }
+        let withdrawn = self.plans.withdraw(after);
+        (self.chain, self.whole_plan) = (self.chain_at(self.planned(), self.manifest.plans), None);
+        Ok(withdrawn)
+    }
+
     /// Adds a plan that another process has committed. Returns false if it is known.
     ///
     /// # Errors
     /// Fails if plans before it are missing.
     pub(crate) fn adopt(&mut self, plan: &BatchPlan) -> Result<bool> {
-        if plan.last <= self.plans.iter().last().map_or(self.manifest.batch, |newest| newest.last) {
+        if plan.last <= self.planned() {
             return Ok(false);
         }
         if plan.chain != plan.chain_from(self.chain) {
@@ -291,10 +307,10 @@ pub(crate) fn append_all(log: &dyn BatchLog, mut entries: Vec<LogEntry>) -> Resu
 }
 
 /// Waits for space on a full disk, up to a limit. Nothing is lost, and appends work again once there is space
-/// (H20).
+/// (H20). Without a limit, the state machine takes over the wait after a second.
 pub(crate) fn when_there_is_room<T>(
     runtime: &Runtime,
-    limit: Duration,
+    limit: Option<Duration>,
     waits: &dyn Fn(&Error),
     mut append: impl FnMut() -> Result<T>,
 ) -> Result<T> {
@@ -303,7 +319,10 @@ pub(crate) fn when_there_is_room<T>(
     loop {
         match append() {
             Err(error) if error.kind() == ErrorKind::Retry => {
-                if runtime.now() - since >= limit {
+                if limit.is_none() && runtime.now() - since >= 5 * FULL_DISK_RETRY {
+                    return Err(error.context("the log"));
+                }
+                if limit.is_some_and(|limit| runtime.now() - since >= limit) {
                     // The sources have removed records that are now in no plan. Only a restart returns them.
                     return Err(Error::new(ErrorKind::Restart, error.to_string()));
                 }

@@ -41,6 +41,7 @@ impl Local {
         let mut state = LogState::default();
         log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
         log.close()?;
+        state.check_end()?;
         check_plans(&path.display().to_string(), &manifest, state.plans.iter())?;
         let planned = state.plans.iter().last().map_or(manifest.batch, |plan| plan.last);
         Ok(Some(Local { runs: manifest.runs.iter().copied().chain(state.runs).collect(), planned, manifest }))

@@ -14,6 +14,7 @@ use crate::exec::blame::for_key;
 use crate::exec::{Effect, Task};
 use crate::rdd::{Key, Value};
 use crate::stream::collections::{Collection, Lock};
+use crate::stream::outside::json;
 use crate::stream::state::{Part, Timeline};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
@@ -80,6 +81,7 @@ where
     F: Fn(u64, &K, V, &mut C) -> I + Send + Sync + 'static,
 {
     const KIND: &'static str = "event_time_collection";
+    const SCREENS: bool = true;
     /// The records that wait for the watermark, and when the first entry expires.
     type State = (Vec<(u64, V)>, Option<u64>);
     type Output = I::Item;
@@ -124,10 +126,13 @@ where
         let locked = call.locked.as_deref_mut().and_then(|locked| (locked as &mut dyn Any).downcast_mut());
         let Open::<C>(collection) = locked.expect("the task has locked the collections");
         collection.pages().select(key);
-        let key: K = codec::decode(key)?;
+        let (encoded, key) = (key, codec::decode::<K>(key)?);
         Timeline::new(records, &mut call.first).drain(
             |(time_ms, _)| *time_ms < watermark_ms,
             |(time_ms, value)| {
+                if !call.due.admits("a record", encoded, time_ms, &|| json(&value)) {
+                    return;
+                }
                 collection.expire(time_ms);
                 let made = for_key(&key, || (self.f)(time_ms, &key, value, collection));
                 call.out.extend(made.into_iter().map(|one| (time_ms, one)));

@@ -254,6 +254,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 known.entered.take_until(until_ms);
                 call.select(key);
                 self.rules.complete(&mut known.state, key, until_ms, call)?;
+                if !R::SCREENS && call.due.screens() {
+                    call.out.retain(|(time_ms, _)| call.due.admits("a result", key, *time_ms, &|| None));
+                }
                 if let Some(due_ms) = self.next_entry_ms(of_key) {
                     agenda.enter(due_ms, key);
                 }
@@ -316,6 +319,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             second: self.pages.1.get().and_then(|table| table.lock(partition, task.batch).ok()),
             locked: self.rules.lock(partition, task)?,
             out: Vec::new(),
+            due: self.batch.due.begin(env, partition)?,
         };
         // Before any new entry, which can be in the same bucket but later than the watermark.
         self.take_due(&mut state, &mut ends, &mut agenda)?;

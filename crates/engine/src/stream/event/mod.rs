@@ -312,6 +312,15 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.apply(|records| records.try_map_chunks(move |timed| super::keyed::map_seconds(timed, &f)))
     }
 
+    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
+    #[doc(hidden)]
+    pub fn try_map_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
+        self,
+        f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
+    ) -> EventStream<'g, U> {
+        self.apply(|records| records.try_map_value_pieces(f))
+    }
+
     /// Like [`map`](EventStream::map), with the time of the record in milliseconds.
     ///
     /// ```

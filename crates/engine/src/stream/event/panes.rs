@@ -125,6 +125,12 @@ impl<A> Panes<A> {
         self.panes.first().map(|(pane_ms, _)| shape.first_after(*pane_ms).max(self.open_ms))
     }
 
+    /// Takes the place of [`fold`](Self::fold) for a window that gets no value.
+    pub(super) fn pass_over(&mut self) -> Option<A> {
+        self.folds = None;
+        None
+    }
+
     /// Drops the panes that no window after this one has.
     pub(super) fn close(&mut self, shape: Shape, window_ms: u64) {
         self.open_ms = window_ms.saturating_add(shape.slide_ms);

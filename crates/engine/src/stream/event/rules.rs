@@ -7,6 +7,7 @@ use millpond_connector::error::Result;
 use crate::exec::Task;
 use crate::rdd::Value;
 use crate::stream::BatchRun;
+use crate::stream::outside::Due;
 use crate::stream::state::{Item, Overflow, Pages, Part};
 
 /// Results with their times.
@@ -30,6 +31,8 @@ pub(super) trait Locked: Any {
 pub(super) trait Rules<V>: Send + Sync + 'static {
     /// The kind of operator, in checkpoints.
     const KIND: &'static str;
+    /// Whether [`complete`](Self::complete) asks [`Call::due`] before it calls a function. Otherwise its results are screened.
+    const SCREENS: bool = false;
     type State: Value + Default;
     type Output: Send + 'static;
     /// The items of up to two timelines in the state. An unused one has `u64`.
@@ -106,6 +109,7 @@ pub(super) struct Call<A: Item, B: Item, U> {
     pub(super) second: Overflow<B>,
     pub(super) locked: Option<Box<dyn Locked>>,
     pub(super) out: Made<U>,
+    pub(super) due: Due,
 }
 
 pub(super) type CallOf<R, V> = Call<<R as Rules<V>>::First, <R as Rules<V>>::Second, <R as Rules<V>>::Output>;

@@ -7,6 +7,7 @@ use millpond_connector::error::Result;
 use super::rules::{CallOf, Rules};
 use super::window::Window;
 use crate::rdd::Value;
+use crate::stream::outside::json;
 use crate::stream::state::{Part, Timeline};
 
 /// The open sessions of a key, ascending: the times of their first and last records, and their values.
@@ -34,6 +35,7 @@ where
     Merge: Fn(A, A) -> A + Send + Sync + 'static,
 {
     const KIND: &'static str = "event_time_session";
+    const SCREENS: bool = true;
     type State = Open<A>;
     type Output = (Window, A);
     type First = (u64, u64, A);
@@ -81,11 +83,13 @@ where
         state.first().map(|(_, last_ms, _)| last_ms.saturating_add(self.gap_ms))
     }
 
-    fn complete(&self, state: &mut Open<A>, _: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
+    fn complete(&self, state: &mut Open<A>, key: &[u8], watermark_ms: u64, call: &mut CallOf<Self, V>) -> Result<()> {
         let is_over = |(_, last_ms, _): &(u64, u64, A)| last_ms.saturating_add(self.gap_ms) <= watermark_ms;
         Timeline::new(state, &mut call.first).drain(is_over, |(start_ms, last_ms, value)| {
             let end_ms = last_ms.saturating_add(self.gap_ms);
-            call.out.push((end_ms - 1, (Window { start_ms, end_ms }, value)));
+            if call.due.admits("a session that ends", key, end_ms, &|| json(&value)) {
+                call.out.push((end_ms - 1, (Window { start_ms, end_ms }, value)));
+            }
         });
         Ok(())
     }

@@ -17,6 +17,7 @@ use super::watermarks::ms;
 use super::wiring::Combine;
 use super::{EventStream, combine};
 use crate::rdd::{Key, Value};
+use crate::stream::outside::json;
 use crate::stream::state::Part;
 
 /// A stretch of event time, in ms since the Unix epoch.
@@ -219,6 +220,7 @@ where
     Merge: Fn(A, A) -> A + Send + Sync + 'static,
 {
     const KIND: &'static str = "event_time_window";
+    const SCREENS: bool = true;
     type State = Panes<A>;
     type Output = (Window, A);
     type First = u64;
@@ -251,7 +253,9 @@ where
             if end_ms > watermark_ms {
                 break;
             }
-            let value = state.fold(self.shape, start_ms, seed, &self.merge);
+            let is_admitted = call.due.admits("a window that ends", key, end_ms, &|| json(state));
+            let value =
+                if is_admitted { state.fold(self.shape, start_ms, seed, &self.merge) } else { state.pass_over() };
             call.out.extend(value.map(|value| (end_ms - 1, (Window { start_ms, end_ms }, value))));
             state.close(self.shape, start_ms);
         }

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use crate::exec::blame::for_key;
+use crate::stream::outside::json;
 use millpond_connector::codec;
 use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
@@ -128,6 +129,7 @@ where
     F: Fn(u64, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
 {
     const KIND: &'static str = "event_time_map_with_state";
+    const SCREENS: bool = true;
     type State = Pending<S, V>;
     type Output = U;
     type First = (u64, V);
@@ -172,13 +174,17 @@ where
         watermark_ms: u64,
         call: &mut CallOf<Self, V>,
     ) -> Result<()> {
-        let key: K = codec::decode(key)?;
+        let (encoded, key) = (key, codec::decode::<K>(key)?);
         let mut calls =
             Calls { records: VecDeque::new(), timers_ms: Timeline::new(&mut of_key.timers_ms, &mut call.second) };
         // Another record may still have the time of the watermark, but none an earlier one.
         Timeline::new(&mut of_key.records, &mut call.first)
             .drain(|(at_ms, _)| *at_ms < watermark_ms, |record| calls.records.push_back(record));
         while let Some((at_ms, record)) = calls.next(watermark_ms) {
+            let shown = || record.as_ref().map_or_else(|| json(&of_key.state), json);
+            if !call.due.admits(if record.is_some() { "a record" } else { "a timer" }, encoded, at_ms, &shown) {
+                continue;
+            }
             let (is_record, mut state) = (record.is_some(), State::owning(of_key.state.take()));
             state.timer_ms = (!is_record).then_some(at_ms);
             let made = for_key(&key, || (self.f)(at_ms, &key, record, &mut state));

@@ -17,8 +17,9 @@ use std::time::Duration;
 use millpond_state::{PartitionGuard, Slot};
 
 use super::DStream;
+use super::outside::Due;
 use super::state::{Held, KeyedBatch, KeyedState, StagedState};
-use crate::exec::{Stage, Task};
+use crate::exec::{Stage, Task, Watch};
 use crate::rdd::{Compute, Key, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
@@ -186,6 +187,9 @@ where
         }
         let (once, buckets) = self.batch.begin(partition, task)?;
         let mut output = Output::new(out, task, &self.batch.label);
+        if self.timers_ms.is_none() {
+            output.due = self.batch.due.begin(&self.batch.env, partition)?;
+        }
         match (&self.batch.opened.held, &self.batch.opened.timers) {
             (Held::Plain(operator), Some(timers)) => {
                 let state = operator.partition(partition);
@@ -226,6 +230,8 @@ where
 /// Collects the function's return values and forwards them in chunks.
 pub(super) struct Output<'a, 'b, U> {
     made: Vec<U>,
+    due: Due,
+    watch: &'a Watch,
     out: &'a mut Out<'b, U>,
     task: &'a Task,
     label: &'a Arc<str>,
@@ -233,11 +239,12 @@ pub(super) struct Output<'a, 'b, U> {
 
 impl<'a, 'b, U> Output<'a, 'b, U> {
     pub(super) fn new(out: &'a mut Out<'b, U>, task: &'a Task, label: &'a Arc<str>) -> Self {
-        Output { made: Vec::new(), out, task, label }
+        Output { made: Vec::new(), due: Due::default(), watch: task.watch(), out, task, label }
     }
 
     #[inline]
     pub(super) fn add(&mut self, made: Option<U>) -> Result<()> {
+        self.watch.go_on()?;
         self.made.extend(made);
         if self.made.len() >= chunk_len::<U>() { self.pass_on() } else { Ok(()) }
     }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use crate::exec::blame::for_key;
+use crate::stream::outside::json;
 use millpond_connector::codec;
 use millpond_state::{PartitionGuard, Slot};
 
@@ -211,6 +212,9 @@ where
 
     /// Calls the function once for a key that has timed out.
     fn time_out(&self, key: &[u8], state: &S, output: &mut Output<'_, '_, U>) -> Result<()> {
+        if !output.due.admits("a timeout", key, self.batch.env.batch.as_ms(), &|| json(state)) {
+            return Ok(());
+        }
         let key: K = codec::decode(key)?;
         let mut of_key = State::timing_out(state);
         let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key));

@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::exec::blame::for_key;
+use crate::stream::outside::json;
 use millpond_connector::codec;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot, hash};
 use smallvec::SmallVec;
@@ -48,6 +51,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 }
 
+/// Maximum time between two looks at a timer that waits for the clock, which may be set right meanwhile.
+const HELD_MS: u64 = 60_000;
+
 type Encoded = SmallVec<[u8; 16]>;
 
 /// The timers of a partition during a batch.
@@ -63,6 +69,8 @@ struct Timers {
     is_new: bool,
     now_ms: u64,
     bucket_ms: u64,
+    /// While batch time is ahead, the times that earlier batches have passed and the clock has not. Their timers wait for the clock.
+    held: Range<u64>,
 }
 
 impl Timers {
@@ -109,7 +117,13 @@ impl Timers {
                 (TimerChange::Set(at_ms), Err(place)) => {
                     timers.insert(place, at_ms);
                     // A timer that sets itself again would otherwise run for ever.
-                    if at_ms <= self.now_ms && fired_ms.is_none_or(|fired_ms| at_ms > fired_ms) {
+                    if self.held.contains(&at_ms) {
+                        Doubts::here().note(
+                            Doubt::TIMER_BEHIND_BATCHES,
+                            1,
+                            "batch time is ahead of the clock and of a new timer, which waits for the clock",
+                        );
+                    } else if at_ms <= self.now_ms && fired_ms.is_none_or(|fired_ms| at_ms > fired_ms) {
                         self.due.entry((at_ms, key.clone())).or_default();
                     }
                 }
@@ -136,18 +150,28 @@ impl Timers {
         }
     }
 
+    /// Returns when to look at a key again, if its first timer waits for the clock.
+    fn held_until_ms(&mut self, slot: Slot) -> Option<u64> {
+        let first_ms = *self.rows.get(slot)?.at_ms.first().filter(|at_ms| self.held.contains(at_ms))?;
+        // Batch time runs slower than the clock.
+        let (look_ms, end_ms) = (self.now_ms + HELD_MS.min((first_ms - self.held.start) / 2), self.held.end);
+        Some(self.of(slot).0.next(end_ms).map_or(look_ms, |later_ms| look_ms.min(*later_ms)))
+    }
+
     /// Gives every changed key an entry for its next timer, and removes keys without timers and entry.
     fn enter(mut self) -> Result<(PartitionGuard<TimerRow>, Entries)> {
         let touched = std::mem::take(&mut self.touched);
         let slots = look_up_encoded(&mut self.rows, touched.iter().map(Encoded::as_slice))?;
         let mut entries = Entries::default();
         for (key, slot) in touched.into_iter().zip(slots) {
+            let held_until_ms = self.held_until_ms(slot);
             let Some(mut row) = self.rows.take(slot) else { continue };
             if self.is_new {
                 row.entered = Entered::default();
             }
             // A deadline is the last moment at which nothing is due. What has been left is for the next batch.
-            let deadline_ms = row.at_ms.first().map(|next_ms| next_ms.saturating_sub(1).max(self.now_ms));
+            let deadline_ms =
+                held_until_ms.or(row.at_ms.first().copied()).map(|next_ms| next_ms.saturating_sub(1).max(self.now_ms));
             if let Some(deadline_ms) = deadline_ms.filter(|deadline_ms| row.entered.add(*deadline_ms)) {
                 entries.add(deadline_ms / self.bucket_ms, deadline_ms, &key);
             }
@@ -197,7 +221,10 @@ where
         let bucket_ms = begun.bucket_ms;
         let (due, touched) = (BTreeMap::new(), BTreeSet::new());
         let pages = self.batch.keyed.timer_pages.lock(partition, self.batch.env.batch).ok();
-        let mut timers = Timers { rows, pages, due, touched, is_new, now_ms, bucket_ms };
+        let lead_ms = self.batch.due.outside.occasion().lead_ms.filter(|_| self.timers_ms.is_none());
+        let held =
+            lead_ms.map_or(0..0, |lead_ms| now_ms.saturating_sub(lead_ms) + 1..now_ms.saturating_sub(self.slide_ms));
+        let mut timers = Timers { rows, pages, due, touched, is_new, now_ms, bucket_ms, held };
         if is_new {
             times.forget_others(begun.generation)?;
             timers.take_all()?;
@@ -238,6 +265,12 @@ where
             let Some(((at_ms, encoded), until_ms)) = timers.due.pop_first() else { break };
             let row = timers.rows.slot(hash::key_hash(&encoded), &encoded);
             timers.rows.load_misses()?;
+            if timers.held.contains(&at_ms) {
+                timers.of(row).1.take_until(until_ms);
+                timers.touched.insert(encoded.clone());
+                timers.follow(row, timers.held.end - 1, encoded);
+                continue;
+            }
             // It was cancelled, or the state was removed.
             if timers.rows.get(row).is_none() || !timers.of(row).0.cancel(at_ms) {
                 continue;
@@ -247,7 +280,10 @@ where
             state.load_misses()?;
             let key: K = codec::decode(&encoded)?;
             let mut of_key = State { timer_ms: Some(at_ms), ..State::at(state, slot) };
-            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key));
+            let is_admitted = output.due.admits("a timer", &encoded, at_ms, &|| json(&of_key.get()));
+            let made = is_admitted
+                .then(|| for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key)))
+                .flatten();
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;
             timers.apply(row, &timer_changes, Some(at_ms), is_removed);

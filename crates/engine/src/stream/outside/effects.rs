@@ -7,16 +7,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::codec::{self, Codec, Shaped};
 use millpond_connector::error::{BoxError, Error, Result};
+use millpond_connector::source::MalformedRecord;
 use millpond_connector::time::BatchTime;
 use millpond_state::{PartitionGuard, hash};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{AfterCommit, Outside, each_batch};
+use super::{AfterCommit, DueCalls, Outside, each_batch, json};
 use crate::answers::Kind;
-use crate::calls::{Call, CallFailed, Calls, Job, Request, Sender, changed_type, decode_result, jobs};
-use crate::rdd::{Key, Rdd, RddEnv, Value};
+use crate::calls::{Call, CallFailed, Calls, Job, Request, Sender, changed_type, decode_result, encode_failure, jobs};
+use crate::rdd::{Key, Rdd, RddEnv, Skipped, Value};
 use crate::stream::graph::ANY_SLIDE;
 use crate::stream::state::KeyedState;
 use crate::stream::{DStream, Readable};
@@ -67,8 +68,11 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         let outbox = Arc::new(Outbox { calls, state: Mutex::default() });
         graph.with_parts(|parts| parts.after_commit.push(outbox.clone()));
         let (job, outside) = (Box::new(jobs(call)), graph.outside());
+        let (due, ids_made) = (DueCalls::new::<K>(&graph, &name), AtomicU64::new(0));
         let effects =
-            Effects { name: name.clone(), keyed: keyed.clone(), outbox, outside, job, ids_made: AtomicU64::new(0) };
+            Arc::new(Effects { name: name.clone(), keyed: keyed.clone(), outbox, outside, job, ids_made, due });
+        let obedient = effects.clone();
+        graph.obey(&name, each_batch(&name, move |run| obedient.give_up_as_ordered(&run.env)));
         let (node, memo, upstream) = (self.node(), graph.next_memo(), self.as_upstream().operator(name.clone()));
         let mut stream = DStream::new(graph.clone(), name.clone(), upstream, move |run| {
             run.once(memo, || {
@@ -91,6 +95,7 @@ struct Effects<K, R: Value> {
     outside: Arc<Outside>,
     job: Box<dyn Fn(Call<K, R>) -> Job + Send + Sync>,
     ids_made: AtomicU64,
+    due: DueCalls,
 }
 
 impl<K: Key + Clone, R: Value> Effects<K, R> {
@@ -110,7 +115,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         if is_live {
             self.record_outcomes(env.batch, codec.shape().text())?;
         }
-        let mut outcomes = Vec::new();
+        let (mut outcomes, mut due) = (Vec::new(), self.due.begin(env, 0)?);
         for section in self.outside.recorded(Kind::Outcomes, &self.name, env.batch) {
             let (shape, entries) = read_entries(&section)?;
             for (key, id, result) in entries {
@@ -118,9 +123,16 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                 // Of two outcomes, the first counts.
                 let found = open.as_mut().and_then(|open| open.remove(open.iter().position(|(open, _)| open == id)?));
                 open.take_if(|open| open.is_empty());
-                if let Some((id, request)) = found {
-                    outcomes
-                        .push((Call { id, key: codec::decode(key)?, request }, decode_result(&codec, shape, result)?));
+                let Some((id, request)) = found else { continue };
+                let call = Call { id, key: codec::decode(key)?, request };
+                match decode_result(&codec, shape, result) {
+                    Ok(result) => outcomes.push((call, result)),
+                    Err(error) if !error.is_of_record() => return Err(error),
+                    Err(_) if !due.admits("an answer", key, env.batch.as_ms(), &|| json(&call)) => {}
+                    Err(error) => {
+                        return Err(error
+                            .context(format!("the call that `millpond skip DIR {} {}` gives up", self.name, call.id)));
+                    }
                 }
             }
         }
@@ -148,6 +160,44 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         outbox.open += requests.len();
         outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
         Ok(outcomes)
+    }
+
+    /// Records a failure as the outcome of each call that an order names, before the open calls are sent again.
+    fn give_up_as_ordered(&self, env: &RddEnv) -> Result<()> {
+        let is_live = self.outside.occasion().is_live;
+        if !is_live || self.outbox.lock().sender.is_some() {
+            return Ok(());
+        }
+        for order in self.outside.take_orders(&self.name)? {
+            let (id, failure) = (&order.origins[0], encode_failure(0, format!("given up by order {}", order.order))?);
+            for partition in 0..env.partitions {
+                self.keyed.opened()?.plain(&self.name)?.partition(partition).visit_all(|row| {
+                    let Some((_, request)) = row.get().into_iter().flatten().find(|(open, _)| open == id) else {
+                        return Ok(());
+                    };
+                    self.outside.record(
+                        Kind::Outcomes,
+                        &self.name,
+                        env.batch,
+                        write_entries("", &[(row.key(), id, &failure)]),
+                    )?;
+                    let shown = [json(&codec::decode::<K>(row.key())?), json(request)];
+                    let [key, value] = if env.executor.reports.hides(&self.name) { [None, None] } else { shown };
+                    let origin = format!("operator `{}`, call {id}", self.name);
+                    let record = MalformedRecord { origin, reason: String::new(), key, value, headers: Vec::new() };
+                    self.outside.skip(
+                        &order,
+                        Skipped {
+                            strand: (format!("{}/calls", self.name), env.batch, 0),
+                            index: 0,
+                            record,
+                            order: None,
+                        },
+                    )
+                })?;
+            }
+        }
+        Ok(())
     }
 
     fn request(&self, key: &[u8], call: Call<K, R>) -> Request {

@@ -15,9 +15,9 @@ use crate::stream::{BatchRun, DStream, Graph, State, Upstream};
 impl<'g> Graph<'g> {
     /// Returns the input records that make a batch fail, and lets the batch go on without them. Without this call, the context stops.
     ///
-    /// It covers a panic or an error of a decoder, a function or an encoder in the record's own batch, except one of the kind `Retry`.
-    /// Each record comes
-    /// exactly once, with its origin and the error, and changes no state. Records that `millpond skip` leaves out come here too.
+    /// It covers a panic or an error of a decoder, a function or an encoder, except one of the kind `Retry`, and a record that a
+    /// transactional sink refuses before its commit. Each record comes exactly once, with its origin and the error, and changes no state.
+    /// A timer, a timeout or a window that fails comes here in the same way, and so does all that an order leaves out.
     ///
     /// To find a record, the engine computes its batch about twenty more times. The context still stops if more than `at_most` records of
     /// a batch fail. For frequent failures, use [`split_malformed`](DStream::split_malformed) and [`split_errors`](DStream::split_errors).
@@ -105,9 +105,8 @@ fn or_fail<T>(result: Result<T, BoxError>) -> T {
 impl Outside {
     /// Returns what to leave out of a source or a shuffle, if anything.
     pub(in crate::stream) fn screen(&self, part: &str, time: BatchTime) -> Result<Option<Screen>> {
-        let occasion = self.occasion();
-        let (mut skipped, probe) = (Skipped::all_in(&occasion.answers)?, occasion.probe.clone());
-        skipped.retain(|skipped| skipped.strand.0 == part);
+        let (skipped, occasion) = (self.skipped(part)?, self.occasion());
+        let probe = occasion.probe.clone().filter(|_| occasion.probed.is_none());
         let has_dead_letters = self.dead_letters.get().is_some();
         Ok((probe.is_some() || !skipped.is_empty()).then(|| Screen {
             part: part.into(),
@@ -120,15 +119,13 @@ impl Outside {
 
     /// Skips the records of a source that orders name. `read` passes over its records, of which none is decoded.
     fn skip_as_ordered(&self, source: &str, read: &dyn Fn() -> Result<u64>) -> Result<()> {
-        let orders = Vec::from_iter(self.occasion().to_skip.extract_if(.., |order| order.source == source));
-        for order in orders {
-            let probe = Arc::new(Probe { origins: order.origins, ..Probe::default() });
+        for order in self.take_orders(source)? {
+            let probe = Arc::new(Probe { origins: order.origins.clone(), ..Probe::default() });
             self.occasion().probe = Some(probe.clone());
             read()?;
             self.occasion().probe = None;
-            if let Some(mut found) = probe.seen().values_mut().find_map(|(_, found)| found.take()) {
-                (found.record.reason, found.order) = (format!("skipped by order {}", order.order), Some(order.order));
-                self.occasion().answers.0.push(found.section()?);
+            if let Some(found) = probe.seen().values_mut().find_map(|(_, found)| found.take()) {
+                self.skip(&order, found)?;
             }
         }
         Ok(())

@@ -55,6 +55,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             caller.is_impatient = outside.occasion().is_impatient;
             requests.into_iter().enumerate().for_each(|(number, request)| caller.add(number, job(request)));
             while !caller.is_idle() {
+                // Each attempt has a time limit, so a restart would not help.
+                outside.signals.watch.go_on()?;
                 caller.step()?.into_iter().for_each(|(number, result)| answered(number, &result));
             }
             Ok(())
@@ -79,12 +81,13 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         request: impl Fn(&T) -> R + Send + Sync + 'static,
         answer: impl Fn(R) -> A + Send + Sync + 'static,
     ) -> DStream<'g, (T, A)> {
-        let codec = Codec::<A>::new();
+        let (codec, watch) = (Codec::<A>::new(), self.graph.outside().signals.watch.clone());
         let ask = move |requests: Vec<R>, answered: Answered<'_>| {
             let mut result = Vec::new();
             requests.into_iter().enumerate().try_for_each(|(number, request)| {
-                result.clear();
-                encode_answer(&codec, &answer(request), &mut result).map(|()| answered(number, &result))
+                encode_answer(&codec, &answer(request), &mut result);
+                answered(number, &result);
+                watch.go_on()
             })
         };
         self.with_answers(name, "map_recorded", request, Box::new(ask), |result: Result<A, CallFailed>| {

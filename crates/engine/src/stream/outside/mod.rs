@@ -2,9 +2,11 @@
 //!
 //! - `look_up`: `map_async` and `map_recorded`
 //! - `effects`: `call_after_commit`
+//! - `due`: timers, timeouts and other calls that are skipped like records
 //! - `feed`: committed results for the service
 //! - `failures`: functions that can fail, and the records that are skipped
 
+mod due;
 mod effects;
 mod failures;
 mod feed;
@@ -19,8 +21,9 @@ use millpond_connector::time::BatchTime;
 use super::{BatchOutputs, BatchRun, Graph, Output};
 use crate::answers::{Answers, Kind, Section};
 use crate::calls::Signals;
-use crate::rdd::Probe;
+use crate::rdd::{Probe, Skipped};
 
+pub(super) use due::{Due, DueCalls, json};
 pub(crate) use effects::OpenCalls;
 pub use feed::{Feed, Lagged, Subscription};
 
@@ -48,6 +51,12 @@ pub(crate) struct Occasion {
     /// A look-up that keeps failing fails the batch, so that a search finds its record.
     pub(crate) is_impatient: bool,
     pub(crate) probe: Option<Arc<Probe>>,
+    /// The operator whose due calls the probe is for; `None` for the input.
+    pub(crate) probed: Option<String>,
+    /// The operators that make no due calls in this trial.
+    pub(crate) idle: Vec<String>,
+    /// How far the batch is ahead of the real time, in ms.
+    pub(crate) lead_ms: Option<u64>,
     pub(crate) to_skip: Vec<ToSkip>,
     /// The random id of this start.
     pub(crate) run: [u8; 16],
@@ -68,11 +77,42 @@ pub(crate) struct Outside {
     pub(crate) signals: Arc<Signals>,
     /// How many failing records of a batch the program takes as dead letters.
     pub(crate) dead_letters: std::sync::OnceLock<u32>,
+    /// The operators that make due calls, each after those that it reads from.
+    due: Mutex<Vec<String>>,
+    /// What an order can name besides sources.
+    obedient: Mutex<Vec<String>>,
 }
 
 impl Outside {
     pub(crate) fn occasion(&self) -> MutexGuard<'_, Occasion> {
         self.occasion.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn with_due_calls(&self) -> Vec<String> {
+        self.due.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn obeys(&self, part: &str) -> bool {
+        self.obedient.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|known| known == part)
+    }
+
+    /// Takes the orders for a part that no earlier attempt of the batch has carried out.
+    pub(super) fn take_orders(&self, part: &str) -> Result<Vec<ToSkip>> {
+        let mut occasion = self.occasion();
+        let done = Skipped::all_in(&occasion.answers)?;
+        let is_open = |order: &ToSkip| done.iter().all(|skipped| skipped.order.as_ref() != Some(&order.order));
+        Ok(occasion.to_skip.extract_if(.., |order| order.source == part).filter(is_open).collect())
+    }
+
+    /// Returns what the batch leaves out of a part.
+    pub(super) fn skipped(&self, part: &str) -> Result<Vec<Skipped>> {
+        Ok(Skipped::all_in(&self.occasion().answers)?.into_iter().filter(|skipped| skipped.strand.0 == part).collect())
+    }
+
+    /// Records what an order has found.
+    pub(super) fn skip(&self, order: &ToSkip, mut found: Skipped) -> Result<()> {
+        (found.record.reason, found.order) = (format!("skipped by order {}", order.order), Some(order.order.clone()));
+        found.section().map(|section| self.occasion().answers.0.push(section))
     }
 
     /// Returns what earlier attempts have recorded for a part, oldest first.
@@ -163,6 +203,12 @@ pub(super) fn each_batch(
 }
 
 impl Graph<'_> {
+    /// Lets orders name a part. `obey` carries them out, before `dead_letters` or any other stream is read.
+    pub(super) fn obey(&self, part: &str, obey: Box<dyn Output>) {
+        self.outside().obedient.lock().unwrap_or_else(PoisonError::into_inner).push(part.into());
+        self.with_parts(|parts| parts.before_outputs.insert(0, obey));
+    }
+
     pub(super) fn outside(&self) -> Arc<Outside> {
         self.with_parts(|parts| parts.outside.clone())
     }

@@ -9,6 +9,7 @@ use millpond_state::Measure;
 use super::{AnyOperator, ComputeOnce, Held, KeyedState, Opened, Readable, Snapshots};
 use crate::exec::Task;
 use crate::rdd::{Bucket, Compute, Key, Keyed, KeyedExchange, Rdd, RddEnv, Value, shuffle};
+use crate::stream::outside::DueCalls;
 use crate::stream::{BatchRun, DStream};
 use millpond_connector::error::Result;
 
@@ -30,6 +31,7 @@ pub(crate) struct KeyedBatch<K, V, S: Value> {
     pub(crate) snapshots: Option<Arc<Snapshots<K, S>>>,
     pub(crate) env: Arc<RddEnv>,
     pub(crate) label: Arc<str>,
+    pub(in crate::stream) due: DueCalls,
     computed: Vec<Arc<AtomicBool>>,
     read_ahead: OnceLock<()>,
 }
@@ -100,6 +102,11 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let keyed = KeyedState::<K, S>::new(name.clone(), kind, self.graph.key_type::<K>(&name), timeouts);
         self.graph.add_operator(keyed.clone());
         self.graph.add_readable(Readable::new::<K, S>(&name, keyed.clone(), &keyed.access));
+        // Other operators have rows beside the state of a key.
+        if kind == "map_with_state" || kind.starts_with("update_") {
+            super::forget::obey_orders(&self.graph, &name, keyed.clone());
+        }
+        let due = DueCalls::new::<K>(&self.graph, &name);
         let (node, graph) = (self.node(), self.graph.clone());
         let operator: Arc<dyn AnyOperator> = keyed.clone();
         let upstream = self.as_upstream().operator(name.clone());
@@ -113,6 +120,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
                     snapshots,
                     env: env.clone(),
                     label: name.clone(),
+                    due: due.clone(),
                     computed: (0..env.partitions).map(|_| Arc::default()).collect(),
                     read_ahead: OnceLock::new(),
                 };

@@ -1,6 +1,7 @@
 //! The parts that all stateful operators share: access to the state store, and the task that locks a partition.
 
 mod batch;
+mod forget;
 mod initial;
 mod key_types;
 mod keyed;
@@ -30,6 +31,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use super::DStream;
 
 pub(crate) use batch::KeyedBatch;
+pub(crate) use forget::FORGOTTEN;
 pub(crate) use initial::GivenStates;
 pub(crate) use key_types::KeyType;
 pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed};

@@ -11,6 +11,7 @@ use super::rows::List;
 use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{Key, Out, Value};
+use crate::stream::outside::Due;
 use crate::stream::state::Stateful;
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
@@ -64,6 +65,10 @@ where
         put_out(&mut state, task, &self.name, out, |key: &K, held, _| self.value(key, held))?;
         task.stage(StagedKeys(state));
         Ok(())
+    }
+
+    fn admits(due: &mut Due, codec: &KeyCodec, result: &Self::Output, end_ms: u64) -> bool {
+        super::run::admits_pair(due, codec, result, end_ms)
     }
 
     fn slide(

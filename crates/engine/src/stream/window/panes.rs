@@ -16,6 +16,7 @@ use millpond_state::{Partition, PartitionGuard, Slot};
 use super::rows::List;
 pub(super) use super::rows::Row;
 use crate::rdd::{RddEnv, Value};
+use crate::stream::outside::{Due, json};
 use crate::stream::state::PartitionKeys;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -167,6 +168,22 @@ impl<T: Value> Panes<T> {
         self.walk(entering, until)
     }
 
+    /// Leaves records out of the panes that have not been part of a window yet.
+    pub(super) fn screen_entering(&mut self, due: &mut Due) -> Result<()> {
+        let entering = self.list().entering;
+        for pane in self.walk(entering, u64::MAX)? {
+            let mut kept = Vec::new();
+            self.read(&pane, |records| {
+                kept.extend(
+                    records.iter().filter(|record| due.admits("a record", &[], pane.time, &|| json(record))).cloned(),
+                );
+                Ok(())
+            })?;
+            self.replace(&pane, kept)?;
+        }
+        Ok(())
+    }
+
     /// Returns the panes from the oldest up to a time.
     pub(super) fn until(&mut self, until: u64) -> Result<Vec<Pane>> {
         let oldest = self.list().oldest;
@@ -197,7 +214,8 @@ impl<T: Value> Panes<T> {
                 _ => return Err(self.damaged(&format!("a chunk of the pane of {} ms", pane.time))),
             }
         }
-        Ok(())
+        // A window can be larger than the memory.
+        Ok(self.rows.release()?)
     }
 
     /// Replaces the records of a pane.

@@ -7,6 +7,7 @@ use super::run::{self, Slide, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{CombineTable, Key, Out, Value, encoded, in_chunks};
 use crate::stream::DStream;
+use crate::stream::outside::Due;
 use crate::stream::state::Part;
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
@@ -140,6 +141,10 @@ impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
 
     fn hash_of(codec: &KeyCodec, (key, _): &(K, Vec<V>)) -> Option<u64> {
         millpond_state::hash::hash_with(codec, key).ok()
+    }
+
+    fn admits(due: &mut Due, codec: &KeyCodec, result: &Self::Output, end_ms: u64) -> bool {
+        super::run::admits_pair(due, codec, result, end_ms)
     }
 
     fn slide(

@@ -8,11 +8,12 @@ use std::sync::atomic::AtomicBool;
 
 use super::rows::List;
 use crate::exec::run_stages;
+use crate::stream::outside::{Due, DueCalls, json};
 use millpond_state::{Operator, PartitionGuard};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Stage, Task};
-use crate::rdd::{Compute, Out, Rdd, Value};
+use crate::rdd::{Compute, Key, Out, Rdd, Value};
 use crate::stream::state::{ComputeOnce, PartitionKeys, Repair, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
@@ -36,6 +37,11 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     /// Returns the hash of a record's key, if it has one.
     fn hash_of(_: &KeyCodec, _: &T) -> Option<u64> {
         None
+    }
+
+    /// Returns whether to pass on a result. Only those that combine records can be left out.
+    fn admits(_: &mut Due, _: &KeyCodec, _result: &Self::Output, _end_ms: u64) -> bool {
+        true
     }
 
     /// Returns the first batch time at which a slide changes a group, if no pane enters. 0 if every slide needs its panes.
@@ -62,6 +68,12 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
         task: &Task,
         out: &mut Out<'_, Self::Output>,
     ) -> Result<Option<Box<dyn Effect>>>;
+}
+
+/// [`Slide::admits`] for one result of each key.
+pub(super) fn admits_pair<K: Key, V: Value>(due: &mut Due, codec: &KeyCodec, pair: &(K, V), end_ms: u64) -> bool {
+    let hash = millpond_state::hash::hash_with(codec, &pair.0).unwrap_or_default();
+    due.admits("a window that ends", &hash.to_le_bytes(), end_ms, &|| json(pair))
 }
 
 /// The time range of a window: batches after `start_ms`, up to `end_ms`.
@@ -109,6 +121,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
         parent: parent.node(),
         panes: panes.clone(),
         salts: Arc::default(),
+        due: ["due", "results"].map(|kind| DueCalls::without_keys(&parent.graph, &name, kind)),
         window_ms,
         slide_ms,
         work: Arc::new(work),
@@ -129,6 +142,8 @@ struct Window<T: Value, W> {
     parent: Arc<dyn Node<T>>,
     panes: Arc<Stateful<Row<T>>>,
     salts: Arc<Salts>,
+    /// For what enters a window, and for its results.
+    due: [DueCalls; 2],
     window_ms: u64,
     slide_ms: u64,
     work: Arc<W>,
@@ -143,6 +158,7 @@ impl<T: Value, W: Slide<T>> Window<T, W> {
             panes: self.panes.operator()?,
             key_codec: self.panes.key_codec(),
             salts: self.salts.clone(),
+            due: self.due.clone(),
             window_ms: self.window_ms,
             slide_ms: self.slide_ms,
             work: slides.then(|| self.work.clone()),
@@ -184,6 +200,8 @@ struct WindowRdd<T: Value, W> {
     panes: Operator<Row<T>>,
     key_codec: KeyCodec,
     salts: Arc<Salts>,
+    /// For what enters a window, and for its results.
+    due: [DueCalls; 2],
     window_ms: u64,
     slide_ms: u64,
     /// Computes the output at a slide; `None` between slides.
@@ -238,6 +256,13 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, W::Output>) -> Result<()> {
+        let mut results = self.due[1].begin(&self.parent.env, partition)?;
+        let out = &mut |mut chunk: Vec<W::Output>| {
+            if results.screens() {
+                chunk.retain(|result| W::admits(&mut results, &self.key_codec, result, task.batch.as_ms()));
+            }
+            if chunk.is_empty() { Ok(()) } else { out(chunk) }
+        };
         if self.is_unchanged(partition) {
             task.enter(&self.label);
             return self.work.iter().try_for_each(|work| work.repeat(partition, task, out));
@@ -258,9 +283,13 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
             Ok(())
         })?;
         task.enter(&self.label);
+        let mut due = self.due[0].begin(&self.parent.env, partition)?;
         for (group, entering) in (0..).zip(entering) {
             panes.select(group);
             panes.enter(entering)?;
+            if due.screens() && self.work.is_some() {
+                panes.screen_entering(&mut due)?;
+            }
         }
         panes.select(UNGROUPED);
         let mut start_ms = end_ms.saturating_sub(self.window_ms);

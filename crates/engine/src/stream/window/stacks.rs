@@ -20,6 +20,7 @@ use super::panes::Panes;
 use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{CombineTable, Key, Out, Value, combine, encoded};
+use crate::stream::outside::Due;
 use crate::stream::state::Stateful;
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
@@ -85,6 +86,10 @@ where
         put_out(&mut state, task, &self.name, out, |_: &K, stacks, _| self.value(stacks))?;
         task.stage(StagedKeys(state));
         Ok(())
+    }
+
+    fn admits(due: &mut Due, codec: &KeyCodec, result: &Self::Output, end_ms: u64) -> bool {
+        super::run::admits_pair(due, codec, result, end_ms)
     }
 
     fn slide(

@@ -17,6 +17,8 @@ pub(crate) struct Schedule {
     pub(crate) max_attempts: u32,
     /// Maximum number of consecutive recoveries without a commit.
     pub(crate) max_recoveries: u32,
+    /// Whether the recoveries of an outage are exempt from that.
+    pub(crate) waits: bool,
     /// Whether batches computed during a commit are committed together afterwards.
     pub(crate) shares_commits: bool,
 }
@@ -51,7 +53,7 @@ pub(crate) enum Event {
     Failed(Failure),
     /// A function or a decoder has asked for this batch to be computed later.
     Postponed { batch: BatchTime },
-    /// The time of [`Command::Rest`] has passed.
+    /// The time of [`Command::Rest`] or [`Command::Wait`] has passed.
     Rested,
     /// The state of the newest checkpoint is open again, and the sinks' cursors have been read.
     Recovered { snapshot: BatchTime, committed: BatchTime },
@@ -61,9 +63,13 @@ pub(crate) enum Event {
     StopGracefully,
     /// Whether a source still has records that are in no plan; reported after `StopReceiving`.
     Waiting(bool),
+    /// A graceful stop needs its remaining time for the last checkpoint. The plans up to `kept` cannot be withdrawn.
+    StopIsLate { kept: BatchTime },
+    /// The plans after this batch are gone for good.
+    Withdrawn { after: BatchTime },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Failure {
     /// The batch that caused the failure, if a function of the program failed; `None` for other failures, such as disk
     /// or broker.
@@ -72,6 +78,10 @@ pub(crate) struct Failure {
     pub(crate) attempts: u32,
     /// Whether retrying cannot help.
     pub(crate) hopeless: bool,
+    /// A server or space on a disk is away.
+    pub(crate) is_outage: bool,
+    /// The program has limited the wait for it.
+    pub(crate) is_limited: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +115,12 @@ pub(crate) enum Command {
     Recover,
     /// Report [`Event::Rested`] after this time.
     Rest(std::time::Duration),
+    /// Give up the batches that are not committed, keep serving state, and report [`Event::Rested`] after this time.
+    Wait(std::time::Duration),
+    /// Withdraw the plans after this batch, as far as nobody has seen them. None of them is being computed or committed.
+    Withdraw {
+        after: BatchTime,
+    },
     /// Stop the context. `failed`: because of the last failure.
     Finish {
         failed: bool,

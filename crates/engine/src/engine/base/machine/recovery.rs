@@ -14,12 +14,16 @@ impl Machine {
             }
             _ => {}
         }
+        self.outage.failures = self.outage.failures.saturating_add(failure.is_outage.into());
+        if failure.is_outage && self.schedule.waits && !failure.is_limited {
+            return self.wait(commands);
+        }
         self.attempts += failure.attempts;
         self.recoveries += 1;
         let for_good = failure.hopeless
             || failure.batch.is_some() && self.attempts >= self.schedule.max_attempts
             || self.recoveries > self.schedule.max_recoveries;
-        let draining = matches!(self.phase, Phase::Draining { .. } | Phase::Recovering { draining: true });
+        let draining = self.is_stopping();
         let to_blame = failure.batch.is_some();
         self.phase = match (for_good, to_blame) {
             (false, _) => Phase::Recovering { draining },
@@ -38,7 +42,7 @@ impl Machine {
     pub(super) fn set_committed(&mut self, batch: BatchTime) {
         self.committed = batch;
         if batch > self.reached {
-            (self.reached, self.attempts, self.recoveries) = (batch, 0, 0);
+            (self.reached, self.attempts, self.recoveries, self.outage.failures) = (batch, 0, 0, 0);
         }
     }
 
@@ -69,5 +73,6 @@ impl Machine {
         self.full = snapshot;
         (self.unsaved_ms, self.was_long) = (0, false);
         self.over_limit = false;
+        self.stop.recovered();
     }
 }

@@ -2,6 +2,7 @@
 
 mod failures;
 mod follower;
+mod stops;
 
 use proptest::prelude::*;
 
@@ -18,6 +19,7 @@ fn schedule(checkpoint_every: u64) -> Schedule {
         unsaved_limit_ms: 100,
         max_attempts: 4,
         max_recoveries: 3,
+        waits: true,
         shares_commits: false,
     }
 }
@@ -34,8 +36,12 @@ fn computed(ms: u64) -> Event {
     Event::Computed { batch: T(ms), took_ms: 1, over_limit: false, has_answers: false }
 }
 
+fn outage() -> Event {
+    Event::Failed(Failure { is_outage: true, ..Failure::default() })
+}
+
 fn failure(batch: Option<u64>, attempts: u32) -> Event {
-    Event::Failed(Failure { batch: batch.map(T), attempts, hopeless: false })
+    Event::Failed(Failure { batch: batch.map(T), attempts, ..Failure::default() })
 }
 
 #[test]
@@ -317,6 +323,12 @@ impl World {
                     self.tell(Event::Planned { plan, waiting: false });
                 }
                 Command::StopReceiving => self.tell(Event::Waiting(false)),
+                Command::Wait(_) => self.to_do = vec![command],
+                Command::Withdraw { after } => {
+                    assert!(after >= self.committed.max(self.computed), "withdrew a batch that has left traces");
+                    self.log.retain(|plan| plan.last <= after);
+                    self.tell(Event::Withdrawn { after });
+                }
                 Command::Recover => {
                     self.to_do.clear();
                     self.computed = self.snapshot;
@@ -373,6 +385,7 @@ impl World {
                 self.tell(Event::Written { batch });
             }
             Command::Finish { .. } => {}
+            Command::Wait(_) => self.tell(Event::Rested),
             other => unreachable!("done at once: {other:?}"),
         }
         let planned = self.log.last().map_or(T(0), |plan| plan.last);
@@ -394,7 +407,7 @@ proptest! {
 
     #[test]
     fn whatever_fails_and_in_whatever_order_cursors_hold_and_every_batch_is_committed_once(
-        steps in proptest::collection::vec((0..20_u8, any::<usize>()), 1..300)
+        steps in proptest::collection::vec((0..24_u8, any::<usize>()), 1..300)
     ) {
         let mut world = World::new();
         for (kind, choice) in steps {
@@ -404,11 +417,18 @@ proptest! {
                     world.tell(Event::Tick(world.now_ms));
                 }
                 5 => world.crash(),
+                6 | 8 if world.machine.is_waiting() => {}
                 6 => world.tell(failure(None, 0)),
+                8 => world.tell(outage()),
+                9 if choice % 4 == 0 => world.tell(Event::StopGracefully),
+                10 => world.tell(Event::StopIsLate { kept: world.committed }),
                 7 => world.over_limit = choice % 2 == 0,
                 _ => world.carry_out(choice),
             }
-            if world.to_do.contains(&Command::Finish { failed: true }) {
+            if world.to_do.contains(&Command::Finish { failed: false }) {
+                prop_assert_eq!(world.snapshot, world.log.last().map_or(T(0), |plan| plan.last));
+            }
+            if world.to_do.iter().any(|command| matches!(command, Command::Finish { .. })) {
                 world.crash();
             }
         }

@@ -102,15 +102,19 @@ impl Application for Watched {
         // Before the lock is taken, because the driver needs it after every step.
         let newest = self.batches.newest_completed(BATCHES);
         let batches = newest.iter().map(|batch| self.batch(batch)).collect();
-        let problems = self.problems.newest();
+        let mut problems = self.problems.newest();
         let shown = self.status.read();
+        let [now_ms, started_ms] = [now_ms, self.started_ms].map(|ms| ms.saturating_add_signed(shown.offset_ms));
+        for ms in problems.iter_mut().flat_map(|problem| [&mut problem.first_ms, &mut problem.last_ms]) {
+            *ms = ms.saturating_add_signed(shown.offset_ms);
+        }
         let Progress { snapshot, committed, planned, .. } = shown.progress;
         Status {
             application: self.application.clone(),
             phase: phase(&shown),
             now_ms,
-            started_ms: self.started_ms,
-            active_ms: shown.active_ms.max(self.started_ms),
+            started_ms,
+            active_ms: shown.active_ms.max(started_ms),
             ready: shown.ready,
             batch_interval_ms: self.batch_interval_ms,
             cursors: Cursors {
@@ -156,6 +160,14 @@ impl Application for Watched {
 
     fn doubts(&self) -> Vec<ShownDoubt> {
         super::shown_doubts(self.metrics.doubts.raised())
+    }
+
+    fn hang(&self) -> Option<String> {
+        self.status.read().hang(std::time::Instant::now())
+    }
+
+    fn lead_ms(&self) -> Option<u64> {
+        self.status.read().lead_ms
     }
 
     fn metrics(&self) -> String {
@@ -229,23 +241,23 @@ fn event_times(batches: &[BatchInfo]) -> Vec<EventTime> {
 
 fn waits(shown: &StatusSnapshot, slow_ms: u64, now_ms: u64) -> Vec<Wait> {
     let postponed = shown.postponed.as_ref().map(|(_, why)| why);
-    let stuck = shown.stuck.as_ref().or(postponed).map(|(what, since_ms)| Wait {
+    let stuck = shown.away.as_ref().or(shown.stuck.as_ref()).or(postponed).map(|(what, since_ms)| Wait {
         stage: String::new(),
         what: what.clone(),
         since_ms: *since_ms,
     });
     let sink = shown.sink_at_work.now().map(|(sink, since)| (sink, since.as_millis() as u64));
-    let sink = sink.filter(|(_, since_ms)| *since_ms > slow_ms).map(|(sink, since_ms)| Wait {
-        stage: String::new(),
-        what: format!("sink `{sink}`"),
-        since_ms: now_ms.saturating_sub(since_ms),
-    });
+    let sink = sink.filter(|(_, age_ms)| *age_ms > slow_ms).map(|(sink, age_ms)| (format!("sink `{sink}`"), age_ms));
+    let call = sink.or_else(|| shown.overdue_call(shown.overdue).map(|(what, age)| (what, age.as_millis() as u64)));
+    let call = call.map(|(what, age_ms)| Wait { stage: String::new(), what, since_ms: now_ms.saturating_sub(age_ms) });
+    // An effect that has failed for days must not hide what holds up all batches.
+    let is_held_up = stuck.is_some() || call.is_some();
     let outages = shown.outages.iter().map(|(operator, since_ms)| Wait {
         stage: String::new(),
         what: format!("the service that `{operator}` calls"),
         since_ms: *since_ms,
     });
-    stuck.into_iter().chain(sink).chain(outages).collect()
+    stuck.into_iter().chain(call).chain(outages.filter(|_| !is_held_up)).collect()
 }
 
 /// Returns the newest starts and recoveries, those of earlier processes included.

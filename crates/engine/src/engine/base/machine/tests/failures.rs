@@ -78,3 +78,27 @@ fn a_commit_that_only_its_recovery_learns_of_ends_a_row_of_recoveries() {
         machine.handle(Event::Recovered { snapshot: T(0), committed: T(batch) });
     }
 }
+
+#[test]
+fn an_outage_is_tried_again_after_growing_pauses_until_a_batch_commits() {
+    let mut machine = machine(10);
+    machine.handle(planned(1000));
+    assert_eq!(machine.handle(outage()), [Command::Recover]);
+    for pause_ms in [250, 500, 1000, 2000].into_iter().chain([4000; 100]) {
+        assert_eq!(machine.handle(outage()), [Command::Wait(std::time::Duration::from_millis(pause_ms))]);
+        assert_eq!(machine.handle(Event::Tick(9000)), []);
+        assert_eq!(machine.handle(Event::Rested), [Command::Recover]);
+    }
+    machine.handle(Event::Recovered { snapshot: T(0), committed: T(1000) });
+    assert_eq!(machine.handle(outage()), [Command::Recover]);
+}
+
+#[test]
+fn a_limit_of_the_program_ends_an_outage() {
+    for (waits, is_limited) in [(false, false), (true, true)] {
+        let mut machine = Machine::new(Schedule { waits, ..schedule(10) }, T(0), T(0), []);
+        let mut fail = || machine.handle(Event::Failed(Failure { is_outage: true, is_limited, ..Failure::default() }));
+        (0..3).for_each(|_| assert_eq!(fail(), [Command::Recover]));
+        assert_eq!(fail(), [Command::Finish { failed: true }]);
+    }
+}

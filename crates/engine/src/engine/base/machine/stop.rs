@@ -1,0 +1,88 @@
+//! A graceful stop plans batches until the sources are empty. If time runs out, it withdraws the plans that are left.
+
+use super::{Command, Machine, Phase};
+use millpond_connector::time::BatchTime;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stop {
+    #[default]
+    InTime,
+    /// A source has more, and the next plan waits for earlier batches.
+    OwesPlan,
+    Late,
+    Withdrawing,
+    /// The sources are ahead of the plans, so nothing may be planned any more.
+    Withdrawn,
+}
+
+impl Stop {
+    pub(super) fn recovered(&mut self) {
+        *self = match *self {
+            Stop::OwesPlan => Stop::InTime,
+            Stop::Withdrawing => Stop::Late,
+            other => other,
+        };
+    }
+}
+
+impl Machine {
+    pub(super) fn is_stopping(&self) -> bool {
+        matches!(self.phase, Phase::Draining { .. } | Phase::Recovering { draining: true })
+    }
+
+    pub(super) fn begin_stop(&mut self, commands: &mut Vec<Command>) {
+        let (phase, command) = match self.phase {
+            Phase::Following => (Phase::Finished, Command::Finish { failed: false }),
+            Phase::Live => (Phase::Draining { drained: false }, Command::StopReceiving),
+            Phase::Recovering { draining: false } => (Phase::Recovering { draining: true }, Command::StopReceiving),
+            _ => return,
+        };
+        self.phase = phase;
+        commands.push(command);
+    }
+
+    /// Plans the next batch without waiting for the clock, if a source has more.
+    pub(super) fn drain(&mut self, waiting: bool, commands: &mut Vec<Command>) {
+        let Phase::Draining { drained } = self.phase else { return };
+        if !waiting || self.stop >= Stop::Late {
+            self.phase = Phase::Draining { drained: true };
+        } else if !drained && self.is_overloaded() {
+            self.stop = Stop::OwesPlan;
+        } else {
+            let time = self.next_time();
+            self.stop = Stop::InTime;
+            commands.push(Command::Plan { time, until: time });
+        }
+    }
+
+    pub(super) fn cut_short(&mut self, kept: BatchTime, commands: &mut Vec<Command>) {
+        if !self.is_stopping() || self.stop >= Stop::Late {
+            return;
+        }
+        (self.stop, self.awaits_calls) = (Stop::Late, false);
+        self.drain(false, commands);
+        if self.is_live() && self.computing > Some(kept.max(self.reached)) {
+            // Only a recovery undoes what the batch has done to state and sinks.
+            self.phase = Phase::Recovering { draining: true };
+            commands.push(Command::Recover);
+        }
+    }
+
+    /// Returns whether all other commands have to wait.
+    pub(super) fn continue_stop(&mut self, commands: &mut Vec<Command>) -> bool {
+        match self.stop {
+            Stop::OwesPlan => self.drain(true, commands),
+            Stop::Late if self.is_live() => {
+                self.stop = Stop::Withdrawing;
+                commands.push(Command::Withdraw { after: self.computing.unwrap_or(self.computed).max(self.reached) });
+            }
+            _ => {}
+        }
+        self.stop == Stop::Withdrawing
+    }
+
+    pub(super) fn withdrawn(&mut self, after: BatchTime) {
+        self.plans.retain(|plan| plan.last <= after);
+        (self.planned, self.stop) = (after, Stop::Withdrawn);
+    }
+}

@@ -1,0 +1,67 @@
+//! Lists the records that hold up the pipeline, for `millpond records`. Only the program can read them from its sources.
+
+use std::io::{BufWriter, Write};
+
+use millpond_connector::error::Result;
+use millpond_connector::log::BatchPlan;
+use millpond_wal::durable::{failed, rename};
+
+use super::Driver;
+use crate::engine::base::plan_rules;
+use crate::orders::{GivenOrder, Order, RECORDS_FILE};
+
+/// Maximum length of a listed key or value.
+const SHOWN_BYTES: usize = 1000;
+
+impl Driver {
+    /// Carries out an order to list, if there is one and a batch with records waits.
+    pub(super) fn list_records(&mut self) {
+        let machine = &self.machine;
+        let waiting = || self.journal.plans.iter().filter(|plan| plan.last > machine.committed && plan.records() > 0);
+        let Some(last) = waiting().next().map(|first| first.last.max(machine.computing.unwrap_or(machine.computed)))
+        else {
+            return;
+        };
+        let is_wanted =
+            |given: &GivenOrder| given.order == Order::Records && given.outcome.is_none() && !self.has_expired(given);
+        let Some(mut given) = self.all_orders().unwrap_or_default().into_iter().find(is_wanted) else { return };
+        let plans: Vec<BatchPlan> = waiting().filter(|plan| plan.last <= last).cloned().collect();
+        given.outcome = Some(match self.write_list(&plans) {
+            Ok(()) => format!("Listed in {}/{RECORDS_FILE}", self.state.directory.name()),
+            Err(error) => format!("Failed: {error}"),
+        });
+        if let Err(error) = self.store_order(&given) {
+            tracing::warn!(%error, "the outcome of an order is not recorded");
+        }
+    }
+
+    fn write_list(&mut self, plans: &[BatchPlan]) -> Result<()> {
+        let path = self.state.directory.path().join(RECORDS_FILE);
+        let (new, cannot) = (path.with_extension("new"), |error| failed("write", &path, error));
+        path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(cannot)?;
+        let (mut file, mut written) = (BufWriter::new(std::fs::File::create(&new).map_err(cannot)?), Ok(()));
+        let text = |bytes: &Vec<u8>| String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into_owned();
+        for (plan, of) in plans.iter().flat_map(|plan| plan.sources.iter().map(move |of| (plan, of))) {
+            let source = self.inputs.sources.iter_mut().find(|source| **source.name() == *of.source);
+            let Some(source) = source.filter(|_| of.plan.records > 0) else { continue };
+            let list = || {
+                source.list(&of.plan, &mut |record| {
+                    let line = serde_json::json!({
+                        "batch": plan.last.as_ms(),
+                        "source": of.source,
+                        "origin": record.origin,
+                        "bytes": record.value.as_ref().map_or(0, Vec::len),
+                        "key": record.key.as_ref().map(text),
+                        "value": record.value.as_ref().map(text),
+                    });
+                    if written.is_ok() {
+                        written = writeln!(file, "{line}");
+                    }
+                })
+            };
+            plan_rules::of(plan)?.0.apply(list).0?;
+        }
+        written.and_then(|()| file.flush()).map_err(cannot)?;
+        rename(&new, &path)
+    }
+}

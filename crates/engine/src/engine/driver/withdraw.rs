@@ -1,0 +1,83 @@
+//! Withdraws plans that nobody has seen committed. The next start plans their input again, in batches of the measured size.
+
+use std::time::Duration;
+
+use millpond_connector::doubt::Doubt;
+use millpond_connector::error::Result;
+use millpond_connector::log::BatchPlan;
+use millpond_connector::sink::Guarantee;
+use millpond_connector::source::{BlockId, Replay};
+use millpond_connector::time::BatchTime;
+
+use super::{Driver, Flow};
+use crate::engine::base::machine::Event;
+
+/// Interval at which a late stop looks whether a batch still waits for a service.
+const LOOK: Duration = Duration::from_millis(100);
+
+impl Driver {
+    /// Returns the newest plan that must stay. The sinks must have been fenced since a commit last failed.
+    fn kept_until(&self, is_ordered: bool) -> BatchTime {
+        let (plans, manifest) = (&self.journal.plans, &self.journal.manifest);
+        let shows_early = |guarantee| match guarantee {
+            Guarantee::Transactional => false,
+            Guarantee::AtLeastOnce => !is_ordered,
+            _ => true,
+        };
+        let is_seen_early = self.outputs.sinks.iter().any(|sink| shows_early(sink.guarantee))
+            || self.contacts.has_effects && !is_ordered && self.settings.edition.number < 2;
+        // The first plan of a source fixes where it begins, which may be the end that its input had then (H5).
+        let new =
+            self.inputs.sources.iter().filter(|source| {
+                source.replay() == Replay::ByPosition && manifest.positions_of(source.name()).is_none()
+            });
+        let first_plans =
+            new.filter_map(|new| plans.iter().find(|plan| plan.sources.iter().any(|of| *of.source == **new.name())));
+        let kept = first_plans
+            .map(|plan| plan.last)
+            .chain(self.on_call.sought_after())
+            .chain(is_seen_early.then_some(self.begun));
+        kept.fold(self.fixed_until().max(self.contacts.published), BatchTime::max).min(self.journal.planned())
+    }
+
+    /// Tells the machine when a graceful stop has no time for further batches.
+    pub(super) fn hurry_stop(&mut self) -> Flow {
+        let now = self.clock.now();
+        if self.clock.late_at.take_if(|at| *at <= now).is_none() || self.inputs.can_lose_records() {
+            return Flow::Continue(());
+        }
+        // That is no overload, and the stop should report it.
+        if self.reporting.status.read().batch_awaits_service() {
+            self.clock.late_at = Some(now + LOOK);
+            return Flow::Continue(());
+        }
+        self.handle(Event::StopIsLate { kept: self.kept_until(false) })
+    }
+
+    pub(super) fn withdraw(&mut self, after: BatchTime) -> Result<Event> {
+        let after = after.max(self.kept_until(false));
+        let withdrawn = self.journal.withdraw(after)?;
+        blocks_of(&withdrawn).for_each(|(block, _)| self.inputs.unplanned.add(block));
+        self.member.iter_mut().for_each(|member| member.probation.end(None));
+        if self.inputs.have_unlogged() || withdrawn.iter().any(|plan| plan.records() > 0) {
+            let detail = format!("the stop ends with batch {after}, and leaves received records to the next start");
+            self.reporting.observer.metrics().doubts.note(Doubt::UNFINISHED_STOP, 1, detail);
+        }
+        Ok(Event::Withdrawn { after })
+    }
+
+    /// Withdraws plans before the sources start, and adds their blocks to `unplanned`. Returns the outcome of the order.
+    pub(super) fn replan(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<String> {
+        let after = self.kept_until(true);
+        let withdrawn = self.journal.withdraw(after)?;
+        self.begun = after;
+        unplanned.extend(blocks_of(&withdrawn));
+        unplanned.sort();
+        Ok(format!("Withdrew {} plans after batch {after}", withdrawn.len()))
+    }
+}
+
+fn blocks_of(plans: &[BatchPlan]) -> impl Iterator<Item = (BlockId, String)> {
+    let sources = plans.iter().flat_map(|plan| &plan.sources);
+    sources.flat_map(|of| of.plan.blocks.iter().map(|block| (*block, of.source.clone())))
+}

@@ -1,0 +1,128 @@
+//! Says what a context waits for, and whether it hangs. Console, probes, log and errors all use these words.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, Sender};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::printable;
+
+use super::status::{ContextState, Status, StatusSnapshot};
+
+/// Time without a sign of life after which only a restart helps, unless a batch is not overdue by then.
+const HUNG: Duration = Duration::from_secs(60);
+const LOOK: Duration = Duration::from_secs(1);
+/// Time between two warnings about the same wait.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+/// The Python package adds its stacks to what is logged with this target.
+const OVERDUE: &str = "millpond_engine::overdue";
+
+impl StatusSnapshot {
+    /// Returns the call that is overdue, and how long it has taken. A batch may be waiting for a sink, so that comes first.
+    pub(crate) fn overdue_call(&self, limit: Duration) -> Option<(String, Duration)> {
+        let sink = self.sink_at_work.now().map(|(name, age)| (format!("sink `{name}`"), age));
+        let source = self.source_at_work.now().map(|(name, age)| (format!("source `{name}`"), age));
+        let batch = self.watch.look(Instant::now()).filter(|seen| !self.outages.contains_key(&seen.operator));
+        let batch = batch.map(|seen| (format!("operator `{}`: batch {}", seen.operator, seen.batch), seen.age));
+        [sink, source, batch].into_iter().flatten().find(|(_, age)| *age >= limit)
+    }
+
+    /// Returns what holds up a stop, as the end of a sentence.
+    pub(crate) fn holdup(&self) -> String {
+        let what = self.away.clone().map(|(what, _)| what).or_else(|| Some(self.overdue_call(Duration::ZERO)?.0));
+        what.map(|what| format!(". It was held up by {what}")).unwrap_or_default()
+    }
+
+    pub(crate) fn batch_awaits_service(&self) -> bool {
+        self.postponed.is_some()
+            || self.watch.look(Instant::now()).is_some_and(|seen| self.outages.contains_key(&seen.operator))
+    }
+
+    /// Returns the function that has given no sign of life for so long that only a restart helps.
+    pub(crate) fn hang(&self, now: Instant) -> Option<String> {
+        let limit = HUNG.max(self.overdue);
+        let seen = self.watch.look(now).filter(|seen| seen.silence > limit && self.sink_at_work.now().is_none());
+        let batch = seen.map(|seen| (format!("operator `{}`", seen.operator), seen.silence));
+        let source = self
+            .source_at_work
+            .now()
+            .filter(|(_, age)| *age > limit)
+            .map(|(name, age)| (format!("source `{name}`"), age));
+        let (what, silence) = batch.or(source).filter(|_| self.away.is_none())?;
+        Some(format!("{what} has given no sign of life for {} s", silence.as_secs()))
+    }
+
+    /// Returns whether a function hangs, or the driver does for no known reason.
+    pub(crate) fn is_hung(&self, clock_ms: u64) -> bool {
+        let silence =
+            Duration::from_millis(clock_ms.saturating_add_signed(self.offset_ms).saturating_sub(self.active_ms));
+        let is_explained = self.stuck.is_some() || self.away.is_some() || self.sink_at_work.now().is_some();
+        self.hang(Instant::now()).is_some() || silence > HUNG && self.state == ContextState::Active && !is_explained
+    }
+}
+
+/// The thread that logs overdue calls. The driver cannot, because it may be waiting for one of them.
+pub(crate) struct Lookout(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl Lookout {
+    pub(crate) fn start(application: String, status: Arc<Status>) -> Result<Self> {
+        let (alive, ended) = crossbeam_channel::bounded(0);
+        let thread = std::thread::Builder::new().name(format!("{application}-lookout")).spawn(move || {
+            let mut warned: Option<Instant> = None;
+            while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+                let shown = status.read();
+                let (away, overdue) = (shown.away.clone(), shown.overdue_call(shown.overdue));
+                drop(shown);
+                match (away, overdue) {
+                    (None, None) => {
+                        warned = None;
+                        continue;
+                    }
+                    _ if warned.is_some_and(|warned| warned.elapsed() < WARN_EVERY) => continue,
+                    (Some((what, _)), _) => tracing::warn!(application, "waiting for {}", printable::line(&what)),
+                    (_, Some((what, age))) => {
+                        tracing::warn!(target: OVERDUE, application, "{what} has not ended after {} s", age.as_secs());
+                    }
+                }
+                warned = Some(Instant::now());
+            }
+        });
+        let thread =
+            thread.map_err(|error| Error::new(ErrorKind::Retry, "cannot start a thread").with_source(error))?;
+        Ok(Lookout(Some((alive, thread))))
+    }
+}
+
+impl Drop for Lookout {
+    fn drop(&mut self) {
+        if let Some((alive, thread)) = self.0.take() {
+            drop(alive);
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millpond_connector::time::BatchTime;
+
+    #[test]
+    fn a_long_batch_hangs_only_after_a_minute_without_a_sign_of_life() {
+        let shown = StatusSnapshot { overdue: Duration::from_secs(10), ..StatusSnapshot::default() };
+        let began = Instant::now();
+        let hang_after = |seconds| shown.hang(began + Duration::from_secs(seconds));
+        shown.watch.during(BatchTime::from_ms(1000), || {
+            shown.watch.enter("risk").unwrap();
+            for seconds in [50, 100, 150] {
+                shown.watch.pulse();
+                assert_eq!(hang_after(seconds), None);
+            }
+            assert_eq!(hang_after(200), None);
+            assert_eq!(hang_after(220).unwrap(), "operator `risk` has given no sign of life for 70 s");
+            assert_eq!(shown.sink_at_work.during("out".into(), || hang_after(220)), None);
+        });
+        assert_eq!(hang_after(300), None);
+    }
+}

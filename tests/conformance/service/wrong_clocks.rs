@@ -1,0 +1,85 @@
+//! The wall clock is set while a service runs, or between two starts.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use millpond::event::Watermarks;
+use millpond_connector::clock::{Clock, SystemClock};
+
+use super::*;
+use crate::support::until;
+
+const HOUR_MS: u64 = 3_600_000;
+
+#[derive(Default)]
+struct Wall {
+    system: SystemClock,
+    ahead_ms: AtomicU64,
+}
+
+impl Clock for Wall {
+    fn now_ms(&self) -> u64 {
+        self.system.now_ms()
+    }
+
+    fn until(&self, time_ms: u64) -> Option<Duration> {
+        self.system.until(time_ms)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.now_ms() + self.ahead_ms.load(Ordering::Relaxed)
+    }
+}
+
+fn start<'b>(bench: &'b Bench, wall: &Arc<Wall>, pipeline: fn(Pairs<'_>) -> DStream<'_, u64>) -> Life<'b> {
+    let (pusher, source) = channel();
+    let builder = bench.builder().clock(wall.clone()).partitions(1).state_backend(StateBackend::Memory);
+    let context = builder.open(|graph| {
+        pipeline(graph.source("in", source)).sink("out", bench.collection.sink());
+        Ok(())
+    });
+    Life { bench, running: context.unwrap().start().unwrap(), pusher }
+}
+
+#[test]
+fn windows_close_after_a_step_forward() {
+    let (bench, wall) = (Bench::new(), Arc::default());
+    let life = start(&bench, &wall, |pairs| {
+        let events = pairs.event_time("time", |pair| pair.1, Watermarks::ascending());
+        events.tumbling(seconds(1)).reduce("least", u64::min).into_stream().map(|((key, _), _)| key)
+    });
+    wall.ahead_ms.store(HOUR_MS, Ordering::Relaxed);
+    life.running.await_committed(BatchTime::from_ms(wall.wall_ms()), LIMIT).unwrap();
+    until("a window", || {
+        life.pusher.push_blocking((7, wall.wall_ms())).unwrap();
+        output::<u64>(&bench.collection, "out").contains(&7)
+    });
+}
+
+#[test]
+fn doubt_timer_behind_batches() {
+    let (bench, wall) = (Bench::new(), Arc::default());
+    let start = || {
+        start(&bench, &wall, |pairs| {
+            let remind = |_, key: &u64, at_ms: Option<u64>, state: &mut State<'_, u8>| {
+                state.update(0);
+                at_ms.into_iter().for_each(|at_ms| state.set_timer(at_ms));
+                at_ms.is_none().then_some(*key)
+            };
+            pairs.map_with_state("reminders", remind).timers()
+        })
+    };
+    wall.ahead_ms.store(HOUR_MS, Ordering::Relaxed);
+    start().running.await_committed(BatchTime::from_ms(wall.wall_ms()), LIMIT).unwrap();
+    wall.ahead_ms.store(0, Ordering::Relaxed);
+    let (life, soon_ms, fired) = (start(), wall.wall_ms() + 4000, || output::<u64>(&bench.collection, "out"));
+    [(1, soon_ms + HOUR_MS / 2), (2, soon_ms)].into_iter().for_each(|pair| life.pusher.push_blocking(pair).unwrap());
+    until("the first timer", || !fired().is_empty());
+    assert!(wall.wall_ms() >= soon_ms);
+    assert_has(&verdict(&life.running), &["ahead of the clock", "timer_behind_batches"]);
+    drop(life);
+    let replayed = start();
+    runtime().block_on(replayed.running.processed(LIMIT)).unwrap();
+    assert_eq!(fired(), [2]);
+    wall.ahead_ms.store(2 * HOUR_MS, Ordering::Relaxed);
+    until("the second timer", || fired() == [2, 1]);
+}
