@@ -1,7 +1,9 @@
-//! `millpond skip`, `seek`, `accept` and `orders`.
+//! The commands that leave an order for an application, and `millpond orders`.
 
+use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::ExitCode;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use millpond::orders::{self, Order, SeekTo};
@@ -17,10 +19,10 @@ pub(crate) enum Command {
     Skip {
         #[command(flatten)]
         place: Place,
-        /// The name of the record's source
+        /// The name of the record's source, or of a call_after_commit
         #[arg(requires = "record")]
         source: Option<String>,
-        /// TOPIC/PARTITION@OFFSET, or the record's origin as an error shows it
+        /// TOPIC/PARTITION@OFFSET, an origin that an error or `millpond records` shows, or the id of a call to give up
         record: Option<String>,
         /// Skip nothing if more records than this fail
         #[arg(long, default_value_t = 10, conflicts_with = "source", value_parser = clap::value_parser!(u32).range(1..))]
@@ -47,7 +49,28 @@ pub(crate) enum Command {
         #[arg(long)]
         batch: u64,
     },
-    /// List what skip, seek and accept have ordered, with the outcomes
+    /// Let the next start drop the state and the timers of one key
+    Forget {
+        #[command(flatten)]
+        place: Place,
+        /// The name of the operator
+        operator: String,
+        /// The key as JSON, like an error shows it. A text needs quotes only if it is JSON itself
+        #[arg(allow_hyphen_values = true)]
+        key: String,
+    },
+    /// Let the next start withdraw the batches that no sink has committed, and plan their input again
+    Replan(Place),
+    /// Print the records of the batch that fails or hangs, each with its origin
+    Records(Place),
+    /// Take back an order that is not carried out yet
+    Cancel {
+        #[command(flatten)]
+        place: Place,
+        /// As `millpond orders` shows it
+        id: String,
+    },
+    /// List all orders, with their outcomes
     Orders(Place),
 }
 
@@ -72,6 +95,11 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::Skip { place, at_most, .. } => (place, Some(Order::SkipFailing { at_most })),
         Command::Seek { place, source, to } => (place, Some(seek(source, &to)?)),
         Command::Accept { place, batch } => (place, Some(Order::Accept { batch: BatchTime::from_ms(batch) })),
+        Command::Forget { place, operator, key } => (place, Some(Order::Forget { operator, key })),
+        Command::Replan(place) => (place, Some(Order::Replan)),
+        Command::Records(Place { directory, task: None, .. }) => return records(Path::new(&directory)),
+        Command::Records(place) => (place, Some(Order::Records)),
+        Command::Cancel { place, id } => (place, Some(Order::Cancel { id })),
         Command::Orders(place) => (place, None),
     };
     let orders = match (cluster::split(&directory), task, order) {
@@ -85,6 +113,27 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
     };
     for order in orders.iter().filter(|order| task.is_none() || order.task == task) {
         print(&format!("{}\n", printable::lines(order)))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the list that the application has written, and deletes it. One that runs has six seconds to write it.
+fn records(directory: &Path) -> Result<ExitCode> {
+    let path = directory.join(orders::RECORDS_FILE);
+    if !path.exists() {
+        Order::Records.give(directory)?;
+    }
+    (0..60).take_while(|_| !path.exists()).for_each(|_| std::thread::sleep(Duration::from_millis(100)));
+    if !path.exists() {
+        return Err(Error::configuration(
+            "only the application can read its records, and none runs that is stuck. It has the order: start it, and repeat this command",
+        ));
+    }
+    let cannot = |error| Error::configuration(format!("cannot use {}", path.display())).with_source(error);
+    let list = BufReader::new(std::fs::File::open(&path).map_err(cannot)?);
+    std::fs::remove_file(&path).map_err(cannot)?;
+    for line in list.lines() {
+        print(&format!("{}\n", printable::lines(line.map_err(cannot)?)))?;
     }
     Ok(ExitCode::SUCCESS)
 }
