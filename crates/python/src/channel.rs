@@ -1,5 +1,6 @@
 //! The source of the records that a Python program pushes.
 
+use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millpond::source::{self, ChannelSource, Pusher};
@@ -10,6 +11,7 @@ use pyo3::prelude::*;
 use crate::arguments::{Arguments, unknown};
 use crate::convert::Encoder;
 use crate::function::{detached, raised};
+use crate::futures::poll_once;
 use crate::gil::DroppedDetached;
 use crate::graph::Records;
 
@@ -93,5 +95,12 @@ impl Push {
     fn wait(&self, py: Python<'_>) -> PyResult<()> {
         let push = lock(&self.0).take();
         detached(py, || push.ok_or_else(|| unknown("wait"))?.wait())
+    }
+
+    /// Returns true when the record is durable. Otherwise `wake` is called later.
+    fn poll(&self, py: Python<'_>, wake: Py<PyAny>) -> PyResult<Option<bool>> {
+        detached(py, || {
+            Ok(poll_once(Pin::new(lock(&self.0).as_mut().ok_or_else(|| unknown("poll"))?), wake)?.map(|()| true))
+        })
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn apply<'g>(
         "functions" => {
             let functions = node.function("function")?;
             // Python returns a list of results for each record.
-            let results = whole(input)?.try_map_chunks(move |chunk| functions.of_chunk(&chunk));
+            let results = whole(input)?.try_map_pieces(move |chunk| functions.in_pieces(chunk, None));
             Stream::Events(results.flat_map(|results| graph::parts(&results)))
         }
         "with_time" => {

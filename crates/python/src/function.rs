@@ -1,16 +1,21 @@
 //! Calls Python functions for the engine, and carries errors between the two languages.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use millpond::{Datum, Error, ErrorKind, Result};
 use millpond_connector::guard;
 use pyo3::prelude::*;
-use pyo3::types::PyList;
+use pyo3::types::{PyIterator, PyList};
 
 use crate::convert::{self, Encoder};
 use crate::gil::{attach, busy};
 
 const ERRORS: &str = "millpond.errors";
+/// Size at which the results of a chunk are passed on before it is done.
+const PIECE_BYTES: usize = 1 << 20;
+/// Time after which a slow function gives a sign of life between two records.
+const SIGN_EVERY: Duration = Duration::from_millis(100);
 
 /// A Python function that any thread can hold and call.
 #[derive(Clone)]
@@ -27,26 +32,21 @@ impl Function {
 
     /// Calls a function from a list of records to a list of records.
     pub(crate) fn of_chunk(&self, chunk: &[Datum]) -> Result<Vec<Datum>> {
-        self.of_chunk_or(chunk, None)
+        attach(|py| {
+            let mut data = Vec::new();
+            encode_all(
+                py,
+                convert::list(py, chunk).and_then(|records| self.bind(py).call1((records,))),
+                None,
+                &mut data,
+            )
+            .map(|()| data)
+        })
     }
 
-    /// Like `of_chunk`. `rescue` replaces a result that cannot be encoded, and also gets the exception.
-    pub(crate) fn of_chunk_or(&self, chunk: &[Datum], rescue: Option<&Function>) -> Result<Vec<Datum>> {
-        attach(|py| {
-            let records = convert::list(py, chunk).map_err(|error| failed(py, error, &[]))?;
-            let results = self.bind(py).call1((records,)).and_then(|results| Ok(results.cast_into::<PyList>()?));
-            let (results, mut encoder) = (results.map_err(|error| failed(py, error, &[]))?, Encoder::default());
-            let mut data = Vec::with_capacity(results.len());
-            for result in results {
-                let encoded = encoder.datum(&result).or_else(|error| {
-                    let Some(rescue) = rescue else { return Err(error) };
-                    encoder = Encoder::default();
-                    encoder.datum(&rescue.bind(py).call1((&result, error))?)
-                });
-                data.push(encoded.map_err(|error| explained(py, error, vec![("result", result.clone())]))?);
-            }
-            Ok(data)
-        })
+    /// Calls a generator that yields the results of a list of records in several lists.
+    pub(crate) fn in_pieces(&self, chunk: Vec<Datum>, rescue: Option<Function>) -> Pieces {
+        Pieces { start: Some((self.clone(), chunk)), generator: None, rescue, data: Vec::new(), bytes: 0 }
     }
 
     /// Calls a function of a few values. `names` are what an error calls them.
@@ -56,6 +56,74 @@ impl Function {
             let named = || names.into_iter().zip(values).collect::<Vec<_>>();
             result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &named()))?)
         })
+    }
+}
+
+/// Appends a list of results. `rescue` replaces one that cannot be encoded, and also gets the exception.
+fn encode_all(
+    py: Python<'_>,
+    results: PyResult<Bound<'_, PyAny>>,
+    rescue: Option<&Function>,
+    data: &mut Vec<Datum>,
+) -> Result<()> {
+    let results = results.and_then(|results| Ok(results.cast_into::<PyList>()?));
+    let (results, mut encoder) = (results.map_err(|error| failed(py, error, &[]))?, Encoder::default());
+    data.reserve(results.len());
+    for result in results {
+        let encoded = encoder.datum(&result).or_else(|error| {
+            let Some(rescue) = rescue else { return Err(error) };
+            encoder = Encoder::default();
+            encoder.datum(&rescue.bind(py).call1((&result, error))?)
+        });
+        data.push(encoded.map_err(|error| explained(py, error, vec![("result", result.clone())]))?);
+    }
+    Ok(())
+}
+
+/// The results of a chunk. Later operators get each piece while the thread is detached from the interpreter.
+pub(crate) struct Pieces {
+    start: Option<(Function, Vec<Datum>)>,
+    generator: Option<Py<PyIterator>>,
+    rescue: Option<Function>,
+    data: Vec<Datum>,
+    bytes: usize,
+}
+
+impl Pieces {
+    fn piece(&mut self, py: Python<'_>) -> Result<Vec<Datum>> {
+        let began = Instant::now();
+        if let Some((function, chunk)) = self.start.take() {
+            let generator =
+                convert::list(py, &chunk[..]).and_then(|records| function.bind(py).call1((records,))?.try_iter());
+            self.generator = Some(generator.map_err(|error| failed(py, error, &[]))?.unbind());
+        }
+        while self.bytes < PIECE_BYTES
+            && let Some(mut generator) = self.generator.take().map(|generator| generator.into_bound(py))
+            && let Some(results) = generator.next()
+        {
+            let known = self.data.len();
+            encode_all(py, results, self.rescue.as_ref(), &mut self.data)?;
+            self.bytes +=
+                self.data[known..].iter().map(|result| size_of::<Datum>() + result.as_bytes().len()).sum::<usize>();
+            self.generator = Some(generator.unbind());
+            if began.elapsed() > SIGN_EVERY {
+                return Ok(Vec::new());
+            }
+        }
+        self.bytes = 0;
+        Ok(std::mem::take(&mut self.data))
+    }
+}
+
+impl Iterator for Pieces {
+    type Item = Result<Vec<Datum>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        (self.size_hint().0 > 0).then(|| attach(|py| self.piece(py)))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        if self.start.is_some() || self.generator.is_some() { (1, None) } else { (0, Some(0)) }
     }
 }
 

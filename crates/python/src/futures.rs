@@ -40,6 +40,17 @@ pub(crate) fn waker(function: Py<PyAny>) -> Waker {
     Arc::new(Callback(function)).into()
 }
 
+/// Returns the result of a future. Otherwise `wake` is called when there may be one.
+pub(crate) fn poll_once<T>(
+    future: Pin<&mut (impl Future<Output = millpond::Result<T>> + ?Sized)>,
+    wake: Py<PyAny>,
+) -> millpond::Result<Option<T>> {
+    match future.poll(&mut Context::from_waker(&waker(wake))) {
+        Poll::Ready(result) => result.map(Some),
+        Poll::Pending => Ok(None),
+    }
+}
+
 /// The wait for a commit.
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct Commit(pub(crate) Mutex<millpond::Pending<BatchTime>>);
@@ -48,10 +59,8 @@ pub(crate) struct Commit(pub(crate) Mutex<millpond::Pending<BatchTime>>);
 impl Commit {
     /// Returns the batch time. Otherwise `wake` is called when there is one.
     fn poll(&self, py: Python<'_>, wake: Py<PyAny>) -> PyResult<Option<u64>> {
-        let polled = Pin::new(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
-            .poll(&mut Context::from_waker(&waker(wake)));
-        let Poll::Ready(batch) = polled else { return Ok(None) };
-        batch.map(|batch| Some(batch.as_ms())).map_err(|error| raised(py, &error))
+        let batch = poll_once(Pin::new(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner)), wake);
+        batch.map(|batch| batch.map(BatchTime::as_ms)).map_err(|error| raised(py, &error))
     }
 }
 

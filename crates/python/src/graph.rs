@@ -141,7 +141,7 @@ fn apply<'g>(
         "functions" => {
             let functions = node.function("function")?;
             let rescue = node.function("rescue").ok();
-            records.try_map_chunks(move |chunk| functions.of_chunk_or(&chunk, rescue.as_ref()))
+            records.try_map_pieces(move |chunk| functions.in_pieces(chunk, rescue.clone()))
         }
         "map_async" | "map_recorded" => outside::look_up(operator, records, node)?,
         "transform" => {

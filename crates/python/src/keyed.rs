@@ -24,7 +24,7 @@ pub(crate) fn apply<'g, K: KeyType>(
     Ok(Stream::Keyed(K::wrap(match operator {
         "functions" => {
             let functions = node.function("function")?;
-            pairs.try_map_value_chunks(move |values| functions.of_chunk(&values))
+            pairs.try_map_value_pieces(move |values| functions.in_pieces(values, None))
         }
         "shuffle" if node.optional::<Bound<'_, PyAny>>("merge")?.is_some() => {
             let reducer = Reducer::of(node, "merge")?;

@@ -69,6 +69,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<outside::Attempt>()?;
     module.add_class::<sources::Queue>()?;
     module.add_class::<state::State>()?;
+    module.add_class::<state::Get>()?;
     module.add_class::<testing::Rig>()?;
     module.add_function(wrap_pyfunction!(context::check, module)?)?;
     module.add_function(wrap_pyfunction!(context::start, module)?)?;

@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 use crate::arguments::Arguments;
 use crate::convert;
 use crate::function::{Connector, Function};
+use millpond_connector::sink::GivenUp;
 
 const VERSION: u32 = 1;
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -55,6 +56,7 @@ pub(crate) struct OwnSink {
     open: Function,
     store: Option<Connector>,
     server_timeout: Duration,
+    has_time_limit: bool,
     key: String,
     is_shared: bool,
     stored: Mark,
@@ -68,6 +70,7 @@ impl OwnSink {
             open: options.function("open")?,
             store: None,
             server_timeout: options.duration("server_timeout")?,
+            has_time_limit: options.flag("has_time_limit")?,
             key: String::new(),
             is_shared: false,
             stored: Mark::default(),
@@ -126,9 +129,11 @@ impl OwnSink {
     fn patiently<R>(&mut self, start: &SinkStart, attempt: impl Fn(&mut Self) -> Result<R>) -> Result<R> {
         (self.key, self.is_shared) = (format!("{}/{}", start.application, start.name), start.epoch > 0);
         let (since, mut pause) = (Instant::now(), FIRST_PAUSE);
+        let (limit, given_up) = (self.server_timeout, start.shared.get::<GivenUp>());
+        let waits = || since.elapsed() < limit && given_up.0.get().is_none();
         loop {
             match attempt(self) {
-                Err(error) if error.kind() == ErrorKind::Retry && since.elapsed() < self.server_timeout => {
+                Err(error) if error.kind() == ErrorKind::Retry && waits() => {
                     tracing::warn!(target: "millpond", "sink `{}` tries again: {error}", start.name);
                     std::thread::sleep(pause);
                     pause = LONGEST_PAUSE.min(2 * pause);
@@ -142,6 +147,10 @@ impl OwnSink {
 impl Sink for OwnSink {
     fn guarantee(&self) -> Guarantee {
         Guarantee::Transactional
+    }
+
+    fn has_time_limit(&self) -> bool {
+        self.has_time_limit
     }
 
     fn describe(&self) -> String {

@@ -63,6 +63,17 @@ impl Running {
         })
     }
 
+    fn give_signs_of_life(&self) {
+        match &*self.0 {
+            Kind::One(running) => running.give_signs_of_life(),
+            Kind::Cluster(cluster) => cluster.give_signs_of_life(),
+        }
+    }
+
+    fn notify_systemd(&self, py: Python<'_>, message: &str) {
+        py.detach(|| millpond_engine::notify_systemd(message));
+    }
+
     fn await_ready(&self, py: Python<'_>, timeout_ms: u64) -> PyResult<()> {
         detached(py, || match &*self.0 {
             Kind::One(running) => running.await_ready(Duration::from_millis(timeout_ms)),

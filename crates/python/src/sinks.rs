@@ -138,6 +138,8 @@ fn kafka(sink: &Arguments<'_>) -> Result<KafkaSink> {
 }
 
 fn local<E: Send + 'static>(files: FileSink<E>, sink: &Arguments<'_>) -> Result<FileSink<E>> {
+    let files = sink.set_duration(files, "roll_interval", FileSink::roll_interval)?;
+    let files = sink.set(files, "roll_limit_bytes", FileSink::roll_limit_bytes)?;
     sink.set(files, "part_limit_bytes", FileSink::part_limit_bytes)
 }
 

@@ -1,5 +1,8 @@
 //! Reads the committed state of a running application.
 
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+
 use millpond::collections::{Collection, CollectionSize, List};
 use millpond::rdd::Value;
 use millpond::state::{ClusterState, LiveState};
@@ -10,6 +13,7 @@ use pyo3::types::PyList;
 use crate::collections::{Entries, HashedPairs, SortedPairs, lend};
 use crate::convert::{self, Encoder};
 use crate::function::{Function, detached};
+use crate::futures::poll_once;
 use crate::gil::DroppedDetached;
 use crate::graph;
 use crate::keys::{KeyType, with_key_type};
@@ -19,8 +23,25 @@ use crate::running::Kind;
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct State(DroppedDetached<Box<dyn Read>>);
 
+type Answer = Pin<Box<dyn Future<Output = Result<Datum>> + Send>>;
+
+/// The wait for the state of a key.
+#[pyclass(frozen, module = "millpond._millpond")]
+pub(crate) struct Get(DroppedDetached<Mutex<Answer>>);
+
+#[pymethods]
+impl Get {
+    /// Returns a list with the state. Otherwise `wake` is called later.
+    fn poll<'py>(&self, py: Python<'py>, wake: Py<PyAny>) -> PyResult<Option<Bound<'py, PyList>>> {
+        let state = detached(py, || poll_once(self.0.lock().unwrap_or_else(PoisonError::into_inner).as_mut(), wake))?;
+        state.map(|state| convert::list(py, vec![state])).transpose()
+    }
+}
+
 trait Read: std::any::Any + Send + Sync {
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>>;
+
+    fn ask(&self, key: Datum) -> Answer;
 
     /// Passes on each key with its state.
     fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()>;
@@ -53,6 +74,11 @@ fn or_none(state: Option<impl StateType>) -> Datum {
 }
 
 impl<K: KeyType + Sync, S: StateType> Read for LiveState<K, S> {
+    fn ask(&self, key: Datum) -> Answer {
+        let state = self.clone();
+        Box::pin(async move { state.get_async(&K::of(key)?).await.map(or_none) })
+    }
+
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>> {
         let keys: Vec<K> = keys.into_iter().map(K::of).collect::<Result<_>>()?;
         Ok(self.get_many(&keys)?.into_inner().into_iter().map(or_none).collect())
@@ -68,6 +94,11 @@ impl<K: KeyType + Sync, S: StateType> Read for LiveState<K, S> {
 }
 
 impl<K: KeyType + Sync, S: StateType> Read for ClusterState<K, S> {
+    fn ask(&self, key: Datum) -> Answer {
+        let state = self.clone();
+        Box::pin(async move { state.get_async(&K::of(key)?).await.map(or_none) })
+    }
+
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>> {
         keys.into_iter().map(|key| ClusterState::get(self, &K::of(key)?).map(or_none)).collect()
     }
@@ -115,6 +146,10 @@ impl State {
         let mut encoder = Encoder::default();
         let keys = keys.iter().map(|key| encoder.datum(key)).collect::<PyResult<_>>()?;
         convert::list(py, detached(py, || self.0.get(keys))?)
+    }
+
+    fn ask(&self, key: Bound<'_, PyAny>) -> PyResult<Get> {
+        Ok(Get(DroppedDetached::new(Mutex::new(self.0.ask(Encoder::default().datum(&key)?)))))
     }
 
     fn read(&self, py: Python<'_>, kind: &str, key: Bound<'_, PyAny>, function: Py<PyAny>) -> PyResult<()> {

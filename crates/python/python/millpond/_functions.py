@@ -3,9 +3,11 @@
 import functools
 import inspect
 import re
+import time
 import typing
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
+from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from millpond import _doubts, _millpond, _states, _types
@@ -15,6 +17,11 @@ from millpond.errors import Failed, _failed, _RecordFailed, _says_later
 S = TypeVar("S")
 Function = Callable[[Any], Any]
 OfList = Callable[[list[Any]], list[Any]]
+InPieces = Callable[[list[Any]], Iterator[list[Any]]]
+
+# The engine gets control back after about this time, or this number of results of `flat_map`.
+_SLICE_SECONDS = 0.005
+_PIECE_RECORDS = 256
 
 
 def checked(function: Any, operator: str) -> Any:
@@ -56,16 +63,29 @@ def _filter(function: Function, records: list[Any]) -> list[Any]:
 
 
 def _flat_map(function: Function, records: list[Any]) -> list[Any]:
+    return [result for piece in _flat_pieces(function, records) for result in piece]
+
+
+def _flat_pieces(function: Function, records: list[Any]) -> Iterator[list[Any]]:
     results: list[Any] = []
     for record in records:
         try:
             parts = function(record)
-            if parts is None:
+            if type(parts) is list:
+                results += parts
+                if len(results) < _PIECE_RECORDS:
+                    continue
+                parts = ()
+            elif parts is None:
                 raise TypeError("the function of flat_map has returned None. Return an iterable, which may be empty")
-            results += parts if type(parts) is list else in_order(parts)
+            rest = iter(in_order(parts))
+            results += islice(rest, _PIECE_RECORDS)
+            while len(results) >= _PIECE_RECORDS:
+                yield results
+                results = list(islice(rest, _PIECE_RECORDS))
         except Exception as error:
             raise _RecordFailed(record) from error
-    return results
+    yield results
 
 
 def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
@@ -126,6 +146,44 @@ def fuse(steps: Sequence[Step], *, has_keys: bool = True) -> OfList:
         for function in functions:
             records = function(records)
         return records
+
+    return run
+
+
+def _slicer() -> InPieces:
+    """Returns a function that divides a list by how long its caller takes for each slice, and remembers that for the next list."""
+    size = 1
+
+    def slices(records: list[Any]) -> Iterator[list[Any]]:
+        nonlocal size
+        done = 0
+        while part := records[done : done + size]:
+            began = time.perf_counter()
+            yield part
+            done += len(part)
+            fitting = int(len(part) * _SLICE_SECONDS / max(time.perf_counter() - began, 1e-9))
+            size = max(1, min(fitting, 2 * size, _PIECE_RECORDS))
+
+    return slices
+
+
+def in_slices(function: OfList) -> InPieces:
+    slices = _slicer()
+    return lambda records: map(function, slices(records))
+
+
+def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
+    """Like `fuse`, but the results of a `flat_map` never have to be in memory together."""
+    at = next((at for at, step in enumerate(steps) if step.kind == "flat_map" and step.can_be_split), len(steps))
+    before = in_slices(fuse(steps[:at], has_keys=has_keys))
+    if at == len(steps):
+        return before
+    after = fuse_in_pieces(steps[at + 1 :], has_keys=has_keys) if steps[at + 1 :] else None
+
+    def run(records: list[Any]) -> Iterator[list[Any]]:
+        for part in before(records):
+            for piece in _flat_pieces(steps[at].function, part):
+                yield from after(piece) if after and piece else [piece]
 
     return run
 

@@ -119,12 +119,14 @@ def _fuses_with_input(node: Node, readers: Counter[Node]) -> bool:
     return readers[before] == 1
 
 
-def _chain(last: Node, steps: list[_functions.Step]) -> _functions.OfList:
+def _chain(last: Node, steps: list[_functions.Step]) -> _functions.InPieces:
     if last.step is None:
-        return _functions.fuse_catching(steps + last.checks)
+        return _functions.in_slices(_functions.fuse_catching(steps + last.checks))
+    if not last.has_event_time:
+        return _functions.fuse_in_pieces(steps, has_keys=last.key_type is None)
     run = _functions.fuse(steps, has_keys=last.key_type is None)
     # Each result keeps the time of its record.
-    return (lambda records: [run([record]) for record in records]) if last.has_event_time else run
+    return _functions.in_slices(lambda records: [run([record]) for record in records])
 
 
 def reducer(function: Any, operator: str) -> Any:

@@ -3,7 +3,9 @@
 import atexit
 import logging
 import os
+import sys
 import threading
+import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import TypeVar
@@ -15,6 +17,7 @@ T = TypeVar("T")
 
 # Python handles signals only between two steps of its main thread, so waits there are short.
 SLICE_SECONDS = 0.1
+_STACK_FRAMES = 40
 
 _lock = threading.Lock()
 _engine_pid: int | None = None
@@ -64,8 +67,20 @@ def _forward_log() -> None:
             _millpond.set_log_level(_log_level())
             continue
         level, module, text = record
+        stacks = _stacks() if module.endswith("::overdue") else ""
         crate = module.partition("::")[0].removeprefix("millpond").removeprefix("_")
-        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s", _spelled(text)[0])
+        logging.getLogger(f"millpond.{crate}".rstrip(".")).log(level, "%s%s", _spelled(text)[0], stacks)
+
+
+def _stacks() -> str:
+    """Returns where the threads of the engine are in Python code. All other threads have begun in Python."""
+    own = {thread.ident for thread in threading.enumerate() if type(thread).__name__ != "_DummyThread"}
+    stacks = {
+        "".join(traceback.format_stack(frame, _STACK_FRAMES))
+        for ident, frame in sys._current_frames().items()
+        if ident not in own
+    }
+    return "".join(f"\nA function is here (most recent call last):\n{stack.rstrip()}" for stack in sorted(stacks))
 
 
 def _end(forwarder: threading.Thread) -> None:

@@ -220,7 +220,8 @@ class FileSink(Sink):
 
     In a local directory, each batch with output becomes a directory `batch-TIME`, which appears all at once. At a URL such as
     `s3://bucket/prefix`, the output of `object_interval` becomes one object; the default is a minute. A local file ends at
-    about `part_limit_bytes`, and an object at about `object_limit_bytes`.
+    about `part_limit_bytes`, and an object at about `object_limit_bytes`. With `roll_interval` or `roll_limit_bytes`, a local
+    directory collects batches until it has that age or size, or until the application stops.
 
     With `own_json`, classes of pydantic and msgspec write their own JSON. With `escape`, the format `text` writes line breaks, tabs and
     backslashes as a Python literal does. Edition 2 escapes separators in any case, unless you allow the doubt `unescaped_text`.
@@ -243,6 +244,8 @@ class FileSink(Sink):
         exact: bool = False,
         part_limit_bytes: int | None = None,
         object_limit_bytes: int | None = None,
+        roll_interval: Duration | None = None,
+        roll_limit_bytes: int | None = None,
     ) -> None:
         if format not in ("text", "json", "csv"):
             raise ValueError(f"format must be 'text', 'json' or 'csv', but it is {format!r}")
@@ -250,6 +253,8 @@ class FileSink(Sink):
             raise ValueError("separator, columns and exact need format='csv'")
         if format == "csv" and (own_json or escape):
             raise ValueError("own_json and escape do not apply to format='csv'")
+        if "://" in os.fspath(path) and (roll_interval, roll_limit_bytes) != (None, None):
+            raise ValueError("only a local directory rolls. For a URL, pass object_interval or object_limit_bytes")
         if len(separator) != 1 or not separator.isascii():
             raise ValueError(f"separator must be one ASCII character, but it is {separator!r}")
         self._arguments = {
@@ -263,6 +268,8 @@ class FileSink(Sink):
             "escape": escape,
             "object_interval": milliseconds(object_interval, "object_interval"),
             "settings": as_texts(settings),
+            "roll_interval": milliseconds(roll_interval, "roll_interval"),
+            "roll_limit_bytes": positive("roll_limit_bytes", roll_limit_bytes),
             "part_limit_bytes": positive("part_limit_bytes", part_limit_bytes),
             "object_limit_bytes": positive("object_limit_bytes", object_limit_bytes),
         }

@@ -72,9 +72,9 @@ class StreamingContext:
     `partitions`, `state_backend`
         Fixed when the directory is created. Default: 16, and RocksDB.
     `task_attempts`, `recovery_attempts`
-        How often a failing task, and then its batch, is tried.
+        How often a failing task, and then its batch, is tried. An outage ends the application only if you set the second.
     `graceful_stop_timeout`
-        Default: 10 batch intervals, at least 10 seconds.
+        Default: 10 batch intervals, at least 10 seconds. An overloaded application leaves what it has no time for to the next start.
     `align_sources`
         Lets a source wait that is this far ahead of another in event time.
     `log_segment_bytes`, `retained_checkpoints`
@@ -351,6 +351,7 @@ class StreamingContext:
         """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.
 
         `ready` is called when `Running.await_ready` would return. If the application stops with an error, this raises it.
+        Under systemd, it reports when it is ready and when it stops, and gives signs of life.
         """
         running, signals, events = self.start(), list[int](), SimpleQueue[str]()
 

@@ -19,9 +19,14 @@ from millpond._spelling import translated
 class Error(Exception):
     """The base of all exceptions of the engine."""
 
+    exit_code = 75
+    """For `sys.exit`: 75 if another start can help, 78 for wrong settings or data, and 70 for a failed function."""
+
 
 class ConfigurationError(Error):
     """The program or its settings are wrong. Change them."""
+
+    exit_code = 78
 
 
 class RetryError(Error):
@@ -38,6 +43,8 @@ class RestartError(Error):
 class RestoreError(Error):
     """The directory is damaged, or does not belong to the output. Restore it."""
 
+    exit_code = 78
+
 
 class StoppedError(Error):
     """The application is stopping or has stopped, or another process has taken it over."""
@@ -52,6 +59,8 @@ class TaskFailed(Error):
 
     Nothing of the batch is committed. Correct the program and start it again. The function's exception is the `__cause__`.
     """
+
+    exit_code = 70
 
 
 class Lagged(Error):

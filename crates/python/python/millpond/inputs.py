@@ -1,10 +1,9 @@
 """Sources that the program feeds itself."""
 
-import asyncio
 from collections.abc import Iterable
 from typing import Any, Generic, TypeVar
 
-from millpond import _batches, _millpond, _process
+from millpond import _batches, _loops, _millpond, _process
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
@@ -39,9 +38,8 @@ class Channel(Source, Generic[T]):
         self._begin(record, once, id).wait()
 
     async def push(self, record: T, *, once: tuple[str, int] | None = None, id: str | None = None) -> None:
-        """Like `push_blocking`, but waits on a thread of the event loop's executor. A cancelled push may still count."""
-        # Numbers take their places here, because the executor's threads overtake each other.
-        await asyncio.to_thread(self._begin(record, once, id).wait)
+        """Like `push_blocking`, without blocking a thread. A cancelled push may still count."""
+        await _loops.awaited(self._begin(record, once, id).poll)
 
     def last_sequence(self, producer: str) -> int | None:
         """Returns the last durable number of a producer of `once`, or None if there is none or the application has not started."""

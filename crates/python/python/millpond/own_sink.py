@@ -40,15 +40,27 @@ class TransactionalStore(Protocol):
         """
 
 
+class _Unset(int):
+    """A default that differs from the same number as an argument."""
+
+
+_SERVER_TIMEOUT = _Unset(300)
+
+
 class TransactionalSink(Sink):
     """Writes each record to a `TransactionalStore` exactly once. `connect` opens a connection, and can be your class.
 
-    After a `RetryError` or an exception in `retry_on`, the sink connects again for up to `server_timeout`, and the stored cursor decides
-    what was committed. Any other exception stops the application. The output of a batch must fit into memory.
+    After a `RetryError` or an exception in `retry_on`, the sink connects again, and the stored cursor decides what was committed. If you
+    pass `server_timeout`, the application stops after `recovery_attempts` waits of that length. Any other exception stops it too. The
+    output of a batch must fit into memory.
     """
 
     def __init__(
-        self, connect: Callable[[], TransactionalStore], *, retry_on: Exceptions = AWAY, server_timeout: Duration = 300
+        self,
+        connect: Callable[[], TransactionalStore],
+        *,
+        retry_on: Exceptions = AWAY,
+        server_timeout: Duration = _SERVER_TIMEOUT,
     ) -> None:
         _connected.check(connect, retry_on, "TransactionalSink")
         self._arguments = {
@@ -56,6 +68,7 @@ class TransactionalSink(Sink):
             "format": "datum",
             "open": lambda: _Store(connect, retry_on),
             "server_timeout": milliseconds(server_timeout, "server_timeout"),
+            "has_time_limit": server_timeout is not _SERVER_TIMEOUT,
         }
 
 

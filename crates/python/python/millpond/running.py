@@ -171,16 +171,18 @@ class Running:
 
         def await_ready() -> None:
             self._native.await_ready(_DAY_MS)
+            self._native.notify_systemd("READY=1")
             events.put("ready")
 
         self._ended.add_done_callback(lambda _: events.put("ended"))
-        if ready is not None:
-            _process.in_background(await_ready)
+        self._native.give_signs_of_life()
+        _process.in_background(await_ready)
         while (event := _next_of(events)) != "signal":
             if event == "ended":
                 return self._ended.result()
             if ready is not None:
                 ready(self)
+        self._native.notify_systemd("STOPPING=1")
         self.stop_gracefully()
 
     def progress(self) -> Progress:

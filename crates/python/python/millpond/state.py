@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import heapq
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
-from millpond import _millpond, _notebook, _process
+from millpond import _loops, _millpond, _notebook, _process
 from millpond._collecting import KINDS
 
 if TYPE_CHECKING:
@@ -43,8 +42,10 @@ class LiveState(Generic[K, S]):
         return self._native.get_many(list(keys))
 
     async def get_async(self, key: K) -> S | None:
-        """Like `get`, on a thread of the event loop's executor."""
-        return await asyncio.to_thread(self.get, key)
+        """Like `get`, without blocking a thread."""
+        _process.enter()
+        found: list[S | None] = await _loops.awaited(self._native.ask(key).poll)
+        return found[0]
 
     def read(self, key: K, function: Callable[[Any], R]) -> R:
         """Calls a function, such as `dict` or `len`, with the collection of a key. The other methods see only its size.

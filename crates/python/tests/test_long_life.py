@@ -1,0 +1,276 @@
+"""The slow troubles of a service: outages, hangs, overload, poison, and the limits of its process."""
+
+import asyncio
+import json
+import socket
+import subprocess
+import sys
+import threading
+import time
+import urllib.request
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import millpond as mp
+import pytest
+from conftest import LIMIT_SECONDS, lines_in, put, until
+from test_changes import psql
+from test_connectors import create
+
+
+@pytest.fixture(autouse=True)
+def in_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def application(name="life", **settings):
+    settings = {"batch_interval": 0.1, "partitions": 1, "graceful_stop_timeout": LIMIT_SECONDS} | settings
+    app, channel = mp.StreamingContext(name, directory="pond", **settings), mp.Channel()
+    return app, channel, app.source("in", channel)
+
+
+def command(*arguments):
+    done = subprocess.run([sys.executable, "-m", "millpond", *arguments], capture_output=True, text=True)
+    return done.stdout + done.stderr
+
+
+def processed(running):
+    async def wait():
+        await running.processed(LIMIT_SECONDS)
+
+    asyncio.run(wait())
+
+
+def verdict():
+    with urllib.request.urlopen(f"http://{Path('pond/console').read_text()}/status") as response:
+        return json.load(response)["summary"]["verdict"]["sentence"]
+
+
+class Store:
+    cursor, is_away = None, False
+
+    def __init__(self):
+        self.records = []
+
+    def read_cursor(self, key):
+        if self.is_away:
+            raise ConnectionError("refused")
+        return self.cursor
+
+    def commit(self, new):
+        if self.read_cursor(new.key) != new.previous:
+            return False
+        self.cursor = new.cursor
+        self.records += new.records
+        return True
+
+
+@pytest.mark.parametrize("is_served", [True, False])
+def test_committed_state_is_read_while_a_sink_is_away(is_served):
+    (app, channel, words), store = application(console="127.0.0.1:0"), Store()
+    counts = words.running_count("counts")
+    (counts.served() if is_served else counts).sink("out", mp.TransactionalSink(lambda: store))
+    with app.start() as running:
+        channel.push_blocking("a")
+        processed(running)
+        store.is_away = True
+        channel.push_blocking("a")
+        until("the verdict", lambda: "refused" in verdict())
+        assert running.state(counts).get("a") == 1
+        store.is_away = False
+    assert store.records == [("a", 1), ("a", 2)]
+
+
+def test_a_stop_ends_the_wait_for_a_sink():
+    (app, _, words), store = application(console="127.0.0.1:0", graceful_stop_timeout=1), Store()
+    words.sink("out", mp.TransactionalSink(lambda: store))
+    running = app.start()
+    store.is_away = True
+    until("the verdict", lambda: "refused" in verdict())
+    with pytest.raises(mp.StoppedError, match="sink `out`"):
+        running.stop_gracefully()
+    until("the end", lambda: not running.is_running())
+
+
+def test_a_function_that_hangs_is_named_with_its_stack_and_its_records(caplog):
+    (app, channel, words), released = application(console="127.0.0.1:0"), threading.Event()
+
+    def ask_the_mainframe(_):
+        return released.wait(LIMIT_SECONDS)
+
+    words.map(ask_the_mainframe).sink("out", mp.FileSink("out"))
+    with app.start():
+        channel.push_blocking("stuck")
+        until("the stack", lambda: "in ask_the_mainframe" in caplog.text)
+        assert "operator `" in verdict() and "Keeping up" not in verdict()
+        assert json.loads(command("records", "pond"))["value"] == '"stuck"'
+        released.set()
+
+
+def test_no_awaitable_needs_a_thread_of_the_executor():
+    app, channel, words = application()
+    counts = words.running_count("counts")
+
+    async def main():
+        with ThreadPoolExecutor() as closed:
+            asyncio.get_running_loop().set_default_executor(closed)
+        async with await app.start_async() as running:
+            await running.ready()
+            await asyncio.gather(*(channel.push("a") for _ in range(100)))
+            await running.committed(await running.processed())
+            return await running.state(counts).get_async("a")
+
+    assert asyncio.run(main()) == 100
+
+
+def test_an_overloaded_application_stops_gracefully_and_a_changed_one_does_the_rest(tmp_path):
+    app, channel, words = application(graceful_stop_timeout=15)
+    words.map(lambda word: time.sleep(0.1) or word).running_count("counts").sink("out", mp.FileSink("out"))
+    with app.start() as running:
+        for _ in range(600):
+            channel.push_blocking("a")
+    assert [raised.doubt for raised in running.doubts()] == ["unfinished_stop"]
+    app, _, words = application(batch_interval=0.05)
+    words.running_count("counts").sink("out", mp.FileSink("out"))
+    app.start().stop_gracefully()
+    assert lines_in(tmp_path / "out")[-1] == "a\t600"
+
+
+def dead_letters_of(tmp_path, build, records, good):
+    """Runs each record in a batch of its own, and then replays them all."""
+    name = uuid.uuid4().hex
+    for pushed in (records, []):
+        app, channel, stream = application(name, checkpoint_interval=3600)
+        build(stream).sink("out", mp.FileSink("out"))
+        app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
+        running = app.start()
+        for record in pushed:
+            channel.push_blocking(record)
+            processed(running)
+        until("the good records", lambda: lines_in(tmp_path / "out") == good and lines_in(tmp_path / "dead"))
+        processed(running)
+        running.stop()
+    return [json.loads(line) for line in lines_in(tmp_path / "dead")]
+
+
+@pytest.mark.parametrize("server", ["postgres", "brokers"])
+def test_a_record_that_a_server_refuses_is_a_dead_letter(tmp_path, request, server):
+    address, name = request.getfixturevalue(server), f"t{uuid.uuid4().hex}"
+    if server == "postgres":
+        psql(address, f"CREATE TABLE {name} (key text, text text CHECK (length(text) < 9))")
+    else:
+        create(address, name)
+
+    def build(sizes):
+        sink = mp.PostgresSink if server == "postgres" else mp.KafkaSink
+        sizes.map(lambda size: ("key", "x" * size)).sink("server", sink(address, name))
+        return sizes
+
+    [dead] = dead_letters_of(tmp_path, build, [1, 2_000_000, 3], ["1", "3"])
+    assert dead["value"] == "2000000" and "sink `server`" in dead["error"]
+
+
+async def price(text):
+    return int(text) if text.isdigit() else threading.Lock()
+
+
+async def charge(call):
+    return await price(call.request)
+
+
+def over_event_time(pairs):
+    return pairs.event_time("time", lambda pair: pair[0], out_of_orderness=0.5, in_silence="stand_still")
+
+
+def at_timeout(key, text, state):
+    return state.update(text) if text else int(state.get())
+
+
+LATER = {
+    "look-up": lambda pairs: pairs.map_async("it", lambda pair: pair[1], price).map(lambda pair: pair[1]),
+    "effect": lambda pairs: pairs.call_after_commit("it", charge).map(lambda pair: pair[1]),
+    "timeout": lambda pairs: pairs.map_with_state("it", at_timeout, timeout=0.2),
+    "event": lambda pairs: over_event_time(pairs).map_with_state("it", lambda key, text, state: int(text)),
+    "window": lambda pairs: pairs.window("it", 1, 1).map(lambda pair: int(pair[1])),
+}
+
+
+@pytest.mark.parametrize("kind", LATER)
+def test_a_record_that_fails_after_its_arrival_is_a_dead_letter(tmp_path, kind):
+    records = [(1000, "7"), (2000, "many"), (3000, "7"), (4000, "0")]
+    assert len(dead_letters_of(tmp_path, lambda pairs: LATER[kind](pairs).filter(bool), records, ["7", "7"])) == 1
+
+
+def test_the_person_on_call_lists_the_records_skips_one_and_drops_a_state(tmp_path):
+    def run(*pushed):
+        app, channel, pairs = application()
+        pairs.for_each_batch(lambda records, _: [1 / len(key) for key, _ in records])
+        pairs.reduce_state("sums", lambda total, value: total + value).sink("out", mp.FileSink("out"))
+        with app.start():
+            for pair in pushed:
+                channel.push_blocking(pair)
+
+    run(("ada", "many"))
+    with pytest.raises(mp.TaskFailed, match="concatenate"):
+        run(("ada", 1))
+    command("forget", "pond", "sums", "ada")
+    run()
+    with pytest.raises(mp.TaskFailed, match="division") as raised:
+        run(("", 5))
+    assert raised.value.exit_code == 70
+    assert "start it, and repeat" in command("records", "pond")
+    with pytest.raises(mp.TaskFailed, match="division"):
+        run()
+    command("skip", "pond", "in", json.loads(command("records", "pond"))["origin"])
+    run(("ada", 2))
+    assert lines_in(tmp_path / "out") == ["ada\tmany", "ada\t1", "ada\t3"]
+
+
+def test_the_results_of_a_generator_are_passed_on_in_pieces_and_files_roll(tmp_path):
+    (app, channel, counts), made = application(), [0]
+
+    def numbers(count):
+        for made[0] in range(count):
+            yield made[0]
+
+    held = counts.flat_map(numbers).map(lambda number: made[0] - number).reduce(max)
+    held.sink("out", mp.FileSink("out", roll_interval=3600))
+    with app.start() as running:
+        for _ in range(2):
+            channel.push_blocking(50_000)
+            processed(running)
+        assert not lines_in(tmp_path / "out")
+    assert [int(line) < 1000 for line in lines_in(tmp_path / "out")] == [True, True]
+    assert len(list(tmp_path.glob("out/batch-*/*"))) == 1
+
+
+def test_state_with_more_files_than_the_process_may_open_keeps_working(tmp_path, start):
+    program = start("""
+import resource, millpond as mp
+resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128))
+app = mp.StreamingContext("many", directory="pond", batch_interval=1, checkpoint_interval=1, partitions=1, threads=2,
+                          recovery_attempts=0, graceful_stop_timeout=100)
+words = app.source("in", mp.FileSource("in", existing_files=True))
+for number in range(40):
+    words.running_count(f"counts{number}")
+words.sink("out", mp.FileSink("out"))
+app.run()
+""")
+    for word in "abcd":
+        put(tmp_path / "in", word, f"{word}\n")
+        program.until("the word", lambda word=word: word in lines_in(tmp_path / "out"))
+    assert program.end() == 0, program.said()
+
+
+def test_systemd_hears_of_readiness_life_and_the_stop(start):
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind("notify")
+        systemd.settimeout(LIMIT_SECONDS)
+        code = "import millpond as mp; app = mp.StreamingContext('a', directory='a'); app.source('in', mp.Channel()).print(); app.run()"
+        program = start(code, NOTIFY_SOCKET="./notify", WATCHDOG_USEC="500000")
+        for message in (b"READY=1", b"WATCHDOG=1"):
+            until(message, lambda message=message: systemd.recv(100) == message)
+        program.process.terminate()
+        until("the stop", lambda: systemd.recv(100) == b"STOPPING=1")
+    assert program.wait() == 0
