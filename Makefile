@@ -86,6 +86,12 @@ example-nats: setup-nats ## the source of examples/nats against a real NATS serv
 example-axum: setup-rust ## the payments service of examples/axum
 	MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/axum/Cargo.toml
 
+# On a small disk of its own, which it fills now and then.
+soak: setup-rust ## that service through a simulated month of troubles; plots into target/soak.svg
+	export SOAK_DISK="$${CARGO_TARGET_DIR:-$(CURDIR)/target}/soak" && mkdir -p "$$SOAK_DISK" && \
+		unshare --map-root-user --mount sh -c 'mount -t tmpfs -o size=300m soak "$$SOAK_DISK" && exec env "$$@"' - \
+		MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/axum/Cargo.toml -- --ignored --nocapture
+
 # A workspace of its own. Both goals build all members, so that DataFusion is built once.
 SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}"
 
@@ -121,6 +127,10 @@ bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpa
 		python3 -m venv "$$target/python" && "$$target/python/bin/pip" install --quiet --requirement crates/python/requirements.txt && \
 		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
 		"$$target/python/bin/python" crates/python/benches/speed.py --peers "$$target/peers/bin/python" $(ARGS)
+
+bench-memory: ## the peak memory of Python programs that multiply their input, against their limit; SHAPES="join delta"
+	$(MAKE) python ARGS=tests/test_version.py
+	"$${CARGO_TARGET_DIR:-target}/python/bin/python" crates/python/benches/memory.py $(SHAPES)
 
 examples: setup-prebuilt ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features

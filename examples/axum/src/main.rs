@@ -15,6 +15,8 @@ mod console;
 mod partners;
 mod pipeline;
 #[cfg(test)]
+mod soak;
+#[cfg(test)]
 mod tests;
 
 use std::path::Path;
@@ -26,7 +28,7 @@ use axum::response::sse::{Event, Sse};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::{FutureExt, StreamExt};
-use millpond::{BoxError, seconds};
+use millpond::{BoxError, StreamingContext, seconds};
 use rust_decimal::Decimal;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -81,7 +83,7 @@ fn unavailable(error: millpond::Error) -> Refusal {
 
 /// Serves until `stop` completes or the pipeline fails.
 async fn serve(listener: TcpListener, directory: &Path, partners: Partners, stop: impl Future) -> Result<(), BoxError> {
-    let pipeline = Pipeline::start(directory, partners).await?;
+    let pipeline = Pipeline::start(StreamingContext::builder("payments"), directory, partners).await?;
     let running = pipeline.running.clone();
     let router = Router::new()
         .route("/payments", post(pay))

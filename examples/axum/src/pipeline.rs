@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use millpond::Feed;
 use millpond::calls::Calls;
 use millpond::prelude::*;
 use millpond::source::{Pusher, channel};
 use millpond::state::LiveState;
+use millpond::{Builder, Feed};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 
@@ -47,12 +47,13 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    pub async fn start(directory: &Path, partners: Partners) -> millpond::Result<Self> {
+    pub async fn start(builder: Builder, directory: &Path, partners: Partners) -> millpond::Result<Self> {
         let ((payments, source), results) = (channel::<Payment>(), Feed::new(10_000));
         // Without `retry_for`, no call is given up: the pipeline waits until the partner is back.
         let calls = Calls::on(tokio::runtime::Handle::current()).timeout(seconds(5));
+        let files = |name| FileSink::json(directory.join(name)).roll_interval(minutes(1));
         let (risk, bank) = (partners.clone(), partners);
-        let builder = StreamingContext::builder("payments").edition(2).directory(directory.join("payments.pond"));
+        let builder = builder.edition(2).directory(directory.join("payments.pond"));
         let context = builder.batch_interval(milliseconds(50)).open(|graph| {
             let (accepted, refused) = graph
                 .source("payments", source.id_retention(minutes(24 * 60)))
@@ -66,7 +67,7 @@ impl Pipeline {
                 .clone()
                 .fold_state("balances", Decimal::ZERO, |sum, payment| sum + payment.amount)
                 .served()
-                .discard();
+                .sink("bookings", files("bookings"));
             let outcomes = accepted
                 .call_after_commit("charge", calls, move |call| bank.clone().charge(call.id, call.request))
                 .try_map(|(call, answer)| {
@@ -76,8 +77,9 @@ impl Pipeline {
                     })
                 })
                 .union(refused);
-            outcomes.clone().sink("results", FileSink::json(directory.join("results")));
+            outcomes.clone().sink("results", files("results"));
             outcomes.publish(&results);
+            graph.dead_letters(10).sink("dead-letters", FileSink::json(directory.join("dead-letters")));
             Ok(())
         })?;
         let running = context.start_async().await?;
