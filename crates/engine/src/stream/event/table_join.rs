@@ -258,8 +258,15 @@ mod tests {
         let mut state =
             Versions::<(), _> { rows: vec![(10, Some(1)), (20, Some(2)), (30, None)], ..Versions::default() };
         for (before_ms, versions) in [(19, 3), (20, 2), (30, 1), (31, 0)] {
-            let mut call =
-                Call::<(), u8> { before_ms, after_ms: 40, first: None, second: None, locked: None, out: Vec::new() };
+            let mut call = Call::<(), u8> {
+                due: Default::default(),
+                before_ms,
+                after_ms: 40,
+                first: None,
+                second: None,
+                locked: None,
+                out: Vec::new(),
+            };
             state.tidy(&mut call);
             state.plan_tidying(&call);
             assert_eq!((state.rows.len(), state.tidy_ms.is_some()), (versions, versions > 0));
