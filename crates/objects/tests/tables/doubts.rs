@@ -63,9 +63,9 @@ fn doubt_endless_snapshots() {
     let run = |way| {
         let table = Table::iceberg();
         let Table::Iceberg { catalog, name } = &table else { unreachable!() };
-        table.python("create(); append(1); append(2); age_snapshots(6)");
+        table.python("create(); append_long_ago(7, 6, 0)");
         let raised = write(way, IcebergSink::to(catalog, name), &[3], || ())?;
-        assert_eq!(table.ids(), [1, 2, 3]);
+        assert_eq!(table.ids(), [0, 1, 2, 3]);
         Ok((raised, table.python("print(min(one.sequence_number for one in table().snapshots()))")))
     };
     let shown = |way| {

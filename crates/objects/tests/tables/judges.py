@@ -56,13 +56,13 @@ def age(paths, days):
         os.utime(path, (time.time() - days * 86400,) * 2)
 
 
-def age_snapshots(days):
-    path = table().metadata_location.removeprefix("file:")
-    metadata = json.load(open(path))
-    for snapshot in metadata["snapshots"] + metadata["snapshot-log"]:
-        snapshot["timestamp-ms"] -= days * 86_400_000
-    with open(path, "w") as file:
-        json.dump(metadata, file)
+def append_long_ago(*days):
+    """The catalog takes old snapshots only in one commit with a new one."""
+    with table().transaction() as change:
+        for id in range(len(days)):
+            change.append(pyarrow.Table.from_pylist([{"id": id, "shop": f"shop-{id % 2}"}], table().schema().as_arrow()))
+        for update, ago in zip((update for update in change._updates if update.action == "add-snapshot"), days):
+            update.snapshot.__dict__["timestamp_ms"] -= ago * 86_400_000
 
 
 def unused_manifests():
