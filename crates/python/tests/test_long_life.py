@@ -15,6 +15,7 @@ from pathlib import Path
 import millpond as mp
 import pytest
 from conftest import LIMIT_SECONDS, lines_in, put, until
+from pyarrow import parquet
 from test_changes import psql
 from test_connectors import create
 
@@ -243,6 +244,27 @@ def test_the_results_of_a_generator_are_passed_on_in_pieces_and_files_roll(tmp_p
         assert not lines_in(tmp_path / "out")
     assert [int(line) < 1000 for line in lines_in(tmp_path / "out")] == [True, True]
     assert len(list(tmp_path.glob("out/batch-*/*"))) == 1
+
+
+def test_large_checkpoints_of_delta_become_rarer_and_keep_their_tombstones(tmp_path):
+    log = tmp_path / "table/_delta_log"
+
+    def write_until(checkpoints):
+        app, channel, rows = application(batch_interval=0.02)
+        rows.sink("out", mp.DeltaSink(log.parent, {"n": int}, commit_interval=0, commit_limit_bytes=1))
+        with app.start() as running:
+            while len(list(log.glob("*.parquet"))) < checkpoints:
+                channel.push_blocking((1,))
+                processed(running)
+
+    write_until(0)
+    removals = [{"path": f"old-{n}", "deletionTimestamp": int(1000 * time.time()), "dataChange": False} for n in range(15_000)]
+    put(log, f"{len(list(log.glob('*.json'))):020}.json", "".join(json.dumps({"remove": one}) + "\n" for one in removals))
+    write_until(1)
+    write_until(2)
+    first, second, *_ = sorted(log.glob("*.parquet"))
+    assert int(second.name[:20]) - int(first.name[:20]) >= 60
+    assert sum(one["path"].startswith("old-") for one in parquet.read_table(second)["remove"].to_pylist() if one) == 15_000
 
 
 def test_state_with_more_files_than_the_process_may_open_keeps_working(tmp_path, start):
