@@ -18,8 +18,8 @@ use crate::files::ObjectFiles;
 use crate::parquet::{COLUMNS_BYTES, frames, options};
 use crate::shape::Shape;
 
-/// Size of the columns in memory at which they become files, although their commit has more rows.
-const BUFFER_LIMIT_BYTES: usize = 256 << 20;
+/// Largest size of the columns in memory at which they become files, although their commit has more rows.
+const BUFFER_LIMIT_BYTES: u64 = 256 << 20;
 /// Number of leading columns with statistics, as in Delta.
 const STATISTICS_LIMIT: usize = 32;
 
@@ -62,6 +62,7 @@ struct Buffer<'a> {
     layout: &'a Layout,
     partitions: BTreeMap<Partition, Vec<RecordBatch>>,
     bytes: usize,
+    room_bytes: u64,
     written: Vec<DataFile>,
 }
 
@@ -72,7 +73,7 @@ impl Buffer<'_> {
             self.bytes += rows.get_array_memory_size();
             self.partitions.entry(partition).or_default().push(rows);
         }
-        if self.bytes >= BUFFER_LIMIT_BYTES { self.flush() } else { Ok(()) }
+        if self.bytes as u64 >= self.room_bytes.min(BUFFER_LIMIT_BYTES) { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -95,8 +96,9 @@ pub(super) fn write(
     shape: &Shape,
     layout: &Layout,
     staged: Staged<'_>,
+    room_bytes: u64,
 ) -> Result<(Vec<DataFile>, Keys)> {
-    let mut buffer = Buffer { log, layout, partitions: BTreeMap::new(), bytes: 0, written: Vec::new() };
+    let mut buffer = Buffer { log, layout, partitions: BTreeMap::new(), bytes: 0, room_bytes, written: Vec::new() };
     let (mut keys, mut all) = (Keys::new(shape, layout), Vec::new());
     read(shape, layout, staged, |rows, removals| {
         if shape.key.is_empty() {

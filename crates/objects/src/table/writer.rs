@@ -36,6 +36,7 @@ struct Fenced {
     /// Kept after a failed commit, so that each attempt does not leave another copy in the store.
     written: Option<Written>,
     index: Index,
+    room_bytes: u64,
 }
 
 struct Written {
@@ -99,10 +100,11 @@ impl Writer {
                 .commit(&Commit { writer: &writer, marks, shape, files: &[], replaced: &Replaced::new() })?
                 .then_some(marks))
         })?;
+        let room_bytes = crate::shipper::object_room(start);
         if task == 0 {
-            log.start_upkeep(&writer, marks.fence, crate::shipper::object_room(start))?;
+            log.start_upkeep(&writer, marks.fence, room_bytes)?;
         }
-        Ok(Fenced { log, writer, marks, written: None, index: Index::default() })
+        Ok(Fenced { log, writer, marks, written: None, index: Index::default(), room_bytes })
     }
 }
 
@@ -170,8 +172,13 @@ impl Fenced {
                 let Some(first) = staged.next().transpose()? else { return Ok(()) };
                 let (shape, began_ms) = (Shape::from_description(frames(&first).next().unwrap_or_default())?, now_ms());
                 let layout = self.layout(&shape)?;
-                let (files, keys) =
-                    data::write(&*self.log, &shape, &layout, &mut std::iter::once(Ok(first)).chain(staged))?;
+                let (files, keys) = data::write(
+                    &*self.log,
+                    &shape,
+                    &layout,
+                    &mut std::iter::once(Ok(first)).chain(staged),
+                    self.room_bytes,
+                )?;
                 Written { last_ms, began_ms, shape, layout, files, keys, replaced: Replaced::new() }
             }
         };
