@@ -43,7 +43,7 @@ async fn pay(pipeline: &Pipeline, id: String, card: String, amount: Decimal) -> 
 async fn start_ms(home: &Path, world: &Arc<World>, partners: &Partners) -> Result<f64, BoxError> {
     let (copy, mut least) = (home.with_extension("copy"), Duration::MAX);
 
-    for _ in 0..3 {
+    for _ in 0..15 {
         fs::create_dir(&copy)?;
         let parts = ["payments.pond", "bookings/_millpond", "results/_millpond", "dead-letters/_millpond"];
         assert!(
