@@ -1,8 +1,41 @@
-"""The test that docs/python/README.md shows."""
+"""Runs the Python blocks of the book. `test_examples.py` covers those in docs/python, which show the first test of this file."""
 
+import re
 import runpy
+import subprocess
+import sys
+from types import ModuleType
 
-from conftest import PACKAGE
+import millpond as mp
+import pytest
+from conftest import PACKAGE, ROOT
+
+# `make changed` finds the pages of a test by these names.
+PAGES = [
+    "docs/connectors/README.md",
+    "docs/connectors/kafka-hosted.md",
+    "docs/connectors/kafka-records.md",
+    "docs/connectors/kafka.md",
+    "docs/connectors/object-stores.md",
+    "docs/connectors/postgres-changes.md",
+    "docs/connectors/postgres.md",
+    "docs/connectors/receivers.md",
+    "docs/connectors/tables.md",
+    "docs/guide.md",
+    "docs/how-to/back-up.md",
+    "docs/how-to/change-a-program.md",
+    "docs/how-to/deploy.md",
+    "docs/how-to/get-past-a-record.md",
+    "docs/how-to/malformed-records.md",
+    "docs/how-to/personal-data.md",
+    "docs/how-to/rescale.md",
+    "docs/how-to/test.md",
+    "docs/how-to/tune.md",
+    "docs/how-to/watch.md",
+    "docs/operators/collections.md",
+    "docs/operators/file-formats.md",
+    "docs/operators/windows.md",
+]
 
 build = runpy.run_path(str(PACKAGE / "examples/payments.py"))["build"]
 
@@ -14,3 +47,69 @@ def test_spending_survives_a_crash(pond):
     test.crash()
     test.feed("payments", [payment]).tick()
     assert [card.spent for _, card in test.output("cards-out")] == [5, 10]
+
+
+def blocks_of(page):
+    """Returns the Python blocks. Empty lines in front give errors the line numbers of the page."""
+    text = (ROOT / page).read_text()
+    return ["\n" * text.count("\n", 0, found.start(1)) + found[1] for found in re.finditer(r"```python\n(.*?)```", text, re.S)]
+
+
+@pytest.fixture
+def execute(tmp_path, monkeypatch):
+    """Runs a block, and returns its names. `app.run()` starts and stops with replaced connectors, so it reaches no server."""
+    monkeypatch.chdir(tmp_path)
+    rig = mp._millpond.Rig(0)  # The programs of a page continue each other.
+    monkeypatch.setattr(mp.StreamingContext, "run", lambda app: app._start(rig).stop_gracefully())
+    monkeypatch.setattr("logging.basicConfig", lambda **_: None)
+
+    def execute(page, block):
+        module = ModuleType("block")
+        monkeypatch.setitem(sys.modules, "block", module)
+        exec(compile(block, ROOT / page, "exec"), vars(module))
+        return vars(module)
+
+    return execute
+
+
+def test_all_pages_with_python_are_listed():
+    pages = [str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "python"]
+    assert set(filter(blocks_of, pages)) == set(PAGES)
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_blocks_run_and_their_pipelines_open(page, execute, pond):
+    for block in blocks_of(page):
+        assert "StreamingContext(" not in block or "edition=2" in block
+        for name, value in execute(page, block).items():
+            if name == "build":
+                pond(value, edition=2).tick().stop_gracefully()
+            elif name.startswith("test_"):
+                value()
+
+
+@pytest.mark.parametrize(
+    ("page", "function", "batches", "expected"),
+    [
+        ("docs/guide.md", "totals", [[(7, 3), (7, 2)], [], [(7, 1)]], [[(7, 5)], [], [(7, 6)]]),
+        ("docs/guide.md", "jumps", [[(7, 20), (7, 30)], [(7, 900), (8, 900)]], [[], [(7, 900)]]),
+        ("docs/guide.md", "new_devices", [[(7, 100)], [(7, 100), (7, 200)]], [[(7, 100)], [(7, 200)]]),
+        ("docs/operators/windows.md", "recent", [[(7, 2)], [(7, 5)], [], [], []], [[(7, 2)], [(7, 7)], [(7, 7)], [(7, 5)], []]),
+    ],
+)
+def test_an_operator_has_the_results_that_its_page_shows_for_rust(page, function, batches, expected, execute, pond):
+    [block] = [block for block in blocks_of(page) if f"def {function}(" in block]
+    operator = execute(page, block)[function]
+
+    def build(app):
+        operator(app.source("in", mp.FileSource("in"), tuple[int, int])).sink("out", mp.FileSink("out"))
+
+    test = pond(build, edition=2)
+    assert [test.feed("in", batch).tick().new_output("out") for batch in batches] == expected
+
+
+def test_the_blocks_pass_mypy_strict(tmp_path):
+    for page in PAGES:
+        for number, block in enumerate(blocks_of(page)):
+            (tmp_path / (re.sub(r"\W", "_", page) + f"_{number}.py")).write_text(block)
+    subprocess.run([sys.executable, "-m", "mypy", "--config-file", PACKAGE / "pyproject.toml", "."], check=True, cwd=tmp_path)
