@@ -194,6 +194,31 @@ fn the_operators_that_documents_name_exist() {
     assert!(named > 80, "only {named} names were found: is a table missing?");
 }
 
+/// Returns the words that look like an abbreviated or a full commit hash. Readers do not see the targets of links.
+fn commit_hashes(text: &str) -> Vec<&str> {
+    let mut parts = text.split("](");
+    let first = parts.next();
+    let shown = first.into_iter().chain(parts.map(|part| part.split_once(')').map_or(part, |(_, rest)| rest)));
+    shown
+        .flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '_'))
+        .filter(|word| matches!(word.len(), 7..=12 | 40) && word.chars().all(|c| c.is_ascii_hexdigit()))
+        .filter(|word| word.contains(char::is_numeric) && word.contains(char::is_lowercase))
+        .collect()
+}
+
+#[test]
+fn only_the_pages_for_upgrades_and_formats_name_commits() {
+    assert_eq!(commit_hashes("[a release](a.md#from-581ced1) defaced 1000000 rows of `fdf0251`"), ["fdf0251"]);
+    let mut found = Vec::new();
+    for Document { path, text } in documents() {
+        let Ok(page) = path.strip_prefix(root().join("docs")).map(Path::to_string_lossy) else { continue };
+        if page != "upgrading.md" && !page.starts_with("formats") {
+            found.extend(commit_hashes(&text).iter().map(|hash| format!("{page}: {hash}")));
+        }
+    }
+    assert!(found.is_empty(), "link to a section of upgrading.md instead: {found:#?}");
+}
+
 /// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim().chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
