@@ -4,8 +4,6 @@ use std::fs::File;
 use std::io::Seek;
 use std::num::NonZeroU64;
 
-use rustix::fs::{Advice, fadvise};
-
 /// Number of bytes between two requests to the kernel.
 const STEP_BYTES: usize = 4 << 20;
 
@@ -33,6 +31,10 @@ impl Uncached {
 }
 
 /// Removes the pages before an offset, or all of them. If the file system refuses, they only take memory for longer.
+#[cfg(target_os = "linux")]
 fn remove_pages(file: &File, end: Option<NonZeroU64>) {
-    let _ = fadvise(file, 0, end, Advice::DontNeed);
+    let _ = rustix::fs::fadvise(file, 0, end, rustix::fs::Advice::DontNeed);
 }
+
+#[cfg(not(target_os = "linux"))]
+fn remove_pages(_file: &File, _end: Option<NonZeroU64>) {}

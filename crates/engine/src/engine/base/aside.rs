@@ -30,8 +30,10 @@ pub(crate) fn beside<A: Send, B>(
 
 /// Lets this thread, and those that it starts, give way to batches. This cannot be undone.
 pub(crate) fn lower_priority() {
-    // On Linux, each thread has a priority of its own. If it stays, batches are only slower.
-    let _ = rustix::process::nice(NICE);
+    // Only on Linux does each thread have a priority of its own. If it stays, batches are only slower.
+    if cfg!(target_os = "linux") {
+        let _ = rustix::process::nice(NICE);
+    }
 }
 
 /// Runs `work` with a lower priority, and waits for it.

@@ -2,6 +2,7 @@
 //! the environment names. Without that variable, nothing happens.
 
 use std::io;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -24,8 +25,9 @@ pub fn notify_systemd(message: &str) {
 
 fn send(socket: &str, message: &str) -> io::Result<()> {
     let address = match socket.strip_prefix('@') {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
+        _ => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }
@@ -68,6 +70,7 @@ pub(crate) fn give_signs(
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 
