@@ -226,9 +226,16 @@ deny: setup-rust
 advisories: setup-rust ## look for known vulnerabilities of the dependencies; needs the internet
 	scripts/deny advisories
 
-features: setup-prebuilt+jq ## compile each Cargo feature alone, and all crates with the oldest Rust
+features: setup-prebuilt+jq check-macos ## compile each Cargo feature alone, all crates with the oldest Rust, and for macOS
 	scripts/features
 	scripts/oldest-rust
+
+check-macos: setup-macos ## compile the build without C for macOS; links and runs nothing
+	RUSTC="$$(scripts/macos-rustc)" cargo check --locked --target aarch64-apple-darwin --target-dir "$${CARGO_TARGET_DIR:-target}/macos" \
+		-p millpond -p millpond-cli --no-default-features --features millpond/console
+
+test-first-build: setup-build+conda ## link a prebuilt RocksDB in a new project as docs/setup.md says, and restart its program
+	scripts/test-first-build
 
 book: setup-docs ## the book, into target/book, and its links; ONLINE=1 also checks those to other sites
 	ONLINE=$(ONLINE) scripts/book/build
