@@ -17,7 +17,7 @@ fn engine() -> Vec<(String, String)> {
     }
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let mut paths = Vec::new();
-    for name in ["connector", "wal", "state", "engine", "local", "kafka"] {
+    for name in ["values", "connector", "wal", "state", "engine", "local", "kafka"] {
         collect(&crates.join(name).join("src"), &mut paths);
     }
     let source = |path: PathBuf| {
@@ -35,7 +35,7 @@ fn panics_are_caught_by_the_guard_alone() {
     let catches = engine().into_iter().filter(|(_, code)| code.contains("catch_unwind"));
     let mut paths: Vec<String> = catches.map(|(path, _)| path).collect();
     paths.sort();
-    assert_eq!(paths, ["connector/src/guard.rs"]);
+    assert_eq!(paths, ["values/src/guard.rs"]);
 }
 
 /// User code that the engine stores can only be called through the guard.

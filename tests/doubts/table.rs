@@ -52,7 +52,7 @@ fn each_doubt_has_its_own_name_a_constant_of_that_name_and_a_test() {
     };
     let names = BTreeSet::from_iter(Doubt::all().map(|doubt| doubt.name().to_owned()));
     assert_eq!(names.len(), Doubt::all().count());
-    assert_eq!(found(r#"(?i)^ +\K(\w+)(?= "\1":)"#, &["crates/connector/src/doubt/table"]), names);
+    assert_eq!(found(r#"(?i)^ +\K(\w+)(?= "\1":)"#, &["crates/values/src/doubt/table"]), names);
     // Some tests are in the programs that have their servers or fixtures.
     let tests =
         &found(r"^fn \K\w+(?=\(\))", &["tests/doubts"]) | &found(r"(fn doubt_|def test_)\K\w+", &["crates", "tests"]);

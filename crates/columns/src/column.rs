@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use arrow_array::ArrayRef;
 use arrow_schema::{DataType, Field, FieldRef};
-use millpond_connector::Result;
-use millpond_connector::codec::{Document, Scalar, Special};
-use millpond_state::{Row, Structure};
+use millpond_values::Result;
+use millpond_values::codec::Structure;
+use millpond_values::codec::{Document, Scalar, Special};
+use millpond_values::recorded::Row;
 
 use crate::gaps::gaps;
 use crate::{failed, types};
@@ -24,7 +25,7 @@ impl ColumnBuilder {
     /// unknown, the column is JSON text.
     ///
     /// # Errors
-    /// [`Program`](millpond_connector::ErrorKind::Program) if Arrow refuses the column.
+    /// [`Program`](millpond_values::ErrorKind::Program) if Arrow refuses the column.
     pub fn new(name: &str, structure: Option<Structure>) -> Result<Self> {
         let field = Arc::new(match &structure {
             Some(structure) if structure.has(Special::Unknown) => Field::new(name, DataType::Utf8, false),
@@ -40,10 +41,10 @@ impl ColumnBuilder {
         &self.field
     }
 
-    /// Appends a value that [`codec`](millpond_connector::codec) has encoded.
+    /// Appends a value that [`codec`](millpond_values::codec) has encoded.
     ///
     /// # Errors
-    /// [`Program`](millpond_connector::ErrorKind::Program) if the value has another structure.
+    /// [`Program`](millpond_values::ErrorKind::Program) if the value has another structure.
     pub fn push(&mut self, encoded: &[u8]) -> Result<()> {
         let Some(structure) = &self.structure else { return self.builder.push((encoded,)).map_err(failed) };
         if structure.has(Special::Unknown) {
@@ -57,7 +58,7 @@ impl ColumnBuilder {
     /// of what contains it in the outermost struct or tuple.
     ///
     /// ```
-    /// let builder = millpond_columns::ColumnBuilder::new("key", millpond_state::Structure::of::<u8>())?;
+    /// let builder = millpond_columns::ColumnBuilder::new("key", millpond_connector::codec::Structure::of::<u8>())?;
     /// assert_eq!(builder.unknown_fields(&[7], true).next(), None);
     /// # Ok::<(), millpond_connector::Error>(())
     /// ```
@@ -70,7 +71,7 @@ impl ColumnBuilder {
     /// Returns the values, and begins anew.
     ///
     /// # Errors
-    /// [`Program`](millpond_connector::ErrorKind::Program) if Arrow refuses the column.
+    /// [`Program`](millpond_values::ErrorKind::Program) if Arrow refuses the column.
     pub fn finish(&mut self) -> Result<ArrayRef> {
         Ok(self.builder.to_record_batch().map_err(failed)?.column(0).clone())
     }

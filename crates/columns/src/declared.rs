@@ -1,9 +1,14 @@
 //! Columns that a program declares at run time. Records are encoded as if they were structs with these fields.
 
-use millpond_connector::codec::encode;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_values::cells::{Skipped, Value};
+use millpond_values::codec::{Codec, Document, MARK, Structure, encode};
+use millpond_values::doubt::{Doubt, Doubts};
+use millpond_values::rules::Rules;
+use millpond_values::walk::names::is_datum;
+use millpond_values::{Error, ErrorKind, Result};
 use serde::Serialize;
-use serde_value::Value;
+use serde::de::DeserializeOwned;
+use serde::ser::{Error as _, Serializer};
 
 use crate::{Columns, Described};
 
@@ -78,10 +83,27 @@ impl Declared {
     /// # Errors
     /// [`ErrorKind::Program`] if the record does not have the declared fields.
     pub fn encode<T: Serialize>(&self, record: &T, out: &mut Vec<u8>) -> Result<()> {
-        let record = serde_value::to_value(record).map_err(crate::failed)?;
+        self.put_record(record, &|_, _| None, out)
+    }
+
+    /// Like [`encode`](Self::encode). Skipped fields get their values, as they do without a schema.
+    #[doc(hidden)]
+    pub fn encode_whole<T: Serialize + DeserializeOwned>(&self, record: &T, out: &mut Vec<u8>) -> Result<()> {
+        let skipped = |of: &str, field: &str| {
+            let note = Codec::new()
+                .skipped(record, of, field)
+                .filter(|note| !note.is_empty() && Rules::of_batch() >= Rules::Third)?;
+            Value::of(&Document::read(&[MARK, note].concat(), &Structure::unknown()).ok()?).ok()
+        };
+        self.put_record(record, &skipped, out)
+    }
+
+    fn put_record<T: Serialize>(&self, record: &T, skipped: Skipped<'_>, out: &mut Vec<u8>) -> Result<()> {
+        let record = Value::for_columns(record, skipped).map_err(crate::failed)?;
+        let mut writer = Writer { out, is_untyped: is_datum(std::any::type_name::<T>()) };
         let outcome = match bare(&record) {
-            Value::Map(_) | Value::Seq(_) => put_fields(&self.0, bare(&record), out),
-            _ => put_fields(&self.0, &Value::Seq(vec![record]), out),
+            Value::Map(_) | Value::Record(..) | Value::List(_) => writer.fields(&self.0, bare(&record)),
+            _ => writer.fields(&self.0, &Value::List(vec![record])),
         };
         outcome.map_err(|error| error.context("a record does not fit the schema of its sink"))
     }
@@ -120,85 +142,125 @@ fn text_of(of: &FieldType, definitions: &mut Vec<String>) -> Result<String> {
     })
 }
 
-/// Returns the value inside of `Some` and newtypes. `None` becomes the unit.
-fn bare(value: &Value) -> &Value {
-    match value {
-        Value::Option(Some(inner)) | Value::Newtype(inner) => bare(inner),
-        Value::Option(None) => &Value::Unit,
-        other => other,
-    }
+/// Returns the plain form of a value, or the content of a variant.
+fn bare<'v, 'a>(value: &'v Value<'a>) -> &'v Value<'a> {
+    if let Value::Variant(_, content) = value { bare(content) } else { value.plain() }
 }
 
-fn put_fields(fields: &[(String, FieldType)], record: &Value, out: &mut Vec<u8>) -> Result<()> {
-    let mut values = vec![&Value::Unit; fields.len()];
-    match record {
-        Value::Seq(elements) if elements.len() == fields.len() => values = elements.iter().collect(),
-        Value::Map(entries) => {
-            for (key, value) in entries {
-                let at = fields.iter().position(|(name, _)| matches!(bare(key), Value::String(key) if key == name));
-                values[at.ok_or_else(|| unfit(key, "a declared field"))?] = value;
+/// Returns the value that a skipped field stands for.
+fn skipped<'v, 'a>(value: &'v Value<'a>) -> Option<&'v Value<'a>> {
+    if let Value::Twofold(forms) = value { (forms[0] == Value::Null).then_some(&forms[1]) } else { None }
+}
+
+struct Writer<'o> {
+    out: &'o mut Vec<u8>,
+    /// A text is no value of JSON for certain.
+    is_untyped: bool,
+}
+
+impl Writer<'_> {
+    fn fields(&mut self, fields: &[(String, FieldType)], record: &Value<'_>) -> Result<()> {
+        let mut values = vec![&Value::Null; fields.len()];
+        match record {
+            Value::List(elements) if elements.len() == fields.len() => values = elements.iter().collect(),
+            Value::Map(entries) | Value::Record(_, entries) => {
+                for (key, value) in entries {
+                    match fields.iter().position(|(name, _)| key == name) {
+                        Some(at) => {
+                            values[at] = skipped(value).inspect(|_| crate::encoder::note_guess(key)).unwrap_or(value)
+                        }
+                        None if skipped(value).is_some() => {}
+                        None => return Err(unfit(&Value::Text(key.clone()), "a declared field")),
+                    }
+                }
             }
+            _ => return Err(unfit(record, &format!("a record of {} fields", fields.len()))),
         }
-        _ => return Err(unfit(record, &format!("a record of {} fields", fields.len()))),
+        fields.iter().zip(values).try_for_each(|((name, of), value)| {
+            self.put(name, of, value).map_err(|error| error.context(format!("field `{name}`")))
+        })
     }
-    fields.iter().zip(values).try_for_each(|((name, of), value)| {
-        put(of, value, out).map_err(|error| error.context(format!("field `{name}`")))
-    })
+
+    fn put(&mut self, name: &str, of: &FieldType, whole: &Value<'_>) -> Result<()> {
+        let (value, out) = (bare(whole), &mut *self.out);
+        let wrong = || unfit(value, &format!("of type {of:?}"));
+        let float = || match *value {
+            Value::Float32(number) => Ok(number.into()),
+            Value::Float(number) => Ok(number),
+            Value::Int(number) if number as f64 as i128 == number => {
+                whole.check_float().map(|()| number as f64).map_err(crate::failed)
+            }
+            _ => Err(wrong()),
+        };
+        match (of, value) {
+            (FieldType::Optional(_), Value::Null) => encode(&false, out),
+            (FieldType::Optional(of), _) => encode(&true, out).and_then(|()| self.put(name, of, whole)),
+            (FieldType::Json, _) => {
+                if self.is_untyped && matches!(value, Value::Text(_)) {
+                    Doubts::here().part(name).raise(
+                        Doubt::TEXT_AS_JSON,
+                        1,
+                        format_args!("column `{name}` is JSON, so a text gets quotes"),
+                    )?;
+                }
+                encode(&serde_json::to_string(&Json(whole)).map_err(crate::failed)?, out)
+            }
+            (_, Value::Null) => Err(unfit(value, "allowed in a field that is not optional")),
+            (FieldType::I32, _) => encode(&value.int::<i32>().ok_or_else(wrong)?, out),
+            (FieldType::I64, Value::Int(_)) => encode(
+                &value
+                    .int::<i64>()
+                    .ok_or_else(|| unfit(value, "of type I64: it has more than 64 bits. Make it a Decimal"))?,
+                out,
+            ),
+            (FieldType::F32, _) => encode(&Value::Float(float()?).float32().ok_or_else(wrong)?, out),
+            (FieldType::F64, _) => encode(&float()?, out),
+            (FieldType::Bool, Value::Bool(value)) => encode(value, out),
+            (FieldType::Text, Value::Text(text)) => encode(text, out),
+            (FieldType::Bytes, _) => encode(&value.bytes().ok_or_else(wrong)?, out),
+            (FieldType::List(of), Value::List(elements)) => {
+                encode(&elements.len(), out)?;
+                elements.iter().try_for_each(|element| self.put(name, of, element))
+            }
+            (FieldType::Map(keys, values), Value::Map(entries) | Value::Record(_, entries)) => {
+                let mut entries = entries.iter().filter(|(_, value)| skipped(value).is_none());
+                encode(&entries.clone().count(), out)?;
+                entries.try_for_each(|(key, value)| {
+                    let number = key.parse().ok().filter(|_| **keys != FieldType::Text);
+                    self.put(name, keys, &number.map_or(Value::Text((&**key).into()), Value::Int))?;
+                    self.put(name, values, value)
+                })
+            }
+            (FieldType::Struct(fields), _) => self.fields(fields, value),
+            _ => Err(wrong()),
+        }
+    }
 }
 
-fn put(of: &FieldType, value: &Value, out: &mut Vec<u8>) -> Result<()> {
-    let value = bare(value);
-    let whole = || value.clone().deserialize_into::<i64>().ok();
-    let float = || match *value {
-        Value::F32(number) => Some(number.into()),
-        Value::F64(number) => Some(number),
-        _ => whole().filter(|number| *number as f64 as i128 == i128::from(*number)).map(|number| number as f64),
-    };
-    let wrong = || unfit(value, &format!("of type {of:?}"));
-    match (of, value) {
-        (FieldType::Optional(_), Value::Unit) => encode(&false, out),
-        (FieldType::Optional(of), _) => encode(&true, out).and_then(|()| put(of, value, out)),
-        (FieldType::Json, _) if !is_finite(value) => Err(unfit(value, "JSON, which has neither NaN nor infinity")),
-        (FieldType::Json, _) => encode(&serde_json::to_string(value).map_err(crate::failed)?, out),
-        (_, Value::Unit) => Err(unfit(value, "allowed in a field that is not optional")),
-        (FieldType::I32, _) => encode(&whole().and_then(|number| i32::try_from(number).ok()).ok_or_else(wrong)?, out),
-        (FieldType::I64, _) => encode(&whole().ok_or_else(wrong)?, out),
-        (FieldType::F32, _) => {
-            let fits = |number: &f64| (*number as f32).is_finite() == number.is_finite();
-            encode(&(float().filter(fits).ok_or_else(wrong)? as f32), out)
+struct Json<'v>(&'v Value<'v>);
+
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self.0.plain() {
+            Value::Bool(value) => value.serialize(to),
+            Value::Int(number) => number.serialize(to),
+            Value::Float(number) if number.is_finite() => number.serialize(to),
+            Value::Float32(number) if number.is_finite() => number.serialize(to),
+            Value::Float(_) | Value::Float32(_) => {
+                Err(S::Error::custom("a number is not JSON, which has neither NaN nor infinity"))
+            }
+            Value::Bytes(bytes) => bytes.serialize(to),
+            Value::List(parts) => to.collect_seq(parts.iter().map(Json)),
+            Value::Map(entries) | Value::Record(_, entries) => to.collect_map(
+                entries.iter().filter(|(_, part)| skipped(part).is_none()).map(|(name, part)| (name, Json(part))),
+            ),
+            Value::Variant(name, content) => to.collect_map([(name, Json(content))]),
+            other => other.text().serialize(to),
         }
-        (FieldType::F64, _) => encode(&float().ok_or_else(wrong)?, out),
-        (FieldType::Bool, Value::Bool(_))
-        | (FieldType::Text, Value::String(_))
-        | (FieldType::Bytes, Value::Bytes(_)) => encode(value, out),
-        (FieldType::Text, Value::Char(letter)) => encode(&letter.to_string(), out),
-        (FieldType::Bytes, Value::Seq(_)) => {
-            encode(&value.clone().deserialize_into::<Vec<u8>>().map_err(|_| wrong())?, out)
-        }
-        (FieldType::List(of), Value::Seq(elements)) => {
-            encode(&elements.len(), out)?;
-            elements.iter().try_for_each(|element| put(of, element, out))
-        }
-        (FieldType::Map(keys, values), Value::Map(entries)) => {
-            encode(&entries.len(), out)?;
-            entries.iter().try_for_each(|(key, value)| put(keys, key, out).and_then(|()| put(values, value, out)))
-        }
-        (FieldType::Struct(fields), _) => put_fields(fields, value, out),
-        _ => Err(wrong()),
     }
 }
 
-fn is_finite(value: &Value) -> bool {
-    match bare(value) {
-        Value::F32(number) => number.is_finite(),
-        Value::F64(number) => number.is_finite(),
-        Value::Seq(elements) => elements.iter().all(is_finite),
-        Value::Map(entries) => entries.values().all(is_finite),
-        _ => true,
-    }
-}
-
-fn unfit(value: &Value, expected: &str) -> Error {
-    let shown = serde_json::to_string(value).unwrap_or_else(|_| format!("{value:?}"));
+fn unfit(value: &Value<'_>, expected: &str) -> Error {
+    let shown = serde_json::to_string(&Json(value)).unwrap_or_else(|_| format!("{value:?}"));
     Error::new(ErrorKind::Program, format!("{shown:.60} is not {expected}. Change the record or the schema"))
 }

@@ -1,12 +1,13 @@
 //! Encodes records for columns, with the values of the fields that they skip.
 
-use millpond_connector::codec::{self, Codec, Document, Special};
-use millpond_connector::rules::Rules;
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_values::codec::{self, Codec, Document, Special};
+use millpond_values::doubt::{Doubt, Doubts};
+use millpond_values::rules::Rules;
+use millpond_values::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::gaps::gaps;
+use crate::gaps::search;
 
 /// Encodes records for a [`ColumnsBuilder`](crate::ColumnsBuilder). The bytes do not depend on the order of hash maps.
 ///
@@ -35,7 +36,7 @@ impl<T: Serialize + DeserializeOwned> Encoder<T> {
     /// Replaces the content of `out` with a record.
     ///
     /// # Errors
-    /// [`Program`](millpond_connector::ErrorKind::Program) if the record does not have the structure that its type reads, and
+    /// [`Program`](millpond_values::ErrorKind::Program) if the record does not have the structure that its type reads, and
     /// would not come back. Also if it skips a field whose value cannot be found.
     pub fn encode(&self, record: &T, out: &mut Vec<u8>) -> Result<()> {
         out.clear();
@@ -46,7 +47,9 @@ impl<T: Serialize + DeserializeOwned> Encoder<T> {
             return if structure.has(Special::Any) { Document::read(out, structure).map(drop) } else { Ok(()) };
         }
         Rules::First.cannot_keep("columns no longer depend on the order of a hash map, or on skipped fields");
-        let Some(gap) = gaps(structure, out).into_iter().find(|gap| gap.is_noted) else { return Ok(()) };
+        let search = search(structure, out);
+        search.guessed.into_iter().for_each(note_guess);
+        let Some(gap) = search.found.into_iter().find(|gap| gap.is_noted) else { return Ok(()) };
         let message = format!(
             "a record of type {} skips field `{}`, and serde does not show the value for its column. Remove the field's \
              `skip_serializing_if`, or map the records to a struct without it",
@@ -55,4 +58,12 @@ impl<T: Serialize + DeserializeOwned> Encoder<T> {
         );
         Err(Error::new(ErrorKind::Program, message))
     }
+}
+
+pub(crate) fn note_guess(field: &str) {
+    Doubts::here().part(field).note(
+        Doubt::GUESSED_FIELD,
+        1,
+        format_args!("a record skips field `{field}`, whose value serde does not show"),
+    );
 }

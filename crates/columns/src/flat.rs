@@ -10,8 +10,8 @@ use arrow_array::types::{
 };
 use arrow_array::{ArrayRef, ArrowPrimitiveType, RecordBatch, StringArray};
 use arrow_schema::{DataType, FieldRef, Schema, SchemaRef};
-use millpond_connector::{Error, Result, codec};
-use millpond_state::{Leaf, Type};
+use millpond_values::codec::{Leaf, Type};
+use millpond_values::{Error, Result, codec};
 use serde::de::DeserializeOwned;
 
 use crate::failed;

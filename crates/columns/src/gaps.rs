@@ -1,6 +1,6 @@
 //! Finds the fields that would be null in columns although they are not `None`.
 
-use millpond_connector::codec::{self, Body, Document, Fields, Scalar, Structure, Type};
+use millpond_values::codec::{self, Body, Document, Fields, Scalar, Structure, Type};
 
 /// A field whose value a record does not show.
 pub(crate) struct Gap<'s> {
@@ -13,18 +13,24 @@ pub(crate) struct Gap<'s> {
 
 /// Returns the gaps of a record, except those in JSON text.
 pub(crate) fn gaps<'s>(structure: &'s Structure, encoded: &[u8]) -> Vec<Gap<'s>> {
-    let mut search = Search { structure, found: Vec::new() };
+    search(structure, encoded).found
+}
+
+pub(crate) fn search<'s>(structure: &'s Structure, encoded: &[u8]) -> Search<'s> {
+    let mut search = Search { structure, found: Vec::new(), guessed: Vec::new() };
     if codec::is_named(encoded)
         && let Ok(record) = Document::read_with_notes(encoded, structure)
     {
         search.value(structure.root(), &record, None);
     }
-    search.found
+    search
 }
 
-struct Search<'s> {
+pub(crate) struct Search<'s> {
     structure: &'s Structure,
-    found: Vec<Gap<'s>>,
+    pub(crate) found: Vec<Gap<'s>>,
+    /// The skipped fields for which a note has a value.
+    pub(crate) guessed: Vec<&'s str>,
 }
 
 impl<'s> Search<'s> {
@@ -60,6 +66,7 @@ impl<'s> Search<'s> {
                 Some(Document::Note(note)) if **note == Document::Scalar(Scalar::Null) => {
                     self.found.push(Gap { name, part, is_noted: true })
                 }
+                Some(Document::Note(_)) => self.guessed.push(name),
                 Some(value) => self.value(of, value, Some(part)),
             }
         }

@@ -25,9 +25,10 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
-use millpond_connector::codec;
-use millpond_connector::{BoxError, Error, ErrorKind, Result};
-use millpond_state::{Body, Fields, Row, Structure, Type};
+use millpond_values::codec;
+use millpond_values::codec::{Body, Fields, Structure, Type};
+use millpond_values::recorded::Row;
+use millpond_values::{BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -83,7 +84,7 @@ impl Columns {
     /// [`ErrorKind::Configuration`] if a part of the type is unknown, if two columns have the same name, or if the number of names
     /// is wrong.
     pub fn of<T: DeserializeOwned>(names: &[impl AsRef<str>]) -> Result<Self> {
-        let structure = millpond_state::structure_text::<T>();
+        let structure = codec::Shape::of::<T>().text().to_owned();
         let names = names.iter().map(|name| name.as_ref().to_owned()).collect();
         Columns::find(Described { structure, names })
     }

@@ -5,9 +5,9 @@ use arrow_array::types::{
     Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow_array::{Array, ArrayRef};
-use millpond_connector::codec::{Codec, Document, MARK, Scalar, Special, encode};
-use millpond_connector::{Error, ErrorKind, Result, json};
-use millpond_state::{Body, Fields, Leaf, Structure, Type};
+use millpond_values::codec::{Body, Fields, Leaf, Structure, Type};
+use millpond_values::codec::{Codec, Document, MARK, Scalar, Special, encode};
+use millpond_values::{Error, ErrorKind, Result, json};
 use serde::Serialize;
 
 use crate::{Columns, fields_of};
@@ -40,7 +40,7 @@ impl Columns {
         )))
     }
 
-    /// Passes each row of `columns` to `each`, as a record that [`codec`](millpond_connector::codec) can decode.
+    /// Passes each row of `columns` to `each`, as a record that [`codec`](millpond_values::codec) can decode.
     ///
     /// # Errors
     /// [`ErrorKind::Program`] if the columns do not have the types of the [schema](Self::schema), or if a value does not fit its

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field};
-use millpond_state::{Body, Fields, Leaf, Structure, Type};
+use millpond_values::codec::{Body, Fields, Leaf, Structure, Type};
 
 /// Tuples of one type with at least this many elements are arrays. The structure does not tell them apart.
 const SHORTEST_ARRAY: usize = 3;

@@ -5,41 +5,43 @@
 //! Applications depend on the `millpond` crate. A connector needs only this one. `millpond-testkit` has the conformance
 //! tests that every source and sink must pass.
 
+mod backoff;
 pub mod batch;
 pub mod bytes;
 mod chunk;
 pub mod clock;
 pub mod cluster;
-pub mod codec;
 #[doc(hidden)]
 pub mod controls;
-pub mod datum;
 mod deprecated;
-pub mod doubt;
-pub mod error;
 pub mod failpoints;
 pub mod files;
 #[cfg(test)]
 mod formats_tests;
+#[cfg(feature = "http")]
 #[doc(hidden)]
-pub mod guard;
+pub mod http;
 pub mod inspect;
-pub mod json;
+#[cfg(test)]
+mod json_tests;
 pub mod log;
 mod needs;
 mod plan;
-#[doc(hidden)]
-pub mod printable;
-pub mod rules;
 pub mod sink;
 mod size;
 pub mod source;
 mod task;
 pub mod time;
 
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use datum::Datum;
 pub use doubt::Doubt;
 pub use error::{BoxError, Error, ErrorKind, Result};
+#[doc(inline)]
+pub use millpond_values::{codec, datum, doubt, error, json, rules};
+#[doc(hidden)]
+pub use millpond_values::{guard, printable, recorded, remedy, texts, walk};
 pub use needs::{Need, Needs};
 pub use size::{gibibytes, mebibytes};
 pub use time::{BatchTime, milliseconds, minutes, seconds};

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use millpond_connector::Backoff;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::config::FromClientConfigAndContext;
 use rustix::process::{Resource, getrlimit};
@@ -126,7 +127,7 @@ impl Kept {
             self.pause = CHECK;
         } else if self.waited >= self.pause {
             tell_brokers(&*self.client, &self.brokers);
-            (self.pause, self.waited) = ((self.pause * 2).min(MAX_PAUSE), Duration::ZERO);
+            (self.pause, self.waited) = (Backoff(self.pause, MAX_PAUSE).pause(1), Duration::ZERO);
         }
         self.waited += CHECK;
     }

@@ -66,10 +66,10 @@ const NO_GROUP: &str =
 
 /// Properties that a source rejects, with the reason.
 const SOURCE: &[(&str, &str)] = &[
-    ("isolation.level", "use read_uncommitted() on the source; the default is read_committed"),
+    ("isolation.level", "use `read_uncommitted` on the source; the default is read_committed"),
     (
         "auto.offset.reset",
-        "use starting_offsets() on the source; after the first start, a lost range must be \
+        "use `starting_offsets` on the source; after the first start, a lost range must be \
       reported, not skipped",
     ),
     ("enable.auto.commit", BY_OFFSET),
@@ -96,7 +96,7 @@ const ORDER: &str =
 
 /// Properties that a sink rejects, with the reason.
 const SINK: &[(&str, &str)] = &[
-    ("transactional.id", "use transactional_id() on the sink; the default is the application's name"),
+    ("transactional.id", "use `transactional_id` on the sink; the default is the application's name"),
     ("enable.idempotence", ORDER),
     ("acks", ORDER),
     ("request.required.acks", ORDER),
@@ -111,10 +111,10 @@ const SINK: &[(&str, &str)] = &[
         "the sink needs a report for each record that could not be written, and for no \
       other",
     ),
-    ("partitioner", "use partitioner() on the sink; the default is that of the Java client"),
+    ("partitioner", "use `partitioner` on the sink; the default is that of the Java client"),
     ("log.connection.close", "the sink must detect lost connections, to fence requests that are still in flight"),
     ("isolation.level", "the sink sets it for its own cursor readers"),
-    ("group.id", "use offsets_group() on the sink"),
+    ("group.id", "use `offsets_group` on the sink"),
     ("enabled_events", "the sink handles the client's events itself"),
     ("log.queue", "the client logs to `tracing`"),
 ];

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings};
 use millpond_connector::files::FileStore;
+use millpond_connector::remedy::{THEN_CALL, setting};
 use millpond_connector::{Error, Result};
 use millpond_engine::ClusterStatus;
 use millpond_engine::orders::{GivenOrder, Order};
@@ -303,10 +304,10 @@ impl IntoClusterStorage for Cluster {
             Some(Checkpoints::At(place)) if place.contains("://") => objects(&place)?,
             Some(Checkpoints::At(path)) => shared_directory(path.into())?,
             None => {
-                return Err(Error::configuration(
-                    "a cluster needs a place for checkpoints that all machines can read: call \
-                     .checkpoints(\"s3://bucket/prefix\") on it",
-                ));
+                return Err(Error::configuration(format!(
+                    "a cluster needs a place for checkpoints that all machines can read: {THEN_CALL} {checkpoints} on it",
+                    checkpoints = setting("checkpoints", "\"s3://bucket/prefix\"")
+                )));
             }
         };
         Ok(ClusterStorage {

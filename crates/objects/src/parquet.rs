@@ -91,7 +91,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
         let mut encoded = Vec::with_capacity(USUAL_RECORD_BYTES);
         match &self.declared {
-            Some(declared) => declared.encode(record, &mut encoded)?,
+            Some(declared) => declared.encode_whole(record, &mut encoded)?,
             None => self.encoder.get_or_init(Encoder::default).encode(record, &mut encoded)?,
         }
         if !self.key.is_empty() {

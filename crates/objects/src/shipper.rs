@@ -6,6 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use millpond_connector::Backoff;
 use millpond_connector::files::{FileStore, Finished};
 use millpond_connector::sink::SinkStart;
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
@@ -177,7 +178,7 @@ impl Work {
             self.report(&outcome);
             let pause = match self.failures {
                 0 => LOOK,
-                failures => LOOK.saturating_mul(1 << failures.min(5)).min(PAUSE_LIMIT),
+                failures => Backoff(LOOK, PAUSE_LIMIT).pause(failures),
             };
             is_due = match orders.recv_timeout(pause) {
                 Ok(answer) => {

@@ -41,15 +41,15 @@ fn text(error: &DbError) -> String {
 fn advice(code: &SqlState) -> &'static str {
     match code {
         code if *code == SqlState::UNIQUE_VIOLATION => {
-            "To replace rows that exist, name the columns of the constraint with upsert(). If rows swap the values of \
+            "To replace rows that exist, name the columns of the constraint with `upsert`. If rows swap the values of \
              another constraint, declare that DEFERRABLE INITIALLY DEFERRED"
         }
         code if *code == SqlState::INVALID_COLUMN_REFERENCE => {
-            "upsert() needs a primary key or a unique index on exactly its columns"
+            "`upsert` needs a primary key or a unique index on exactly its columns"
         }
         code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => "This server is a replica, or was set to be read-only",
         code if *code == SqlState::QUERY_CANCELED => {
-            "Another session may hold a lock on the table (pg_blocking_pids), or the table is slow: see statement_timeout()"
+            "Another session may hold a lock on the table (pg_blocking_pids), or the table is slow: see `statement_timeout`"
         }
         _ => "",
     }

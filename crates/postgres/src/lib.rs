@@ -26,3 +26,5 @@ mod waiting;
 pub use rows::Rows;
 pub use sink::PostgresSink;
 pub use source::{AnyChange, Change, ChangeKind, Columns, PostgresReceiver, PostgresSource};
+#[doc(hidden)]
+pub use source::{interval::seconds_and_nanos, text::elements_of};

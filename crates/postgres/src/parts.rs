@@ -133,6 +133,8 @@ pub(crate) enum Source {
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Target {
     pub(crate) filled: Vec<usize>,
+    /// The columns of skipped fields, which an upsert resets to their defaults.
+    pub(crate) reset: Vec<usize>,
     /// Columns that may belong to an unknown part. An upsert can neither keep nor erase a value in them.
     pub(crate) doubtful: Vec<usize>,
     /// The unknown part cannot be one value, because no column is left for it.
@@ -274,7 +276,7 @@ impl Plan {
     fn fill(&mut self, column: usize, source: Source, columns: &[Column], table: &str) -> Result<(), String> {
         if self.target.filled.contains(&column) {
             return Err(format!(
-                "records have two values for column `{}` of table {table}: choose the columns of values without a name with columns()",
+                "records have two values for column `{}` of table {table}: choose the columns of values without a name with `columns`",
                 columns[column].name
             ));
         }

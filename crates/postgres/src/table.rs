@@ -180,7 +180,7 @@ impl Table {
         let obstacles = [
             (
                 self.options.is_mirror && keys.is_empty(),
-                "a mirror needs a primary key. Add one, or name a unique key with upsert()",
+                "a mirror needs a primary key. Add one, or name a unique key with `upsert`",
             ),
             (found.get("lacks_policy"), "it has row security, and no policy lets this role insert. Create one"),
             (
@@ -303,11 +303,9 @@ impl Table {
             }
             Some(keys) => {
                 // `excluded` has the default of an optional column that is not filled.
-                let changed = self
-                    .columns
-                    .iter()
-                    .enumerate()
-                    .filter(|(at, column)| column.is_optional || target.filled.contains(at));
+                let changed = self.columns.iter().enumerate().filter(|(at, column)| {
+                    column.is_optional || target.filled.contains(at) || target.reset.contains(at)
+                });
                 let others = changed.map(|(_, column)| column).filter(|column| !keys.contains(&column.name));
                 let changes: Vec<_> =
                     others.map(|column| format!("{0} = excluded.{0}", quoted(&column.name))).collect();

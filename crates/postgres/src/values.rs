@@ -5,6 +5,7 @@ use std::slice::Iter;
 
 use millpond_connector::Doubt;
 use millpond_connector::doubt::Doubts;
+use millpond_connector::texts::is_rounded;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio_postgres::types::Type;
@@ -24,6 +25,8 @@ const DAY_US: i128 = 86_400_000_000;
 pub(crate) enum Form {
     /// Postgres reads the text as it is.
     Plain,
+    /// With the bits of its mantissa.
+    Float(u32),
     Json,
     Bytes,
     /// The type `"char"`, with quotes.
@@ -39,6 +42,8 @@ impl Form {
     pub(crate) fn of(type_id: u32) -> Option<Form> {
         Some(match Type::from_oid(type_id)? {
             Type::JSON | Type::JSONB => Form::Json,
+            Type::FLOAT4 => Form::Float(f32::MANTISSA_DIGITS),
+            Type::FLOAT8 => Form::Float(f64::MANTISSA_DIGITS),
             Type::BYTEA => Form::Bytes,
             Type::CHAR => Form::Byte,
             Type::INTERVAL => Form::Interval,
@@ -78,6 +83,12 @@ pub(crate) fn write(
     out: &mut Vec<u8>,
 ) -> Result<(), &'static str> {
     let is_nested = marks.contains(&mark::NESTED);
+    if marks.contains(&mark::MICROSECONDS) && matches!(column.form, Form::Plain | Form::Float(_)) {
+        guesses.add(Doubt::DURATION_AS_NUMBER, "no interval, and gets microseconds");
+    }
+    if marks.contains(&mark::LOSSY) && !column.is_array {
+        guesses.add(Doubt::NAN_AS_NULL, "given JSON, which has null for NaN and infinity");
+    }
     let count = |mark| Some(marks.iter().filter(|letter| **letter == mark).count()).filter(|count| *count > 0);
     // The mark of a list's type is its first.
     let mut writer = Writer {
@@ -186,7 +197,13 @@ impl Writer<'_> {
                 self.guesses.add(Doubt::CUT_CHAR, "a \"char\", which keeps only one byte of each value");
                 Err(Stays)
             }
-            Form::Byte | Form::Json | Form::Plain | Form::Range => Err(Stays),
+            Form::Float(bits)
+                if text.trim_start_matches('-').parse().is_ok_and(|integer| is_rounded(integer, bits)) =>
+            {
+                self.guesses.add(Doubt::ROUNDED_INTEGER, "a float, which rounds an integer");
+                Err(Stays)
+            }
+            Form::Float(_) | Form::Byte | Form::Json | Form::Plain | Form::Range => Err(Stays),
         }
     }
 

@@ -100,7 +100,10 @@ impl Waiting {
             true => Plan::of_removal(record, &self.known, columns, options),
             false => Plan::new(record, &self.known, columns, options),
         });
-        let plans = plans.collect::<Result<Vec<_>, _>>().map_err(Error::configuration)?;
+        let mut plans = plans.collect::<Result<Vec<_>, _>>().map_err(Error::configuration)?;
+        for run in runs.iter().filter(|_| options.upsert.is_some()) {
+            run.reset_skipped(&mut plans[numbers[&(&run.names, &run.layout)]].target, columns, options, doubts);
+        }
         let plan_of = |run: &Run| &plans[numbers[&(&run.names, &run.layout)]];
         let guessed = runs.iter().filter(|run| plan_of(run).is_assumed).flat_map(|run| &run.rows);
         doubts.raise(
@@ -159,6 +162,27 @@ fn removals_first(copies: Vec<Rows>, places_of_key: impl Fn(&Target) -> Option<V
 }
 
 impl Run {
+    /// Lets an upsert reset the columns of skipped fields, or else counts that they keep their values.
+    fn reset_skipped(&self, target: &mut Target, columns: &[Column], options: &Options, doubts: &Doubts) {
+        let skipped = self.layout.split(|letter| *letter == note::layout::SKIPPED).skip(1);
+        for at in skipped.filter_map(|name| columns.iter().position(|column| column.name.as_bytes() == name)) {
+            let (Column { name, is_optional, is_generated, .. }, is_set) =
+                (&columns[at], target.filled.contains(&at) || target.reset.contains(&at));
+            match doubts.part(name) {
+                _ if is_set || target.is_removal || *is_optional || *is_generated => {}
+                doubts if options.is_mirror || doubts.prevents(Doubt::SKIPPED_FIELD) => target.reset.push(at),
+                doubts => {
+                    let rows = self.rows.iter().filter(|byte| **byte == b'\n').count() as u64;
+                    doubts.note(
+                        Doubt::SKIPPED_FIELD,
+                        rows,
+                        format_args!("column `{name}` keeps its value, because a record skips its field"),
+                    );
+                }
+            }
+        }
+    }
+
     fn write(
         &self,
         plan: &Plan,
@@ -175,7 +199,8 @@ impl Run {
         // A mirror can leave values out, or have them in another order.
         let values = self.names.iter().filter(|byte| **byte == 0).count();
         let is_whole = self.layout.is_empty() || plan.sources.iter().copied().eq((0..values).map(Source::Value));
-        if !has_none && is_whole && targets().all(is_plain) {
+        let is_doubtful = self.marks.iter().any(|mark| matches!(mark.2, note::mark::MICROSECONDS | note::mark::LOSSY));
+        if !has_none && is_whole && !is_doubtful && targets().all(is_plain) {
             out.extend_from_slice(&self.rows);
             return Ok(());
         }

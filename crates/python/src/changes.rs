@@ -100,3 +100,13 @@ pub(crate) fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Option<Datum>, 
         result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &[("row", row)]))?)
     })?))
 }
+
+#[pyfunction]
+pub(crate) fn postgres_elements(type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
+    millpond::postgres::elements_of(type_id, text)
+}
+
+#[pyfunction]
+pub(crate) fn postgres_interval(text: &str) -> Option<[i64; 2]> {
+    millpond::postgres::seconds_and_nanos(text)
+}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use millpond::objects::ObjectFiles;
 use millpond::{Builder, Cluster, Error, ErrorKind, Graph, InCluster, Result, StateBackend, StreamingContext};
-use millpond_connector::doubt::{Doubt, Doubts, Language};
+use millpond_connector::doubt::{Doubt, Doubts};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -87,7 +87,7 @@ fn has_state_in_memory(settings: &Arguments<'_>) -> bool {
 
 fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     let mut builder = StreamingContext::builder(&settings.text("application")?).directory(settings.text("directory")?);
-    builder = settings.set(builder.language(Language::Python), "edition", Builder::edition)?;
+    builder = settings.set(builder, "edition", Builder::edition)?;
     for (doubt, place) in settings.get::<Vec<(String, String)>>("allowed")? {
         builder = builder.allow(Doubt::named(&doubt)?, &place);
     }

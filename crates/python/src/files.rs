@@ -14,6 +14,7 @@ use crate::documents::{self, Decode};
 use crate::function::{Function, or_fail};
 use crate::graph::{compose, list};
 use crate::sources::object_files;
+use millpond_connector::texts::check_rounding;
 
 pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
     let files = with_options(source)?;
@@ -102,7 +103,11 @@ impl Field {
                 Ok(number) => number.into(),
                 Err(_) => cell.integer()?.as_str().into(),
             },
-            "float" => Token::Float(cell.number()?.parse().map_err(|_| "it is no number")?).into(),
+            "float" => {
+                let number = cell.number()?;
+                check_rounding(number.parse().ok(), f64::MANTISSA_DIGITS).or(Err("a float would round it"))?;
+                Token::Float(number.parse().map_err(|_| "it is no number")?).into()
+            }
             "bool" => Token::Bool(cell.boolean()?).into(),
             "number" => Datum::from(&*cell.number()?),
             "date" => Datum::from(&*cell.date()?),

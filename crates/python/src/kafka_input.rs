@@ -2,6 +2,7 @@
 
 use millpond::datum::Token;
 use millpond::kafka::KafkaSource;
+use millpond::schemas::value::datum::datum;
 use millpond::schemas::{Debezium, Decoded, SchemaDecoder};
 use millpond::source::lookup::Lookups;
 use millpond::source::{Decode, RecordRef};
@@ -40,7 +41,12 @@ pub(crate) fn add<'g>(
     };
     let (name, decoder) = (
         node.text("name")?,
-        Decoder { shape, with_names: node.flag("with_names")?, skips: source.flag("skip_malformed")? },
+        Decoder {
+            shape,
+            has_named_key: node.flag("has_named_key")?,
+            with_names: node.flag("with_names")?,
+            skips: source.flag("skip_malformed")?,
+        },
     );
     Ok(match source.flag("co_partitioned")? {
         true => Stream::Keyed(Text::wrap(graph.source(&name, kafka.with_decoder(WithKey(decoder)).keyed_by_decoder()))),
@@ -52,6 +58,7 @@ struct Decoder {
     shape: Shape,
     with_names: bool,
     skips: bool,
+    has_named_key: bool,
 }
 
 enum Shape {
@@ -75,7 +82,7 @@ impl Part {
         match (self.schemas.as_ref().filter(|schemas| !record.is_key() || schemas.has_id(record)), &*self.format) {
             _ if record.value().is_none() => Ok(Datum::default()),
             (Some(schemas), _) => schemas.read(record, |decoded| match decoded {
-                Decoded::Value(value) => Ok(schemas::datum(&value, with_names)),
+                Decoded::Value(value) => Ok(datum(&value, with_names)),
                 Decoded::Json(json) => documents::parse::<true>(&RecordRef::new("", 0, 0, Some(json))),
             }),
             (None, "bytes") => Ok(bytes(record.value())),
@@ -103,8 +110,14 @@ impl Decoder {
             Shape::Changes(debezium) => {
                 let change = debezium.read(
                     record,
-                    |_, key| Ok(schemas::datum(key, false)),
-                    |row| Ok(schemas::datum(row, false)),
+                    |named, key| {
+                        Ok(if self.has_named_key {
+                            datum(&key.clone().meaning(named.clone()), false)
+                        } else {
+                            datum(key, false)
+                        })
+                    },
+                    |row| Ok(datum(row, false)),
                 )?;
                 Datum::pair(&change.key, &change.row.unwrap_or_default())
             }

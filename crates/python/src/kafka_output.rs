@@ -3,11 +3,12 @@
 use millpond::datum::Token;
 use millpond::kafka::{Formats, KafkaOutput, KafkaSink};
 use millpond::schemas::SchemaFormat;
-use millpond::schemas::value::Value;
+use millpond::schemas::value::{Value, datum};
 use millpond::sink::{Encode, Encoded, Format, Records};
 use millpond::{Datum, Error, ErrorKind, Result};
 
 use crate::arguments::Arguments;
+use crate::details::without;
 use crate::published::to_json;
 use crate::{graph, schemas, sinks};
 
@@ -17,6 +18,7 @@ const OUTPUT: &str = "millpond.records:KafkaOutput\0";
 pub(crate) struct Whole {
     formats: Formats<Part, Part>,
     has_schema: bool,
+    pub(crate) takes_json: bool,
 }
 
 struct Part {
@@ -30,8 +32,9 @@ impl Whole {
         let keys = Part { schema: schema("key_format")?, is_json: false };
         let values = Part { schema: schema("value_format")?, is_json: sink.text("format")? == "json" };
         let has_schema = keys.schema.is_some() || values.schema.is_some();
+        let takes_json = values.schema.as_ref().is_none_or(SchemaFormat::takes_json);
         let Encoded(kafka, formats) = kafka.records(keys, values);
-        Ok((kafka, Whole { formats, has_schema }))
+        Ok((kafka, Whole { formats, has_schema, takes_json }))
     }
 
     #[inline]
@@ -56,7 +59,7 @@ impl Whole {
     }
 }
 
-fn is_output(record: &Datum) -> bool {
+pub(crate) fn is_output(record: &Datum) -> bool {
     matches!(record.reader().token(), Ok(Token::Record(names)) if names.starts_with(OUTPUT))
 }
 
@@ -67,7 +70,7 @@ fn output(fields: &[Datum]) -> Option<KafkaOutput<Datum, Datum>> {
         |field: &Datum| if let Ok(Token::Int(number)) = field.reader().token() { Some(number as u64) } else { None };
     let header = |header: Datum| {
         let (name, value) = header.as_pair()?;
-        Some((name.as_str()?.to_owned(), sinks::text(&value).ok()?.map(Vec::from)))
+        Some((name.as_str()?.to_owned(), sinks::text(&without(&value)).ok()?.map(Vec::from)))
     };
     let mut output = KafkaOutput::new(key.clone(), value.clone());
     output.headers = graph::parts(headers).into_iter().map(header).collect::<Option<_>>()?;
@@ -83,13 +86,15 @@ impl Format<Datum> for Part {
     fn write(&self, value: &Datum) -> Result<Option<Vec<u8>>> {
         Ok(Some(match &self.schema {
             _ if value.is_null() => return Ok(None),
-            Some(schema) if schema.takes_json() => schema.write_value(&Value::Bytes(to_json(value)?.into()))?,
+            Some(schema) if schema.takes_json() => {
+                schema.write_value(&Value::Bytes(to_json(&without(value))?.into()))?
+            }
             Some(schema) => {
-                let value = schemas::value(&mut value.reader(), 0);
+                let value = datum::value(&mut value.reader(), 0);
                 schema.write_value(&value.map_err(|error| Error::of_function("a record cannot be encoded", error))?)?
             }
-            None if self.is_json => to_json(value)?,
-            None => return Ok(sinks::text(value)?.map(Vec::from)),
+            None if self.is_json => to_json(&without(value))?,
+            None => return Ok(sinks::text(&without(value))?.map(Vec::from)),
         }))
     }
 

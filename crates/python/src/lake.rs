@@ -22,6 +22,7 @@ pub(crate) fn sink(options: &Arguments<'_>) -> Result<(AnySink, Parquet<Datum>)>
         _ => {
             let mut iceberg = table(IcebergSink::to(options.text("catalog")?, options.text("table")?), options)?;
             iceberg = options.set::<_, String>(iceberg, "warehouse", IcebergSink::warehouse)?;
+            iceberg = options.set::<_, String>(iceberg, "root_certificate", IcebergSink::root_certificate)?;
             iceberg = options.set_each(iceberg, "headers", IcebergSink::header)?;
             iceberg = options.set(iceberg, "oauth", |iceberg, [url, id, secret, scope]: [String; 4]| {
                 iceberg.oauth(&url, &id, &secret, &scope)

@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 use crate::arguments::Arguments;
 use crate::convert;
 use crate::function::{Connector, Function};
+use millpond_connector::Backoff;
 use millpond_connector::sink::GivenUp;
 
 const VERSION: u32 = 1;
@@ -136,7 +137,7 @@ impl OwnSink {
                 Err(error) if error.kind() == ErrorKind::Retry && waits() => {
                     tracing::warn!(target: "millpond", "sink `{}` tries again: {error}", start.name);
                     std::thread::sleep(pause);
-                    pause = LONGEST_PAUSE.min(2 * pause);
+                    pause = Backoff(pause, LONGEST_PAUSE).pause(1);
                 }
                 outcome => return outcome,
             }

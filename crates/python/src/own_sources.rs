@@ -13,14 +13,14 @@ use pyo3::prelude::*;
 use crate::arguments::Arguments;
 use crate::documents::Decode;
 use crate::function::{Connector, Function};
-use crate::published::Publisher;
+use crate::published::{Publisher, Target};
 use crate::sinks;
 
 pub(crate) type Decoder = Box<dyn Fn(&RecordRef<'_>) -> Result<Datum, BoxError> + Send + Sync>;
 
 /// With a type of records, a value is read as the text that a sink would write for it.
 pub(crate) fn decoder(node: &Arguments<'_>, decode: Decode) -> Result<Decoder> {
-    let (is_untyped, publisher) = (node.text("format")? == "datum", Publisher::new("FED"));
+    let (is_untyped, publisher) = (node.text("format")? == "datum", Publisher::new("FED", Target::Parser));
     Ok(Box::new(move |record| {
         if is_untyped || record.is_fed() {
             return decode(record);

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use millpond::datum::{DEPTH_LIMIT, Reader, Token, Writer};
 use millpond::{Datum, Error, ErrorKind, Result};
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::json::check_nan;
 use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 use serde::Serialize;
@@ -25,19 +26,35 @@ pub(crate) struct Publisher {
     /// The name of a table in `millpond._publish`.
     writers: &'static str,
     /// By the names of a record.
-    classes: RwLock<HashMap<String, Class>>,
+    classes: RwLock<HashMap<String, Arc<Class>>>,
+    target: Target,
+}
+
+/// What decides the types of a sink's values.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Target {
+    Values,
+    /// The parser of a source, which takes the names of members.
+    Parser,
+    /// Annotations, by which an enum is text.
+    Columns,
+    /// A schema, which gets both forms of a member, and both names of a field.
+    Schema,
 }
 
 /// `millpond._publish.Class`.
-#[derive(Clone, Copy, FromPyObject)]
+#[derive(FromPyObject)]
 struct Class {
     has_say: bool,
     needs_own_json: bool,
+    values: HashMap<String, Vec<u8>>,
+    is_int_enum: bool,
+    aliases: Option<String>,
 }
 
 impl Publisher {
-    pub(crate) fn new(writers: &'static str) -> Self {
-        Publisher { writers, classes: RwLock::default() }
+    pub(crate) fn new(writers: &'static str, target: Target) -> Self {
+        Publisher { writers, target, classes: RwLock::default() }
     }
 
     #[inline]
@@ -47,6 +64,10 @@ impl Publisher {
 
     fn rewrite(&self, value: &Datum) -> Result<Datum> {
         let mut value = details::without(&*self.ask_classes(value)?).into_owned();
+        if value.records().any(|names| names.contains(':') && (self.target == Target::Schema || !names.contains('\0')))
+        {
+            value = self.with_members(&value)?;
+        }
         if Rules::of_batch() > Rules::First {
             let mut writer = Writer::default();
             for_readers(&mut value.reader(), &mut writer, 0)?;
@@ -55,16 +76,74 @@ impl Publisher {
         Ok(value)
     }
 
+    /// Returns whether a member could be written as its value instead of its name.
+    fn takes_value(&self, class: &Class, value: &[u8]) -> bool {
+        match self.target {
+            Target::Parser => false,
+            Target::Columns => str::from_utf8(value).is_ok(),
+            Target::Values | Target::Schema => str::from_utf8(value).is_ok() || class.is_int_enum,
+        }
+    }
+
+    /// Replaces the members of enums by their names or their values. For a schema, the other one becomes the details.
+    fn with_members(&self, value: &Datum) -> Result<Datum> {
+        let (mut from, mut to) = (value.reader(), Writer::default());
+        while let Ok(token) = from.token() {
+            let (names, class) = match token {
+                Token::Record(names) if names.contains(':') => (names, self.class(names)?),
+                _ => {
+                    to.token(token);
+                    continue;
+                }
+            };
+            let (mut written, mut other) = (None, class.aliases.as_deref().map(Datum::from));
+            if let Ok(Token::Text(name)) = from.clone().token()
+                && let Some(value) = class.values.get(name)
+            {
+                (written, other) = (Some(from.datum()?), Some(Datum::from_bytes(value)));
+                match of_class(names) {
+                    _ if !self.takes_value(&class, value) => {}
+                    (doubts, _) if doubts.prevents(Doubt::ENUM_BY_NAME) => std::mem::swap(&mut written, &mut other),
+                    (doubts, class) => {
+                        doubts.note(Doubt::ENUM_BY_NAME, 1, format_args!("a member of {class} is written as its name"))
+                    }
+                }
+            }
+            if let Some(other) = other.filter(|_| self.target == Target::Schema) {
+                to.token(details::DETAILED);
+                to.datum(&other);
+            }
+            match written {
+                Some(member) => to.datum(&member),
+                None => to.token(token),
+            }
+        }
+        Ok(to.finish())
+    }
+
+    /// Keeps the edition from changing a key of the sink.
+    pub(crate) fn check_key(&self, key: &Datum) -> Result<()> {
+        for names in key.records().filter(|names| is_member(names)) {
+            let (class, (doubts, name)) = (self.class(names)?, of_class(names));
+            if class.values.values().any(|value| self.takes_value(&class, value))
+                && (doubts.prevents(Doubt::ENUM_BY_NAME) || !doubts.prevents(Doubt::ENUM_IN_KEY))
+            {
+                doubts.raise(Doubt::ENUM_IN_KEY, 1, format_args!("a member of {name} may be part of a key"))?;
+            }
+        }
+        Ok(())
+    }
+
     fn ask_classes<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
         let mut has_say = false;
         for names in value.records().filter(|names| names.contains(':')) {
             let class = self.class(names)?;
             has_say |= class.has_say;
             if class.needs_own_json {
-                let name = names.split([':', '\0']).nth(1).unwrap_or(names);
+                let (doubts, name) = of_class(names);
                 let detail = "cannot read the JSON that the sink writes for it, because it has its own form for fields, tags, \
                               durations or bytes";
-                Doubts::here().part(name).raise(Doubt::NEEDS_OWN_JSON, 1, format_args!("{name} {detail}"))?;
+                doubts.raise(Doubt::NEEDS_OWN_JSON, 1, format_args!("{name} {detail}"))?;
             }
         }
         if !has_say {
@@ -76,12 +155,13 @@ impl Publisher {
         })
     }
 
-    fn class(&self, names: &str) -> Result<Class> {
+    fn class(&self, names: &str) -> Result<Arc<Class>> {
         if let Some(known) = self.classes.read().unwrap_or_else(PoisonError::into_inner).get(names) {
-            return Ok(*known);
+            return Ok(known.clone());
         }
-        let class = self.with_writers(|writers| writers.call_method1("class_of", (names,))?.extract())?;
-        self.classes.write().unwrap_or_else(PoisonError::into_inner).insert(names.to_owned(), class);
+        let class =
+            self.with_writers(|writers| writers.call_method1("class_of", (names,))?.extract().map(Arc::<Class>::new))?;
+        self.classes.write().unwrap_or_else(PoisonError::into_inner).insert(names.to_owned(), class.clone());
         Ok(class)
     }
 
@@ -133,6 +213,11 @@ fn plain_form<'a>(record: Token<'_>, parts: &mut Reader<'a>) -> Option<Token<'a>
 pub(crate) fn to_json(value: &Datum) -> Result<Vec<u8>> {
     let is_verbatim = |names: &str| names == OWN_JSON || names == "int" && Rules::of_batch() > Rules::First;
     let refused = |error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error);
+    let mut reader = value.reader();
+    let mut tokens = std::iter::from_fn(|| reader.token().ok());
+    // NaN and infinity have one of these bytes.
+    let may_have_nan = value.as_bytes().iter().any(|byte| byte & 0x7f == 0x7f);
+    check_nan(may_have_nan && tokens.any(|token| matches!(token, Token::Float(number) if !number.is_finite())))?;
     if !value.records().any(is_verbatim) {
         return serde_json::to_vec(value).map_err(refused);
     }
@@ -166,9 +251,20 @@ impl Formatter for VerbatimBytes {
 pub(crate) fn json(value: &Bound<'_, PyAny>, is_fed: bool) -> PyResult<String> {
     let json = || {
         let (publisher, stored) =
-            (Publisher::new(if is_fed { "FED" } else { "FIELDS" }), Encoder::default().datum(value)?);
+            (Publisher::new(if is_fed { "FED" } else { "FIELDS" }, Target::Values), Encoder::default().datum(value)?);
         let json = publisher.form_of(&stored).and_then(|value| to_json(&value));
         Ok(String::from_utf8(json.map_err(|error| raised(value.py(), &error))?)?)
     };
     doubts::deferred(json).0
+}
+
+/// Returns the doubts of a class at this place, and its name.
+fn of_class(names: &str) -> (Doubts, &str) {
+    let name = names.split([':', '\0']).nth(1).unwrap_or(names);
+    (Doubts::here().part(name), name)
+}
+
+/// Returns whether a record can be the member of an enum: it has a class, and no fields.
+pub(crate) fn is_member(names: &str) -> bool {
+    names.contains(':') && !names.contains('\0')
 }

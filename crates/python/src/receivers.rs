@@ -36,6 +36,7 @@ pub(crate) fn socket(options: &Arguments<'_>) -> Result<SocketSource> {
 pub(crate) fn http(options: &Arguments<'_>) -> Result<HttpSource> {
     let http = options.set_each(HttpSource::get(options.text("url")?), "headers", HttpSource::header)?;
     let http = options.set_data_loss(http, "on_large_record", HttpSource::on_large_record)?;
+    let http = options.set::<_, String>(http, "root_certificate", HttpSource::root_certificate)?;
     options.set_duration(http, "idle_limit", HttpSource::idle_limit)
 }
 

@@ -12,9 +12,9 @@ use millpond::{BatchTime, Datum, Error, Result};
 use crate::arguments::{Arguments, unknown};
 use crate::events;
 use crate::graph::Stream;
-use crate::kafka_output::Whole;
+use crate::kafka_output::{Whole, is_output};
 use crate::own_sink::OwnSink;
-use crate::published::{Publisher, to_json};
+use crate::published::{Publisher, Target, is_member, to_json};
 use crate::sources::object_files;
 
 pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Result<()> {
@@ -27,12 +27,22 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         "datum" => Format::Datum,
         _ => Format::Rows { is_json: sink.flag("json_values")? },
     };
-    let publisher = Publisher::new(match format {
-        Format::Csv | Format::Rows { .. } => "ROWS",
-        _ if sink.flag("own_json")? => "OWN_JSON",
-        _ if sink.part("value_format")?.is_some() => "ROWS",
-        _ => "FIELDS",
-    });
+    let target = match &*sink.text("kind")? {
+        "parquet" | "delta" | "iceberg" => Target::Columns,
+        _ if sink.part("value_format")?.or(sink.part("key_format")?).is_some() => Target::Schema,
+        _ => Target::Values,
+    };
+    let by_fields = (target == Target::Schema && sink.flag("own_json")?).then(|| Publisher::new("ROWS", target));
+    let upsert = sink.optional("upsert")?;
+    let publisher = Publisher::new(
+        match format {
+            Format::Csv | Format::Rows { .. } => "ROWS",
+            _ if sink.flag("own_json")? => "OWN_JSON",
+            _ if sink.part("value_format")?.is_some() => "ROWS",
+            _ => "FIELDS",
+        },
+        target,
+    );
     let (batch_header, is_mirror, deletes) =
         (sink.optional("batch_header")?, sink.flag("mirror")?, sink.flag("deletes")?);
     let (sink, whole, columns) = match &*sink.text("kind")? {
@@ -44,7 +54,8 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         }
         _ => (connect(&sink, format)?, None, None),
     };
-    let encoder = Encoder { format, whole, columns, publisher, batch_header, is_mirror, deletes, is_test };
+    let encoder =
+        Encoder { format, whole, columns, publisher, by_fields, upsert, batch_header, is_mirror, deletes, is_test };
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
     let stream = match stream {
@@ -168,6 +179,9 @@ struct Encoder {
     whole: Option<Whole>,
     columns: Option<Parquet<Datum>>,
     publisher: Publisher,
+    /// For a schema that has no use for the own JSON of a class.
+    by_fields: Option<Publisher>,
+    upsert: Option<Vec<String>>,
     batch_header: Option<String>,
     /// Each record is a pair of what to write, and `None` if that is a removal.
     is_mirror: bool,
@@ -184,6 +198,27 @@ impl Encode<Datum, ValueOnly> for Encoder {
 }
 
 impl Encoder {
+    /// Returns the parts of a record that may be in the key of the sink.
+    fn keys_of(&self, record: &Datum) -> Result<Vec<Datum>> {
+        let record = &*crate::details::without(record);
+        let (token, parts) = (record.reader().token()?, crate::graph::parts(record));
+        let Some(columns) = &self.upsert else {
+            let has_key = token == Token::Tuple(2) && !matches!(self.format, Format::Json) || is_output(record);
+            return Ok(parts.into_iter().take(has_key.into()).collect());
+        };
+        let in_key = |(name, part): (&str, &Datum)| columns.iter().any(|column| column == name).then(|| part.clone());
+        Ok(match token {
+            Token::Record(names) if !is_member(names) => {
+                names.split('\0').skip(1).zip(&parts).filter_map(in_key).collect()
+            }
+            Token::Map(_) => parts.chunks(2).filter_map(|entry| in_key((entry[0].as_str()?, &entry[1]))).collect(),
+            Token::Tuple(_) | Token::List(_) => {
+                parts.iter().map(|part| self.keys_of(part)).collect::<Result<Vec<_>>>()?.concat()
+            }
+            _ => vec![record.clone()],
+        })
+    }
+
     #[inline]
     fn write(&self, record: &Datum, batch: Option<BatchTime>, out: &mut Records) -> Result<()> {
         if self.is_test
@@ -200,9 +235,28 @@ impl Encoder {
         let pair = if self.is_mirror || self.deletes { record.as_pair() } else { None };
         out.is_removal = pair.as_ref().is_some_and(|(_, second)| second.is_null());
         let record = pair.as_ref().filter(|_| self.is_mirror).map_or(record, |(first, _)| first);
+        if (self.whole.is_some() || self.upsert.is_some() || self.is_mirror) && record.records().any(is_member) {
+            self.keys_of(record)?.iter().try_for_each(|key| self.publisher.check_key(key))?;
+        }
+        match (self.write_as(&self.publisher, record, batch, out), &self.by_fields) {
+            (Err(_), Some(by_fields)) if self.whole.as_ref().is_some_and(|whole| !whole.takes_json) => {
+                self.write_as(by_fields, record, batch, out)
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    #[inline]
+    fn write_as(
+        &self,
+        publisher: &Publisher,
+        record: &Datum,
+        batch: Option<BatchTime>,
+        out: &mut Records,
+    ) -> Result<()> {
         let record = &*match self.format {
             Format::Datum => Cow::Borrowed(record),
-            _ => self.publisher.form_of(record)?,
+            _ => publisher.form_of(record)?,
         };
         if let Some(columns) = &self.columns {
             return columns.encode(record, out);

@@ -11,7 +11,7 @@ use millpond::{BoxError, Datum, MaterializedTable, Result};
 use crate::arguments::{Arguments, unknown};
 use crate::graph::{Stream, Streams, compose, parts};
 use crate::keys::{KeyType, Keyed};
-use crate::{changes, migrations, schemas};
+use crate::{changes, migrations};
 
 pub(crate) type Table<'g> = MaterializedTable<'g, Datum, Datum>;
 
@@ -141,7 +141,8 @@ fn completed(new: &Datum, old: Option<&Datum>) -> Option<Datum> {
         all[1] = completed(&all[1], old)?;
     }
     for (name, at) in columns(new) {
-        if schemas::value(&mut all[at].reader(), 0).is_ok_and(|column| is_unavailable(&column)) {
+        if millpond::schemas::value::datum::value(&mut all[at].reader(), 0).is_ok_and(|column| is_unavailable(&column))
+        {
             let old = crate::details::without(old?);
             all[at] = parts(&old).swap_remove(columns(&old).into_iter().find(|(other, _)| *other == name)?.1);
         }

@@ -6,7 +6,7 @@ import millpond as mp
 import pytest
 from conftest import lines_in, put, until
 from millpond import _millpond
-from millpond._spelling import translated
+from millpond.errors import _without_steps
 from pipelines import collect, source
 from test_connectors import create
 from test_doubts import Guarded, counted, refusal
@@ -113,7 +113,7 @@ with app.start() as running:
 
 def test_remedies_are_not_translated_again():
     remedies = [remedy.replace("`", "") for _, remedy in _millpond.doubt_remedies()]
-    assert list(map(translated, remedies)) == remedies
+    assert list(map(_without_steps, remedies)) == remedies
 
 
 def test_an_unknown_doubt_or_edition_is_refused(tmp_path):

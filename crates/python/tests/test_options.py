@@ -7,7 +7,7 @@ from collections import defaultdict
 import millpond as mp
 import pytest
 from conftest import PACKAGE, ROOT
-from millpond._spelling import translated
+from millpond.errors import _without_steps
 
 CRATES = ["kafka", "local", "objects", "postgres", "receivers", "schemas", "connector", "millpond"]
 IN_OTHER_CLASSES = {
@@ -118,8 +118,7 @@ def test_messages_name_options_as_python_spells_them():
                 if " " in message and "\n" not in message and "in Python" not in message and call.search(message)
                 else []
             )
-    assert len(found) >= 30
-    assert [message for message in map(translated, found) if call.search(message)] == []
+    assert call.search("set .upsert(..)") and found == []
 
 
 @pytest.mark.parametrize(
@@ -132,4 +131,4 @@ def test_messages_name_options_as_python_spells_them():
     ],
 )
 def test_names_and_texts_of_the_user_are_not_translated(text):
-    assert translated(f'{text}: call .checkpoints("slot(1)")') == f'{text}: set checkpoints="slot(1)"'
+    assert _without_steps(f"{text}: `in.try_map`") == f"{text}: `in`"

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use millpond_connector::remedy::SKIP;
 use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 
@@ -89,10 +90,7 @@ pub(crate) fn or_doubt(
 
 fn lose(handle: &Handle, policy: DataLoss, setting: &str, what: impl Display) -> Result<()> {
     if policy == DataLoss::Stop {
-        return Err(Error::new(
-            ErrorKind::Restore,
-            format!("{what}. To accept the loss, set {setting}(DataLoss::Skip)"),
-        ));
+        return Err(Error::new(ErrorKind::Restore, format!("{what}. To accept the loss, set {setting}{SKIP}")));
     }
     handle.report_loss(1, format_args!("{what}; skipped"));
     Ok(())

@@ -163,8 +163,25 @@ fn typed<'a>(schema: &'a Json, json: &'a Json) -> Outcome<Value<'a>> {
         }
         // NaN and the infinities.
         ("float" | "double", Json::String(text)) => Value::Float(text.parse().map_err(Mismatch::new)?),
-        _ => Value::of(json)?,
+        _ => with_meaning(name, Value::of(json)?),
     })
+}
+
+/// The types of Debezium whose values stand for something else.
+pub(crate) const MEANINGS: [&str; 3] =
+    ["io.debezium.time.MicroDuration", "io.debezium.time.NanoDuration", "io.debezium.data.Json"];
+
+pub(crate) fn with_meaning<'a>(name: &str, plain: Value<'a>) -> Value<'a> {
+    match (MEANINGS.iter().position(|known| *known == name), plain) {
+        (Some(_), Value::List(parts)) => Value::List(parts.into_iter().map(|part| with_meaning(name, part)).collect()),
+        (Some(0), Value::Int(us)) => Value::Int(us).lasting(us * 1000),
+        (Some(1), Value::Int(ns)) => Value::Int(ns).lasting(ns),
+        (Some(2), Value::Text(text)) => match json::from_slice::<Json>(text.as_bytes()).map(|json| Value::of(&json)) {
+            Ok(Ok(meant)) => Value::Text(text).meaning(meant),
+            _ => Value::Text(text),
+        },
+        (_, plain) => plain,
+    }
 }
 
 /// Replaces the records that stand for a `numeric` without a fixed scale.
@@ -206,7 +223,7 @@ impl<K: DeserializeOwned + Send + 'static, R: DeserializeOwned + Send + 'static>
 /// Returns whether a column has the placeholder, in the form for its type.
 #[doc(hidden)]
 pub fn is_unavailable(column: &Value<'_>) -> bool {
-    match column {
+    match column.plain() {
         Value::List(parts) if parts.len() == 1 => {
             is_unavailable(&parts[0]) || parts[0].text().as_deref() == Some(UNAVAILABLE_UUID)
         }

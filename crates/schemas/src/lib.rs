@@ -14,7 +14,7 @@ mod registry;
 #[cfg(feature = "registry")]
 mod schema;
 #[doc(hidden)]
-pub mod value;
+pub use millpond_values::cells as value;
 #[cfg(any(feature = "avro", feature = "protobuf"))]
 mod zigzag;
 

@@ -3,19 +3,18 @@
 //!
 //! A clean entry may only be evicted if the database contains it. While a freeze is pending, nothing is evicted.
 
-use crate::StateValue;
 use crate::database::Layout;
 use crate::error::Result;
 use crate::evicted::Evicted;
 use crate::hash::key_hash;
-use crate::partition::Partition;
 use crate::rows::Rows;
 use crate::shared::{Eviction, Shared};
 use crate::table::{DIRTY, OCCUPIED, REFERENCED, STORED};
+use crate::task::Core;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-impl<V: StateValue> Partition<V> {
+impl Core {
     /// Frees memory at the end of a task, when all tables together exceed the limit.
     pub(crate) fn free_memory(&mut self) -> Result<()> {
         let shared = self.operator.shared.clone();
@@ -46,30 +45,25 @@ impl<V: StateValue> Partition<V> {
         let each = ((self.bytes() - self.evicted.bytes() as u64) / self.table.len().max(1) as u64).max(1);
         let mut excess = self.bytes().saturating_sub(target_bytes).div_ceil(each);
         let (mut forgotten, is_noted) = (Vec::new(), !matches!(self.evicted, Evicted::Unknown));
-        let second_pass = {
-            let idle =
-                self.table.entries.iter().filter(|entry| entry.flags & (OCCUPIED | DIRTY | REFERENCED) == OCCUPIED);
-            (idle.count() as u64) < excess
-        };
-        self.table.retain(|entry| {
-            if entry.flags & DIRTY != 0 {
-                return true;
-            }
-            if entry.value.is_none() {
-                return false;
+        let second_pass = (self.slots_with(OCCUPIED | DIRTY | REFERENCED, OCCUPIED).count() as u64) < excess;
+        for slot in 0..self.table.entries.len() {
+            let entry = &mut self.table.entries[slot];
+            if entry.flags & (OCCUPIED | DIRTY) != OCCUPIED {
+                continue;
             }
             let spared = entry.flags & REFERENCED != 0 && !second_pass;
             entry.flags &= !REFERENCED;
-            if excess > 0 && !spared {
-                excess -= 1;
+            if entry.value.is_none() {
+                entry.flags = 0;
+            } else if excess > 0 && !spared {
+                (excess, entry.flags) = (excess - 1, 0);
                 forgotten.extend(is_noted.then(|| key_hash(entry.key.as_bytes())));
-                return false;
             }
-            true
-        });
+        }
+        self.table.close_gaps();
         self.note_evicted(&forgotten, table_bytes);
         self.removed = Vec::new();
-        self.find_dirty_again();
+        self.dirty = self.slots_with(self.dirty_flag, self.dirty_flag).collect();
     }
 
     /// A new filter goes by the size that the table had. It keeps its size when its partition shrinks.
@@ -81,10 +75,10 @@ impl<V: StateValue> Partition<V> {
         self.evicted.add(hashes, limit_bytes);
     }
 
-    /// Rebuilds the list of dirty entries after positions have changed.
-    fn find_dirty_again(&mut self) {
-        let dirty = self.table.entries.iter().enumerate().filter(|(_, entry)| entry.flags & DIRTY != 0);
-        self.dirty = dirty.map(|(position, _)| position as u32).collect();
+    /// Returns the slots that have these of the flags in `mask`.
+    fn slots_with(&self, mask: u8, flags: u8) -> impl Iterator<Item = u32> {
+        (0..self.table.entries.len() as u32)
+            .filter(move |slot| self.table.entries[*slot as usize].flags & mask == flags)
     }
 
     /// Moves all changes since the last freeze to a sorted file. Their keys cannot be looked up until the file is
@@ -98,7 +92,7 @@ impl<V: StateValue> Partition<V> {
         for slot in self.dirty.drain(..) {
             let entry = &mut self.table.entries[slot as usize];
             if entry.flags & OCCUPIED != 0 && entry.flags & DIRTY != 0 {
-                rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), &self.form)?;
+                rows.push(entry.shard, entry.key.as_bytes(), Some(&entry.value), &self.form)?;
                 entry.flags &= !OCCUPIED;
                 forgotten.push(key_hash(entry.key.as_bytes()));
             }
@@ -111,15 +105,9 @@ impl<V: StateValue> Partition<V> {
         );
         let file = spill_rows(&self.operator.shared, rows)?;
         self.spills.extend(file);
-        self.table.retain(|_| true);
-        self.removed = self
-            .table
-            .entries
-            .iter()
-            .enumerate()
-            .filter(|(_, entry)| entry.value.is_none() && entry.flags & (DIRTY | STORED) == STORED)
-            .map(|(position, _)| position as u32)
-            .collect();
+        self.table.close_gaps();
+        let is_removed = |slot: &u32| self.table.entries[*slot as usize].value.is_none();
+        self.removed = self.slots_with(DIRTY | STORED, STORED).filter(is_removed).collect();
         self.note_evicted(&forgotten, table_bytes);
         self.note_spill();
         Ok(())

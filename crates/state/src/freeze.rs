@@ -1,7 +1,7 @@
 //! A frozen batch: the changes since the previous freeze, to be written to the database and to be kept for the next snapshot.
 
 use crate::database::Layout;
-use crate::erased::ErasedOperator;
+use crate::erased::AnyOperator;
 use crate::error::{Error, Result};
 use crate::evict::spill_rows;
 use crate::files;
@@ -80,14 +80,14 @@ pub(crate) struct FrozenOperator {
     name: String,
     layout: Layout,
     /// Does not keep values of the program alive.
-    operator: Weak<dyn ErasedOperator>,
+    operator: Weak<AnyOperator>,
     /// In partition order.
     parts: Vec<FrozenPart>,
 }
 
 impl FrozenOperator {
-    pub(crate) fn new(operator: &Arc<dyn ErasedOperator>, parts: Vec<FrozenPart>) -> Self {
-        let (name, layout) = (operator.operator().name.clone(), operator.operator().layout());
+    pub(crate) fn new(operator: &Arc<AnyOperator>, parts: Vec<FrozenPart>) -> Self {
+        let (name, layout) = (operator.shared.name.clone(), operator.shared.layout());
         FrozenOperator { name, layout, operator: Arc::downgrade(operator), parts }
     }
 

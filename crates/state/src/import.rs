@@ -29,7 +29,7 @@ impl StateStore {
         shared.check_poison()?;
         let mut checkpoints = lock(&self.inner.checkpoints);
         let mut operators = lock(&self.inner.operators);
-        if operators.open.iter().any(|open| open.operator().name == operator) {
+        if operators.open.iter().any(|open| open.shared.name == operator) {
             return Err(Error::misuse(format!("operator `{operator}` is open, and cannot import rows")));
         }
         let known = operators.stored.get(operator);

@@ -90,11 +90,11 @@ mod notable;
 mod operator;
 mod options;
 mod partition;
+mod place;
 mod prefetch;
 mod publish;
 mod read_ahead;
 mod reader;
-mod recorded;
 mod release;
 mod rows;
 mod schema;
@@ -105,36 +105,46 @@ mod sort;
 mod spec;
 mod store;
 mod table;
+mod task;
 mod undo;
 mod unsaved;
+mod values;
 mod view;
 mod visit;
 
 pub use checkpoint::{CHANGES_LIMIT, SnapshotInfo};
 pub use deprecated::*;
+#[doc(hidden)]
+pub use erased::AnyOperator;
 pub use error::{Error, ErrorKind, Result};
 pub use freeze::Frozen;
 pub use index::KeyIndex;
 pub use key::KeyBytes;
-pub use memory::is_larger;
 #[doc(inline)]
 pub use millpond_connector::codec::{Body, Fields, Leaf, Structure, Type};
+#[doc(inline)]
+pub use millpond_connector::recorded::{Row, StoredValue};
+#[doc(inline)]
+pub use millpond_connector::walk::is_larger;
 pub use notable::{Measure, NotableKey};
 pub use operator::{Operator, PartitionGuard};
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
 pub use prefetch::prefetch_key;
 pub use reader::StateReader;
-pub use recorded::{Row, StoredValue};
 pub use schema::Schema;
 pub use slot::{KeyBlock, Slot};
 pub use snapshot::{
     LocalSnapshotStore, Manifest, MemorySnapshotStore, Newest, OperatorRecord, Rejected, Snapshot, SnapshotFile,
     SnapshotStore, Verified, collect_garbage,
 };
+#[doc(hidden)]
+pub use spec::AnySpec;
 pub use spec::{Migrate, OperatorSpec};
 pub use store::{OperatorStatistics, ParallelFor, StateStore, on_this_thread};
 pub use visit::Visit;
+#[doc(hidden)]
+pub use {place::Untyped, values::ValueType};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -59,7 +59,7 @@ impl StateStore {
         let unread = changed.saturating_sub(shared.read_keys.swap(0, Ordering::Relaxed));
         let new = shared.new_keys.swap(0, Ordering::Relaxed).min(unread);
         let keys: i64 =
-            lock(&self.inner.operators).open.iter().map(|core| core.operator().keys.load(Ordering::Relaxed)).sum();
+            lock(&self.inner.operators).open.iter().map(|core| core.shared.keys.load(Ordering::Relaxed)).sum();
         // A lookup asks the runs from the newest on. The more of all keys a batch changes, the sooner one has the key.
         let runs = (keys.max(0) as f64 / changed.max(1) as f64).clamp(1.0, 16.0);
         // A new process takes 5 to 8 us with ten million keys. The time with few runs is estimated from whole restarts.

@@ -4,10 +4,10 @@
 
 use millpond_connector::codec;
 
-use crate::StateValue;
 use crate::bulk_load::BulkLoad;
 use crate::error::{Error, ErrorKind, Result};
-use crate::rows::{SHARD_BYTES, StoredForm, payload_of};
+use crate::place::Untyped;
+use crate::rows::{SHARD_BYTES, payload_of};
 use crate::schema::Schema;
 use crate::shared::OperatorShared;
 use crate::spec::{Migrate, Rescue};
@@ -19,32 +19,10 @@ const CHECKED_AT_START: usize = 1000;
 const LOGGED_RESCUES: u64 = 100;
 
 /// What must be done with every stored value.
-pub(crate) struct Rewrite<V> {
-    pub(crate) convert: Migrate<V>,
+pub(crate) struct Rewrite {
+    pub(crate) convert: Migrate<Untyped>,
     /// The type is the same, so a value that cannot be read may stay until it is needed.
     pub(crate) is_same_type: bool,
-}
-
-/// Converts all values, and returns the number of keys that `rescue` has removed.
-pub(crate) fn rewrite<V: StateValue>(
-    operator: &OperatorShared,
-    old: &Schema,
-    work: &Rewrite<V>,
-    rescue: Option<&Rescue<V>>,
-) -> Result<u64> {
-    let form = StoredForm::<V>::new(operator.schema.version);
-    rewrite_rows(operator, old, work.is_same_type, &mut |key, payload, out| {
-        let (value, is_rescued) = match ((work.convert)(payload), rescue) {
-            (Ok(value), _) => (Some(value), false),
-            (Err(_), Some(rescue)) => (rescue(key, payload)?, true),
-            (Err(error), None) => return Ok(Read::No(error)),
-        };
-        if let Some(value) = value {
-            form.codec.check(&value)?;
-            form.encode(&value, out)?;
-        }
-        Ok(Read::Yes { is_rescued })
-    })
 }
 
 enum Read {
@@ -52,10 +30,23 @@ enum Read {
     No(Error),
 }
 
-/// Takes a key and a payload, and appends the new stored value, or nothing to remove the key.
-type RewriteRow<'f> = &'f mut dyn FnMut(&[u8], &[u8], &mut Vec<u8>) -> Result<Read>;
-
-fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, each: RewriteRow<'_>) -> Result<u64> {
+/// Converts all values, and returns the number of keys that `rescue` has removed.
+pub(crate) fn rewrite(operator: &OperatorShared, old: &Schema, work: &Rewrite, rescue: Option<&Rescue>) -> Result<u64> {
+    let mut place = (operator.of.empty)();
+    // Appends the new stored value, or nothing to remove the key.
+    let mut each = |key: &[u8], payload: &[u8], out: &mut Vec<u8>| {
+        let (value, is_rescued) = match ((work.convert)(payload), rescue) {
+            (Ok(value), _) => (Some(value), false),
+            (Err(_), Some(rescue)) => (rescue(key, payload)?, true),
+            (Err(error), None) => return Ok(Read::No(error)),
+        };
+        place.set(value);
+        if !place.is_none() {
+            place.check(operator.of.codec, false)?;
+            operator.form().encode(&*place, out)?;
+        }
+        Ok(Read::Yes { is_rescued })
+    };
     let (mut load, mut new) = (BulkLoad::new(&operator.shared), Vec::new());
     let (mut rows, mut rescued, mut removed, mut unreadable) = (0_u64, 0_u64, 0, 0_u64);
     operator.shared.database.scan(&operator.name, &[], None, |full, stored| -> Result<bool> {
@@ -63,7 +54,7 @@ fn rewrite_rows(operator: &OperatorShared, old: &Schema, is_same_type: bool, eac
         new.clear();
         let read = payload_of(stored, old.version).and_then(|payload| each(key, payload, &mut new));
         match read.map_err(|error| error.context(operator.name_with(key)))? {
-            Read::No(_) if is_same_type => unreadable += 1,
+            Read::No(_) if work.is_same_type => unreadable += 1,
             Read::No(error) => {
                 let (was, is, why) = (&old.shape, &operator.schema.shape, operator.unreadable(key, error));
                 let message = format!(
@@ -127,16 +118,11 @@ pub(crate) fn check_keys(operator: &OperatorShared) -> Result<()> {
 
 /// Decodes the first values, so that most changes inside a tagged enum refuse the start. Each of the others is checked when
 /// it is loaded.
-pub(crate) fn check_some<V: StateValue>(operator: &OperatorShared) -> Result<()> {
-    let form = StoredForm::<V>::new(operator.schema.version);
-    check_rows(operator, &|stored| form.decode(stored).map(drop))
-}
-
-fn check_rows(operator: &OperatorShared, decode: &dyn Fn(&[u8]) -> Result<()>) -> Result<()> {
-    let (mut rows, mut bytes) = (0, 0);
+pub(crate) fn check_some(operator: &OperatorShared) -> Result<()> {
+    let (mut rows, mut bytes, mut value) = (0, 0, (operator.of.empty)());
     operator.shared.database.scan(&operator.name, &[], None, |full, stored| {
         if stored.first() == Some(&codec::CODEC_CBOR)
-            && let Err(error) = decode(stored)
+            && let Err(error) = operator.form().decode(stored, &mut *value)
         {
             let why = operator.unreadable(full.get(SHARD_BYTES..).unwrap_or_default(), error);
             return Err(Error::new(ErrorKind::Mismatch, why.to_string()));

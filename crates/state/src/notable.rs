@@ -62,7 +62,7 @@ impl<V> Partition<V> {
     /// Reports how much a key has. The partition remembers the key with the most.
     #[inline]
     pub fn note(&mut self, measure: Measure, key: &KeyBytes, amount: u64) {
-        self.notable.note(measure, key, amount);
+        self.0.notable.note(measure, key, amount);
     }
 }
 
@@ -78,8 +78,8 @@ impl StateStore {
     /// ```
     pub fn notable_keys(&self) -> Vec<NotableKey> {
         let (open, mut all) = (lock(&self.inner.operators).open.clone(), Vec::new());
-        for core in open.iter().filter(|core| core.operator().shows_keys) {
-            let (operator, mut partitions) = (core.operator(), core.notable());
+        for core in open.iter().filter(|core| core.shared.shows_keys) {
+            let (operator, mut partitions) = (&core.shared, core.notable());
             for measure in [Measure::Records, Measure::Entries, Measure::Bytes] {
                 partitions.sort_by_key(|notable| Reverse(notable.0[measure as usize].1));
                 all.extend(partitions.iter().take(KEYS).filter_map(|notable| {

@@ -1,13 +1,14 @@
 //! The state of an operator, and its partitions.
 
 use crate::StateValue;
+use crate::erased::AnyOperator;
 use crate::error::Result;
-use crate::hash;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
-use crate::shared::{OperatorShared, PoisonOnPanic};
-use crate::slot::Slot;
-use crate::view::View;
+use crate::place::other_type;
+use crate::values::AnyPartition;
+use std::any::Any;
+use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,12 +38,20 @@ use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 /// # Ok::<(), millpond_state::Error>(())
 /// ```
 pub struct Operator<V> {
-    pub(crate) core: Arc<OperatorCore<V>>,
+    pub(crate) core: Arc<AnyOperator>,
+    values: PhantomData<fn(V) -> V>,
 }
 
 impl<V> Clone for Operator<V> {
     fn clone(&self) -> Self {
-        Operator { core: self.core.clone() }
+        self.core.typed()
+    }
+}
+
+impl AnyOperator {
+    /// Returns a handle for values of a type, which is checked whenever a task locks a partition.
+    pub fn typed<V>(self: &Arc<Self>) -> Operator<V> {
+        Operator { core: self.clone(), values: PhantomData }
     }
 }
 
@@ -62,7 +71,10 @@ impl<V: StateValue> Operator<V> {
     /// # Panics
     /// If there is no such partition.
     pub fn partition(&self, index: usize) -> PartitionGuard<V> {
-        let partition = self.core.partitions[index].lock_arc();
+        let Ok(partition) = self.core.partitions[index].1.clone().downcast::<Mutex<Partition<V>>>() else {
+            other_type()
+        };
+        let partition = partition.lock_arc();
         self.core.shared.shared.tasks.fetch_add(1, Ordering::AcqRel);
         PartitionGuard { partition }
     }
@@ -93,33 +105,7 @@ impl<V: StateValue> Operator<V> {
     /// # Errors
     /// A failed or corrupt read.
     pub fn read(&self, keys: &[KeyBytes], mut found: impl FnMut(usize, Option<&V>)) -> Result<bool> {
-        if self.core.shared.shared.check_poison().is_err() {
-            return Ok(false);
-        }
-        let options = &self.core.shared.shared.options;
-        let place = |(number, key): (usize, &KeyBytes)| {
-            let hash = hash::key_hash(key.as_bytes());
-            (hash::partition_of(hash, options.shards, options.partitions), hash, number)
-        };
-        let mut places: Vec<(usize, u64, usize)> = keys.iter().enumerate().map(place).collect();
-        places.sort_unstable();
-        for places in places.chunk_by(|one, other| one.0 == other.0) {
-            let mut partition = self.partition(places[0].0);
-            let slots: Vec<Slot> =
-                places.iter().map(|&(_, hash, number)| partition.slot(hash, keys[number].as_bytes())).collect();
-            if partition.has_misses() && partition.check_spills().is_err() {
-                return Ok(false);
-            }
-            partition.load_misses()?;
-            places.iter().zip(slots).for_each(|(&(_, _, number), slot)| found(number, partition.get(slot)));
-            partition.rollback_task();
-            // An eviction meanwhile has left this partition out.
-            if self.core.shared.shared.is_over() {
-                let _poison = PoisonOnPanic(&self.core.shared.shared);
-                partition.evict_share(self.core.shared.shared.eviction(0));
-            }
-        }
-        Ok(true)
+        self.core.read(keys, &mut |number, value| found(number, value.and_then(<dyn Any>::downcast_ref)))
     }
 
     /// Passes the committed value of each key to `found`, with the key's position. All are from the batch that is
@@ -147,7 +133,7 @@ impl<V: StateValue> Operator<V> {
     /// # Errors
     /// A failed or corrupt read.
     pub fn read_served(&self, keys: &[KeyBytes], found: &mut dyn FnMut(usize, Option<&V>)) -> Result<Option<u64>> {
-        self.core.view.as_ref().map_or(Ok(None), |view| view.read(&self.core.shared, keys, found))
+        self.core.read_served(keys, &mut |number, value| found(number, value.and_then(<dyn Any>::downcast_ref)))
     }
 }
 
@@ -206,32 +192,6 @@ impl<V: StateValue> DerefMut for PartitionGuard<V> {
 
 impl<V: StateValue> Drop for PartitionGuard<V> {
     fn drop(&mut self) {
-        if self.partition.task_open() {
-            self.partition.rollback_task();
-        }
-        self.partition.operator.shared.tasks.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
-pub(crate) struct OperatorCore<V> {
-    pub(crate) shared: Arc<OperatorShared>,
-    /// A `parking_lot` mutex, which is never poisoned: the guard of a panicking task rolls back, so the partition stays
-    /// consistent.
-    pub(crate) partitions: Box<[Arc<Mutex<Partition<V>>>]>,
-    pub(crate) view: Option<View<V>>,
-}
-
-impl<V: StateValue> OperatorCore<V> {
-    /// Creates the state of an operator that has `keys` keys in the database after `batch`.
-    pub(crate) fn new(operator: OperatorShared, is_served: bool, batch: u64) -> Self {
-        let (shared, keys) = (operator.shared.clone(), operator.keys.load(Ordering::Relaxed));
-        let operator = Arc::new(operator);
-        let partitions = (0..shared.options.partitions)
-            .map(|index| Arc::new(Mutex::new(Partition::new(operator.clone(), index, keys == 0, is_served))))
-            .collect();
-        if is_served {
-            shared.served.fetch_add(1, Ordering::Relaxed);
-        }
-        OperatorCore { shared: operator, partitions, view: is_served.then(|| View::new(batch)) }
+        self.partition.core().leave();
     }
 }

@@ -13,13 +13,17 @@ const LARGEST_BYTES: usize = 4 * LINE_BYTES;
 /// Prefetches a value, or the beginning of a large one.
 #[inline(always)]
 pub(crate) fn prefetch<T: ?Sized>(value: &T) {
-    let (start, bytes) = (std::ptr::from_ref(value).cast::<u8>(), size_of_val(value).min(LARGEST_BYTES));
+    prefetch_lines(std::ptr::from_ref(value).cast(), size_of_val(value).min(LARGEST_BYTES), align_of_val(value));
+}
+
+#[cfg_attr(not(debug_assertions), inline(always))]
+fn prefetch_lines(start: *const u8, bytes: usize, alignment: usize) {
     let mut offset = 0;
     while offset < bytes {
         prefetch_line(start.wrapping_add(offset));
         offset += LINE_BYTES;
     }
-    if bytes > align_of_val(value) {
+    if bytes > alignment {
         // The value need not begin where a line does.
         prefetch_line(start.wrapping_add(bytes - 1));
     }

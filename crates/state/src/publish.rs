@@ -145,11 +145,11 @@ impl StateStore {
 
     fn records(&self) -> Vec<OperatorRecord> {
         let operators = lock(&self.inner.operators);
-        let current =
-            |record: &OperatorRecord| match operators.open.iter().find(|open| open.operator().name == record.name) {
-                Some(open) => record.clone().with_plain_keys(open.operator().has_plain_keys.load(Ordering::Relaxed)),
-                None => record.clone(),
-            };
+        let current = |record: &OperatorRecord| match operators.open.iter().find(|open| open.shared.name == record.name)
+        {
+            Some(open) => record.clone().with_plain_keys(open.shared.has_plain_keys.load(Ordering::Relaxed)),
+            None => record.clone(),
+        };
         operators.stored.values().map(current).collect()
     }
 

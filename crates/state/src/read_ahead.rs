@@ -3,6 +3,7 @@
 //! A small batch has only a key or two in each partition. Its tasks would wait for the disk one after the other.
 
 use crate::StateValue;
+use crate::erased::AnyOperator;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::operator::Operator;
@@ -24,14 +25,20 @@ impl<V: StateValue> Operator<V> {
     /// # Ok::<(), millpond_state::Error>(())
     /// ```
     pub fn read_ahead(&self, keys: impl FnOnce() -> Vec<KeyBytes>) {
-        let (operator, shared) = (&self.core.shared, &self.core.shared.shared);
+        self.core.read_ahead(Box::new(keys));
+    }
+}
+
+impl AnyOperator {
+    pub fn read_ahead(&self, keys: Box<dyn FnOnce() -> Vec<KeyBytes> + '_>) {
+        let (operator, shared) = (&self.shared, &self.shared.shared);
         if !shared.database.is_cold() {
             return;
         }
         let (shards, partitions) = (shared.options.shards, shared.options.partitions);
         let missing = |key: &KeyBytes| {
             let (key, hash) = (key.as_bytes(), hash::key_hash(key.as_bytes()));
-            let partition = self.core.partitions[hash::partition_of(hash, shards, partitions)].try_lock()?;
+            let partition = self.try_lock(hash::partition_of(hash, shards, partitions))?;
             let is_missing = partition.table.find(hash, key).is_none() && partition.evicted.may_contain(hash);
             is_missing.then(|| full_key(hash::shard_of(hash, shards), key))
         };

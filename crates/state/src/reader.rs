@@ -1,5 +1,6 @@
 //! Reads the state in a snapshot without the program that wrote it, and without its types.
 
+use std::any::Any;
 use std::path::Path;
 
 use crate::database::{Database, Layout};
@@ -8,11 +9,15 @@ use crate::files;
 use crate::hash;
 use crate::options::{StateBackend, StoreOptions};
 use crate::partition::full_key;
-use crate::recorded::StoredValue;
+use crate::place::{Place, other_type};
 use crate::rows::{SHARD_BYTES, StoredForm, split_stored};
+use crate::schema::Describe;
 use crate::schema::describe;
 use crate::snapshot::{OperatorRecord, Snapshot};
+use crate::values::ValueType;
 use crate::{StateValue, Structure};
+use millpond_connector::codec::AnyCodec;
+use millpond_connector::recorded::StoredValue;
 
 /// The state in a snapshot, open for reading.
 ///
@@ -103,10 +108,34 @@ impl StateReader {
         operator: &str,
         mut each: impl FnMut(&[u8], V) -> Result<bool, E>,
     ) -> Result<(), E> {
+        self.scan_any(operator, AnyCodec::of::<V>(), describe::<V>, &mut None::<V>, |key, value| {
+            let Some(value) = (value as &mut dyn Any).downcast_mut().and_then(Option::take) else { other_type() };
+            each(key, value)
+        })
+    }
+
+    /// Like [`scan_typed`](Self::scan_typed), compiled once for all types.
+    #[doc(hidden)]
+    pub fn scan_untyped<E: From<Error>>(
+        &self,
+        operator: &str,
+        of: ValueType,
+        mut each: impl FnMut(&[u8], Option<&dyn Any>) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        self.scan_any(operator, of.codec, of.describe, &mut *(of.empty)(), |key, value| each(key, value.get()))
+    }
+
+    fn scan_any<E: From<Error>>(
+        &self,
+        operator: &str,
+        codec: AnyCodec,
+        describe: Describe,
+        value: &mut dyn Place,
+        mut each: impl FnMut(&[u8], &mut dyn Place) -> Result<bool, E>,
+    ) -> Result<(), E> {
         let record = self.record(operator)?;
-        let form = StoredForm::<V>::new(record.schema.version);
-        let wanted = form.codec.shape().text();
-        if !record.schema.is_of(wanted, describe::<V>) {
+        let (form, wanted) = (StoredForm { codec, schema_version: record.schema.version }, codec.shape().text());
+        if !record.schema.is_of(wanted, describe) {
             return Err(Error::new(
                 ErrorKind::Mismatch,
                 format!(
@@ -116,7 +145,10 @@ impl StateReader {
             )
             .into());
         }
-        self.database.scan(operator, &[], None, |key, stored| each(&key[SHARD_BYTES..], form.decode(stored)?))
+        self.database.scan(operator, &[], None, |key, stored| {
+            form.decode(stored, value)?;
+            each(&key[SHARD_BYTES..], value)
+        })
     }
 
     /// Passes a key of an operator with its value to `found`, if it has one. `key` is encoded. Returns whether it has.

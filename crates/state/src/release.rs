@@ -15,6 +15,8 @@ use crate::notable::Measure;
 use crate::partition::Partition;
 use crate::rows::Rows;
 use crate::table::{CHANGED, OCCUPIED, STORED};
+use crate::task::Core;
+use crate::values::AnyPartition;
 
 /// Number of new slots between two looks at the memory.
 const EVERY_SLOTS: usize = 256;
@@ -59,24 +61,30 @@ impl<V: StateValue> Partition<V> {
     /// A failed write of the file with the removals.
     #[inline]
     pub fn release_loaded(&mut self) -> Result<()> {
-        if self.fresh.len() < self.released.fresh + EVERY_SLOTS { Ok(()) } else { self.release() }
+        if self.0.fresh.len() < self.0.released.fresh + EVERY_SLOTS { Ok(()) } else { self.release() }
     }
 
     /// Like [`release_loaded`](Self::release_loaded), however few slots were loaded. For large values.
     #[doc(hidden)]
     #[cold]
     pub fn release(&mut self) -> Result<()> {
+        self.core().release()
+    }
+}
+
+impl Core {
+    fn release(&mut self) -> Result<()> {
         self.report();
-        if !self.operator.shared.has_room() && !self.has_misses() && !matches!(self.evicted, Evicted::Nothing) {
+        if !self.operator.shared.has_room() && self.misses.is_empty() && !matches!(self.evicted, Evicted::Nothing) {
             let freed =
                 (self.released.fresh..self.fresh.len()).try_for_each(|position| self.free(self.fresh[position]));
             let is_free = |slot: &mut u32| self.table.entries[*slot as usize].flags & OCCUPIED == 0;
             self.fresh.extract_if(self.released.fresh.., is_free).for_each(drop);
             self.dirty.extract_if(self.released.dirty.max(self.dirty_before_task).., is_free).for_each(drop);
-            self.undo.extract_if(self.released.undo.., |change| is_free(&mut change.slot)).for_each(drop);
+            self.table.entries.forget_freed(self.released.undo);
             freed?;
         }
-        (self.released.fresh, self.released.undo) = (self.fresh.len(), self.undo.len());
+        (self.released.fresh, self.released.undo) = (self.fresh.len(), self.table.entries.changes());
         self.released.dirty = self.dirty.len();
         if self.released.rows.memory_bytes() >= FILE_BYTES { self.write_released() } else { Ok(()) }
     }
@@ -84,7 +92,7 @@ impl<V: StateValue> Partition<V> {
     fn free(&mut self, slot: u32) -> Result<()> {
         let entry = &self.table.entries[slot as usize];
         if entry.flags & CHANGED != 0 {
-            if entry.value.is_some() || entry.flags & STORED == 0 {
+            if !entry.value.is_none() || entry.flags & STORED == 0 {
                 return Ok(());
             }
             self.released.rows.push(entry.shard, entry.key.as_bytes(), None, &self.form)?;
@@ -92,7 +100,7 @@ impl<V: StateValue> Partition<V> {
             self.notable.note(Measure::Bytes, &entry.key, 0);
             self.task_removed += 1;
             if let Some(served) = &mut self.served {
-                served.push(&entry.key, None, 0, self.operator.shared.collected_limit_bytes());
+                served.push(&entry.key, &entry.value, 0, self.operator.shared.collected_limit_bytes());
             }
         }
         self.table.remove(slot);

@@ -2,11 +2,10 @@
 //! (docs/formats-state.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
 
 use crate::error::{Error, Result};
+use crate::place::Place;
 use crate::prefetch::{AHEAD, prefetch};
 use crate::sort::sorted;
-use millpond_connector::codec::{self, CODEC_BINCODE_2, CODEC_CBOR, Codec};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use millpond_connector::codec::{self, AnyCodec, CODEC_BINCODE_2, CODEC_CBOR};
 
 /// Length of the shard prefix of each key.
 pub(crate) const SHARD_BYTES: usize = 2;
@@ -34,15 +33,9 @@ impl Rows {
     }
 
     /// Adds a row. `None` removes the key.
-    pub(crate) fn push<V: Serialize + DeserializeOwned>(
-        &mut self,
-        shard: u16,
-        key: &[u8],
-        value: Option<&V>,
-        form: &StoredForm<V>,
-    ) -> Result<()> {
+    pub(crate) fn push(&mut self, shard: u16, key: &[u8], value: Option<&dyn Place>, form: &StoredForm) -> Result<()> {
         let mut row = self.push_key(shard, key)?;
-        if let Some(value) = value {
+        if let Some(value) = value.filter(|value| !value.is_none()) {
             let start = self.bytes.len();
             form.encode(value, &mut self.bytes)?;
             row.value_bytes = (self.bytes.len() - start) as u32;
@@ -140,30 +133,27 @@ impl Rows {
 }
 
 /// How the values of an operator are stored.
-pub(crate) struct StoredForm<V> {
-    pub(crate) codec: Codec<V>,
-    schema_version: u32,
+#[derive(Clone, Copy)]
+pub(crate) struct StoredForm {
+    pub(crate) codec: AnyCodec,
+    pub(crate) schema_version: u32,
 }
 
-impl<V: Serialize + DeserializeOwned> StoredForm<V> {
-    pub(crate) fn new(schema_version: u32) -> Self {
-        StoredForm { codec: Codec::new(), schema_version }
-    }
-
+impl StoredForm {
     /// Appends the stored form of a value.
     #[inline]
-    pub(crate) fn encode(&self, value: &V, out: &mut Vec<u8>) -> Result<()> {
+    pub(crate) fn encode(&self, value: &dyn Place, out: &mut Vec<u8>) -> Result<()> {
         let start = out.len();
         push_header(self.schema_version, out);
         let payload = out.len();
-        self.codec.encode(value, out)?;
+        value.encode(self.codec, out)?;
         out[start] = codec_of(&out[payload..]);
         Ok(())
     }
 
     /// Decodes a stored value, which must have the current schema version.
-    pub(crate) fn decode(&self, stored: &[u8]) -> Result<V> {
-        Ok(self.codec.decode(payload_of(stored, self.schema_version)?)?)
+    pub(crate) fn decode(&self, stored: &[u8], value: &mut dyn Place) -> Result<()> {
+        Ok(value.decode(self.codec, payload_of(stored, self.schema_version)?)?)
     }
 }
 
@@ -223,7 +213,9 @@ mod tests {
     fn stored_values_come_apart() {
         for version in [0, 1, 127, 128, 300, u32::MAX] {
             let mut stored = Vec::new();
-            StoredForm::new(version).encode(&7_u8, &mut stored).unwrap();
+            StoredForm { codec: AnyCodec::of::<u8>(), schema_version: version }
+                .encode(&Some(7_u8), &mut stored)
+                .unwrap();
             assert_eq!(split_stored(&stored).unwrap(), (version, &[7_u8][..]));
         }
         assert!(split_stored(&[]).is_err());
@@ -239,7 +231,8 @@ mod tests {
             [b"b", b"a", b"", b"same-first-sixteen-bytes-2", b"same-first-sixteen-bytes-1", b"same-first-sixt"];
         for shard in [256_u16, 1] {
             for key in keys {
-                rows.push(shard, key, (key != b"a").then_some(&shard), &StoredForm::new(1)).unwrap();
+                let form = StoredForm { codec: AnyCodec::of::<u16>(), schema_version: 1 };
+                rows.push(shard, key, Some(&(key != b"a").then_some(shard)), &form).unwrap();
             }
         }
         rows.sort();

@@ -5,6 +5,9 @@ use crate::database::{Database, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::memory::Meter;
 use crate::options::StoreOptions;
+use crate::place::Place;
+use crate::rows::StoredForm;
+use crate::values::ValueType;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -224,6 +227,7 @@ impl Drop for PoisonOnPanic<'_> {
 
 /// State shared by the partitions of an operator.
 pub(crate) struct OperatorShared {
+    pub(crate) of: ValueType,
     pub(crate) shared: std::sync::Arc<Shared>,
     pub(crate) name: String,
     pub(crate) schema: crate::schema::Schema,
@@ -239,6 +243,15 @@ pub(crate) struct OperatorShared {
 }
 
 impl OperatorShared {
+    pub(crate) fn form(&self) -> StoredForm {
+        StoredForm { codec: self.of.codec, schema_version: self.schema.version }
+    }
+
+    /// Returns the estimated heap usage of a value.
+    pub(crate) fn heap_bytes(&self, value: &dyn Place) -> u32 {
+        if self.flat { 0 } else { value.heap_bytes() }
+    }
+
     /// Names the operator and a key, for messages.
     pub(crate) fn name_with(&self, key: &[u8]) -> String {
         match self.show(key) {

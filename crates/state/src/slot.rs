@@ -5,7 +5,7 @@ use millpond_connector::codec::KeyCodec;
 use crate::error::Result;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
-use crate::prefetch::AHEAD;
+use crate::prefetch::{AHEAD, prefetch};
 
 /// The slot of a key in a [`Partition`](crate::Partition), valid until the task ends.
 ///
@@ -61,7 +61,11 @@ impl<V> Partition<V> {
     /// ```
     #[inline]
     pub fn prefetch_after(&self, slots: &[Slot], position: usize) {
-        slots.get(position + AHEAD).into_iter().for_each(|slot| self.table.prefetch(slot.0));
+        if let Some(slot) = slots.get(position + AHEAD)
+            && let Some(entry) = self.0.table.entries.all.get(slot.index())
+        {
+            prefetch(entry);
+        }
     }
 }
 

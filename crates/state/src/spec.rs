@@ -1,6 +1,7 @@
 //! What a program says about an operator's state, and whether stored state fits it.
 
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use millpond_connector::codec::{Codec, Conversion, KeyCodec};
@@ -11,17 +12,19 @@ use crate::StateValue;
 use crate::error::{Error, ErrorKind, Result};
 use crate::key_classes::CheckClasses;
 use crate::migrate::Rewrite;
+use crate::place::Untyped;
 use crate::schema::{Describe, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};
 use crate::snapshot::OperatorRecord;
+use crate::values::ValueType;
 
 /// Converts the stored bytes of an older version into a value of the current type.
 pub type Migrate<V> = Box<dyn Fn(&[u8]) -> Result<V> + Send + Sync>;
 
 /// Like [`Migrate`], given how the bytes become the type that it takes.
-type MigrateFrom<V> = Arc<dyn Fn(&Conversion, &[u8]) -> Result<V> + Send + Sync>;
+type MigrateFrom = Arc<dyn Fn(&Conversion, &[u8]) -> Result<Untyped> + Send + Sync>;
 
 /// Takes an encoded key and its unreadable value.
-pub(crate) type Rescue<V> = Box<dyn Fn(&[u8], &[u8]) -> Result<Option<V>> + Send + Sync>;
+pub(crate) type Rescue = Box<dyn Fn(&[u8], &[u8]) -> Result<Option<Untyped>> + Send + Sync>;
 
 /// Describes an operator's state: its name, its kind, the schema version of its values, and migrations from older
 /// versions.
@@ -45,62 +48,46 @@ pub(crate) type Rescue<V> = Box<dyn Fn(&[u8], &[u8]) -> Result<Option<V>> + Send
 ///     .version(2, Some(Box::new(|bytes| Ok(bytes.len() as u64))))
 ///     .on_unreadable(|_key, _bytes| Ok(Some(0)));
 /// ```
-pub struct OperatorSpec<V> {
-    pub(crate) name: String,
-    pub(crate) kind: String,
-    pub(crate) version: u32,
-    /// The key type, if known.
+pub struct OperatorSpec<V>(pub(crate) AnySpec, PhantomData<fn() -> V>);
+
+/// An [`OperatorSpec`] of any type, whose methods describe the fields.
+#[doc(hidden)]
+pub struct AnySpec {
+    pub of: ValueType,
+    pub name: String,
+    pub kind: String,
+    pub version: u32,
     pub(crate) keys: Option<Describe>,
-    /// Whether other threads read the committed state.
-    pub(crate) is_served: bool,
-    /// Whether tools leave out the keys and values.
-    pub(crate) is_hidden: bool,
-    /// What the values are, if their structure does not show it.
-    pub(crate) declared_type: Option<String>,
-    /// By stored kind and version: the type that a migration reads, and its position in `conversions`. A map of the
-    /// functions themselves would be compiled for each type of state.
-    migrations: BTreeMap<(String, u32), (Describe, usize)>,
-    conversions: Vec<MigrateFrom<V>>,
+    pub is_served: bool,
+    pub is_hidden: bool,
+    pub declared_type: Option<String>,
+    /// By stored kind and version, each with the type that it reads.
+    migrations: BTreeMap<(String, u32), (Describe, MigrateFrom)>,
     /// A migration that the caller has chosen for what is stored.
-    chosen: Option<Migrate<V>>,
-    pub(crate) rescue: Option<Rescue<V>>,
-    pub(crate) key_codec: Option<KeyCodec>,
-    pub(crate) has_exact_decimals: bool,
-    pub(crate) check_classes: Option<CheckClasses>,
+    pub chosen: Option<Migrate<Untyped>>,
+    pub rescue: Option<Rescue>,
+    pub key_codec: Option<KeyCodec>,
+    pub has_exact_decimals: bool,
+    pub check_classes: Option<CheckClasses>,
 }
 
 impl<V: StateValue> OperatorSpec<V> {
     /// Creates a spec with schema version 1. After a restart, an operator finds its state by name.
     pub fn new(name: impl Into<String>, kind: impl Into<String>) -> Self {
-        OperatorSpec {
-            name: name.into(),
-            kind: kind.into(),
-            version: 1,
-            keys: None,
-            is_served: false,
-            is_hidden: false,
-            declared_type: None,
-            migrations: BTreeMap::new(),
-            conversions: Vec::new(),
-            chosen: None,
-            rescue: None,
-            key_codec: None,
-            has_exact_decimals: false,
-            check_classes: None,
-        }
+        OperatorSpec(AnySpec::new(ValueType::of::<V>(), name.into(), kind.into()), PhantomData)
     }
 
     /// Keeps a view of the committed state for [`read_served`](crate::Operator::read_served).
     #[must_use]
     pub fn served(mut self, is_served: bool) -> Self {
-        self.is_served = is_served;
+        self.0.is_served = is_served;
         self
     }
 
     /// Notes in every checkpoint that tools must not show the keys and values.
     #[must_use]
     pub fn hidden(mut self, is_hidden: bool) -> Self {
-        self.is_hidden = is_hidden;
+        self.0.is_hidden = is_hidden;
         self
     }
 
@@ -108,28 +95,28 @@ impl<V: StateValue> OperatorSpec<V> {
     /// fails if the stored state has another description under the same schema version.
     #[must_use]
     pub fn declared_type(mut self, description: Option<String>) -> Self {
-        self.declared_type = description;
+        self.0.declared_type = description;
         self
     }
 
     /// Records the key type in every checkpoint. Opening the operator fails if the stored keys have another type.
     #[must_use]
     pub fn keys<K: DeserializeOwned>(mut self) -> Self {
-        self.keys = Some(describe::<K>);
+        self.0.keys = Some(describe::<K>);
         self
     }
 
     /// Names the codec of the keys. New keys are checked with it, and messages show keys.
     #[must_use]
     pub fn key_codec(mut self, codec: KeyCodec) -> Self {
-        self.key_codec = Some(codec);
+        self.0.key_codec = Some(codec);
         self
     }
 
     /// Notes in every checkpoint that [decimals in keys keep their trailing zeros](OperatorRecord::has_exact_decimals).
     #[must_use]
     pub fn exact_decimals(mut self, are_exact: bool) -> Self {
-        self.has_exact_decimals = are_exact;
+        self.0.has_exact_decimals = are_exact;
         self
     }
 
@@ -137,7 +124,7 @@ impl<V: StateValue> OperatorSpec<V> {
     /// these names. Its error keeps the operator from being opened.
     #[must_use]
     pub fn check_key_classes(mut self, check: Option<CheckClasses>) -> Self {
-        self.check_classes = check;
+        self.0.check_classes = check;
         self
     }
 
@@ -145,7 +132,10 @@ impl<V: StateValue> OperatorSpec<V> {
     /// stored values, whatever their type.
     #[must_use]
     pub fn version(mut self, version: u32, migrate: Option<Migrate<V>>) -> Self {
-        (self.version, self.chosen) = (version, migrate);
+        (self.0.version, self.0.chosen) = (
+            version,
+            migrate.map(|migrate| -> Migrate<Untyped> { Box::new(move |bytes| Ok(Box::new(migrate(bytes)?))) }),
+        );
         self
     }
 
@@ -153,7 +143,7 @@ impl<V: StateValue> OperatorSpec<V> {
     /// decoded, and returns another value, or `None` to remove the key.
     #[must_use]
     pub fn on_unreadable(mut self, rescue: impl Fn(&[u8], &[u8]) -> Result<Option<V>> + Send + Sync + 'static) -> Self {
-        self.rescue = Some(Box::new(rescue));
+        self.0.rescue = Some(Box::new(move |key, bytes| Ok(rescue(key, bytes)?.map(|new| Box::new(new) as _))));
         self
     }
 
@@ -161,7 +151,7 @@ impl<V: StateValue> OperatorSpec<V> {
     /// the operator is opened from a snapshot with an older version.
     #[must_use]
     pub fn schema<Old: StateValue>(mut self, version: u32, migrate: impl Fn(Old) -> V + Send + Sync + 'static) -> Self {
-        self.version = version;
+        self.0.version = version;
         self.migrate_from(version.saturating_sub(1), migrate)
     }
 
@@ -172,7 +162,7 @@ impl<V: StateValue> OperatorSpec<V> {
         version: u32,
         migrate: impl Fn(Old) -> V + Send + Sync + 'static,
     ) -> Self {
-        let kind = self.kind.clone();
+        let kind = self.0.kind.clone();
         self.migrate_from_kind(kind, version, migrate)
     }
 
@@ -186,11 +176,42 @@ impl<V: StateValue> OperatorSpec<V> {
         migrate: impl Fn(Old) -> V + Send + Sync + 'static,
     ) -> Self {
         let codec = Codec::<Old>::new();
-        let migrate: MigrateFrom<V> =
-            Arc::new(move |conversion, payload| Ok(migrate(conversion.read(&codec, payload)?)));
-        self.migrations.insert((kind.into(), version), (describe::<Old>, self.conversions.len()));
-        self.conversions.push(migrate);
+        let migrate: MigrateFrom =
+            Arc::new(move |conversion, payload| Ok(Box::new(migrate(conversion.read(&codec, payload)?))));
+        self.0.migrations.insert((kind.into(), version), (describe::<Old>, migrate));
         self
+    }
+}
+
+impl AnySpec {
+    pub fn new(of: ValueType, name: String, kind: String) -> Self {
+        AnySpec {
+            of,
+            name,
+            kind,
+            version: 1,
+            keys: None,
+            is_served: false,
+            is_hidden: false,
+            declared_type: None,
+            migrations: BTreeMap::new(),
+
+            chosen: None,
+            rescue: None,
+            key_codec: None,
+            has_exact_decimals: false,
+            check_classes: None,
+        }
+    }
+
+    pub fn set_keys<K: DeserializeOwned>(&mut self) {
+        self.keys = Some(describe::<K>);
+    }
+
+    /// Converts what another kind of operator has stored in the current version.
+    pub fn migrate_from_kind(&mut self, kind: String, old: ValueType, migrate: fn(Untyped) -> Untyped) {
+        let migrate: MigrateFrom = Arc::new(move |conversion, payload| Ok(migrate(old.read(conversion, payload)?)));
+        self.migrations.insert((kind, self.version), (old.describe, migrate));
     }
 
     /// Returns whether the types stay described in the words of an older release, because its members may continue this state.
@@ -203,7 +224,7 @@ impl<V: StateValue> OperatorSpec<V> {
     }
 
     /// Checks the spec against the stored state, and returns what must be done with the values, if anything.
-    pub(crate) fn check(&mut self, schema: &Schema, stored: Option<&OperatorRecord>) -> Result<Option<Rewrite<V>>> {
+    pub(crate) fn check(&mut self, schema: &Schema, stored: Option<&OperatorRecord>) -> Result<Option<Rewrite>> {
         let refuse = |message: String| Err(Error::new(ErrorKind::Mismatch, message));
         let name = &self.name;
         if name.is_empty() || name.len() > 200 {
@@ -240,12 +261,12 @@ impl<V: StateValue> OperatorSpec<V> {
         }
         if same_kind
             && old.version == schema.version
-            && let Some(conversion) = old.conversion(&schema.shape, describe::<V>, Conversion::new)
+            && let Some(conversion) = old.conversion(&schema.shape, self.of.describe, Conversion::new)
         {
-            let (codec, is_same_type) = (Codec::<V>::new(), old.is_of(&schema.shape, describe::<V>));
+            let (of, is_same_type) = (self.of, old.is_of(&schema.shape, self.of.describe));
             // An older release wrote bincode also where the text does not describe it. A later change could misread that.
-            let is_described = old.tracer == TRACER || !codec.shape().is_open();
-            let convert: Migrate<V> = Box::new(move |payload| Ok(conversion.read(&codec, payload)?));
+            let is_described = old.tracer == TRACER || !of.codec.shape().is_open();
+            let convert: Migrate<Untyped> = Box::new(move |payload| Ok(of.read(&conversion, payload)?));
             return Ok(
                 (!is_same_type || !is_described || self.rescue.is_some()).then_some(Rewrite { convert, is_same_type })
             );
@@ -265,10 +286,10 @@ impl<V: StateValue> OperatorSpec<V> {
                 "{both} (schema {}), and there is no migration from schema {}: add `.migrate_from({}, migrate)`.",
                 schema.version, old.version, old.version
             )),
-            Some((takes, position)) => {
+            Some((takes, migrate)) => {
                 let shape = takes(TRACER);
                 if let Some(conversion) = old.for_migration(*takes) {
-                    let migrate = self.conversions[*position].clone();
+                    let migrate = migrate.clone();
                     return Ok(Some(Rewrite {
                         convert: Box::new(move |payload| migrate(&conversion, payload)),
                         is_same_type: false,

@@ -3,18 +3,18 @@
 use crate::StateValue;
 use crate::checkpoint::Checkpoints;
 use crate::database::{Database, Layout};
-use crate::erased::ErasedOperator;
+use crate::erased::AnyOperator;
 use crate::error::{Error, ErrorKind, Result};
 use crate::freeze::{ChangeFile, Frozen, FrozenOperator, FrozenPart};
 use crate::live::LiveDirectory;
 use crate::migrate::{check_keys, check_some, rewrite};
-use crate::operator::{Operator, OperatorCore};
+use crate::operator::Operator;
 use crate::options::StoreOptions;
 use crate::schema::{EXACT_DECIMALS, Schema, TRACER, with_declared};
 use crate::shared::{OperatorShared, Shared};
 use crate::snapshot::{OperatorRecord, Snapshot};
-use crate::spec::OperatorSpec;
-use millpond_connector::codec::{KeyCodec, Shape};
+use crate::spec::{AnySpec, OperatorSpec};
+use millpond_connector::codec::KeyCodec;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -69,7 +69,7 @@ pub(crate) struct Inner {
 }
 
 pub(crate) struct Operators {
-    pub(crate) open: Vec<Arc<dyn ErasedOperator>>,
+    pub(crate) open: Vec<Arc<AnyOperator>>,
     /// All operators of the snapshot, whether open or not.
     pub(crate) stored: BTreeMap<String, OperatorRecord>,
     /// The batch of the latest freeze.
@@ -182,20 +182,26 @@ impl StateStore {
     /// # Errors
     /// [`Mismatch`](ErrorKind::Mismatch), with both structures, if the type has changed without a new version.
     /// [`Misuse`](ErrorKind::Misuse) if the name is already open.
-    pub fn operator<V: StateValue>(&self, mut spec: OperatorSpec<V>) -> Result<Operator<V>> {
+    pub fn operator<V: StateValue>(&self, spec: OperatorSpec<V>) -> Result<Operator<V>> {
+        Ok(self.any_operator(spec.0)?.typed())
+    }
+
+    #[doc(hidden)]
+    pub fn any_operator(&self, mut spec: AnySpec) -> Result<Arc<AnyOperator>> {
         let shared = &self.inner.shared;
         shared.check_poison()?;
-        let shape = Shape::of::<V>();
+        let shape = spec.of.codec.shape();
         let text = with_declared(shape.text().to_owned(), spec.declared_type.as_deref());
         let schema = Schema { version: spec.version, shape: text, tracer: TRACER };
         // No checkpoint may happen between the creation of the column family and of its record.
         let mut checkpoints = lock(&self.inner.checkpoints);
         let mut operators = lock(&self.inner.operators);
-        if operators.open.iter().any(|open| open.operator().name == spec.name) {
+        if operators.open.iter().any(|open| open.shared.name == spec.name) {
             return Err(Error::misuse(format!("operator `{}` is open already", spec.name)));
         }
         let stored = operators.stored.get(&spec.name);
         let operator = OperatorShared {
+            of: spec.of,
             shared: shared.clone(),
             name: spec.name.clone(),
             schema: schema.clone(),
@@ -226,7 +232,7 @@ impl StateStore {
             keys -= shared.guard(rewrite(&operator, &stored.schema, &work, spec.rescue.as_ref()))?;
             disk.keys.insert(spec.name.clone(), keys);
         } else if keys > 0 && shape.is_open() {
-            check_some::<V>(&operator)?;
+            check_some(&operator)?;
         }
         operator.keys.store(keys as i64, Ordering::Relaxed);
         if stored.is_none() {
@@ -234,7 +240,7 @@ impl StateStore {
             shared.guard(shared.database.create_operator(&spec.name))?;
         }
         let batch = operators.frozen_batch.unwrap_or_default();
-        let core = Arc::new(OperatorCore::new(operator, spec.is_served, batch));
+        let core = Arc::new(AnyOperator::new(operator, spec.is_served, batch));
         let key_shape = match spec.keys {
             Some(describe) => Some(with_declared(describe(TRACER), spec.has_exact_decimals.then_some(EXACT_DECIMALS))),
             None => stored.and_then(|record| record.key_shape.clone()),
@@ -252,13 +258,13 @@ impl StateStore {
         operators.stored.insert(spec.name, kept.unwrap_or(record));
         operators.open.push(core.clone());
         shared.operators.fetch_add(1, Ordering::Relaxed);
-        Ok(Operator { core })
+        Ok(core)
     }
 
     /// Returns the operators that are stored but not open. They belong to an older version of the program.
     pub fn unopened_operators(&self) -> Vec<OperatorRecord> {
         let operators = lock(&self.inner.operators);
-        let is_open = |name: &str| operators.open.iter().any(|open| open.operator().name == name);
+        let is_open = |name: &str| operators.open.iter().any(|open| open.shared.name == name);
         operators.stored.values().filter(|record| !is_open(&record.name)).cloned().collect()
     }
 
@@ -324,7 +330,7 @@ impl StateStore {
         shared.check_poison()?;
         let mut checkpoints = lock(&self.inner.checkpoints);
         let mut operators = lock(&self.inner.operators);
-        if operators.open.iter().any(|open| open.operator().name == name) {
+        if operators.open.iter().any(|open| open.shared.name == name) {
             return Err(Error::misuse(format!("operator `{name}` is open and cannot be removed")));
         }
         if !operators.stored.contains_key(name) {
@@ -371,7 +377,7 @@ impl StateStore {
         let mut frozen = Frozen::new(shared, number, batch);
         let mut parts = parts.into_iter().map(|part| part.into_inner().unwrap_or_else(PoisonError::into_inner));
         for core in open {
-            let operator = core.operator();
+            let operator = &core.shared;
             let parts: Result<Vec<FrozenPart>> = parts
                 .by_ref()
                 .take(partitions)
@@ -442,7 +448,7 @@ impl StateStore {
         Ok(open
             .iter()
             .map(|core| {
-                let operator = core.operator();
+                let operator = &core.shared;
                 let (resident_keys, resident_bytes) = core.resident();
                 OperatorStatistics {
                     name: operator.name.clone(),
@@ -471,7 +477,7 @@ impl StateStore {
     pub fn start_compaction(&self) -> Result<()> {
         let operators = lock(&self.inner.operators);
         for name in operators.stored.keys() {
-            let open = operators.open.iter().map(|open| open.operator()).find(|open| open.name == *name);
+            let open = operators.open.iter().map(|open| &open.shared).find(|open| open.name == *name);
             self.inner.shared.database.allow_compaction(name, open.map_or(Layout::Packed, |open| open.layout()));
         }
         self.inner.shared.database.steer_compaction()

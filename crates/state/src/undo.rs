@@ -1,16 +1,16 @@
 //! The undo log of a task: what its keys had before, and the rollback.
 
-use millpond_connector::codec;
-
 use crate::StateValue;
 use crate::partition::Partition;
 use crate::slot::Slot;
 use crate::table::{CHANGED, DIRTY, UNLOADED};
+use crate::task::Core;
+use crate::values::AnyPartition;
 
 /// The previous content of a slot that the current task has changed.
 pub(crate) struct Undo<V> {
     pub(crate) slot: u32,
-    flags: u8,
+    pub(crate) flags: u8,
     pub(crate) before: Before<V>,
 }
 
@@ -21,19 +21,22 @@ pub(crate) enum Before<V> {
 }
 
 impl<V: StateValue> Partition<V> {
+    /// Logs the value of a slot: a copy of it, or else the value itself.
     #[inline]
-    pub(crate) fn begin_change(&mut self, slot: Slot, before: impl FnOnce(&mut Option<V>) -> Option<V>) {
-        self.open_task();
-        if self.is_frozen(slot.0) {
-            self.keep_frozen(slot.0);
+    pub(crate) fn begin_change(&mut self, slot: Slot, copies: bool) {
+        self.0.open_task();
+        if self.0.table.entries.all[slot.index()].flags & (self.0.dirty_flag ^ DIRTY) != 0 {
+            self.core().keep_frozen(slot.0);
         }
-        let entry = &mut self.table.entries[slot.index()];
+        let entry = &mut self.0.table.entries.all[slot.index()];
         assert!(entry.flags & UNLOADED == 0, "load_misses comes before a change");
-        let before = Before::Value(before(&mut entry.value));
-        self.undo.push(Undo { slot: slot.0, flags: entry.flags, before });
-        mark_changed(&mut entry.flags, self.dirty_flag, &mut self.dirty, slot.0);
+        let before = Before::Value(if copies { entry.value.clone() } else { entry.value.take() });
+        self.0.table.entries.undo.push(Undo { slot: slot.0, flags: entry.flags, before });
+        mark_changed(&mut entry.flags, self.0.dirty_flag, &mut self.0.dirty, slot.0);
     }
+}
 
+impl Core {
     /// Returns whether a slot has a frozen value that is not encoded yet.
     #[inline]
     fn is_frozen(&self, slot: u32) -> bool {
@@ -45,32 +48,20 @@ impl<V: StateValue> Partition<V> {
         if self.is_frozen(slot) {
             self.keep_frozen_bytes(slot, start);
         }
-        let before = Before::Encoded(start, self.undo_bytes.len() - start);
-        let entry = &mut self.table.entries[slot as usize];
-        self.undo.push(Undo { slot, flags: entry.flags, before });
-        mark_changed(&mut entry.flags, self.dirty_flag, &mut self.dirty, slot);
+        self.table.entries.note(slot, (start, self.undo_bytes.len() - start));
+        mark_changed(&mut self.table.entries[slot as usize].flags, self.dirty_flag, &mut self.dirty, slot);
     }
 
     /// Ends the task and undoes its changes.
-    pub fn rollback_task(&mut self) {
+    pub(crate) fn rollback_task(&mut self) {
         self.note_broken_visit();
-        while let Some(change) = self.undo.pop() {
-            let before = match change.before {
-                Before::Value(value) => value,
-                Before::Encoded(start, length) => {
-                    let bytes = &self.undo_bytes[start..start + length];
-                    match codec::decode(bytes) {
-                        Ok(value) => Some(value),
-                        Err(error) => {
-                            self.operator.shared.poison(&error.to_string());
-                            None
-                        }
-                    }
-                }
-            };
-            let entry = &mut self.table.entries[change.slot as usize];
-            entry.value = before;
-            entry.flags = change.flags;
+        while self.table.entries.changes() > 0 {
+            if let (slot, Some((start, length))) = self.table.entries.undo()
+                && let Err(error) =
+                    self.table.entries[slot as usize].value.decode(self.form.codec, &self.undo_bytes[start..][..length])
+            {
+                self.operator.shared.poison(&error.to_string());
+            }
         }
         if self.task_open() {
             self.dirty.truncate(self.dirty_before_task);

@@ -3,12 +3,12 @@
 //!
 //! Two flags take turns in marking changes, so that a freeze does not have to touch the changed entries.
 
-use crate::StateValue;
 use crate::error::Result;
-use crate::partition::Partition;
+use crate::place::Place;
 use crate::prefetch::AHEAD;
 use crate::rows::{Rows, StoredForm};
 use crate::table::{DIRTY, Entry, OCCUPIED, STORED};
+use crate::task::Core;
 
 /// Maximum number of slots to look at, and of bytes to encode, before a waiting task gets the partition. In tests, a few keys
 /// are enough for several portions.
@@ -55,8 +55,8 @@ impl Unsaved {
         flags & (OCCUPIED | self.flag) == OCCUPIED | self.flag
     }
 
-    fn encode<V: StateValue>(&mut self, entry: &Entry<V>, form: &StoredForm<V>) -> Result<()> {
-        self.rows.push(entry.shard, entry.key.as_bytes(), entry.value.as_ref(), form)
+    fn encode(&mut self, entry: &Entry<dyn Place>, form: &StoredForm) -> Result<()> {
+        self.rows.push(entry.shard, entry.key.as_bytes(), Some(&entry.value), form)
     }
 
     /// Returns the allocated size in bytes.
@@ -70,14 +70,14 @@ impl Unsaved {
 }
 
 /// Marks an entry as encoded.
-fn encoded<V>(entry: &mut Entry<V>, slot: u32, removed: &mut Vec<u32>) {
+fn encoded(entry: &mut Entry<dyn Place>, slot: u32, removed: &mut Vec<u32>) {
     entry.flags = entry.flags & !DIRTY | STORED;
     if entry.value.is_none() {
         removed.push(slot);
     }
 }
 
-impl<V: StateValue> Partition<V> {
+impl Core {
     /// Sets the changes since the last freeze apart, and encodes about as many as the last task has made. A freeze therefore
     /// takes less time than its batch, and if it follows every batch, it leaves nothing for later.
     pub(crate) fn freeze(&mut self, freeze: u64) -> Result<()> {
@@ -112,7 +112,7 @@ impl<V: StateValue> Partition<V> {
         let limit_bytes = unsaved.rows.encoded_bytes() + PORTION_BYTES;
         for _ in 0..PORTION_SLOTS {
             let Some(slot) = unsaved.next().filter(|_| unsaved.rows.encoded_bytes() < limit_bytes) else { break };
-            unsaved.after(2 * AHEAD).into_iter().for_each(|later| self.table.prefetch(later));
+            unsaved.after(2 * AHEAD).into_iter().for_each(|later| self.table.entries.prefetch(later));
             unsaved.after(AHEAD).into_iter().for_each(|later| self.table.prefetch_key(later as usize));
             let entry = &mut self.table.entries[slot as usize];
             if unsaved.has(entry.flags) {

@@ -6,18 +6,17 @@
 //!
 //! If the changes of a batch take too much memory, they are dropped, and readers see nothing until the database has them.
 
-use crate::StateValue;
 use crate::error::Result;
 use crate::hash;
 use crate::key::KeyBytes;
-use crate::memory::heap_estimate;
 use crate::partition::full_key;
-use crate::rows::StoredForm;
+use crate::place::{Place, Places};
 use crate::shared::OperatorShared;
 use crate::store::lock;
-use crate::table::Table;
-use millpond_connector::guard::{self, Place};
+use crate::table::{Entries, Entry, Table};
+use millpond_connector::guard;
 use parking_lot::Mutex;
+use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -27,17 +26,23 @@ const TABLES: usize = 256;
 /// Number of times that a read begins again because newer batches have replaced what it needs.
 const ATTEMPTS: usize = 10;
 
-/// A key that a task has changed, and its new value.
-pub(crate) struct Change<V> {
+/// Takes the position of a key, and its value.
+pub(crate) type Found<'f> = &'f mut dyn FnMut(usize, Option<&dyn Any>);
+
+/// A key that a task has changed.
+pub(crate) struct Change {
     pub(crate) key: KeyBytes,
-    pub(crate) value: Option<V>,
+
     /// Estimated heap usage of the value.
     pub(crate) heap_bytes: u32,
 }
 
 /// What a partition has changed since the last batch.
-pub(crate) struct Collected<V> {
-    changes: Vec<Change<V>>,
+#[derive(Default)]
+pub(crate) struct Collected {
+    changes: Vec<Change>,
+    /// The new value of each change.
+    values: Option<Box<dyn Places>>,
     /// Number and size of the changes made by finished tasks.
     finished: (usize, usize),
     bytes: usize,
@@ -45,24 +50,19 @@ pub(crate) struct Collected<V> {
     are_lost: bool,
 }
 
-impl<V> Default for Collected<V> {
-    fn default() -> Self {
-        Collected { changes: Vec::new(), finished: (0, 0), bytes: 0, are_lost: false }
-    }
-}
-
-impl<V: Clone> Collected<V> {
+impl Collected {
     /// Adds a change of the current task.
-    pub(crate) fn push(&mut self, key: &KeyBytes, value: Option<&V>, heap_bytes: u32, limit_bytes: u64) {
+    pub(crate) fn push(&mut self, key: &KeyBytes, value: &dyn Place, heap_bytes: u32, limit_bytes: u64) {
         if self.are_lost {
             return;
         }
-        self.bytes += size_of::<Change<V>>() + key.heap_bytes() + heap_bytes as usize;
+        self.bytes += size_of::<Change>() + size_of_val(value) + key.heap_bytes() + heap_bytes as usize;
         if self.bytes as u64 > limit_bytes {
             *self = Collected { are_lost: true, ..Collected::default() };
             return;
         }
-        self.changes.push(Change { key: key.clone(), value: value.cloned(), heap_bytes });
+        value.copy_to(self.values.get_or_insert_with(|| value.list()).at(self.changes.len()));
+        self.changes.push(Change { key: key.clone(), heap_bytes });
     }
 
     pub(crate) fn end_task(&mut self, succeeded: bool) {
@@ -80,23 +80,23 @@ impl<V: Clone> Collected<V> {
 }
 
 /// The changes of one batch, by partition.
-struct BatchChanges<V> {
+struct BatchChanges {
     batch: u64,
     bytes: usize,
-    partitions: Vec<Collected<V>>,
+    partitions: Vec<Collected>,
 }
 
 /// The changes of batches that are not in the tables yet.
-struct Hidden<V> {
+struct Hidden {
     /// Oldest first.
-    batches: VecDeque<BatchChanges<V>>,
+    batches: VecDeque<BatchChanges>,
     /// The oldest and the newest batch whose changes were dropped, until the database has the newest.
     lost: Option<(u64, u64)>,
 }
 
-pub(crate) struct View<V> {
-    tables: Box<[Mutex<Keys<V>>]>,
-    hidden: std::sync::Mutex<Hidden<V>>,
+pub(crate) struct View {
+    tables: Box<[Mutex<Keys>]>,
+    hidden: std::sync::Mutex<Hidden>,
     /// One more than the newest batch that readers see; 0 if they see none.
     shown: AtomicU64,
     /// The batch that the database contains, or is about to contain.
@@ -107,24 +107,26 @@ pub(crate) struct View<V> {
     changing: std::sync::Mutex<u64>,
 }
 
-struct Keys<V> {
-    table: Table<Versions<V>>,
+struct Keys {
+    table: Table<Entries<Versions>>,
+    /// Two for each entry: the newest value, and the one before.
+    values: Box<dyn Places>,
     /// Number of times that keys were removed. A reader may add a key only if none was removed since it looked.
     removals: u64,
     /// At least the number of keys without a value.
     emptied: usize,
 }
 
-struct Versions<V> {
-    newest: Version<V>,
+struct Versions {
+    newest: Version,
     /// `None` if the value before is only in the database.
-    before: Option<Version<V>>,
+    before: Option<Version>,
 }
 
 /// The value of a key from a batch on.
-struct Version<V> {
+struct Version {
     batch: u64,
-    value: Option<V>,
+    is_none: bool,
     heap_bytes: u32,
 }
 
@@ -144,10 +146,10 @@ fn in_stored_order(missing: Vec<Missing>, keys: &[KeyBytes], shards: u16) -> (Ve
     wanted.into_iter().unzip()
 }
 
-impl<V: StateValue> View<V> {
+impl View {
     /// Creates the view of an operator whose state after `batch` is in the database. It shows nothing yet.
-    pub(crate) fn new(batch: u64) -> Self {
-        let keys = || Mutex::new(Keys { table: Table::new(), removals: 0, emptied: 0 });
+    pub(crate) fn new(batch: u64, of: &dyn Place) -> Self {
+        let keys = || Mutex::new(Keys { table: Table::new(), values: of.list(), removals: 0, emptied: 0 });
         View {
             tables: (0..TABLES).map(|_| keys()).collect(),
             hidden: std::sync::Mutex::new(Hidden { batches: VecDeque::new(), lost: None }),
@@ -158,13 +160,13 @@ impl<V: StateValue> View<V> {
         }
     }
 
-    fn keys(&self, hash: u64) -> &Mutex<Keys<V>> {
+    fn keys(&self, hash: u64) -> &Mutex<Keys> {
         // The index uses the lower bits, and the partition the highest.
         &self.tables[(hash >> 32) as usize % TABLES]
     }
 
     /// Adds the changes of a batch that has been computed. Readers do not see them yet.
-    pub(crate) fn add(&self, batch: u64, partitions: Vec<Collected<V>>, operator: &OperatorShared) {
+    pub(crate) fn add(&self, batch: u64, partitions: Vec<Collected>, operator: &OperatorShared) {
         let bytes = partitions.iter().map(Collected::bytes).sum();
         let are_lost = partitions.iter().any(|partition| partition.are_lost);
         let mut hidden = lock(&self.hidden);
@@ -195,9 +197,13 @@ impl<V: StateValue> View<V> {
         }
         let (mut replaced, shown) = (Vec::new(), self.shown.load(Ordering::Acquire));
         while let Some(changes) = self.next(batch) {
-            for change in changes.partitions.into_iter().flat_map(|partition| partition.changes) {
-                let hash = hash::key_hash(change.key.as_bytes());
-                replaced.extend(self.keys(hash).lock().put(hash, changes.batch, change, shown));
+            for Collected { changes: keys, values, .. } in changes.partitions {
+                let Some(mut values) = values else { continue };
+                for (number, change) in keys.into_iter().enumerate() {
+                    let hash = hash::key_hash(change.key.as_bytes());
+                    self.keys(hash).lock().put(hash, changes.batch, change, values.at(number), shown);
+                }
+                replaced.push(values);
             }
         }
         discard(replaced);
@@ -213,7 +219,7 @@ impl<V: StateValue> View<V> {
         self.measure(&mut reported, operator);
     }
 
-    fn next(&self, batch: u64) -> Option<BatchChanges<V>> {
+    fn next(&self, batch: u64) -> Option<BatchChanges> {
         let mut hidden = lock(&self.hidden);
         hidden.batches.front().is_some_and(|next| next.batch <= batch).then(|| hidden.batches.pop_front()).flatten()
     }
@@ -238,31 +244,43 @@ impl<V: StateValue> View<V> {
             self.remove(|_| true, |versions| versions.newest.batch <= stored);
         } else {
             self.remove(
-                |keys| 2 * keys.emptied > keys.table.entries.len(),
-                |versions| versions.newest.batch <= stored && versions.newest.value.is_none(),
+                |keys| 2 * keys.emptied > keys.table.entries.all.len(),
+                |versions| versions.newest.batch <= stored && versions.newest.is_none,
             );
         }
         self.measure(&mut reported, operator);
     }
 
-    fn remove(&self, is_due: impl Fn(&Keys<V>) -> bool, is_removed: impl Fn(&Versions<V>) -> bool) {
+    fn remove(&self, is_due: impl Fn(&Keys) -> bool, is_removed: impl Fn(&Versions) -> bool) {
         let mut removed = Vec::new();
         for mut keys in self.tables.iter().map(Mutex::lock).filter(|keys| is_due(keys)) {
             keys.removals += 1;
-            let mut emptied = 0;
-            keys.table.retain(|entry| {
-                removed.extend(entry.value.take_if(|versions| is_removed(versions)));
-                emptied += usize::from(entry.value.as_ref().is_some_and(|versions| versions.newest.value.is_none()));
-                entry.value.is_some()
-            });
-            keys.emptied = emptied;
+            let (Keys { table, values, emptied, .. }, mut kept) = (&mut *keys, 0);
+            if table.len() == 0 {
+                continue;
+            }
+            let mut old = values.at(0).list();
+            std::mem::swap(values, &mut old);
+            *emptied = 0;
+            for (position, entry) in table.entries.all.iter_mut().enumerate() {
+                let Some(versions) = entry.value.as_ref().filter(|versions| !is_removed(versions)) else {
+                    entry.flags = 0;
+                    continue;
+                };
+                *emptied += usize::from(versions.newest.is_none);
+                (0..2).for_each(|age| values.at(2 * kept + age).swap(old.at(2 * position + age)));
+                kept += 1;
+            }
+            table.close_gaps();
+            removed.push(old);
         }
         discard(removed);
     }
 
     fn measure(&self, reported: &mut u64, operator: &OperatorShared) {
         let waiting: usize = lock(&self.hidden).batches.iter().map(|changes| changes.bytes).sum();
-        let bytes = waiting + self.tables.iter().map(|keys| keys.lock().table.bytes()).sum::<usize>();
+        let bytes = waiting
+            + self.tables.iter().map(Mutex::lock).map(|keys| keys.table.bytes() + keys.values.bytes()).sum::<usize>();
         operator.shared.meter.report(reported, bytes as u64);
         let room = operator.shared.view_limit_bytes().saturating_sub(bytes as u64);
         self.room_bytes.store(i64::try_from(room).unwrap_or(i64::MAX), Ordering::Relaxed);
@@ -272,12 +290,7 @@ impl<V: StateValue> View<V> {
     /// may get the same key again.
     ///
     /// Returns `None` if nothing is shown yet, or if batches replace each other faster than the keys are read.
-    pub(crate) fn read(
-        &self,
-        operator: &OperatorShared,
-        keys: &[KeyBytes],
-        found: &mut dyn FnMut(usize, Option<&V>),
-    ) -> Result<Option<u64>> {
+    pub(crate) fn read(&self, operator: &OperatorShared, keys: &[KeyBytes], found: Found<'_>) -> Result<Option<u64>> {
         for _ in 0..ATTEMPTS {
             let Some(batch) = self.shown.load(Ordering::Acquire).checked_sub(1) else { return Ok(None) };
             if self.read_batch(operator, batch, keys, found)? {
@@ -288,25 +301,19 @@ impl<V: StateValue> View<V> {
     }
 
     /// Returns false if values of the batch have been replaced.
-    fn read_batch(
-        &self,
-        operator: &OperatorShared,
-        batch: u64,
-        keys: &[KeyBytes],
-        found: &mut dyn FnMut(usize, Option<&V>),
-    ) -> Result<bool> {
+    fn read_batch(&self, operator: &OperatorShared, batch: u64, keys: &[KeyBytes], found: Found<'_>) -> Result<bool> {
         let mut missing = Vec::new();
         for (number, key) in keys.iter().enumerate() {
             let hash = hash::key_hash(key.as_bytes());
-            let here = self.keys(hash).lock();
+            let here = &mut *self.keys(hash).lock();
             let Some(position) = here.table.find(hash, key.as_bytes()) else {
                 missing.push(Missing { number, hash, removals: Some(here.removals) });
                 continue;
             };
-            let Some(versions) = &here.table.entries[position as usize].value else { continue };
+            let Some(versions) = &here.table.entries.all[position as usize].value else { continue };
             match &versions.before {
-                _ if versions.newest.batch <= batch => found(number, versions.newest.value.as_ref()),
-                Some(before) if before.batch <= batch => found(number, before.value.as_ref()),
+                _ if versions.newest.batch <= batch => found(number, here.values.at(2 * position as usize).get()),
+                Some(before) if before.batch <= batch => found(number, here.values.at(2 * position as usize + 1).get()),
                 Some(_) => return Ok(false),
                 None => missing.push(Missing { number, hash, removals: None }),
             }
@@ -323,15 +330,13 @@ impl<V: StateValue> View<V> {
         batch: u64,
         keys: &[KeyBytes],
         missing: Vec<Missing>,
-        found: &mut dyn FnMut(usize, Option<&V>),
+        found: Found<'_>,
     ) -> Result<bool> {
         let (full, missing) = in_stored_order(missing, keys, operator.shared.options.shards);
-        let mut values: Vec<Option<V>> = Vec::with_capacity(full.len());
+        let mut values = Vec::from_iter(full.iter().map(|_| (operator.of.empty)()));
         let full: Vec<&[u8]> = full.iter().map(Vec::as_slice).collect();
-        let form = StoredForm::new(operator.schema.version);
-        operator.shared.database.get_sorted(&operator.name, operator.layout(), &full, |_, stored| {
-            values.push(stored.map(|stored| form.decode(stored)).transpose()?);
-            Ok(())
+        operator.shared.database.get_sorted(&operator.name, operator.layout(), &full, |position, stored| {
+            stored.map_or(Ok(()), |stored| operator.form().decode(stored, &mut *values[position]))
         })?;
         // If the view was emptied, the database may be older than the batch. Once it shows something again, `stored` is newer.
         let is_shown = self.shown.load(Ordering::SeqCst) > 0;
@@ -340,8 +345,8 @@ impl<V: StateValue> View<V> {
             return Ok(false);
         }
         for (Missing { number, hash, removals }, value) in missing.into_iter().zip(values) {
-            found(number, value.as_ref());
-            if let (Some(removals), Some(value)) = (removals, value) {
+            found(number, value.get());
+            if let Some(removals) = removals.filter(|_| !value.is_none()) {
                 self.keep(operator, stored, hash, &keys[number], removals, value);
             }
         }
@@ -349,48 +354,52 @@ impl<V: StateValue> View<V> {
     }
 
     /// Adds a value that was read from the database, if there is room.
-    fn keep(&self, operator: &OperatorShared, stored: u64, hash: u64, key: &KeyBytes, removals: u64, value: V) {
-        let heap_bytes = if operator.flat { 0 } else { heap_estimate(&value) };
-        let bytes = size_of::<crate::table::Entry<Versions<V>>>() + key.heap_bytes() + heap_bytes as usize;
+    fn keep(
+        &self,
+        operator: &OperatorShared,
+        stored: u64,
+        hash: u64,
+        key: &KeyBytes,
+        removals: u64,
+        mut value: Box<dyn Place>,
+    ) {
+        let heap_bytes = operator.heap_bytes(&*value);
+        let bytes = size_of::<Entry<Versions>>() + 2 * size_of_val(&*value) + key.heap_bytes() + heap_bytes as usize;
         if self.room_bytes.fetch_sub(bytes as i64, Ordering::Relaxed) < bytes as i64 {
             return;
         }
         let mut here = self.keys(hash).lock();
         // If it was changed and removed in the meantime, this value is outdated.
         if here.removals == removals && here.table.find(hash, key.as_bytes()).is_none() {
-            here.put(hash, stored, Change { key: key.clone(), value: Some(value), heap_bytes }, 0);
+            here.put(hash, stored, Change { key: key.clone(), heap_bytes }, &mut *value, 0);
         }
     }
 }
 
 /// Drops values of the program, which may panic.
 fn discard<T>(values: T) {
-    guard::call_or_log(Place::Drop, "a state", || drop(values));
+    guard::call_or_log(guard::Place::Drop, "a state", || drop(values));
 }
 
-impl<V> Keys<V> {
-    /// Sets the value of a key from `batch` on, and returns the one that no reader needs any more. `shown` is one more than the
+impl Keys {
+    /// Sets the value of a key from `batch` on, in exchange for the one that no reader needs any more. `shown` is one more than the
     /// newest batch that readers see.
-    fn put(
-        &mut self,
-        hash: u64,
-        batch: u64,
-        Change { key, value, heap_bytes }: Change<V>,
-        shown: u64,
-    ) -> Option<Version<V>> {
+    fn put(&mut self, hash: u64, batch: u64, Change { key, heap_bytes }: Change, value: &mut dyn Place, shown: u64) {
         self.emptied += usize::from(value.is_none());
-        let newest = Version { batch, value, heap_bytes };
+        let newest = Version { batch, is_none: value.is_none(), heap_bytes };
         let position = match self.table.find(hash, key.as_bytes()) {
             Some(position) => position,
             None => self.table.insert(hash, key, 0, 0),
         };
-        let entry = &mut self.table.entries[position as usize];
-        let (versions, replaced) = match entry.value.take() {
-            None => (Versions { newest, before: None }, None),
-            Some(Versions { newest: unseen, before }) if unseen.batch >= shown => {
-                (Versions { newest, before }, Some(unseen))
+        let entry = &mut self.table.entries.all[position as usize];
+        value.swap(self.values.at(2 * position as usize));
+        let versions = match entry.value.take() {
+            None => Versions { newest, before: None },
+            Some(Versions { newest: unseen, before }) if unseen.batch >= shown => Versions { newest, before },
+            Some(Versions { newest: seen, .. }) => {
+                value.swap(self.values.at(2 * position as usize + 1));
+                Versions { newest, before: Some(seen) }
             }
-            Some(Versions { newest: seen, before }) => (Versions { newest, before: Some(seen) }, before),
         };
         let heap_bytes =
             versions.newest.heap_bytes.saturating_add(versions.before.as_ref().map_or(0, |before| before.heap_bytes));
@@ -398,6 +407,5 @@ impl<V> Keys<V> {
         self.table.value_heap_bytes -= entry.heap_bytes as usize;
         entry.heap_bytes = heap_bytes;
         entry.value = Some(versions);
-        replaced
     }
 }

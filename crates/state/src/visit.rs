@@ -9,12 +9,15 @@ use crate::error::{Error, Result};
 use crate::evicted::Evicted;
 use crate::hash;
 use crate::key::KeyBytes;
-use crate::memory::heap_estimate;
 use crate::partition::Partition;
+use crate::place::{Place, other_type};
 use crate::rows::SHARD_BYTES;
 use crate::slot::Slot;
-use crate::table::{CHANGED, REFERENCED, STORED, UNLOADED};
-use millpond_connector::codec::Codec;
+use crate::table::{CHANGED, REFERENCED, STORED};
+use crate::task::Core;
+use crate::values::AnyPartition;
+use millpond_connector::codec::AnyCodec;
+use std::any::Any;
 
 /// Number of keys read between checks of the memory limit.
 const ROOM_EVERY: usize = 64;
@@ -54,14 +57,35 @@ const ROOM_EVERY: usize = 64;
 /// # Ok::<(), millpond_state::Error>(())
 /// ```
 pub struct Visit<'a, V> {
+    seen: Seen<'a>,
+    value: &'a mut Option<V>,
+}
+
+/// A visit apart from its value.
+pub(crate) struct Seen<'a> {
     slot: Option<Slot>,
     key: &'a [u8],
-    value: &'a mut Option<V>,
     /// Receives the previous encoding at the first change; `None` if it is not needed.
     before: Option<&'a mut Vec<u8>>,
-    codec: &'a Codec<V>,
+    codec: AnyCodec,
     progress: &'a mut Progress,
 }
+
+impl Seen<'_> {
+    fn begin_change(&mut self, value: &dyn Place) {
+        if !std::mem::replace(&mut self.progress.changed, true)
+            && let Some(before) = &mut self.before
+            && let Err(error) = value.encode(self.codec, before)
+        {
+            self.progress.error = Some(error.into());
+        }
+    }
+}
+
+/// Visits a value of any type, and returns whether to go on.
+type Visitor<'f> = &'f mut dyn FnMut(Seen<'_>, &mut dyn Place) -> bool;
+
+pub(crate) type IsRemoved<'f> = &'f mut dyn FnMut(&[u8], Option<&dyn Any>) -> millpond_connector::Result<bool>;
 
 /// Progress of the current visit, for the rollback if the visiting function panics.
 #[derive(Default)]
@@ -78,13 +102,13 @@ impl<V: StateValue> Visit<'_, V> {
     /// Returns the encoded key.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        self.key
+        self.seen.key
     }
 
     /// Returns the key's slot; `None` if the key is not in memory. A key that the task has looked up before has one.
     #[inline]
     pub fn slot(&self) -> Option<Slot> {
-        self.slot
+        self.seen.slot
     }
 
     /// Returns the value, which is present until it is taken.
@@ -96,14 +120,7 @@ impl<V: StateValue> Visit<'_, V> {
     /// Returns the value for modification. Setting it to `None` removes the key.
     #[inline]
     pub fn get_mut(&mut self) -> &mut Option<V> {
-        if !self.progress.changed {
-            self.progress.changed = true;
-            if let (Some(before), Some(value)) = (&mut self.before, &*self.value)
-                && let Err(error) = self.codec.encode(value, before)
-            {
-                self.progress.error = Some(error.into());
-            }
-        }
+        self.seen.begin_change(self.value);
         self.value
     }
 
@@ -135,52 +152,77 @@ impl<V: StateValue> Partition<V> {
         &mut self,
         mut visit: impl FnMut(&mut Visit<'_, V>) -> Result<(), E>,
     ) -> Result<(), E> {
+        let mut outcome = Ok(());
+        let visited = self.core().visit_all(&mut |seen, value| {
+            let Some(value) = (value as &mut dyn Any).downcast_mut() else { other_type() };
+            outcome = visit(&mut Visit { seen, value });
+            outcome.is_ok()
+        });
+        outcome?;
+        Ok(visited?)
+    }
+}
+
+impl Core {
+    /// Removes the keys for which `is_removed` says so.
+    pub(crate) fn remove_where(&mut self, is_removed: IsRemoved<'_>) -> millpond_connector::Result<()> {
+        let mut outcome = Ok(false);
+        self.visit_all(&mut |mut seen, value| {
+            outcome = is_removed(seen.key, value.get());
+            if matches!(outcome, Ok(true)) {
+                seen.begin_change(value);
+                value.set(None);
+            }
+            outcome.is_ok()
+        })?;
+        outcome.map(drop)
+    }
+
+    fn visit_all(&mut self, visit: Visitor<'_>) -> Result<()> {
         self.operator.shared.check_poison()?;
-        if self.has_misses() {
-            return Err(Error::misuse("load_misses comes before visit_all").into());
+        if !self.misses.is_empty() {
+            return Err(Error::misuse("load_misses comes before visit_all"));
         }
         self.check_spills()?;
         self.open_task();
         let mut scratch = Vec::new();
         for slot in 0..self.table.entries.len() as u32 {
-            // Without a value, the key was looked up and does not exist, or its removal is pending.
-            if self.table.entries[slot as usize].value.is_some() {
-                self.visit_slot(slot, &mut scratch, &mut visit)?;
+            if !self.visit_slot(slot, &mut scratch, visit)? {
+                return Ok(());
             }
         }
         if !matches!(self.evicted, Evicted::Nothing) {
-            self.visit_stored(&mut scratch, &mut visit)?;
+            self.visit_stored(&mut scratch, visit)?;
         }
         self.report();
         Ok(())
     }
 
     #[inline]
-    fn visit_slot<E: From<Error>>(
-        &mut self,
-        slot: u32,
-        scratch: &mut Vec<u8>,
-        visit: &mut impl FnMut(&mut Visit<'_, V>) -> Result<(), E>,
-    ) -> Result<(), E> {
+    fn visit_slot(&mut self, slot: u32, scratch: &mut Vec<u8>, visit: Visitor<'_>) -> Result<bool> {
         let entry = &mut self.table.entries[slot as usize];
-        debug_assert!(entry.flags & UNLOADED == 0);
+        // The key was looked up and does not exist, or its removal is pending.
+        if entry.value.is_none() {
+            return Ok(true);
+        }
         let known = entry.flags & CHANGED != 0;
         self.visiting =
             Progress { slot: (!known).then_some(slot), start: self.undo_bytes.len(), changed: false, error: None };
-        let mut seen = Visit {
+        let seen = Seen {
             slot: Some(Slot(slot)),
             key: entry.key.as_bytes(),
-            value: &mut entry.value,
             before: (!known).then_some(&mut self.undo_bytes),
-            codec: &self.form.codec,
+            codec: self.form.codec,
             progress: &mut self.visiting,
         };
-        visit(&mut seen)?;
+        if !visit(seen, &mut entry.value) {
+            return Ok(false);
+        }
         if self.visiting.changed && !known {
             self.end_visit(slot, scratch)?;
         }
         self.visiting.slot = None;
-        Ok(())
+        Ok(true)
     }
 
     /// Records the change made by a visit, unless the encoding is the same as before.
@@ -191,9 +233,10 @@ impl<V: StateValue> Partition<V> {
             return Err(error);
         }
         let start = self.visiting.start;
-        if let Some(value) = &self.table.entries[slot as usize].value {
+        let value = &self.table.entries[slot as usize].value;
+        if !value.is_none() {
             scratch.clear();
-            self.form.codec.encode(value, scratch)?;
+            value.encode(self.form.codec, scratch)?;
             if scratch[..] == self.undo_bytes[start..] {
                 self.undo_bytes.truncate(start);
                 return Ok(());
@@ -215,18 +258,14 @@ impl<V: StateValue> Partition<V> {
         }
     }
 
-    /// Reading a row costs far more than a dynamic call, which saves compiling this for each caller.
-    fn visit_stored<E: From<Error>>(
-        &mut self,
-        scratch: &mut Vec<u8>,
-        mut visit: &mut dyn FnMut(&mut Visit<'_, V>) -> Result<(), E>,
-    ) -> Result<(), E> {
+    fn visit_stored(&mut self, scratch: &mut Vec<u8>, visit: Visitor<'_>) -> Result<()> {
+        let (mut value, mut goes_on) = ((self.operator.of.empty)(), true);
         let operator = self.operator.clone();
         let shared = &operator.shared;
         let (from, to) = self.shard_range();
         let mut file = shared.database.table_file(shared.spill_file(), operator.layout());
         let (mut has_room, mut since_look, mut streamed) = (shared.has_room(), 0, 0_u64);
-        let outcome = shared.database.scan(&operator.name, &from, Some(to), |full, stored| -> Result<bool, E> {
+        let outcome = shared.database.scan(&operator.name, &from, Some(to), |full, stored| -> Result<bool> {
             let key = full.get(SHARD_BYTES..).ok_or_else(|| {
                 Error::corrupt(format!("operator `{}`: a stored key is shorter than its shard", operator.name))
             })?;
@@ -238,7 +277,7 @@ impl<V: StateValue> Partition<V> {
                 streamed += 1;
                 return Ok(true);
             }
-            let value = self.form.decode(stored).map_err(|error| operator.unreadable(key, error))?;
+            self.form.decode(stored, &mut *value).map_err(|error| operator.unreadable(key, error))?;
             since_look += 1;
             if since_look >= ROOM_EVERY {
                 since_look = 0;
@@ -249,50 +288,38 @@ impl<V: StateValue> Partition<V> {
                 let shard = u16::from_be_bytes([full[0], full[1]]);
                 let slot = self.table.insert(hash, KeyBytes::new(key), shard, STORED | REFERENCED);
                 let entry = &mut self.table.entries[slot as usize];
-                if !operator.flat {
-                    entry.heap_bytes = heap_estimate(&value);
-                    self.table.value_heap_bytes += entry.heap_bytes as usize;
-                }
-                entry.value = Some(value);
-                self.visit_slot(slot, scratch, &mut visit)?;
-                return Ok(true);
+                entry.value.swap(&mut *value);
+                entry.heap_bytes = operator.heap_bytes(&entry.value);
+                self.table.value_heap_bytes += entry.heap_bytes as usize;
+                goes_on = self.visit_slot(slot, scratch, visit)?;
+                return Ok(goes_on);
             }
             streamed += 1;
-            let mut value = Some(value);
             let mut progress = Progress::default();
-            let mut seen = Visit {
-                slot: None,
-                key,
-                value: &mut value,
-                before: None,
-                codec: &self.form.codec,
-                progress: &mut progress,
-            };
-            visit(&mut seen)?;
+            goes_on = visit(
+                Seen { slot: None, key, before: None, codec: self.form.codec, progress: &mut progress },
+                &mut *value,
+            );
+            if !goes_on {
+                return Ok(false);
+            }
             if !progress.changed {
                 return Ok(true);
             }
-            match &value {
-                None => {
-                    self.task_removed += 1;
-                    file.put(full, None)?;
+            if value.is_none() {
+                self.task_removed += 1;
+                file.put(full, None)?;
+            } else {
+                scratch.clear();
+                self.form.encode(&*value, scratch)?;
+                if scratch[..] == *stored {
+                    return Ok(true);
                 }
-                Some(value) => {
-                    scratch.clear();
-                    self.form.encode(value, scratch)?;
-                    if scratch[..] == *stored {
-                        return Ok(true);
-                    }
-                    self.form
-                        .codec
-                        .check(value)
-                        .map_err(|error| Error::from(error.context(operator.name_with(key))))?;
-                    file.put(full, Some(scratch))?;
-                }
+                value.check(self.form.codec, false).map_err(|error| error.context(operator.name_with(key)))?;
+                file.put(full, Some(scratch))?;
             }
             if let Some(served) = &mut self.served {
-                let heap_bytes = value.as_ref().filter(|_| !operator.flat).map_or(0, heap_estimate);
-                served.push(&KeyBytes::new(key), value.as_ref(), heap_bytes, shared.collected_limit_bytes());
+                served.push(&KeyBytes::new(key), &*value, operator.heap_bytes(&*value), shared.collected_limit_bytes());
             }
             Ok(true)
         });
@@ -303,7 +330,7 @@ impl<V: StateValue> Partition<V> {
         }
         outcome?;
         finished?;
-        if streamed == 0 {
+        if streamed == 0 && goes_on {
             self.evicted = Evicted::Nothing;
         }
         Ok(())

@@ -17,6 +17,7 @@ use crate::position::{Frame, Position, SegmentInfo};
 use crate::reader::{Next, SegmentReader};
 use crate::segment_marker;
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::remedy::ON_THE_BUILDER;
 
 /// A place where durable data is corrupt or missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +44,7 @@ impl Corruption {
         Error::new(
             ErrorKind::Corrupt,
             format!(
-                "{self}. Restore the directory, or accept the loss of what follows this place: truncate_corrupt_log() on the builder"
+                "{self}. Restore the directory, or accept the loss of what follows this place: truncate_corrupt_log() {ON_THE_BUILDER}"
             ),
         )
     }

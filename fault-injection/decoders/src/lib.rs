@@ -153,8 +153,8 @@ mod schemas {
     pub(crate) mod debezium;
     pub(crate) mod protobuf;
     pub(crate) mod schema;
-    pub(crate) mod value;
+    pub(crate) use millpond_values::cells as value;
     pub(crate) mod zigzag;
 }
 use schemas::schema::{self, Schema};
-use schemas::{value, zigzag};
+use schemas::{debezium, value, zigzag};

@@ -9,6 +9,8 @@ mod error;
 mod files;
 #[path = "../../../crates/state/src/key.rs"]
 mod key;
+#[path = "../../../crates/state/src/place.rs"]
+mod place;
 #[path = "../../../crates/state/src/prefetch.rs"]
 mod prefetch;
 #[path = "../../../crates/state/src/rows.rs"]
@@ -69,10 +71,11 @@ pub fn split_stored(stored: &[u8]) -> Result<(u32, &[u8])> {
 ///
 /// # Errors
 /// serde cannot encode the value.
-pub fn encode_stored<V: serde::Serialize + serde::de::DeserializeOwned>(
+pub fn encode_stored<V: serde::Serialize + serde::de::DeserializeOwned + Clone + Send + 'static>(
     value: &V,
     schema_version: u32,
 ) -> Result<Vec<u8>> {
     let mut out = Vec::new();
-    rows::StoredForm::new(schema_version).encode(value, &mut out).map(|()| out)
+    let codec = millpond_connector::codec::AnyCodec::of::<V>();
+    rows::StoredForm { codec, schema_version }.encode(&Some(value.clone()), &mut out).map(|()| out)
 }

@@ -76,14 +76,14 @@ impl<K: Display, V: Display> Encode<(K, V), KeyValue> for Text {
 
 impl<T: Serialize> Encode<T, ValueOnly> for Json {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
-        out.push_json(None, &Written::of(record)?);
+        out.push_json(None, &Written::for_sink(record)?);
         Ok(())
     }
 }
 
 impl<K: Display, V: Serialize> Encode<(K, V), KeyValue> for KeyedJson {
     fn encode(&self, (key, value): &(K, V), out: &mut Records) -> Result<()> {
-        let (key, json) = (key.to_string(), Written::of(value)?);
+        let (key, json) = (key.to_string(), Written::for_sink(value)?);
         if out.has_tombstones && is_none::<V>(&json.text) && Rules::of_batch() > Rules::First {
             out.push(Some(key.as_bytes()), None);
         } else {

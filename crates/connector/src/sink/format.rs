@@ -50,7 +50,7 @@ impl<T: Display> Format<T> for Text {
 
 impl<T: Serialize> Format<T> for Json {
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
-        Ok(Some(crate::json::to_vec(value)?).filter(|json| !is_none::<T>(json)))
+        Ok(Some(crate::json::Written::for_sink(value)?.into_sorted()).filter(|json| !is_none::<T>(json)))
     }
 }
 

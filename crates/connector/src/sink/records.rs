@@ -213,7 +213,7 @@ impl Records {
     }
 
     /// Appends JSON text. The digest covers its sorted form.
-    pub(super) fn push_json(&mut self, key: Option<&[u8]>, Written { text, sorted }: &Written) {
+    pub(super) fn push_json(&mut self, key: Option<&[u8]>, Written { text, sorted, .. }: &Written) {
         match sorted {
             Some(sorted) => self.push_described(key, sorted, text),
             None => self.push(key, Some(text)),

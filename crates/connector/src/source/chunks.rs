@@ -6,12 +6,18 @@ use super::{Decode, MalformedRecord, RecordRef, SourceOutput};
 use crate::chunk::{chunk, chunk_len};
 use crate::doubt::Doubt;
 use crate::error::{BoxError, Error, ErrorKind, Result};
+use crate::remedy::Term;
 use crate::rules::Rules;
 
 /// Stands before the reason why a record is malformed, which may quote the record.
 const MALFORMED: &str = "the record is malformed: ";
 /// Follows the reason. The text of the error has it too, because a test looks there for the whole sentence.
-const WAY_OUT: &str = ". Correct the decoder";
+const WAY_OUT: Term = Term(
+    ". Correct the decoder, skip malformed records (`skip_malformed`), or read them as a second stream (`split_malformed`)",
+    ". To drop such records, pass skip_malformed=True to the source",
+);
+
+type Describe<'a> = Box<dyn FnOnce() -> MalformedRecord + 'a>;
 
 /// Returns the text of an error without the reason why a record is malformed, because the reason may quote the record.
 ///
@@ -23,7 +29,8 @@ const WAY_OUT: &str = ". Correct the decoder";
 /// assert_eq!(without_record("the disk is full"), "the disk is full");
 /// ```
 pub fn without_record(text: &str) -> String {
-    let cut = text.split_once(MALFORMED).and_then(|(before, rest)| Some((before, rest.rsplit_once(WAY_OUT)?.1)));
+    let cut =
+        text.split_once(MALFORMED).and_then(|(before, rest)| Some((before, rest.rsplit_once(&WAY_OUT.to_string())?.1)));
     match cut {
         Some((before, after)) => format!("{before}{}{WAY_OUT}{after}", MALFORMED.trim_end_matches(": ")),
         None => text.to_owned(),
@@ -200,14 +207,18 @@ impl<'a, T> Chunks<'a, T> {
     /// If the policy is [`OnMalformed::Stop`], or if `out` returns an error.
     #[cold]
     pub fn reject(&mut self, record: impl FnOnce() -> MalformedRecord) -> Result<()> {
+        self.reject_boxed(Box::new(record))
+    }
+
+    fn reject_boxed(&mut self, record: Describe<'_>) -> Result<()> {
         if !self.is_screened || self.is_admitted {
             return self.apply_policy(record);
         }
         let record = record();
-        if self.admits(|| record.clone()) { self.apply_policy(|| record) } else { Ok(()) }
+        if self.admits(|| record.clone()) { self.apply_policy(Box::new(|| record)) } else { Ok(()) }
     }
 
-    fn apply_policy(&mut self, record: impl FnOnce() -> MalformedRecord) -> Result<()> {
+    fn apply_policy(&mut self, record: Describe<'_>) -> Result<()> {
         self.is_admitted = false;
         self.total += 1;
         if self.wants_malformed {
@@ -223,13 +234,7 @@ impl<'a, T> Chunks<'a, T> {
             return Ok(());
         }
         let MalformedRecord { origin, reason, .. } = record();
-        Err(Error::new(
-            ErrorKind::Program,
-            format!(
-                "{origin}: {MALFORMED}{reason}. Correct the decoder, skip malformed records (`skip_malformed`), or read them as a \
-                 second stream (`split_malformed`)"
-            ),
-        ))
+        Err(Error::new(ErrorKind::Program, format!("{origin}: {MALFORMED}{reason}{WAY_OUT}")))
     }
 
     /// Passes on the last chunk. Returns the number of records, including malformed ones.

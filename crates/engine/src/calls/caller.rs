@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
+use millpond_connector::Backoff;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::{guard, printable};
 
@@ -268,7 +269,7 @@ impl<I> Caller<I> {
         if self.is_impatient && now >= call.began + PATIENCE {
             return Err(Error::new(ErrorKind::Program, format!("a call keeps failing: {error}")));
         }
-        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(call.attempts - 1)).min(LONGEST_PAUSE).min(left);
+        let pause = Backoff(FIRST_PAUSE, LONGEST_PAUSE).pause(call.attempts - 1).min(left);
         (call.running, self.numbers) = (None, self.numbers + 1);
         self.keep(self.numbers, call, now + pause);
         Ok(None)

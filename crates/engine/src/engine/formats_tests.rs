@@ -92,7 +92,7 @@ fn plan_with(rules: Rules, edition: &Edition) -> BatchPlan {
 
 #[test]
 fn a_plan_has_the_rules_of_the_oldest_member_and_the_edition_once_all_know_it() {
-    let edition = Edition { number: 2, allowed: vec![(Doubt::UNESCAPED_TEXT, "out".into())], ..Edition::default() };
+    let edition = Edition { number: 2, allowed: vec![(Doubt::UNESCAPED_TEXT, "out".into())] };
     let plan = |oldest| plan_with(plan_rules::shared_with(oldest), &edition);
     assert!(plan(0).sources.is_empty());
     assert_eq!(plan(2).sources[0].plan.read, [2]);

@@ -10,6 +10,7 @@ use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore};
 
 use super::report::Process;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::remedy::setting;
 
 /// The parts of a directory.
 pub(super) struct Place {
@@ -43,7 +44,8 @@ impl Place {
                 ),
                 false => Error::configuration(format!(
                     "{shown} is not the directory of an application: it holds no `checkpoints`. Give the path that the program \
-                     gives to .directory(path)"
+                     gives to {directory}",
+                    directory = setting("directory", "path")
                 )),
             });
         }

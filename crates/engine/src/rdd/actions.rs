@@ -3,25 +3,27 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::Rdd;
+use super::{AnyRdd, Rdd, unboxed};
 use crate::exec::{Stage, Task, run_stages};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Computes the result of one partition.
-type RunPartition<T, R> = Box<dyn Fn(&Rdd<'static, T>, usize, &Task) -> Result<R> + Send + Sync>;
+type RunPartition = Box<dyn Fn(usize, &Task) -> Result<AnyResult> + Send + Sync>;
+
+type AnyResult = Box<dyn std::any::Any + Send>;
 
 /// The last stage of an action, with one result per partition.
-struct Action<T, R> {
-    rdd: Rdd<'static, T>,
+struct Action {
+    rdd: AnyRdd,
     /// Number of partitions to compute, starting with the first.
     partitions: usize,
-    run: RunPartition<T, R>,
+    run: RunPartition,
     /// By partition.
-    results: Mutex<Vec<Option<R>>>,
+    results: Mutex<Vec<Option<AnyResult>>>,
     done: AtomicBool,
 }
 
-impl<T: Send + 'static, R: Send> Stage for Action<T, R> {
+impl Stage for Action {
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
         self.rdd.op.dependencies()
     }
@@ -31,7 +33,7 @@ impl<T: Send + 'static, R: Send> Stage for Action<T, R> {
     }
 
     fn run(&self, task: &Task) -> Result<()> {
-        let result = (self.run)(&self.rdd, task.partition, task)?;
+        let result = (self.run)(task.partition, task)?;
         if !task.claims() {
             return Ok(());
         }
@@ -52,6 +54,33 @@ impl<T: Send + 'static, R: Send> Stage for Action<T, R> {
     }
 }
 
+impl AnyRdd {
+    fn run_any(&self, partitions: usize, run: RunPartition) -> Result<Vec<AnyResult>> {
+        let stage = Arc::new(Action {
+            rdd: self.clone(),
+            partitions,
+            run,
+            results: Mutex::new((0..partitions).map(|_| None).collect()),
+            done: AtomicBool::new(false),
+        });
+        run_stages(&self.env.executor, self.env.batch, vec![stage.clone()])?;
+        let results = std::mem::take(&mut *stage.results.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(results.into_iter().map(|result| result.expect("every task has succeeded")).collect())
+    }
+
+    fn count_any(&self) -> Result<u64> {
+        let partitions = self.run(|rdd, partition, task| {
+            let mut count = 0;
+            rdd.op.compute_any(partition, task, &mut |records, _| {
+                count += records as u64;
+                Ok(())
+            })?;
+            Ok(count)
+        })?;
+        Ok(partitions.into_iter().sum())
+    }
+}
+
 impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Runs a function on each partition and returns the results in partition order.
     pub(crate) fn run<R: Send + 'static>(
@@ -67,16 +96,12 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         partitions: usize,
         run: impl Fn(&Rdd<'static, T>, usize, &Task) -> Result<R> + Send + Sync + 'static,
     ) -> Result<Vec<R>> {
-        let stage = Arc::new(Action {
-            rdd: self.clone().unbound(),
-            partitions,
-            run: Box::new(run),
-            results: Mutex::new((0..partitions).map(|_| None).collect()),
-            done: AtomicBool::new(false),
-        });
-        run_stages(&self.env.executor, self.env.batch, vec![stage.clone()])?;
-        let results = std::mem::take(&mut *stage.results.lock().unwrap_or_else(PoisonError::into_inner));
-        Ok(results.into_iter().map(|result| result.expect("every task has succeeded")).collect())
+        let (rdd, mut results) = (self.clone().unbound(), Vec::new());
+        let run: RunPartition = Box::new(move |partition, task| Ok(Box::new(run(&rdd, partition, task)?)));
+        for result in self.clone().cast().run_any(partitions, run)? {
+            results.push(unboxed(result));
+        }
+        Ok(results)
     }
 
     /// Returns all records, in partition order.
@@ -112,15 +137,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// # Errors
     /// Fails if computing the lineage fails.
     pub fn count(&self) -> Result<u64> {
-        let partitions = self.run(|rdd, partition, task| {
-            let mut count = 0;
-            rdd.op.compute(partition, task, &mut |chunk| {
-                count += chunk.len() as u64;
-                Ok(())
-            })?;
-            Ok(count)
-        })?;
-        Ok(partitions.into_iter().sum())
+        self.clone().cast().count_any()
     }
 
     /// Returns the first `n` records, in partition order. The other partitions are computed only if the first one has

@@ -20,7 +20,7 @@ impl<T> Bucket<T> {
 
     #[inline]
     pub(crate) fn push(&mut self, record: T) {
-        if self.last.len() == self.last.capacity() {
+        if self.last.len() == self.last.capacity().min(PIECE) {
             self.make_room();
         }
         self.last.push(record);
@@ -36,7 +36,19 @@ impl<T> Bucket<T> {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.full.iter().map(Vec::len).sum::<usize>() + self.last.len()
+        self.full.len() * PIECE + self.last.len()
+    }
+
+    pub(crate) fn total(buckets: &[Self]) -> usize {
+        let mut total = 0;
+        for bucket in buckets {
+            total += bucket.len();
+        }
+        total
+    }
+
+    pub(crate) fn get(&self, position: usize) -> &T {
+        &self.full.get(position / PIECE).unwrap_or(&self.last)[position % PIECE]
     }
 
     /// Returns the records in order, piece by piece.

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{Compute, Out};
+use super::{AnyCompute, AnyOut};
 use crate::exec::accumulator::{Staged, stage};
 use crate::exec::{Effect, Stage, Task};
 use millpond_connector::error::Result;
 
-pub(super) struct Counted<T> {
-    op: Arc<dyn Compute<T>>,
+pub(super) struct Counted {
+    op: Box<dyn AnyCompute>,
     /// By partition: the pass that counts. It is the longest one, because `take` stops early.
     longest: Vec<Arc<Mutex<Pass>>>,
 }
@@ -21,13 +21,13 @@ struct Pass {
     added: Staged,
 }
 
-impl<T: 'static> Counted<T> {
-    pub(super) fn wrap(op: Arc<dyn Compute<T>>) -> Arc<dyn Compute<T>> {
+impl Counted {
+    pub(super) fn wrap(op: Box<dyn AnyCompute>) -> Arc<dyn AnyCompute> {
         Arc::new(Counted { longest: (0..op.partitions()).map(|_| Arc::default()).collect(), op })
     }
 }
 
-impl<T> Compute<T> for Counted<T> {
+impl AnyCompute for Counted {
     fn partitions(&self) -> usize {
         self.longest.len()
     }
@@ -36,14 +36,14 @@ impl<T> Compute<T> for Counted<T> {
         self.op.dependencies()
     }
 
-    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
+    fn compute_any(&self, partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
         let mut downstream = Vec::new();
-        let mut pass_on = |chunk| {
-            let (outcome, added) = stage(|| out(chunk));
+        let mut pass_on = |records, chunk: &mut dyn std::any::Any| {
+            let (outcome, added) = stage(|| out(records, chunk));
             downstream.push(added);
             outcome
         };
-        let (outcome, added) = stage(|| self.op.compute(partition, task, &mut pass_on));
+        let (outcome, added) = stage(|| self.op.compute_any(partition, task, &mut pass_on));
         downstream.iter().for_each(|added| added.add_again(1));
         let pass = Pass { length: (downstream.len(), outcome.is_ok()), added };
         task.stage(Candidate(pass, self.longest[partition].clone()));

@@ -4,51 +4,39 @@
 //! its buckets by value. If it then fails, its buckets are recomputed from the lineage, for that partition only and if
 //! the lineage allows it.
 
+use std::any::Any;
+use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Compute, Out, Rdd};
+use super::{AnyCompute, Compute, Feed, Out, Rdd, other_type, unboxed};
 use crate::exec::{Stage, Task, accumulator};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Computes the buckets of task `m`, one per reading partition.
-type Fill<B> = Box<dyn Fn(usize, &Task) -> Result<Vec<B>> + Send + Sync>;
+type Fill = Box<dyn Fn(usize, &Task) -> Result<Vec<AnyBucket>> + Send + Sync>;
 
-pub(crate) struct Exchange<B> {
-    fill: Fill<B>,
-    parent: Arc<dyn Parent>,
+type AnyBucket = Box<dyn Any + Send>;
+
+pub(crate) struct Exchange<B>(Arc<AnyExchange>, PhantomData<fn() -> B>);
+
+impl<B> std::ops::Deref for Exchange<B> {
+    type Target = Arc<AnyExchange>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+/// An [`Exchange`] of any type.
+pub(crate) struct AnyExchange {
+    fill: Fill,
+    parent: Arc<dyn AnyCompute>,
     /// By reading partition, then by filling task. `None` before the bucket is filled and after it is taken.
-    buckets: Vec<Mutex<Vec<Option<B>>>>,
+    buckets: Vec<Mutex<Vec<Option<AnyBucket>>>>,
     /// By filling task: it was idle, and has no buckets.
     skipped: Vec<AtomicBool>,
     done: AtomicBool,
-}
-
-/// The parent `Rdd`, type-erased.
-trait Parent: Send + Sync {
-    fn partitions(&self) -> usize;
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>>;
-    fn is_idle(&self, partition: usize) -> bool;
-    fn retryable(&self) -> bool;
-    fn repeatable(&self) -> bool;
-}
-
-impl<T: Send + 'static> Parent for Rdd<'static, T> {
-    fn partitions(&self) -> usize {
-        self.op.partitions()
-    }
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.op.dependencies()
-    }
-    fn is_idle(&self, partition: usize) -> bool {
-        self.op.is_idle(partition)
-    }
-    fn retryable(&self) -> bool {
-        self.op.retryable()
-    }
-    fn repeatable(&self) -> bool {
-        self.op.repeatable()
-    }
 }
 
 impl<B: Send + 'static> Exchange<B> {
@@ -57,13 +45,43 @@ impl<B: Send + 'static> Exchange<B> {
         parent: Rdd<'_, T>,
         readers: usize,
         fill: impl Fn(&Rdd<'static, T>, usize, &Task) -> Result<Vec<B>> + Send + Sync + 'static,
-    ) -> Arc<Self> {
-        let parent = parent.unbound();
-        let tasks = parent.op.partitions();
+    ) -> Self {
+        let (op, parent) = (parent.op.0.clone(), parent.unbound());
+        let fill: Fill = Box::new(move |m, task| {
+            let mut buckets: Vec<AnyBucket> = Vec::with_capacity(readers);
+            for bucket in fill(&parent, m, task)? {
+                buckets.push(Box::new(bucket));
+            }
+            Ok(buckets)
+        });
+        Exchange(AnyExchange::new(op, readers, fill), PhantomData)
+    }
+
+    pub(crate) fn peek(&self, each: &mut dyn FnMut(&B)) {
+        self.peek_any(&mut |bucket| if let Some(bucket) = bucket.downcast_ref() { each(bucket) } else { other_type() });
+    }
+
+    pub(crate) fn take(&self, r: usize, task: &Task) -> Result<Vec<B>> {
+        let mut buckets = Vec::new();
+        for bucket in self.take_any(r, task)? {
+            buckets.push(unboxed(bucket));
+        }
+        Ok(buckets)
+    }
+}
+
+impl AnyExchange {
+    /// Returns the dependencies of a reader.
+    pub(crate) fn stages(self: &Arc<Self>) -> Vec<Arc<dyn Stage>> {
+        vec![self.clone()]
+    }
+
+    fn new(parent: Arc<dyn AnyCompute>, readers: usize, fill: Fill) -> Arc<Self> {
+        let tasks = parent.partitions();
         let empty = || Mutex::new((0..tasks).map(|_| None).collect());
-        Arc::new(Exchange {
-            parent: Arc::new(parent.clone()),
-            fill: Box::new(move |m, task| fill(&parent, m, task)),
+        Arc::new(AnyExchange {
+            parent,
+            fill,
             buckets: (0..readers).map(|_| empty()).collect(),
             skipped: (0..tasks).map(|_| AtomicBool::new(false)).collect(),
             done: AtomicBool::new(false),
@@ -84,12 +102,12 @@ impl<B: Send + 'static> Exchange<B> {
     }
 
     /// Shows each bucket that no reader has taken.
-    pub(crate) fn peek(&self, mut each: impl FnMut(&B)) {
-        (0..self.readers()).for_each(|r| self.lock(r).iter().flatten().for_each(&mut each));
+    fn peek_any(&self, each: &mut dyn FnMut(&dyn Any)) {
+        (0..self.readers()).for_each(|r| self.lock(r).iter().flatten().for_each(|bucket| each(&**bucket)));
     }
 
     /// Takes the buckets of partition `r`, in the order of the filling tasks.
-    pub(crate) fn take(&self, r: usize, task: &Task) -> Result<Vec<B>> {
+    fn take_any(&self, r: usize, task: &Task) -> Result<Vec<AnyBucket>> {
         let mut buckets = self.lock(r);
         let mut taken = Vec::with_capacity(buckets.len());
         for m in 0..buckets.len() {
@@ -109,7 +127,7 @@ impl<B: Send + 'static> Exchange<B> {
         }
         if millpond_connector::controls::broken("break-map-order") {
             // Use the arbitrary order of a hash map.
-            let map: std::collections::HashMap<usize, B> = taken.into_iter().enumerate().collect();
+            let map: std::collections::HashMap<usize, _> = taken.into_iter().enumerate().collect();
             taken = map.into_values().collect();
         }
         Ok(taken)
@@ -120,12 +138,12 @@ impl<B: Send + 'static> Exchange<B> {
         self.parent.repeatable()
     }
 
-    fn lock(&self, r: usize) -> MutexGuard<'_, Vec<Option<B>>> {
+    fn lock(&self, r: usize) -> MutexGuard<'_, Vec<Option<AnyBucket>>> {
         self.buckets[r].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<B: Send + 'static> Stage for Exchange<B> {
+impl Stage for AnyExchange {
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
         self.parent.dependencies()
     }
@@ -173,7 +191,7 @@ impl<B: Send + 'static> Stage for Exchange<B> {
 
 /// Combines several partitions into one, in order.
 struct Gather<T> {
-    exchange: Arc<Exchange<Vec<Vec<T>>>>,
+    exchange: Exchange<Vec<Vec<T>>>,
 }
 
 impl<'b, T: Send + 'static> Rdd<'b, T> {
@@ -196,12 +214,8 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
 }
 
 impl<T: Send + 'static> Compute<T> for Gather<T> {
-    fn partitions(&self) -> usize {
-        self.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::Exchange(&self.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
@@ -210,13 +224,5 @@ impl<T: Send + 'static> Compute<T> for Gather<T> {
 
     fn is_idle(&self, _: usize) -> bool {
         self.exchange.is_empty()
-    }
-
-    fn retryable(&self) -> bool {
-        self.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.exchange.repeatable()
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Compute, Exchange, Out, Rdd, in_chunks};
-use crate::exec::{Stage, Task};
+use super::{Compute, Exchange, Feed, Out, Rdd, in_chunks};
+use crate::exec::Task;
 use millpond_connector::error::Result;
 
 /// A chunk operator with its own value per partition, created each time the partition is computed.
@@ -127,12 +127,8 @@ where
     N: Fn(usize) -> S + Send + Sync,
     F: Fn(&mut S, Vec<A>, &mut Out<'_, B>) -> Result<()> + Send + Sync,
 {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, B>) -> Result<()> {
@@ -141,14 +137,6 @@ where
             task.enter_with(&self.label, chunk.len());
             (self.each_chunk)(&mut own, chunk, out)
         })
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
     }
 }
 
@@ -159,16 +147,12 @@ struct Numbered<T> {
 }
 
 struct ZipWithIndex<T> {
-    exchange: Arc<Exchange<Numbered<T>>>,
+    exchange: Exchange<Numbered<T>>,
 }
 
 impl<T: Send + 'static> Compute<(T, u64)> for ZipWithIndex<T> {
-    fn partitions(&self) -> usize {
-        self.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::Exchange(&self.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (T, u64)>) -> Result<()> {
@@ -178,14 +162,6 @@ impl<T: Send + 'static> Compute<(T, u64)> for ZipWithIndex<T> {
         let chunks = left.into_iter().flat_map(|numbered| numbered.chunks);
         // Zip the records first. The other way round, every chunk would consume one index too many at its end.
         chunks.into_iter().try_for_each(|chunk| out(chunk.into_iter().zip(&mut numbers).collect()))
-    }
-
-    fn retryable(&self) -> bool {
-        self.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.exchange.repeatable()
     }
 }
 

@@ -6,14 +6,14 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 
 use super::combine::CombineTable;
-use super::{Compute, Key, KeyedExchange, Out, Rdd, in_chunks, shuffle};
+use super::{Compute, Feed, Key, KeyedExchange, Out, Rdd, in_chunks, shuffle};
 use crate::exec::{Stage, Task};
 use millpond_connector::error::Result;
 
 /// Groups the values of both sides by key, in record order.
 struct CoGroup<K, V, W> {
-    left: Arc<KeyedExchange<K, V>>,
-    right: Arc<KeyedExchange<K, W>>,
+    left: KeyedExchange<K, V>,
+    right: KeyedExchange<K, W>,
     label: Arc<str>,
 }
 
@@ -21,8 +21,8 @@ struct CoGroup<K, V, W> {
 type Both<V, W> = (Vec<V>, Vec<W>);
 
 impl<K: Key, V: Send + 'static, W: Send + 'static> Compute<(K, Both<V, W>)> for CoGroup<K, V, W> {
-    fn partitions(&self) -> usize {
-        self.left.readers()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.left.readers())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {

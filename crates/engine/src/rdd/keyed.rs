@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 
 use super::bucket::Bucket;
 use super::combine::{Block, CombineTable};
-use super::{Compute, Exchange, Out, Rdd, in_chunks};
-use crate::exec::{Stage, Task};
+use super::{Compute, Exchange, Feed, Out, Rdd, in_chunks};
+use crate::exec::Task;
 use millpond_connector::controls::seeded;
 use millpond_connector::error::{Error, Result};
 
@@ -43,7 +43,7 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
     parent: Rdd<'_, (K, V)>,
     label: &Arc<str>,
     of_state: Option<KeyCodec>,
-) -> Arc<KeyedExchange<K, V>> {
+) -> KeyedExchange<K, V> {
     let (shards, partitions) = (parent.env.shards, parent.env.partitions);
     let label = label.clone();
     let partition_of = partition_of_shards(shards, partitions);
@@ -95,7 +95,7 @@ fn bad_key(error: impl Into<Error>) -> Error {
 
 /// Combines the values of each key, before and after the shuffle.
 pub(crate) struct Combined<K, C, M> {
-    exchange: Arc<Exchange<CombineTable<K, C>>>,
+    exchange: Exchange<CombineTable<K, C>>,
     label: Arc<str>,
     merge: M,
 }
@@ -195,12 +195,8 @@ where
     C: Send + 'static,
     M: Fn(C, C) -> C + Send + Sync,
 {
-    fn partitions(&self) -> usize {
-        self.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::Exchange(&self.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, C)>) -> Result<()> {
@@ -215,13 +211,5 @@ where
 
     fn is_idle(&self, _: usize) -> bool {
         self.exchange.is_empty()
-    }
-
-    fn retryable(&self) -> bool {
-        self.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.exchange.repeatable()
     }
 }

@@ -24,6 +24,7 @@ mod sort;
 mod sources;
 mod storage;
 mod top;
+mod untyped;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub(crate) use save::{PartWriter, read as read_saved};
 pub(crate) use screen::{Probe, Screen, Skipped, Strand};
 pub(crate) use sources::{Refused, SourceRdd};
 pub(crate) use storage::{PERSIST_MEMORY_BYTES, Storage};
+use untyped::{AnyCompute, AnyOut, Erased, Op};
+pub(crate) use untyped::{Untyped, other_type, unboxed};
 
 /// Receives a partition's records, chunk by chunk.
 pub(crate) type Out<'a, T> = dyn FnMut(Vec<T>) -> Result<()> + 'a;
@@ -88,7 +91,7 @@ pub(crate) fn in_chunks<T>(records: impl IntoIterator<Item = T>, out: &mut Out<'
 /// Collect the records instead, or [`remember`](crate::DStream::remember) the stream's batches. Your own functions can
 /// omit the lifetime: `fn longest(words: Rdd<String>) -> Rdd<(String, u64)>` accepts both batches and data sets.
 pub struct Rdd<'b, T> {
-    pub(crate) op: Arc<dyn Compute<T>>,
+    pub(crate) op: Op<T>,
     pub(crate) env: Env,
     /// Covariant, so that a data set can be used where a batch is expected.
     bound: PhantomData<&'b ()>,
@@ -96,7 +99,7 @@ pub struct Rdd<'b, T> {
 
 impl<T> Clone for Rdd<'_, T> {
     fn clone(&self) -> Self {
-        Rdd { op: self.op.clone(), env: self.env.clone(), bound: PhantomData }
+        Rdd { op: Op(self.op.0.clone(), PhantomData), env: self.env.clone(), bound: PhantomData }
     }
 }
 
@@ -173,10 +176,17 @@ impl RddEnv {
 
 /// Computes the partitions of an `Rdd`.
 pub(crate) trait Compute<T>: Send + Sync {
-    fn partitions(&self) -> usize;
+    /// The defaults of the other methods follow from this.
+    fn feed(&self) -> Feed<'_>;
+
+    fn partitions(&self) -> usize {
+        self.feed().partitions()
+    }
 
     /// Returns the stages that must run first.
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>>;
+    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
+        self.feed().dependencies()
+    }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()>;
 
@@ -187,11 +197,15 @@ pub(crate) trait Compute<T>: Send + Sync {
     }
 
     /// Returns whether a failed and undone attempt can be retried, which requires that its input is still available.
-    fn retryable(&self) -> bool;
+    fn retryable(&self) -> bool {
+        self.feed().retryable()
+    }
 
     /// Returns whether a computed partition can be computed again without side effects. False with keyed state in the
     /// lineage.
-    fn repeatable(&self) -> bool;
+    fn repeatable(&self) -> bool {
+        self.feed().repeatable()
+    }
 
     /// Returns whether the partitions are already persisted, so that caching them again would only cost memory.
     fn is_kept(&self) -> bool {
@@ -200,6 +214,70 @@ pub(crate) trait Compute<T>: Send + Sync {
 
     /// Drops the persisted partitions.
     fn unpersist(&self) {}
+}
+
+/// Where an operator gets its records.
+pub(crate) enum Feed<'a> {
+    /// It has them itself, in this many partitions.
+    Own(usize),
+    Parent(&'a dyn AnyCompute),
+    Exchange(&'a Arc<exchange::AnyExchange>),
+    /// From an exchange, and they change its state.
+    State(&'a Arc<exchange::AnyExchange>),
+}
+
+impl Feed<'_> {
+    fn partitions(self) -> usize {
+        match self {
+            Feed::Own(partitions) => partitions,
+            Feed::Parent(op) => op.partitions(),
+            Feed::Exchange(exchange) | Feed::State(exchange) => exchange.readers(),
+        }
+    }
+
+    fn dependencies(self) -> Vec<Arc<dyn Stage>> {
+        match self {
+            Feed::Own(_) => Vec::new(),
+            Feed::Parent(op) => op.dependencies(),
+            Feed::Exchange(exchange) | Feed::State(exchange) => exchange.stages(),
+        }
+    }
+
+    fn retryable(self) -> bool {
+        match self {
+            Feed::Own(_) => true,
+            Feed::Parent(op) => op.retryable(),
+            Feed::Exchange(exchange) | Feed::State(exchange) => exchange.repeatable(),
+        }
+    }
+
+    fn repeatable(self) -> bool {
+        match self {
+            Feed::Parent(op) => op.repeatable(),
+            Feed::State(_) => false,
+            other => other.retryable(),
+        }
+    }
+}
+
+pub(crate) type AnyRdd = Rdd<'static, Untyped>;
+
+impl AnyRdd {
+    fn of_any(env: Env, op: Box<dyn AnyCompute>) -> Self {
+        let is_counted = env.function_of.is_some() && env.executor.has_accumulators;
+        Rdd {
+            op: Op(if is_counted { counted::Counted::wrap(op) } else { op.into() }, PhantomData),
+            env,
+            bound: PhantomData,
+        }
+    }
+}
+
+impl<T> Rdd<'_, T> {
+    /// Converts to or from an [`AnyRdd`].
+    pub(crate) fn cast<U>(self) -> Rdd<'static, U> {
+        Rdd { op: Op(self.op.0, PhantomData), env: self.env, bound: PhantomData }
+    }
 }
 
 impl<'b, T: Send + 'static> Rdd<'b, T> {
@@ -214,9 +292,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     }
 
     pub(crate) fn new(env: impl Into<Env>, op: impl Compute<T> + 'static) -> Self {
-        let (env, op): (Env, Arc<dyn Compute<T>>) = (env.into(), Arc::new(op));
-        let is_counted = env.function_of.is_some() && env.executor.has_accumulators;
-        Rdd { op: if is_counted { counted::Counted::wrap(op) } else { op }, env, bound: PhantomData }
+        Rdd::of_any(env.into(), Box::new(Erased(op, PhantomData))).cast()
     }
 
     /// Returns the label of an operator on this `Rdd`, for messages: `map`, or `clicks.transform.map` in a function of a

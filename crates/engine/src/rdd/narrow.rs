@@ -3,23 +3,22 @@
 use std::borrow::Borrow;
 use std::sync::Arc;
 
-use super::{Compute, Env, Out, Rdd, in_chunks};
+use super::untyped::{take, typed};
+use super::{AnyCompute, AnyOut, AnyRdd, Compute, Env, Feed, Out, Rdd, in_chunks};
 use crate::exec::{Stage, Task};
 use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::source::{chunk, chunk_len};
 
 /// An operator that maps a chunk to chunks.
-struct Narrow<A, F> {
-    parent: Rdd<'static, A>,
+struct Narrow {
+    parent: AnyRdd,
     label: Arc<str>,
-    each_chunk: F,
+    each_chunk: EachChunk,
 }
 
-impl<A, B, F> Compute<B> for Narrow<A, F>
-where
-    A: Send + 'static,
-    F: Fn(Vec<A>, &Task, &mut Out<'_, B>) -> Result<()> + Send + Sync,
-{
+type EachChunk = Box<dyn Fn(&mut dyn std::any::Any, &Task, &mut AnyOut<'_>) -> Result<()> + Send + Sync>;
+
+impl AnyCompute for Narrow {
     fn partitions(&self) -> usize {
         self.parent.op.partitions()
     }
@@ -28,9 +27,9 @@ where
         self.parent.op.dependencies()
     }
 
-    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, B>) -> Result<()> {
-        self.parent.op.compute(partition, task, &mut |chunk| {
-            task.enter_with(&self.label, chunk.len());
+    fn compute_any(&self, partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
+        self.parent.op.compute_any(partition, task, &mut |records, chunk| {
+            task.enter_with(&self.label, records);
             task.watch().go_on()?;
             (self.each_chunk)(chunk, task, out)
         })
@@ -63,8 +62,9 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         each_chunk: impl Fn(Vec<T>, &Task, &mut Out<'_, U>) -> Result<()> + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        let env = self.env.clone();
-        Rdd::new(env, Narrow { parent: self.unbound(), label: label.clone(), each_chunk })
+        self.cast()
+            .narrow_any(label, Box::new(move |chunk, task, out| each_chunk(take(chunk), task, &mut typed(out))))
+            .cast()
     }
 
     pub(crate) fn map_labelled<U: Send + 'static>(
@@ -288,19 +288,29 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     pub fn union(self, other: impl Borrow<Rdd<'b, T>>) -> Rdd<'b, T> {
         let other = other.borrow().clone();
         let env = self.env_with(&other);
-        Rdd::new(env, Union { parents: vec![self.unbound(), other.unbound()] })
+        Rdd::union_of_any(env, vec![self.cast(), other.cast()]).cast()
     }
 }
 
 impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Returns an `Rdd` without partitions, for batches between a stream's slides.
     pub(crate) fn nothing(env: impl Into<Env>) -> Rdd<'b, T> {
-        Rdd::union_of(env, Vec::new())
+        Rdd::union_of_any(env.into(), Vec::new()).cast()
     }
 
     /// Returns the partitions of all `parents`, in order.
     pub(crate) fn union_of(env: impl Into<Env>, parents: Vec<Rdd<'static, T>>) -> Rdd<'b, T> {
-        Rdd::new(env, Union { parents })
+        Rdd::union_of_any(env.into(), parents.into_iter().map(Rdd::cast).collect()).cast()
+    }
+}
+
+impl AnyRdd {
+    fn narrow_any(self, label: &Arc<str>, each_chunk: EachChunk) -> Self {
+        Rdd::of_any(self.env.clone(), Box::new(Narrow { parent: self, label: label.clone(), each_chunk }))
+    }
+
+    fn union_of_any(env: Env, parents: Vec<Self>) -> Self {
+        Rdd::of_any(env, Box::new(Union { parents }))
     }
 }
 
@@ -326,12 +336,8 @@ where
     F: Fn(Vec<A>) -> Result<I> + Send + Sync,
     I: IntoIterator<Item = B>,
 {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, B>) -> Result<()> {
@@ -347,20 +353,12 @@ where
         task.enter_with(&self.label, all.len());
         in_chunks((self.f)(all)?, out)
     }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
-    }
 }
 
 /// An `Rdd` that runs additional stages first. Keyed state upstream of a user's function must advance even if the
 /// function does not use all of its input.
-struct After<T> {
-    rdd: Rdd<'static, T>,
+struct After {
+    rdd: AnyRdd,
     stages: Vec<Arc<dyn Stage>>,
 }
 
@@ -370,11 +368,11 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
             return self;
         }
         let env = self.env.clone();
-        Rdd::new(env, After { rdd: self.unbound(), stages })
+        Rdd::of_any(env, Box::new(After { rdd: self.cast(), stages })).cast()
     }
 }
 
-impl<T: Send + 'static> Compute<T> for After<T> {
+impl AnyCompute for After {
     fn partitions(&self) -> usize {
         self.rdd.op.partitions()
     }
@@ -383,8 +381,8 @@ impl<T: Send + 'static> Compute<T> for After<T> {
         self.stages.iter().cloned().chain(self.rdd.op.dependencies()).collect()
     }
 
-    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
-        self.rdd.op.compute(partition, task, out)
+    fn compute_any(&self, partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
+        self.rdd.op.compute_any(partition, task, out)
     }
 
     fn retryable(&self) -> bool {
@@ -396,11 +394,11 @@ impl<T: Send + 'static> Compute<T> for After<T> {
     }
 }
 
-struct Union<T> {
-    parents: Vec<Rdd<'static, T>>,
+struct Union {
+    parents: Vec<AnyRdd>,
 }
 
-impl<T: Send + 'static> Compute<T> for Union<T> {
+impl AnyCompute for Union {
     fn partitions(&self) -> usize {
         self.parents.iter().map(|parent| parent.op.partitions()).sum()
     }
@@ -409,10 +407,10 @@ impl<T: Send + 'static> Compute<T> for Union<T> {
         self.parents.iter().flat_map(|parent| parent.op.dependencies()).collect()
     }
 
-    fn compute(&self, mut partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
+    fn compute_any(&self, mut partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
         for parent in &self.parents {
             if partition < parent.op.partitions() {
-                return parent.op.compute(partition, task, out);
+                return parent.op.compute_any(partition, task, out);
             }
             partition -= parent.op.partitions();
         }

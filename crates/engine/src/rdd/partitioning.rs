@@ -3,8 +3,8 @@
 use millpond_state::hash;
 use std::sync::Arc;
 
-use super::{Bucket, Compute, Exchange, Key, Out, Rdd};
-use crate::exec::{Stage, Task};
+use super::{Bucket, Compute, Exchange, Feed, Key, Out, Rdd};
+use crate::exec::Task;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::chunk_len;
 
@@ -109,16 +109,12 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
 }
 
 struct Redistributed<T> {
-    exchange: Arc<Exchange<Bucket<T>>>,
+    exchange: Exchange<Bucket<T>>,
 }
 
 impl<T: Send + 'static> Compute<T> for Redistributed<T> {
-    fn partitions(&self) -> usize {
-        self.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::Exchange(&self.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
@@ -138,14 +134,6 @@ impl<T: Send + 'static> Compute<T> for Redistributed<T> {
         }
         if chunk.is_empty() { Ok(()) } else { out(chunk) }
     }
-
-    fn retryable(&self) -> bool {
-        self.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.exchange.repeatable()
-    }
 }
 
 struct Coalesced<T> {
@@ -154,25 +142,17 @@ struct Coalesced<T> {
 }
 
 impl<T: Send + 'static> Compute<T> for Coalesced<T> {
-    fn partitions(&self) -> usize {
-        self.partitions
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn partitions(&self) -> usize {
+        self.partitions
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
         let of = self.parent.op.partitions();
         let (from, to) = (partition * of / self.partitions, (partition + 1) * of / self.partitions);
         (from..to).try_for_each(|parent| self.parent.op.compute(parent, task, out))
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
     }
 }

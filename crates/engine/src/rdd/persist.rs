@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::save::object::{ObjectWriter, open, read_values};
 use super::storage::Storage;
-use super::{Compute, Out, PartWriter, Rdd};
+use super::{Compute, Feed, Out, PartWriter, Rdd};
 use crate::exec::{Stage, Task, accumulator};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -295,8 +295,8 @@ impl<T: Send + 'static> Stage for Persisted<T> {
 struct Shared<T>(Arc<Persisted<T>>);
 
 impl<T: Clone + Send + 'static> Compute<T> for Shared<T> {
-    fn partitions(&self) -> usize {
-        self.0.partitions.len()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.0.partitions.len())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -323,14 +323,6 @@ impl<T: Clone + Send + 'static> Compute<T> for Shared<T> {
             out(chunk)?;
         }
         persisted.compute_again(partition, given, task, out, "a partition was unpersisted while it was read")
-    }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 
     fn is_kept(&self) -> bool {

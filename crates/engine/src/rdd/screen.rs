@@ -9,9 +9,9 @@ use millpond_connector::source::MalformedRecord;
 use millpond_connector::time::BatchTime;
 use serde::Serialize;
 
-use super::{Compute, Out, Rdd};
+use super::{Compute, Feed, Out, Rdd};
 use crate::answers::{Answers, Kind, Section};
-use crate::exec::{Stage, Task};
+use crate::exec::Task;
 
 /// One partition of a source or a shuffle, at one batch time.
 pub(crate) type Strand = (String, BatchTime, usize);
@@ -125,12 +125,8 @@ struct Screened<T> {
 }
 
 impl<T: Serialize + Send + 'static> Compute<T> for Screened<T> {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
@@ -148,13 +144,5 @@ impl<T: Serialize + Send + 'static> Compute<T> for Screened<T> {
         })?;
         screening.finish();
         Ok(())
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{Compute, Out, Rdd, RddEnv, Refused};
+use super::{Compute, Feed, Out, Rdd, RddEnv, Refused};
 use crate::exec::{Stage, Task, accumulator};
 use millpond_connector::error::Result;
 use millpond_connector::source::MalformedRecord;
@@ -65,8 +65,8 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
 struct Taken<T>(Arc<CachedPartitions<T>>);
 
 impl<T: Send + 'static> Compute<T> for Taken<T> {
-    fn partitions(&self) -> usize {
-        self.0.partitions.len()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.0.partitions.len())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -109,8 +109,8 @@ impl Rdd<'static, MalformedRecord> {
 }
 
 impl<T: Send + 'static> Compute<MalformedRecord> for RefusedRdd<T> {
-    fn partitions(&self) -> usize {
-        1
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(1)
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -120,13 +120,5 @@ impl<T: Send + 'static> Compute<MalformedRecord> for RefusedRdd<T> {
     fn compute(&self, _: usize, _: &Task, out: &mut Out<'_, MalformedRecord>) -> Result<()> {
         let records = self.refused.in_order();
         if records.is_empty() { Ok(()) } else { out(records) }
-    }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }

@@ -4,8 +4,8 @@
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
-use super::{Compute, Exchange, Out, Rdd, in_chunks};
-use crate::exec::{Stage, Task};
+use super::{Compute, Exchange, Feed, Out, Rdd, in_chunks};
+use crate::exec::Task;
 use millpond_connector::error::Result;
 
 /// Number of records sampled per run to find the range bounds.
@@ -110,18 +110,14 @@ fn cut<T>(mut runs: Vec<Vec<T>>, ranges: usize, compare: &dyn Fn(&T, &T) -> Orde
 
 struct Sorted<T> {
     /// Filled by a single task: for each range, its piece of every run.
-    exchange: Arc<Exchange<Vec<Vec<T>>>>,
+    exchange: Exchange<Vec<Vec<T>>>,
     compare: Compare<T>,
     label: Arc<str>,
 }
 
 impl<T: Send + 'static> Compute<T> for Sorted<T> {
-    fn partitions(&self) -> usize {
-        self.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::Exchange(&self.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
@@ -131,14 +127,6 @@ impl<T: Send + 'static> Compute<T> for Sorted<T> {
         // The standard library's sort detects the sorted runs and merges them.
         records.sort_by(|a, b| (self.compare)(a, b));
         in_chunks(records, out)
-    }
-
-    fn retryable(&self) -> bool {
-        self.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.exchange.repeatable()
     }
 }
 

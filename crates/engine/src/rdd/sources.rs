@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::screen::{Screen, Screening};
-use super::{Compute, Out, Rdd, RddEnv};
-use crate::exec::{Stage, Task};
+use super::{Compute, Feed, Out, Rdd, RddEnv};
+use crate::exec::Task;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::chunk_len;
 use millpond_connector::source::{MalformedRecord, SourceOutput, SourcePartition, parsed_later};
@@ -80,12 +80,8 @@ impl<T> SourceOutput<T> for Output<'_, '_, T> {
 }
 
 impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
-    fn partitions(&self) -> usize {
-        self.partitions.len()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        Vec::new()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.partitions.len())
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
@@ -135,14 +131,6 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
         }
         Ok(())
     }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 struct Collection<T> {
@@ -150,24 +138,12 @@ struct Collection<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> Compute<T> for Collection<T> {
-    fn partitions(&self) -> usize {
-        self.partitions.len()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        Vec::new()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.partitions.len())
     }
 
     fn compute(&self, partition: usize, _: &Task, out: &mut Out<'_, T>) -> Result<()> {
         self.partitions[partition].chunks(chunk_len::<T>()).try_for_each(|chunk| out(chunk.to_vec()))
-    }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 
@@ -186,12 +162,8 @@ struct Once<P, F> {
 }
 
 impl<P: Send, T, F: Fn(P) -> Result<Vec<T>> + Send + Sync> Compute<T> for Once<P, F> {
-    fn partitions(&self) -> usize {
-        self.partitions.len()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        Vec::new()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.partitions.len())
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {

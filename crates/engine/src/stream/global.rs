@@ -66,10 +66,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         graph.add_readable(Readable::new::<(), S>(&name, keyed.clone(), &keyed.access));
 
         // The update reads this first, so readers get the old value in whatever order the outputs run.
-        let (memo, state, label) = (graph.next_memo(), keyed.clone(), name.clone());
+        let (memo, state) = (graph.next_memo(), keyed.clone());
         let before: OfBatch<Arc<S>> = Arc::new(move |run| {
             run.once(memo, || {
-                let (partition, slot) = lock(&state, &label, &run.env)?;
+                let (partition, slot) = lock(&state, &run.env)?;
                 match partition.get(slot) {
                     Some(value) => Ok(Arc::new(value.clone())),
                     None => store((partition, slot), initial.clone()),
@@ -89,7 +89,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 let new = update(&old, &mut records, run.env.batch)?;
                 // Keyed state upstream must advance even if the function has not read the records.
                 records.keep()?;
-                new.map(|new| store(lock(&state, &label, &run.env)?, new)).transpose()
+                new.map(|new| store(lock(&state, &run.env)?, new)).transpose()
             })
         });
         graph.add_output(Box::new(Update { name: name.clone(), changed: changed.clone() }));
@@ -201,9 +201,9 @@ impl<S> fmt::Debug for GlobalState<'_, S> {
 }
 
 /// Locks the partition of the key `()`, whose encoding is empty, and loads the value.
-fn lock<S: Value>(state: &KeyedState<(), S>, name: &str, env: &RddEnv) -> Result<(PartitionGuard<S>, Slot)> {
+fn lock<S: Value>(state: &KeyedState<(), S>, env: &RddEnv) -> Result<(PartitionGuard<S>, Slot)> {
     let hash = hash::key_hash(&[]);
-    let mut partition = state.opened()?.plain(name)?.partition(hash::partition_of(hash, env.shards, env.partitions));
+    let mut partition = state.plain()?.partition(hash::partition_of(hash, env.shards, env.partitions));
     let slot = partition.slot(hash, &[]);
     partition.load_misses()?;
     Ok((partition, slot))

@@ -15,6 +15,7 @@ use millpond_connector::cluster::TaskStorage;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
+use millpond_connector::remedy::FOR_EACH;
 use millpond_connector::sink::{IntoSink, Sink};
 
 /// Maximum number of accumulators per pipeline.
@@ -188,9 +189,9 @@ impl Graph<'_> {
             }
         }
         if parts.outputs.is_empty() {
-            return Err(Error::configuration(
-                "no output operations registered: a stream is computed only where it ends in a sink, for_each_rdd or print",
-            ));
+            return Err(Error::configuration(format!(
+                "no output operations registered: a stream is computed only where it ends in a sink, {FOR_EACH} or print"
+            )));
         }
         parts.finish_tables();
         parts.doubt_replacements();

@@ -57,7 +57,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     pub fn reduce_by_key(self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> DStream<'g, (K, V)> {
         let (f, scope) = (Arc::new(f), self.scope_of_combined("reduce_by_key"));
         let merge = self.has_plain_share().then(|| reducing(f.clone()));
-        self.apply_boxed("reduce_by_key", reducing(f)).combined(scope, merge)
+        self.apply("reduce_by_key", reducing(f)).combined(scope, merge)
     }
 
     /// Says how the next shuffle merges the values that several tasks have combined for a key. The Python package needs it, because

@@ -8,6 +8,7 @@ mod checkpoint;
 pub mod collections;
 mod delivery;
 mod epoch;
+mod erased_source;
 pub mod event;
 mod extend;
 mod fingerprint;
@@ -41,12 +42,13 @@ mod upstream;
 mod window;
 
 use std::cell::RefCell;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::delivery::links::Lineage;
 use self::scope::Scope;
-use crate::rdd::Rdd;
+use crate::rdd::{AnyRdd, Rdd, Untyped};
 use millpond_connector::error::Result;
 
 pub use as_table::{Difference, Grouped, MaterializedTable, Summand};
@@ -97,7 +99,7 @@ pub(crate) use window::WINDOW;
 #[must_use = "a stream that ends in no output is never computed"]
 pub struct DStream<'g, T> {
     pub(crate) graph: Graph<'g>,
-    node: RefCell<Arc<dyn Node<T>>>,
+    node: RefCell<Node<T>>,
     /// Position in the graph, for messages: `lines.flat_map`.
     pub(crate) label: Arc<str>,
     /// The named operators or sources directly upstream, for the fingerprint.
@@ -122,28 +124,34 @@ pub struct DStream<'g, T> {
 }
 
 /// Creates a stream's `Rdd` for each batch.
-pub(crate) trait Node<T>: Send + Sync {
-    fn rdd(&self, run: &Arc<BatchRun>) -> Result<Rdd<'static, T>>;
-}
+pub(crate) struct Node<T = Untyped>(Arc<MakeRdd>, PhantomData<fn(T) -> T>);
 
-impl<T, F: Fn(&Arc<BatchRun>) -> Result<Rdd<'static, T>> + Send + Sync> Node<T> for F {
-    fn rdd(&self, run: &Arc<BatchRun>) -> Result<Rdd<'static, T>> {
-        self(run)
+type MakeRdd = dyn Fn(&Arc<BatchRun>) -> Result<AnyRdd> + Send + Sync;
+
+impl<T> Node<T> {
+    pub(crate) fn new(make: impl Fn(&Arc<BatchRun>) -> Result<Rdd<'static, T>> + Send + Sync + 'static) -> Self {
+        let make: Box<MakeRdd> = Box::new(move |run| Ok(make(run)?.cast()));
+        Node(make.into(), PhantomData)
+    }
+
+    pub(crate) fn rdd(&self, run: &Arc<BatchRun>) -> Result<Rdd<'static, T>> {
+        Ok(self.0(run)?.cast())
+    }
+
+    fn cast<U>(self) -> Node<U> {
+        Node(self.0, PhantomData)
     }
 }
 
-impl<'g, T: Send + 'static> DStream<'g, T> {
-    pub(crate) fn new(
-        graph: Graph<'g>,
-        label: Arc<str>,
-        upstream: Upstream,
-        node: impl Fn(&Arc<BatchRun>) -> Result<Rdd<'static, T>> + Send + Sync + 'static,
-    ) -> Self {
-        Self::of_node(graph, label, upstream, Box::new(node))
+impl<T> Clone for Node<T> {
+    fn clone(&self) -> Self {
+        Node(self.0.clone(), PhantomData)
     }
+}
 
+impl<'g> DStream<'g, Untyped> {
     /// Takes a box, so that it is compiled once for each type of record and not for each operator.
-    fn of_node(graph: Graph<'g>, label: Arc<str>, upstream: Upstream, node: Box<dyn Node<T>>) -> Self {
+    fn of_node(graph: Graph<'g>, label: Arc<str>, upstream: Upstream, node: Node) -> Self {
         let slide_ms = graph.slide_ms_of(&label, &upstream.names);
         // Operators such as `count` have results even without input.
         let is_here = !graph.is_elsewhere(&upstream.scope);
@@ -152,7 +160,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             if is_here && run.env.is_slide(slide_ms) { node.rdd(run) } else { Ok(Rdd::nothing(run.env.clone())) }
         };
         DStream {
-            node: RefCell::new(graph.by_round(&upstream.lineage, Arc::new(node))),
+            node: RefCell::new(graph.by_round(&upstream.lineage, Node::new(node))),
             graph,
             label,
             upstream: upstream.names.clone(),
@@ -165,6 +173,47 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             is_removal: None,
             source: None,
             operator: None,
+        }
+    }
+
+    /// Takes a box, so that it is not compiled for each function.
+    fn apply_boxed(self, operator: &str, f: Box<Apply<Untyped, Untyped>>) -> Self {
+        let label: Arc<str> = format!("{}.{operator}", self.label).into();
+        let (node, inner, upstream) = (self.node(), label.clone(), self.as_stateless_upstream());
+        DStream::new(self.graph, label, upstream, move |run| f(node.rdd(run)?, &inner, run))
+    }
+}
+
+impl<'g, T: Send + 'static> DStream<'g, T> {
+    pub(crate) fn new(
+        graph: Graph<'g>,
+        label: Arc<str>,
+        upstream: Upstream,
+        node: impl Fn(&Arc<BatchRun>) -> Result<Rdd<'static, T>> + Send + Sync + 'static,
+    ) -> Self {
+        DStream::of_node(graph, label, upstream, Node::new(node).cast()).cast()
+    }
+
+    /// Converts to or from a stream of [`Untyped`] records. What depends on their type is left out.
+    fn cast<U>(self) -> DStream<'g, U> {
+        let DStream {
+            graph, node, label, upstream, kept, slide_ms, remembered, scope, lineage, source, operator, ..
+        } = self;
+        let (node, merge, is_removal) = (RefCell::new(node.into_inner().cast()), None, None);
+        DStream {
+            graph,
+            node,
+            label,
+            upstream,
+            kept,
+            slide_ms,
+            remembered,
+            scope,
+            lineage,
+            merge,
+            is_removal,
+            source,
+            operator,
         }
     }
 
@@ -196,7 +245,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         Upstream::of(self.upstream.clone(), self.kept.clone(), scope, self.lineage.clone())
     }
 
-    pub(crate) fn node(&self) -> Arc<dyn Node<T>> {
+    pub(crate) fn node(&self) -> Node<T> {
         self.node.borrow().clone()
     }
 
@@ -206,14 +255,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         operator: &str,
         f: impl Fn(Rdd<'static, T>, &Arc<str>, &Arc<BatchRun>) -> Result<Rdd<'static, U>> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        self.apply_boxed(operator, Box::new(f))
-    }
-
-    /// Takes a box, so that it is not compiled for each function.
-    fn apply_boxed<U: Send + 'static>(self, operator: &str, f: Box<Apply<T, U>>) -> DStream<'g, U> {
-        let label: Arc<str> = format!("{}.{operator}", self.label).into();
-        let (node, inner, upstream) = (self.node(), label.clone(), self.as_stateless_upstream());
-        DStream::new(self.graph, label, upstream, move |run| f(node.rdd(run)?, &inner, run))
+        self.cast().apply_boxed(operator, Box::new(move |rdd, label, run| Ok(f(rdd.cast(), label, run)?.cast()))).cast()
     }
 }
 
@@ -225,7 +267,7 @@ impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
     fn clone(&self) -> Self {
         let mut node = self.node.borrow_mut();
         // Wrapping an already shared node only costs one more lookup per batch.
-        let shared = self.graph.by_round(&self.lineage, run::share(self.graph.next_memo(), node.clone()));
+        let shared = self.graph.by_round(&self.lineage, run::share(self.graph.next_memo(), node.clone()).cast()).cast();
         *node = shared.clone();
         DStream {
             graph: self.graph.clone(),

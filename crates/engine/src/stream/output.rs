@@ -12,6 +12,7 @@ use super::{BatchRun, DStream, OutputTarget};
 use crate::exec::{Effect, Stage, Task, run_stages};
 use crate::rdd::Rdd;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
+use millpond_connector::remedy::FOR_EACH;
 use millpond_connector::sink::{Encode as _, EncodedSink, IntoSink, Records};
 use millpond_connector::source::MalformedRecord;
 use millpond_connector::time::BatchTime;
@@ -55,7 +56,7 @@ struct SinkOutput<T, F> {
     number: usize,
     keep_values: Option<ToValue<T>>,
     has_tombstones: bool,
-    node: Arc<dyn super::Node<T>>,
+    node: super::Node<T>,
     encode: Arc<F>,
 }
 
@@ -145,7 +146,7 @@ where
 /// Returns the output that encodes the records of `node` for the sink with this name and number.
 pub(super) fn sink_output<T: Send + 'static>(
     (name, number): (Arc<str>, usize),
-    node: Arc<dyn super::Node<T>>,
+    node: super::Node<T>,
     encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
 ) -> Box<dyn Output> {
     Box::new(SinkOutput { name, number, keep_values: None, has_tombstones: false, node, encode: Arc::new(encode) })
@@ -319,7 +320,7 @@ impl DStream<'_, MalformedRecord> {
 
 struct ForEachRdd<T, F> {
     label: Arc<str>,
-    node: Arc<dyn super::Node<T>>,
+    node: super::Node<T>,
     slide_ms: u64,
     f: F,
 }
@@ -368,7 +369,7 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
         self.needs_complete_results();
         if self.graph.tasks().is_some() && !matches!(self.scope, Scope::Own | Scope::Gathered) {
             self.graph.fail(format!(
-                "for_each_rdd on `{}` gets only the records of one task at a time. Add .per_task() before it if that is what you want",
+                "{FOR_EACH} on `{}` gets only the records of one task at a time. Add .per_task() before it if that is what you want",
                 self.label
             ));
         }
@@ -385,7 +386,7 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
             if outside.occasion().is_trial {
                 return rdd.count().map(drop);
             }
-            f(rdd, time).map_err(|error| Error::of_function("for_each_rdd failed", error))
+            f(rdd, time).map_err(|error| Error::of_function(format!("{FOR_EACH} failed"), error))
         };
         self.graph.with_parts(|parts| parts.with_effects = Some(self.label.clone()));
         self.graph.add_output(Box::new(ForEachRdd {

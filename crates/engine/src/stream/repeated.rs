@@ -34,7 +34,7 @@ type Arrivals = Arc<Vec<(String, Arrival)>>;
 pub(super) struct Repeated {
     source: Arc<str>,
     /// Puts out the repetitions among the arrivals. `None` if another task has the ids.
-    repetitions: Option<Arc<dyn Node<Arrival>>>,
+    repetitions: Option<Node<Arrival>>,
     arrivals_memo: usize,
     result_memo: usize,
 }
@@ -68,9 +68,14 @@ impl Repeated {
         input: &[Arc<dyn SourcePartition<T>>],
     ) -> Result<Partitions<T>> {
         run.once(self.result_memo, || {
-            let ids = input.iter().cloned().enumerate().map(|(number, of)| Arc::new(Ids(number, of)) as _);
-            let without = |(all, repeated)| Arc::new(Without(all, repeated)) as _;
-            Ok(input.iter().cloned().zip(self.find(run, ids.collect())?).map(without).collect())
+            let (mut ids, mut kept): (Partitions<_>, Partitions<T>) = (Vec::new(), Vec::new());
+            for all in input {
+                ids.push(Arc::new(Ids(ids.len(), all.clone())));
+            }
+            for repeated in self.find(run, ids)? {
+                kept.push(Arc::new(Without(input[kept.len()].clone(), repeated)));
+            }
+            Ok(kept)
         })
     }
 
@@ -127,8 +132,7 @@ struct Ids<T>(usize, Arc<dyn SourcePartition<T>>);
 
 impl<T> SourcePartition<(String, Arrival)> for Ids<T> {
     fn compute(&self, out: &mut dyn SourceOutput<(String, Arrival)>) -> Result<()> {
-        let arrival = |(index, RecordId { id, received_ms })| (id, Arrival { partition: self.0, index, received_ms });
-        out.records(self.1.ids()?.into_iter().enumerate().map(arrival).collect())
+        out.records(arrivals(self.0, self.1.ids()?))
     }
 
     fn records(&self) -> u64 {
@@ -147,4 +151,9 @@ impl<T> SourcePartition<T> for Without<T> {
     fn records(&self) -> u64 {
         self.0.records() - self.1.iter().filter(|is_repeated| **is_repeated).count() as u64
     }
+}
+
+fn arrivals(partition: usize, ids: Vec<RecordId>) -> Vec<(String, Arrival)> {
+    let arrival = |(index, RecordId { id, received_ms })| (id, Arrival { partition, index, received_ms });
+    ids.into_iter().enumerate().map(arrival).collect()
 }

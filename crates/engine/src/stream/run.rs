@@ -39,22 +39,26 @@ impl BatchRun {
             return Ok(found);
         }
         let made = make()?;
-        self.keep(number, Arc::new(made.clone()));
+        self.keep(number, Box::new(made.clone()));
         Ok(made)
     }
 
     fn recall<M: Clone + 'static>(&self, number: usize) -> Option<M> {
-        self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(&number)?.downcast_ref::<M>().cloned()
+        self.kept(number)?.downcast_ref::<M>().cloned()
     }
 
-    fn keep(&self, number: usize, made: Arc<dyn Any + Send + Sync>) {
-        self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(number, made);
+    fn kept(&self, number: usize) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
+    }
+
+    fn keep(&self, number: usize, made: Box<dyn Any + Send + Sync>) {
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(number, made.into());
     }
 }
 
 /// Wraps a node so that its `Rdd` is created and computed once per batch.
-pub(crate) fn share<T: Clone + Send + 'static>(memo: usize, node: Arc<dyn Node<T>>) -> Arc<dyn Node<T>> {
-    Arc::new(move |run: &Arc<BatchRun>| {
+pub(crate) fn share<T: Clone + Send + 'static>(memo: usize, node: Node<T>) -> Node<T> {
+    Node::new(move |run| {
         run.once(memo, || {
             let rdd = node.rdd(run)?;
             Ok(if rdd.op.is_kept() { rdd } else { rdd.cache() })

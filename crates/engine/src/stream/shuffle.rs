@@ -122,7 +122,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         name: &str,
         sink: Boxed,
         encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
-        trailer: Arc<dyn Node<U>>,
+        trailer: Node<U>,
         encode_trailer: impl Fn(&U, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
         let (name, number, _) = self.graph.add_sink(name, sink, &self.upstream);

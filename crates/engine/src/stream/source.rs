@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use super::erased_source::{Erased, Typed};
 use super::event::{InputPart, Surveyed};
 use super::repeated::Repeated;
 use super::scope::Scope;
@@ -15,7 +16,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
     Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, SeekTo, Source,
-    SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus, Use,
+    SourceEvents, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -23,7 +24,7 @@ use millpond_connector::time::BatchTime;
 pub(crate) type Input = Arc<dyn Any + Send + Sync>;
 
 /// The concrete type behind an [`Input`].
-type Planned<T> = (Partitions<T>, Surveyed);
+pub(super) type Planned<T> = (Partitions<T>, Surveyed);
 pub(super) type Partitions<T> = Vec<Partition<T>>;
 type Partition<T> = Arc<dyn SourcePartition<T>>;
 
@@ -104,21 +105,21 @@ pub(crate) trait AnySource: Send {
     fn feed(&self, records: Vec<FedRecord>) -> Result<Input>;
 }
 
-struct Typed<S: Source> {
+struct Guarded {
     name: Arc<str>,
     kind: &'static str,
     replay: Replay,
     can_follow: bool,
     surveys: bool,
-    source: UserCode<S>,
+    source: UserCode<Box<dyn Erased>>,
     events: Option<SourceEvents>,
     doubts: Doubts,
 }
 
-impl<S: Source> Typed<S> {
-    fn new(name: Arc<str>, source: S) -> Self {
+impl Guarded {
+    fn new(name: Arc<str>, source: Box<dyn Erased>) -> Self {
         let (kind, replay) = (source.kind(), source.replay());
-        Typed {
+        Guarded {
             doubts: Doubts::here().at(name.clone()),
             name,
             kind,
@@ -130,7 +131,7 @@ impl<S: Source> Typed<S> {
         }
     }
 
-    fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut S) -> Result<R>) -> Result<R> {
+    fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut Box<dyn Erased>) -> Result<R>) -> Result<R> {
         self.doubts.run(|| self.source.call(place, run).map_err(broken)?)
     }
 
@@ -151,7 +152,7 @@ fn broken(error: Error) -> Error {
     Error::new(ErrorKind::Restart, error.message())
 }
 
-impl<S: Source> AnySource for Typed<S> {
+impl AnySource for Guarded {
     fn name(&self) -> &Arc<str> {
         &self.name
     }
@@ -172,17 +173,18 @@ impl<S: Source> AnySource for Typed<S> {
         self.source.ask(Place::SourceStart, |source| source.needs(application))?
     }
     fn survey_partitions(&mut self) {
-        self.surveys = self.source.call(Place::SourceStart, Source::survey_partitions).unwrap_or_else(|error| {
-            tracing::warn!(source = %self.name, %error, "a source cannot survey its partitions");
-            false
-        });
+        self.surveys =
+            self.source.call(Place::SourceStart, |source| source.survey_partitions()).unwrap_or_else(|error| {
+                tracing::warn!(source = %self.name, %error, "a source cannot survey its partitions");
+                false
+            });
     }
     fn is_loaded(&mut self) -> bool {
-        let is_loaded = self.doubts.run(|| self.source.call(Place::SourcePlan, Source::is_loaded));
+        let is_loaded = self.doubts.run(|| self.source.call(Place::SourcePlan, |source| source.is_loaded()));
         self.report(is_loaded)
     }
     fn reload(&mut self) -> bool {
-        let reloads = self.source.call(Place::SourcePlan, Source::reload);
+        let reloads = self.source.call(Place::SourcePlan, |source| source.reload());
         self.report(reloads)
     }
     fn expect_use(&mut self, usage: Use<'_>) {
@@ -217,15 +219,12 @@ impl<S: Source> AnySource for Typed<S> {
             return Ok(Arc::new(NoInput(if self.surveys { Surveyed::LeftOut } else { Surveyed::Never })));
         };
         Doubts::enter(&self.name);
-        // A failed read can be retried: the log has the plan.
-        let partitions = self.source.call(Place::SourceRead, |source| source.read(plan))??;
         let surveyed = plan.watermark_ms.filter(|_| self.surveys).map_or(Surveyed::Never, Surveyed::AsOf);
-        Ok(Arc::<Planned<S::Item>>::new((partitions, surveyed)))
+        // A failed read can be retried: the log has the plan.
+        self.source.call(Place::SourceRead, |source| source.read(plan, surveyed))?
     }
     fn list(&mut self, plan: &Plan, each: &mut dyn FnMut(MalformedRecord)) -> Result<()> {
-        self.call(Place::SourceRead, |source| {
-            source.read(plan)?.iter().try_for_each(|part| part.compute(&mut Listing(each)))
-        })
+        self.call(Place::SourceRead, |source| source.list(plan, each))
     }
 
     fn release(&mut self, committed: BatchTime) {
@@ -236,7 +235,7 @@ impl<S: Source> AnySource for Typed<S> {
         self.call(Place::SourceStopReceiving, |source| source.stop_receiving(limit))
     }
     fn next_time(&self) -> Option<NextTime> {
-        self.source.ask(Place::SourceNextTime, Source::next_time).unwrap_or_else(|error| {
+        self.source.ask(Place::SourceNextTime, |source| source.next_time()).unwrap_or_else(|error| {
             tracing::warn!(source = %self.name, %error, "a source could not say how far it is, so no other waits for it");
             None
         })
@@ -248,16 +247,16 @@ impl<S: Source> AnySource for Typed<S> {
         })
     }
     fn has_pending(&self) -> bool {
-        self.report(self.source.ask(Place::SourceHasPending, Source::has_pending))
+        self.report(self.source.ask(Place::SourceHasPending, |source| source.has_pending()))
     }
     fn status(&self) -> SourceStatus {
-        self.source.ask(Place::SourceStatus, Source::status).unwrap_or_else(|error| {
+        self.source.ask(Place::SourceStatus, |source| source.status()).unwrap_or_else(|error| {
             tracing::warn!(source = %self.name, %error, "a source could not say how far it is");
             SourceStatus::default()
         })
     }
     fn passed_over(&self) -> Option<PassedOver> {
-        let asked = self.source.ask(Place::SourceStatus, Source::passed_over);
+        let asked = self.source.ask(Place::SourceStatus, |source| source.passed_over());
         asked
             .inspect_err(
                 |error| tracing::warn!(source = %self.name, %error, "a source could not list what it passes over"),
@@ -265,44 +264,14 @@ impl<S: Source> AnySource for Typed<S> {
             .ok()
     }
     fn stop(&mut self) {
-        if let Err(error) = self.source.call(Place::SourceStop, Source::stop) {
+        if let Err(error) = self.source.call(Place::SourceStop, |source| source.stop()) {
             // This is the last call, so nothing can fail because of it.
             tracing::warn!(source = %self.name, %error, "a source failed at its end");
         }
     }
     fn feed(&self, records: Vec<FedRecord>) -> Result<Input> {
-        let fed = self.source.ask(Place::SourceRead, |source| source.feed(records))??;
-        Ok(Arc::<Planned<S::Item>>::new((vec![fed], Surveyed::Never)))
+        self.source.ask(Place::SourceRead, |source| source.feed(records))?
     }
-}
-
-/// Looks at each record, and has none decoded.
-struct Listing<'a>(&'a mut dyn FnMut(MalformedRecord));
-
-impl<T> SourceOutput<T> for Listing<'_> {
-    fn records(&mut self, _: Vec<T>) -> Result<()> {
-        Err(Error::configuration("a source does not say where its records are from"))
-    }
-
-    fn screens(&self) -> bool {
-        true
-    }
-
-    fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
-        self.0(record());
-        false
-    }
-
-    fn wants_malformed(&self) -> bool {
-        true
-    }
-
-    fn malformed(&mut self, record: MalformedRecord) -> Result<()> {
-        self.0(record);
-        Ok(())
-    }
-
-    fn skipped(&mut self, _: u64, _: &str) {}
 }
 
 type InputParts = (Vec<InputPart>, Surveyed);
@@ -365,7 +334,7 @@ impl<'g> Graph<'g> {
         let name = self.name_source(name, source.kind(), &source.identity());
         let division = source.division();
         let repeated = source.deduplicates_for().map(|retention| Repeated::new(self, &name, retention, ids));
-        let (number, refused) = self.add_source(Box::new(Typed::new(name.clone(), source)));
+        let (number, refused) = self.add_source(Box::new(Guarded::new(name.clone(), Box::new(Typed(source)))));
         let (label, outside) = (name.clone(), self.outside());
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
             let (input, _) = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {

@@ -9,8 +9,8 @@ use millpond_state::{KeyBlock, Operator, PartitionGuard, Slot, hash};
 
 use super::DStream;
 use super::state::{ComputeOnce, Part, Stateful, Types, WindowValues};
-use crate::exec::{Effect, Stage, Task};
-use crate::rdd::{Compute, Key, Out, Rdd, Value, in_chunks};
+use crate::exec::{Effect, Task};
+use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value, in_chunks};
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 
@@ -178,12 +178,12 @@ struct TableRdd<T, K, S: Value, U> {
 }
 
 impl<T: Send + 'static, K: Key, S: Value, U> Compute<U> for TableRdd<T, K, S, U> {
-    fn partitions(&self) -> usize {
-        1
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn partitions(&self) -> usize {
+        1
     }
 
     fn compute(&self, _: usize, task: &Task, out: &mut Out<'_, U>) -> Result<()> {
@@ -201,10 +201,6 @@ impl<T: Send + 'static, K: Key, S: Value, U> Compute<U> for TableRdd<T, K, S, U>
         let results = (self.f)(task.batch, records, &mut table)?;
         task.stage(StagedTable { partitions: table.partitions, once });
         in_chunks(results, out)
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
     }
 
     fn repeatable(&self) -> bool {

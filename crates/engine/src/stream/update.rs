@@ -13,8 +13,8 @@ use super::DStream;
 use super::outside::json;
 use super::state::{Gathered, KeyedBatch, StagedState, Times, find};
 use super::updates::{END, Group, Updated, Updates, Values};
-use crate::exec::{Stage, Task};
-use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
+use crate::exec::Task;
+use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
 use millpond_connector::time::BatchTime;
@@ -307,12 +307,8 @@ impl Groups {
 }
 
 impl<K: Key, V: Send + 'static, S: Value, O: Send + 'static> Compute<(K, O)> for UpdateRdd<K, V, S, O> {
-    fn partitions(&self) -> usize {
-        self.batch.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.batch.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::State(&self.batch.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, O)>) -> Result<()> {
@@ -329,14 +325,6 @@ impl<K: Key, V: Send + 'static, S: Value, O: Send + 'static> Compute<(K, O)> for
             && self.batch.is_idle()
             && self.batch.opened.has_nothing_due(partition, None, &self.batch.env)
     }
-
-    fn retryable(&self) -> bool {
-        self.batch.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        false
-    }
 }
 
 impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
@@ -348,7 +336,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         groups: &mut Groups,
         out: &mut Out<'_, (K, O)>,
     ) -> Result<(PartitionGuard<S>, Option<Times>)> {
-        let mut state = self.batch.opened.plain(&self.batch.label)?.partition(partition);
+        let mut state = self.batch.keyed.plain()?.partition(partition);
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
         let count: usize = buckets.iter().map(Bucket::len).sum();
         if count >= END as usize {

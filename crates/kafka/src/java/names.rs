@@ -77,14 +77,14 @@ pub(crate) fn translate(key: String, value: String) -> Vec<(String, String)> {
 pub(crate) fn untranslatable(key: &str, value: &str) -> Option<String> {
     match key {
         "sasl.jaas.config" => login(value).err(),
-        "partitioner.class" => Some("use partitioner() on the sink; the default is that of the Java client".into()),
+        "partitioner.class" => Some("use `partitioner` on the sink; the default is that of the Java client".into()),
         "interceptor.classes" | "config.providers" => Some("Java's classes cannot run here. Remove it".into()),
         _ => None,
     }
 }
 
 fn login(config: &str) -> Result<Vec<(String, String)>, String> {
-    let advice = "Set `sasl.username` and `sasl.password`, or use tokens() on a KafkaConnection";
+    let advice = "Set `sasl.username` and `sasl.password`, or use `tokens` on a KafkaConnection";
     if config.len() > LOGIN_BYTES {
         return Err(format!("it is longer than {LOGIN_BYTES} bytes. {advice}"));
     }

@@ -389,7 +389,7 @@ impl Group {
                 ErrorKind::Restore,
                 format!(
                     "another process runs with the transactional id `{id}`: it has fenced this one {times} times in a \
-                     row. Stop it, or give one of the two another application name or transactional_id()"
+                     row. Stop it, or give one of the two another application name or `transactional_id`"
                 ),
             ),
         };

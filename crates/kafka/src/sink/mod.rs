@@ -254,7 +254,7 @@ impl Options {
         let cursor_topic = self.cursor_topic(application);
         if has_transactions && !is_topic_name(&cursor_topic) {
             return wrong(format!(
-                "`{cursor_topic}` is not a valid name for the cursor topic: set one with cursor_topic() on the sink"
+                "`{cursor_topic}` is not a valid name for the cursor topic: set one with `cursor_topic` on the sink"
             ));
         }
         if self.topics().any(|topic| *topic == cursor_topic) {

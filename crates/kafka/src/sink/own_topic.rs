@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_connector::Backoff;
 use millpond_connector::cluster::RIVAL_LIMIT;
 use millpond_connector::doubt::Doubts;
+use millpond_connector::remedy::OWN_TOPIC_SETTING;
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
@@ -142,7 +144,7 @@ impl OwnTopic {
                 ErrorKind::Configuration,
                 format!(
                     "consumer group `{group}` has members: another service uses it, and would skip records if this \
-                     application committed its offsets there. Set another group with offsets_group(), or stop that \
+                     application committed its offsets there. Set another group with `offsets_group`, or stop that \
                      service"
                 ),
             )),
@@ -215,7 +217,7 @@ impl OwnTopic {
                 ),
                 Some(Code::PolicyViolation | Code::InvalidReplicationFactor) => (
                     ErrorKind::Configuration,
-                    format!(": {error}. Follow that with own_topic_setting() or own_topic_replicas() on a KafkaConnection"),
+                    format!(": {error}. Follow that with {OWN_TOPIC_SETTING} or `own_topic_replicas` on a KafkaConnection"),
                 ),
                 code => (kind_of(code), format!(": {error}{}", grant(code, "Create"))),
             };
@@ -301,7 +303,7 @@ impl OwnTopic {
         let (_, high) = self.watermarks(Isolation::Uncommitted)?;
         let limit = if self.has_rivals { self.limit.min(RIVAL_LIMIT) } else { self.limit };
         let deadline = deadline(&*self.cluster, limit);
-        let mut rest = Duration::from_millis(1);
+        let mut rests = 0;
         loop {
             let (low, stable) = self.watermarks(Isolation::Committed)?;
             if stable >= high {
@@ -315,7 +317,7 @@ impl OwnTopic {
                      transaction (kafka-transactions.sh)"
                 } else {
                     "Only this application may write to the topic: find and end that transaction (kafka-transactions.sh), or set \
-                     another topic with cursor_topic()"
+                     another topic with `cursor_topic`"
                 };
                 let what = format!(
                     "partition {partition} of {topic} ends at offset {high}, but a transaction that is \
@@ -323,8 +325,7 @@ impl OwnTopic {
                 );
                 return Err(Error::new(ErrorKind::Retry, what));
             }
-            self.cluster.sleep(rest);
-            rest = (rest * 2).min(Duration::from_millis(100));
+            self.cluster.sleep(Backoff(Duration::from_millis(1), Duration::from_millis(100)).next(&mut rests));
         }
     }
 

@@ -113,7 +113,7 @@ impl Options {
             return wrong("a Kafka source needs the address of a broker: `host:port`".into());
         }
         if self.consumers == Some(0) {
-            return wrong("a Kafka source needs at least one consumer: consumers(1)".into());
+            return wrong("a Kafka source needs at least one consumer: `consumers` (1)".into());
         }
         match &self.subscription {
             Subscription::Topics(topics) if topics.is_empty() => wrong("a Kafka source needs a topic".into()),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millpond_connector::log::BlockLog;
+use millpond_connector::remedy::SPLIT_MALFORMED;
 use millpond_connector::source::lookup::Answered;
 use millpond_connector::source::partitioned::replayed::Replayed;
 use millpond_connector::source::{
@@ -155,7 +156,7 @@ impl<D: Decode> Decoding<'_, '_, D> {
             }),
             // Skipping could drop most of a topic.
             Some(reason) => Err(Error::configuration(format!(
-                "{}: {reason}. Read such records with split_malformed(), or replace co_partitioned() with a shuffle",
+                "{}: {reason}. {SPLIT_MALFORMED}, or replace co_partitioned() with a shuffle",
                 origin()
             ))),
         }

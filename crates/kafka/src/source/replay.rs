@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -180,7 +181,7 @@ impl ReadRange for Replayer {
                 format!(
                     "{}: {missing} of the {records} records that were planned between offsets {start} and {end} are \
                      missing ({found} found): they were deleted by compaction or retention, or the plan belongs to \
-                     another topic. To continue without them, set on_data_loss(DataLoss::Skip) and \
+                     another topic. To continue without them, set {SKIP_LOSS} and \
                      accept_changed_program(); {}",
                     wanted.name(),
                     prevention(&self.options)
@@ -432,7 +433,7 @@ impl Replayer {
 fn prevention(options: &Options) -> &'static str {
     match options.is_in_cluster {
         true => "retention.ms and min.compaction.lag.ms of the topic must exceed the longest downtime",
-        false => "keep_records_in_log() keeps a copy of what was received, which compacted topics need",
+        false => "`keep_records_in_log` keeps a copy of what was received, which compacted topics need",
     }
 }
 
@@ -453,7 +454,7 @@ pub(crate) fn lost(options: &Options, what: &str, count: u64, of: &str) -> Error
     Error::new(
         ErrorKind::Restore,
         format!(
-            "{what}: {count} {of} are lost. Restore the topic, or accept the loss with on_data_loss(DataLoss::Skip); {}. If their output \
+            "{what}: {count} {of} are lost. Restore the topic, or accept the loss with {SKIP_LOSS}; {}. If their output \
              is committed, skipping them also needs accept_changed_program()",
             prevention(options)
         ),
@@ -462,10 +463,7 @@ pub(crate) fn lost(options: &Options, what: &str, count: u64, of: &str) -> Error
 
 /// Error for an unknown number of lost records, after their topic was deleted.
 pub(crate) fn lost_unseen(what: &str) -> Error {
-    Error::new(
-        ErrorKind::Restore,
-        format!("{what}. Restore the topic, or accept the loss with on_data_loss(DataLoss::Skip)"),
-    )
+    Error::new(ErrorKind::Restore, format!("{what}. Restore the topic, or accept the loss with {SKIP_LOSS}"))
 }
 
 /// Error for a cluster other than the one that the positions refer to.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use millpond_connector::cluster::{MemberLog, Tail};
+use millpond_connector::remedy::setting;
 use millpond_connector::{Error, Result};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
@@ -43,7 +44,8 @@ impl Heartbeats {
             let Some(code) = found.iter().find_map(|found| found.error) else { break };
             if Instant::now() >= deadline {
                 return Err(Error::configuration(format!(
-                    "topic {topic} at {brokers}: {code}. Has an application `{application}` run there with .cluster(..)?"
+                    "topic {topic} at {brokers}: {code}. Has an application `{application}` run there with {cluster}?",
+                    cluster = setting("cluster", "")
                 )));
             }
             std::thread::sleep(Duration::from_millis(100));

@@ -97,7 +97,7 @@ impl Login {
             (Some("OAUTHBEARER"), _) if is_iam => Issuer::Msk,
             (Some("OAUTHBEARER"), _) if config.get(URL).is_some() => Issuer::Oidc,
             (Some("OAUTHBEARER"), _) => {
-                let what = format!("OAUTHBEARER needs tokens: set `{URL}`, or use tokens() on a KafkaConnection");
+                let what = format!("OAUTHBEARER needs tokens: set `{URL}`, or use `tokens` on a KafkaConnection");
                 return Err(Error::configuration(what));
             }
             (Some(_), _) => return Ok(None),

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use millpond_connector::http::{self, Roots};
 use millpond_connector::{Error, ErrorKind, Result};
 use serde_json::Value;
 use ureq::Agent;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
 
 use super::{Login, Token, URL, in_url};
 use crate::client::REQUEST_LIMIT;
@@ -50,14 +50,8 @@ pub(super) fn fetch(login: &Login, now: Duration) -> Result<Token> {
 
 fn agent(login: &Login) -> Result<Agent> {
     let file = login.get("https.ca.location").map(|path| read_file("https.ca.location", path.as_ref())).transpose()?;
-    let roots = file.or(login.get("https.ca.pem").map(Vec::from)).map_or(RootCerts::PlatformVerifier, |pem| {
-        parse_pem(&pem)
-            .filter_map(|item| if let Ok(PemItem::Certificate(one)) = item { Some(one) } else { None })
-            .into()
-    });
-    let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(roots).build();
-    let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(REQUEST_LIMIT));
-    Ok(config.max_redirects(0).tls_config(tls).build().into())
+    let roots = Roots::of_pem(file.as_deref().or(login.get("https.ca.pem").map(str::as_bytes)));
+    Ok(http::client(&roots).timeout_global(Some(REQUEST_LIMIT)).build().into())
 }
 
 fn token_in(status: u16, body: &Value, now: Duration) -> Result<Token> {

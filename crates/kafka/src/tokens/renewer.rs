@@ -4,6 +4,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use millpond_connector::Backoff;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::{Error, ErrorKind, Result};
 
@@ -108,7 +109,7 @@ impl State {
                     || error.kind() != ErrorKind::Configuration && self.token.is_some();
                 self.obstacle =
                     Some((if is_passing { ErrorKind::Retry } else { ErrorKind::Configuration }, error.to_string()));
-                self.pause = PAUSE.1.min(self.pause * 2);
+                self.pause = Backoff(self.pause, PAUSE.1).pause(1);
                 self.pause
             }
         };

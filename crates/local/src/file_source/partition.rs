@@ -90,7 +90,8 @@ impl<T: Send> FilePartition<T> {
         }
         // The second search is for a file that has moved again since the index was made.
         for is_second in [false, true] {
-            let others = if pieces.is_empty() { Vec::new() } else { self.other_paths(part, is_second)? };
+            let others =
+                if pieces.is_empty() { Vec::new() } else { Index::other_paths(&self.index, place, part, is_second)? };
             for other in &others {
                 let Some(next) = pieces.first() else { break };
                 // A file that cannot be opened is most likely not the one.
@@ -127,12 +128,13 @@ impl<T: Send> FilePartition<T> {
         }
         Ok(())
     }
+}
 
+impl Index {
     /// Returns where a planned file may be after a rename or a rotation.
-    fn other_paths(&self, part: &Part, looks_again: bool) -> Result<Vec<PathBuf>> {
-        let place = &self.reading.place;
+    fn other_paths(index: &Mutex<Index>, place: &Place, part: &Part, looks_again: bool) -> Result<Vec<PathBuf>> {
         let (Some(files), Some(directory)) = (&place.local, part.path.parent()) else { return Ok(Vec::new()) };
-        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = index.lock().unwrap_or_else(PoisonError::into_inner);
         let mut directories = vec![directory.to_owned()];
         if index.listings == 0 || (looks_again && index.listings < LISTINGS_LIMIT) {
             directories.extend(files.walk(&mut |_| Ok(false), false)?.directories);

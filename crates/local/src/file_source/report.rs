@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::remedy::SKIP_LOST_FILE;
 use millpond_connector::source::{PassedOver, SourceEvents};
 
 /// Maximum number of files that the console shows.
@@ -132,7 +133,7 @@ pub(super) fn lost(path: &Path, what: &str) -> Error {
         ErrorKind::Restore,
         format!(
             "{} {what} before all batches that hold records of it were in a checkpoint: they cannot be computed again. \
-             Put the file back as it was, or accept the loss with on_lost_file(DataLoss::Skip). A file must keep its \
+             Put the file back as it was, or accept the loss with {SKIP_LOST_FILE}. A file must keep its \
              lines until a checkpoint holds their batches",
             path.display()
         ),

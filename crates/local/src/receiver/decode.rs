@@ -95,7 +95,7 @@ impl<T> Decoder<T> {
                 Some(payload) => self.decode.block(&payload.without(repeated)?, &self.former, &mut chunks)?,
                 None => chunks.reject(|| {
                     let OwnedRecord { key, value, headers, .. } = record.clone();
-                    let reason = "another producer has written it to the topic of .through(..)".into();
+                    let reason = "another producer has written it to the topic of `through`".into();
                     MalformedRecord { origin: origin_of(record), reason, key, value, headers }
                 })?,
             }

@@ -137,8 +137,9 @@ impl Sequences {
     fn check_new(&self, producer: &str) -> Result<()> {
         let problem = match producer.len() {
             _ if self.are_refused => {
-                "push_once does not work with .through(..), because a process does not know what others have pushed. Set \
-                 id_retention on the channel, and push with ids instead of numbers".to_owned()
+                "push_once does not work with `through`, because a process does not know what others have pushed. Set \
+                 id_retention on the channel, and push with ids instead of numbers"
+                    .to_owned()
             }
             0 => "a producer needs a name".to_owned(),
             bytes if bytes > MAX_PRODUCER_BYTES => {

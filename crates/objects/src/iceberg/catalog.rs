@@ -3,11 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use millpond_connector::http::{self, Roots};
 use millpond_connector::{Error, ErrorKind, Result};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::http::{Request, Response, Uri};
-use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Body};
 
 use super::metadata::Metadata;
@@ -24,6 +24,7 @@ pub struct Iceberg {
     pub(super) url: String,
     pub(super) table: String,
     pub(super) warehouse: Option<String>,
+    pub(super) root_certificate: Option<std::path::PathBuf>,
     pub(super) headers: Vec<(String, String)>,
     /// URL, client id, secret and scope.
     pub(super) oauth: Option<[String; 4]>,
@@ -98,10 +99,10 @@ impl Catalog {
             return Err(Error::configuration("name the table with its namespace, such as `shop.orders`"));
         }
         let name = namespace.pop().unwrap_or_default();
-        let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier);
-        let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(LIMIT));
-        // A redirect would turn a commit into a GET, whose success means nothing.
-        let agent = config.max_redirects(0).tls_config(tls.build()).build().into();
+        let agent = http::client(&Roots::of_file(settings.root_certificate.as_deref())?)
+            .timeout_global(Some(LIMIT))
+            .build()
+            .into();
         let base = format!("{}/v1", settings.url.trim_end_matches('/'));
         let mut catalog = Catalog {
             settings: settings.clone(),

@@ -16,6 +16,7 @@ mod manifests;
 mod metadata;
 
 use std::path::Path;
+use std::path::PathBuf;
 
 use millpond_connector::doubt::Doubts;
 use millpond_connector::files::FileStore;
@@ -42,6 +43,7 @@ use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 /// fn write(orders: DStream<(String, i64)>) {
 ///     let sink = IcebergSink::to("http://localhost:8181", "shop.orders")
 ///         .warehouse("lake")
+///         .root_certificate("/etc/shop/ca.pem")
 ///         .header("authorization", "Bearer TOKEN")
 ///         .storage_setting("aws_region", "eu-central-1");
 ///     orders.sink("lake", sink.columns(["shop", "cents"]).partition_by(["shop"]));
@@ -53,6 +55,12 @@ impl<T> TableSink<T, Iceberg> {
     /// Writes to the table `NAMESPACE.NAME` of the catalog at a URL, which ends before `/v1`. Does not connect.
     pub fn to(catalog: impl Into<String>, table: impl Into<String>) -> Self {
         TableSink::new(Iceberg { url: catalog.into(), table: table.into(), ..Iceberg::default() })
+    }
+
+    /// Trusts the certificates in this PEM file, in place of those of the system.
+    pub fn root_certificate(mut self, path: impl Into<PathBuf>) -> Self {
+        self.format.root_certificate = Some(path.into());
+        self
     }
 
     /// Chooses one of the catalog's warehouses. Default: the catalog decides.

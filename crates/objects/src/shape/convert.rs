@@ -11,6 +11,8 @@ use arrow_array::{
 use arrow_schema::{DataType, Field, FieldRef};
 use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
 use millpond_connector::doubt::Doubts;
+use millpond_connector::remedy::LOCAL_TIMESTAMP;
+use millpond_connector::texts::has_short_year;
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use uuid::Uuid;
 
@@ -62,10 +64,7 @@ impl Conversion<'_> {
         }
         let elements = |declared, to, values| Conversion { declared, to, is_present: &|_| true, ..self }.apply(values);
         let text = |row| column.as_string::<i32>().value(row);
-        // chrono would read `31-12-25` as a date in the year 31.
-        let dated = |row| {
-            Some(text(row)).filter(|text| self.is_committed || !matches!(text.trim_start().find('-'), Some(1..=3)))
-        };
+        let dated = |row| Some(text(row)).filter(|text| self.is_committed || !has_short_year(text));
         let nulls = column.nulls().cloned();
         match (self.declared.data_type(), self.to.data_type()) {
             (DataType::List(declared), DataType::List(to)) => {
@@ -90,11 +89,20 @@ impl Conversion<'_> {
             (declared, &DataType::Decimal128(precision, scale)) => {
                 let may_cut = *declared != DataType::Utf8;
                 let expected = format!("a number of at most {precision} digits, {scale} of them after the point");
-                self.each::<Decimal128Type>(column, &expected, &|row| {
+                let cut = std::cell::Cell::new(0);
+                let decimals = self.each::<Decimal128Type>(column, &expected, &|row| {
                     let is_old_zero =
                         || self.is_committed && !text(row).contains(|letter: char| letter.is_ascii_digit());
-                    decimal(text(row), precision, scale, may_cut).or_else(|| is_old_zero().then_some(0))
-                })
+                    let shortened = || {
+                        decimal(text(row), precision, scale, may_cut)
+                            .inspect(|_| cut.update(|cut| cut + u64::from(!self.is_committed)))
+                    };
+                    decimal(text(row), precision, scale, false)
+                        .or_else(shortened)
+                        .or_else(|| is_old_zero().then_some(0))
+                })?;
+                let detail = format!("column `{}` keeps {scale} digits after the point", self.name);
+                Doubts::here().part(self.name).raise(Doubt::CUT_DECIMAL, cut.get(), detail).map(|()| decimals)
             }
             (_, DataType::Date32) => self.each::<Date32Type>(column, "a date such as 2026-05-06", &|row| {
                 dated(row)?.parse().ok().map(Date32Type::from_naive_date)
@@ -138,7 +146,7 @@ impl Conversion<'_> {
                 };
                 self.each::<TimestampMicrosecondType>(
                     column,
-                    "a time with an offset, such as 2026-05-06T13:00:14Z. Add one, or make the column a local timestamp",
+                    &format!("a time with an offset, such as 2026-05-06T13:00:14Z. Add one, or {LOCAL_TIMESTAMP}"),
                     &parse,
                 )
             }

@@ -11,6 +11,7 @@ use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
 use millpond_columns::{Columns, ColumnsBuilder};
+use millpond_connector::remedy::{COLUMN_TYPE, COLUMN_TYPES};
 use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
@@ -70,7 +71,7 @@ impl Shape {
         let fields = schema.fields().iter().map(|field| in_table(field, field.name(), &mut unused));
         let fields: Fields = fields.collect::<Result<_>>()?;
         if let Some(name) = unused.keys().next() {
-            return Err(Error::configuration(format!("`column_type` names `{name}`, but there is no such column")));
+            return Err(Error::configuration(format!("{COLUMN_TYPE} names `{name}`, but there is no such column")));
         }
         let is_plain = |(_, field): (_, &FieldRef)| !field.data_type().is_nested() && !field.data_type().is_floating();
         if let Some(name) = key.iter().find(|name| !fields.find(name).is_some_and(is_plain)) {
@@ -215,7 +216,7 @@ fn declared(field: &Field, path: &str, to: ColumnType) -> Result<FieldRef> {
             DataType::Decimal128(precision, scale as i8)
         }
         (_, from) => {
-            let what = format!("`{path}` cannot be converted from {from} to {to:?}: see `ColumnType`");
+            let what = format!("`{path}` cannot be converted from {from} to {to:?}: see {COLUMN_TYPES}");
             return Err(Error::configuration(what));
         }
     };

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Fields, TimeUnit};
+use millpond_connector::remedy::COLUMN_TYPE;
 use millpond_connector::{Error, Result};
 use serde_json::{Value, json};
 
@@ -109,7 +110,7 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
     let found_name = found["type"].as_str().or(found.as_str()).unwrap_or_default().replace(' ', "");
     let differs = || {
         Error::configuration(format!(
-            "column `{name}` is {found_name} in the table, and {own_name} in the records: change the field or its `column_type`, or give it a new name"
+            "column `{name}` is {found_name} in the table, and {own_name} in the records: change the field or its {COLUMN_TYPE}, or give it a new name"
         ))
     };
     let data = match own {
@@ -222,7 +223,7 @@ pub(crate) fn partition_columns(
         let field = &fields[at];
         if transform.result(field.data_type()).is_none() {
             return Err(refused(&format!(
-                "the column is {}. Choose another one, or set its `column_type`",
+                "the column is {}. Choose another one, or set its {COLUMN_TYPE}",
                 field.data_type()
             )));
         }

@@ -156,7 +156,7 @@ where
 
     fn into_mirror(self) -> Result<(ObjectSink, EncodeRow<K, T>)> {
         if self.encoder.key.is_empty() {
-            return Err(Error::configuration("name the columns that have the key of a row with upsert()"));
+            return Err(Error::configuration("name the columns that have the key of a row with `upsert`"));
         }
         let (sink, encoder) = self.into_parts();
         let encode: EncodeRow<K, T> = Box::new(move |key, row, is_removed, out| {

@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 
-use super::note::{self, layout, mark};
+use super::note::{layout, mark};
+use millpond_connector::walk::names::{Texts, texts};
 
 /// The buffers of a larger row are freed.
 const KEPT_LIMIT_BYTES: usize = 64 << 10;
@@ -19,6 +20,7 @@ pub(super) struct Row {
     pub(super) is_named: bool,
     pub(super) count: u16,
     pub(super) layout: Vec<u8>,
+    pub(super) skipped: Vec<u8>,
     pub(super) marks: Vec<[u8; 3]>,
     /// Whether this is no row, and only collects the marks of a list's elements.
     pub(super) is_list: bool,
@@ -64,7 +66,11 @@ impl Row {
     }
 
     pub(super) fn text_mark(&self, type_name: &str) -> Option<u8> {
-        if self.is_json { Some(mark::JSON) } else { note::text_mark(type_name) }
+        match if self.is_json { Texts::Json } else { texts(type_name) } {
+            Texts::Literal => None,
+            Texts::Json => Some(mark::JSON),
+            Texts::Word => Some(mark::WORD),
+        }
     }
 
     pub(super) fn letters(&self) -> impl Iterator<Item = u8> {

@@ -266,7 +266,7 @@ impl<'a> Server<'a> {
             rows.iter().map(|row| Column { name: row.get(0), type_id: row.get(1), modifier: row.get(2) }).collect();
         // A misspelt name would let personal data through.
         if let Some(name) = table.skipped.iter().find(|name| columns.iter().all(|column| column.name != **name)) {
-            return Err(table.refusal(&format!("has no column {name}, which skip_columns() names")));
+            return Err(table.refusal(&format!("has no column {name}, which `skip_columns` names")));
         }
         table
             .layout(self.types_of(&columns)?, columns)

@@ -130,7 +130,7 @@ impl<'a> Group<'a> {
         if bytes > ROW_LIMIT_BYTES {
             return Err(Error::configuration(format!(
                 "a row of table {} has {bytes} bytes as text, and the limit is {ROW_LIMIT_BYTES}. \
-                 Leave its large columns out with skip_columns()",
+                 Leave its large columns out with `skip_columns`",
                 self.tables[at].label
             )));
         }

@@ -14,7 +14,7 @@ mod catalog;
 mod change;
 mod copy;
 mod group;
-mod interval;
+pub(crate) mod interval;
 mod login;
 mod pgoutput;
 mod position;
@@ -22,7 +22,7 @@ mod publication;
 mod record;
 mod slot;
 mod survey;
-mod text;
+pub(crate) mod text;
 mod wire;
 
 use std::fmt;

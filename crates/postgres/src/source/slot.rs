@@ -2,6 +2,7 @@
 //!
 //! The source acknowledges only stored positions. A slot that is ahead of the stored position therefore has another reader.
 
+use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_identifier;
@@ -46,7 +47,7 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
     let is_taken = position.lsn == Lsn(0) && server.is_slot_streaming()?;
     if slot.is_some() && (is_taken || position.slot != *name || position.system != system.id) {
         return Err(Error::configuration(format!(
-            "replication slot {name} exists, and this pipeline has not created it. Choose another name with slot(), or drop it if it \
+            "replication slot {name} exists, and this pipeline has not created it. Choose another name with `slot`, or drop it if it \
              is unused: SELECT pg_drop_replication_slot('{name}')"
         )));
     }
@@ -99,7 +100,7 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
 /// Fails unless the program accepts gaps.
 fn report_gap(server: &Server<'_>, handle: &Handle, gap: &str) -> Result<()> {
     if server.source.on_data_loss == Some(DataLoss::Stop) {
-        let what = format!("{gap}. To copy the table again, start with on_data_loss(DataLoss::Skip)");
+        let what = format!("{gap}. To copy the table again, start with {SKIP_LOSS}");
         return Err(Error::new(ErrorKind::Restore, what));
     }
     if server.source.on_data_loss.is_none() {
@@ -162,7 +163,7 @@ fn cause_of_gap(
         Some(slot) if slot.confirmed > position.lsn => {
             let what = format!(
                 "replication slot {name} is at {}, ahead of this pipeline at {}: another reader uses it, or the directory was restored \
-                 from a backup. To copy the table again, drop the slot or choose another with slot()",
+                 from a backup. To copy the table again, drop the slot or choose another with `slot`",
                 slot.confirmed, position.lsn
             );
             return Err(Error::new(ErrorKind::Restore, what));

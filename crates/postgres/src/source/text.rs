@@ -1,13 +1,16 @@
 //! Converts values from Postgres's text format. The Rust type decides how, so domains and types of extensions work too.
 
+use std::any::type_name;
 use std::borrow::Cow;
 
 use millpond_connector::Doubt;
+use millpond_connector::codec::{self, Body, Fields, Shape};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::json::Documents;
 use millpond_connector::rules::Rules;
+use millpond_connector::texts::check_rounding;
 use serde::de::value::{MapAccessDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_json::Value as Json;
 use tokio_postgres::types::{Kind, Type};
@@ -25,12 +28,40 @@ const DIMENSION_LIMIT: u32 = 6;
 pub(super) fn row<R: DeserializeOwned>(mut fields: Vec<Field<'_>>, before: &Json) -> Result<Option<R>> {
     // The conversion ends at an omitted value, and must have checked the others by then.
     fields.sort_by_key(|field| field.value == Value::Omitted);
+    // Only the type knows its aliases. It refuses a second column for a field.
+    let is_filled = |name: &str| {
+        let fields = &[&fields[..], &[Field { name, type_id: 0, value: Value::Null }]].concat();
+        let again = Documents::read(|documents| {
+            R::deserialize(MapAccessDeserializer::new(&mut Row {
+                fields,
+                before,
+                documents,
+                is_incomplete: false,
+                ignored: 0,
+            }))
+        });
+        again.is_err_and(|error| error.to_string().starts_with("duplicate field"))
+    };
     Documents::read(|documents| {
-        let mut row = Row { fields: &fields, before, documents, is_incomplete: false };
+        let mut row = Row { fields: &fields, before, documents, is_incomplete: false, ignored: 0 };
         match R::deserialize(MapAccessDeserializer::new(&mut row)) {
             Err(_) if row.is_incomplete => Ok(None),
-            outcome => outcome.map(Some),
+            outcome => outcome
+                .and_then(|made| check_fields(Shape::of::<R>(), &fields, row.ignored, &is_filled).map(|()| Some(made))),
         }
+    })
+}
+
+/// Raises a doubt for the fields that no column has filled. A column that was not ignored has filled one, perhaps under an alias.
+fn check_fields(shape: &Shape, columns: &[Field<'_>], ignored: usize, is_filled: &dyn Fn(&str) -> bool) -> Result<()> {
+    let codec::Type::Named(number) = shape.structure().root() else { return Ok(()) };
+    let Body::Struct(Fields::Named(fields)) = shape.structure().definition(*number) else { return Ok(()) };
+    let names = fields.iter().take_while(|_| columns.len() - ignored < fields.len()).map(|(name, _)| name);
+    let lacking = Vec::from_iter(names.filter(|name| columns.iter().all(|column| column.name != *name)));
+    let has_aliases = lacking.len() + columns.len() - ignored > fields.len();
+    lacking.into_iter().filter(|name| !has_aliases || !is_filled(name)).try_for_each(|name| {
+        let detail = format!("the table has no column for field {name}, which keeps its default");
+        Doubts::here().part(name).raise(Doubt::FIELD_WITHOUT_COLUMN, 1, detail).map_err(Error::custom)
     })
 }
 
@@ -54,6 +85,8 @@ struct Row<'a> {
     before: &'a Json,
     documents: &'a Documents<'a>,
     is_incomplete: bool,
+    /// The number of columns without a field.
+    ignored: usize,
 }
 
 impl<'de> MapAccess<'de> for Row<'de> {
@@ -65,6 +98,7 @@ impl<'de> MapAccess<'de> for Row<'de> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         let field = *self.fields.split_off_first().ok_or_else(|| Error::custom("the row has no more columns"))?;
+        self.ignored += usize::from(type_name::<S::Value>() == type_name::<IgnoredAny>());
         let value = match (field.value, self.before.get(field.name)) {
             (Value::Omitted, Some(before)) => seed.deserialize(before).map_err(Error::custom),
             (Value::Omitted, None) => {
@@ -148,6 +182,15 @@ impl<'a> Field<'a> {
     }
 }
 
+/// Divides an array or a multirange into its elements.
+#[doc(hidden)]
+pub fn elements_of(type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
+    let has_boxes = type_id == Type::BOX_ARRAY.oid() && Rules::of_batch() >= Rules::Second;
+    Field { name: "", type_id, value: Value::Text(text) }
+        .ranges()
+        .or_else(|| elements(text, if has_boxes { ';' } else { ',' }))
+}
+
 /// Divides an array such as `{1,NULL,"a b"}` into its elements. Inner arrays stay as they are.
 fn elements(array: &str, delimiter: char) -> Option<Vec<Option<String>>> {
     // Bounds other than the default come first: `[0:1]={1,2}`.
@@ -201,7 +244,10 @@ macro_rules! numbers {
             let invalid = |error| Error::custom(format_args!("it does not fit {}: {error}", stringify!($type)));
             let digits = self.0.digits()?;
             let number = digits.parse::<$type>().map_err(invalid)?;
-            $(if number.$overflows() && digits.contains(char::is_numeric) && Rules::of_batch() >= Rules::Second {
+            $(if self.0.is(&[Type::INT4, Type::INT8]) {
+                check_rounding(digits.parse().ok(), $type::MANTISSA_DIGITS).map_err(Error::custom)?;
+            }
+            if number.$overflows() && digits.contains(char::is_numeric) && Rules::of_batch() >= Rules::Second {
                 return Err(Error::custom(concat!("it is too large for ", stringify!($type), ". Read it into a String")));
             })?
             visitor.$visit(number)
@@ -273,9 +319,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         if self.0.is_json() || text.ends_with(']') {
             return json!(self.deserialize_seq(visitor));
         }
-        let has_boxes = self.0.type_id == Type::BOX_ARRAY.oid() && Rules::of_batch() >= Rules::Second;
-        let elements = self.0.ranges().or_else(|| elements(text, if has_boxes { ';' } else { ',' }));
-        let elements = elements.ok_or_else(|| Error::custom("it is not an array"))?;
+        let elements = elements_of(self.0.type_id, text).ok_or_else(|| Error::custom("it is not an array"))?;
         let is_nested = text.ends_with("}}");
         let type_id = match Type::from_oid(self.0.type_id).as_ref().map(Type::kind) {
             Some(Kind::Array(element)) if !is_nested => element.oid(),

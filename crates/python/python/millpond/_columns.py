@@ -34,6 +34,8 @@ class Columns:
         """The path of each column that the sink converts, with its type, precision and scale."""
         self.decimals: dict[tuple[str | None, ...], int | None] = {}
         """The decimals, with the scale of those whose type is not declared. None in a path stands for all values of a list or a dict."""
+        self.numbered: list[tuple[str | None, ...]] = []
+        """The enums whose columns are integers."""
         self._declared, self._outer = dict(declared), [row_type]
         if not (hints := row_type if isinstance(row_type, Mapping) else _public_hints(row_type)):
             raise TypeError(f"row_type must be a class with annotations, or a dict such as {{'id': int}}, but it is {row_type!r}")
@@ -61,6 +63,8 @@ class Columns:
                 self._outer.pop()
                 return "struct", fields
         kind = self._declared.pop(column, None) or self._leaf(cls, annotation, path)
+        if isinstance(cls, enum.EnumMeta) and kind in ("int32", "int64"):
+            self.numbered.append(path)
         if kind in _STORED:
             return kind, []
         if not (found := _CONVERTED.fullmatch(kind)):
@@ -85,12 +89,14 @@ class Columns:
         return next((_PLAIN[base] for base in getattr(cls, "__mro__", ()) if base in _PLAIN), "json")
 
     def with_decimals(self, row: Any) -> Any:
-        """Returns a row with a `Decimal` for each `int` in a column of decimals. Refuses one that would lose digits."""
+        """Returns a row with a `Decimal` for each `int` among decimals, and values for numbered enums. Refuses to lose digits."""
         names = [name for name, *_ in self.fields]
         is_named, is_list = isinstance(row, Mapping) or _codec.fields_of(type(row)), isinstance(row, tuple | list)
         changed = named = row if is_named else dict(zip(names, row if is_list else [row], strict=False))
         for path, scale in self.decimals.items():
             changed = _changed(changed, path, functools.partial(_decimal, path, scale))
+        for path in self.numbered:
+            changed = _changed(changed, path, lambda member: getattr(member, "value", member))
         if changed is named:
             return row
         return changed if is_named else (*changed.values(), *row[len(names) :]) if is_list else changed[names[0]]

@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _doubts, _libraries, _loss, _parse, _rows, _typed, _types
+from millpond import _codec, _doubts, _libraries, _loss, _millpond, _parse, _rows, _typed, _types
 from millpond.errors import _Document
 
 Cell = tuple[str, int, str | None]
@@ -35,18 +35,11 @@ _IDS: dict[type, dict[int, int]] = {
     _Document: {114: 199, 3802: 3807},
 }
 _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in ids.items() for one in pair}
-_IN_ARRAY = re.compile(r'[{}]|"(?:[^"\\]|\\.)*"|[^{},]+', re.DOTALL)
-_BOXES = 1020
-_IN_BOXES = re.compile(r"[{}]|[^{};]+")
 _BITS = range(1560, 1564)
-_BOUND = r'(?:"[^"]*"|[^][(),"])*'
-_RANGE = rf"[(\[]{_BOUND},{_BOUND}[])]"
-_MULTIRANGE = re.compile(rf"{{(?:{_RANGE},?)+}}")
 _AMBIGUOUS: dict[type, str] = {
     str: "a JSON string, which becomes a str. A PostgresSink needs json_values=True to write it as a string again",
     type(None): "JSON's null, which becomes None, as NULL does",
 }
-_INTERVAL = re.compile(r"P(?:(-?\d+)D)?T?(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?")
 
 
 def _padded(text: str) -> str:
@@ -55,10 +48,9 @@ def _padded(text: str) -> str:
 
 
 def _interval(text: str) -> timedelta:
-    if "M" in text.partition("T")[0] or not (parts := _INTERVAL.fullmatch(text)):
+    if (parts := _millpond.postgres_interval(text)) is None:
         raise ValueError("months and years have no fixed length")
-    days, hours, minutes, seconds = parts.groups("0")
-    return timedelta(days=int(days), hours=int(hours), minutes=int(minutes), seconds=float(seconds))
+    return timedelta(seconds=parts[0], microseconds=parts[1] // 1000)
 
 
 _OF_TEXT: dict[type, _parse.Parse] = {
@@ -71,18 +63,11 @@ _OF_TEXT: dict[type, _parse.Parse] = {
 }
 
 
-def _array(text: str, element: _parse.Parse, tokens: re.Pattern[str]) -> Any:
-    lists: list[list[Any]] = [[]]
-    # Bounds other than the default come first: `[0:1]={1,2}`.
-    for token in tokens.findall(text, text.index("{")):
-        if token == "{":
-            lists.append([])
-        elif token == "}":
-            lists[-2].append(lists.pop())
-        else:
-            plain = re.sub(r"(?s)\\(.)", r"\1", token[1:-1]) if token[0] == '"' else token
-            lists[-1].append(None if token == "NULL" else element(plain))
-    return lists[0][0]
+def _array(type_id: int, element: _parse.Parse, text: str) -> list[Any]:
+    if (parts := _millpond.postgres_elements(type_id, text)) is None:
+        raise ValueError("it is not an array")
+    parse = functools.partial(_array, type_id, element) if text.endswith("}}") else element
+    return [None if part is None else parse(part) for part in parts]
 
 
 class _Column:
@@ -113,8 +98,6 @@ class _Column:
             return text
         if type_id in _KINDS:
             cls, is_array = _KINDS[type_id]
-        elif self._is_list and _MULTIRANGE.fullmatch(text):
-            return re.findall(_RANGE, text)
         elif self._is_list and text.endswith("]"):
             cls, is_array = _Document, False
         else:
@@ -122,8 +105,7 @@ class _Column:
         if type_id in _BITS and self._wanted in (int, float, Decimal):
             text = re.sub("[01]+", lambda bits: str(int(bits[0], 2)), text)
         if is_array:
-            tokens = _IN_BOXES if type_id == _BOXES else _IN_ARRAY
-            return _array(text, functools.partial(self._scalar, column, str if self._wanted is str else cls), tokens)
+            return _array(type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
         return self._scalar(column, cls, text)
 
     def _scalar(self, column: str, cls: type, text: str) -> Any:
@@ -135,8 +117,8 @@ class _Column:
         if cls is int and self._wanted is timedelta and not self._library:
             _doubts.raise_("column_as_duration", f"column {column} counts as microseconds of a timedelta", column)
             return timedelta(microseconds=value)
-        if cls is int and self._wanted is timedelta and not self._library:
-            return timedelta(microseconds=value)
+        if cls is int and self._wanted is float and self._library:
+            _typed.as_float(value)
         if cls is Decimal and self._wanted is float and value.is_finite():
             _finite(text)
         if cls is _Document and self._wanted is Any and type(value) in _AMBIGUOUS:

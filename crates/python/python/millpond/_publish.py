@@ -1,10 +1,11 @@
 """Lets classes decide what sinks write for their objects. The native module uses these tables in place of `_codec.ENCODERS`."""
 
 import contextvars
+import enum
 import functools
 import sys
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Any, NamedTuple
 
@@ -85,6 +86,11 @@ class Class(NamedTuple):
     has_say: bool
     """Its output differs from its stored fields. Other records need no GIL."""
     needs_own_json: bool
+    values: Mapping[str, bytes] = {}
+    """The encoded values of the members of an `Enum`, where they are texts or integers, and differ from the names."""
+    is_int_enum: bool = False
+    aliases: str | None = None
+    """The names under which its fields are read, if they differ."""
 
 
 class _Writers:
@@ -105,10 +111,15 @@ class _Writers:
         cls = _codec.find_class(name)
         if cls is None and fields and "pydantic" in sys.modules:
             _codec.DECODERS[names]  # This raises an error: only the class knows which fields are public.
+        if cls is not None and issubclass(cls, enum.Enum) and _codec.registered_decoder(cls) is None:
+            plain = [one for one in cls if type(one.value) in (str, int) and one.value != one.name]
+            return Class(False, False, {one.name: _millpond.encode(one.value) for one in plain}, issubclass(cls, int))
         if cls is None or _codec.fields_of(cls) is None:
             return Class(False, False)
         has_own_json = bool(_libraries.library_of(cls)) and _codec.registered_decoder(cls) is None
-        return Class(self._special(cls) is not None, self._is_json and has_own_json and _reads_other_forms(cls))
+        renamed = {name: field.alias for name, field in _codec.pydantic_fields(cls).items()} | _libraries._renamed(cls)
+        aliases = "\0".join(renamed.get(name) or name for name in fields) if any(renamed.values()) else None
+        return Class(self._special(cls) is not None, self._is_json and has_own_json and _reads_other_forms(cls), aliases=aliases)
 
     def _find(self, cls: type) -> _codec.Encoder | None:
         if (fields := _codec.fields_of(cls)) is None:

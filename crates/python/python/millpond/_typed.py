@@ -5,28 +5,60 @@ Unlike JSON, their values can already be a `Decimal`, a `datetime` or `bytes`, a
 
 import functools
 import importlib
+import re
 import threading
 import typing
-from datetime import date, datetime, time
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _libraries, _parse, _types
+from millpond import _doubts, _libraries, _parse, _types
 from millpond._parse import Parse
-from millpond.errors import _Document, _Malformed
+from millpond.errors import _Document, _Malformed, _Twofold
 from millpond.records import KafkaInput
 
 # The key under which the native module adds the name of a record.
 _NAME = "\0"
+_LONG = re.compile(r"\d{16}")
 _FOR_TOMBSTONES = "It is a tombstone, which needs an optional type, or records() on the source"
 _FOR_KEYS = "This is its key, whose type you pass to records() or debezium() on the source"
+
+
+def as_float(number: float) -> float:
+    if float(number) != number and type(number) is int:
+        _doubts.raise_("rounded_integer", "a field is a float, which rounds an integer")
+    return float(number)
+
+
+def _unrounded(value: Any, wanted: list[Any]) -> Any:
+    if type(value) is int and float in wanted and int not in wanted:
+        as_float(value)
+    return value
+
+
 # By an annotation and the type of a value.
 _CONVERSIONS: dict[Any, dict[type, Parse]] = {
     str: {Decimal: str, UUID: str, datetime: datetime.isoformat, date: date.isoformat, time: time.isoformat, bytes: bytes.decode},
-    float: {Decimal: float},
+    float: {Decimal: float, int: as_float},
     int: {Decimal: lambda number: int(number) if number == int(number) else number},
 }
+
+
+def _chosen(plain: Any, meant: Any, annotations: list[Any], parses: bool) -> Any:
+    """Takes what a part stands for where a duration is wanted. With `parses`, also where a collection or a record is."""
+    wanted = list(_libraries._alternatives(annotations))
+
+    def part(place: Any) -> Any:
+        return _chosen(plain[place], meant[place], [found for one in wanted for found in _libraries._parts(one, place)], parses)
+
+    if type(plain) is type(meant) is dict and plain.keys() == meant.keys():
+        return {name: part(name) for name in plain}
+    if type(plain) is type(meant) is list:
+        return list(map(part, range(len(plain))))
+    if type(meant) is timedelta:
+        return meant if timedelta in wanted and type(plain) not in wanted else plain
+    return meant if parses and wanted and not any(one in (type(plain), Any, object) for one in wanted) else plain
 
 
 class Values(_parse.Parser):
@@ -38,10 +70,15 @@ class Values(_parse.Parser):
         self.format = "text" if list(plain) == [str] else "bytes" if list(plain) == [bytes] else "json"
 
     def parse(self, value: Any) -> Any:
+        if type(value) is _Twofold:
+            return _parse.either(*(functools.partial(self._of_forms, parses) for parses in (False, True)), error_of=1)(value)
         if self.needs_names:
             self._current.names = {}
             self._take_names(value)
         return super().parse(value) if type(value) is _Document else self._of_value(value)
+
+    def _of_forms(self, parses: bool, value: _Twofold) -> Any:
+        return self.parse(_chosen(*value, [self._annotation], parses))
 
     def _take_names(self, value: Any) -> None:
         if type(value) is dict:
@@ -89,10 +126,11 @@ class Values(_parse.Parser):
 
         def parse(value: Any) -> Any:
             try:
-                _libraries.dumps(value)
+                is_long = _LONG.search(_libraries.dumps(value))
             except TypeError:
+                _libraries.with_changes(value, [annotation], _unrounded)
                 return convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
-            return of_json(value)
+            return of_json(_libraries.with_changes(value, [annotation], _unrounded) if is_long else value)
 
         return parse
 
@@ -117,7 +155,12 @@ class Parser:
 
     def arguments(self) -> dict[str, Any]:
         keys, values = self._keys, self._values
-        return {"key_format": keys and keys.format, "value_format": values.format, "with_names": values.needs_names}
+        return {
+            "has_named_key": keys is not None and _types.is_record(keys._annotation),
+            "key_format": keys and keys.format,
+            "value_format": values.format,
+            "with_names": values.needs_names,
+        }
 
     def parse(self, record: Any) -> Any:
         if type(record) is _Malformed:

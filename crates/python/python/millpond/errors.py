@@ -13,7 +13,6 @@ from types import TracebackType
 from typing import Any, NamedTuple
 
 from millpond._excluded import public_json, redacted
-from millpond._spelling import translated
 
 
 class Error(Exception):
@@ -103,12 +102,23 @@ class _Document(NamedTuple):
     text: str
 
 
+class _Twofold(NamedTuple):
+    """A value in its plain forms, and with the durations, documents and records that these stand for."""
+
+    plain: Any
+    meant: Any
+
+
+def _plain(value: Any) -> Any:
+    return value.plain if type(value) is _Twofold else tuple(map(_plain, value)) if type(value) is tuple else value
+
+
 class _RecordFailed(Exception):
     """Tells which record has caused the exception that is its `__cause__`."""
 
     def __init__(self, record: object, origin: str | None = None) -> None:
         self.origin = origin
-        self.record = record.value if isinstance(record, _Malformed) else record
+        self.record = record.value if isinstance(record, _Malformed) else _plain(record)
         if isinstance(record, _Document):
             self.record = record.text
             with contextlib.suppress(ValueError):  # Python limits the digits of an integer.
@@ -116,6 +126,7 @@ class _RecordFailed(Exception):
         self.can_be_split = True
 
 
+_QUOTED = r""""(?:[^"\\\n]|\\.)*"|(?<!\w)'(?:[^'\\\n]|\\.)*'(?!\w)"""
 _PACKAGE = os.path.dirname(__file__) + os.sep
 _KINDS: dict[str, type[Error]] = {
     "Configuration": ConfigurationError,
@@ -181,12 +192,19 @@ def _failed(record: object, error: Exception, origin: str | None) -> Failed:
     return Failed(record, placed, "\n".join(["Traceback (most recent call last):", *places, headline]))
 
 
+def _without_steps(message: str) -> str:
+    """Removes the steps that the package adds to the name of a stream, and the engine's type before a declared one. Texts stay."""
+    message = re.sub(rf"({_QUOTED})|\.try_map(?:_chunks|_partitions|_batch)?(?![\w/-])", r"\1", message)
+    message = re.sub(rf"({_QUOTED})|\.for_each_rdd(?![\w/-])", lambda found: found[1] or ".for_each_batch", message)
+    return re.sub(r"\b(stores|wants) [^`]*? declared as ", r"\1 ", message)
+
+
 def _spelled(message: str) -> tuple[str, BaseException | None]:
-    """Translates a message of the engine around the text of an exception, which is the user's. Also returns that exception."""
+    """Shortens a message of the engine around the text of an exception, which is the user's. Also returns that exception."""
     for text, cause in reversed(list(_explained)):
         if text in message:
-            return text.join(map(translated, message.split(text))), cause
-    return translated(message), None
+            return text.join(map(_without_steps, message.split(text))), cause
+    return _without_steps(message), None
 
 
 def _of_engine(kind: str, message: str) -> Error:

@@ -32,7 +32,7 @@ def _url(path: Path) -> str:
 
 def _of_columns(row_type: RowType, column_types: Mapping[str, str] | None) -> dict[str, Any]:
     columns = Columns(row_type, column_types or {})
-    check = columns.with_decimals if columns.decimals else None
+    check = columns.with_decimals if columns.decimals or columns.numbered else None
     return {"format": "columns", "fields": columns.fields, "column_types": columns.converted, "check": check}
 
 
@@ -122,6 +122,7 @@ class IcebergSink(Sink):
         row_type: RowType,
         *,
         warehouse: str | None = None,
+        root_certificate: Path | None = None,
         headers: Mapping[str, str] | None = None,
         oauth: tuple[str, str, str, str] | None = None,
         **options: Unpack[TableOptions],
@@ -131,6 +132,7 @@ class IcebergSink(Sink):
             "catalog": catalog,
             "table": table,
             "warehouse": warehouse,
+            "root_certificate": root_certificate and os.fspath(root_certificate),
             "headers": as_texts(headers),
             "oauth": oauth,
         }

@@ -8,12 +8,13 @@ A record above 3 MiB stops the application, and so do records that the server ha
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal
 
 from millpond._types import Duration, epoch_ms, milliseconds
-from millpond.connectors import Intake, Settings, Source, as_list, as_texts, of_intake, one_of, positive
+from millpond.connectors import Intake, Path, Settings, Source, as_list, as_texts, of_intake, one_of, positive
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -31,6 +32,7 @@ class HttpSource(Source):
         *,
         headers: Mapping[str, str] | None = None,
         idle_limit: Duration | None = None,
+        root_certificate: Path | None = None,
         on_large_record: Literal["stop", "skip"] = "stop",
         **intake: Unpack[Intake],
     ) -> None:
@@ -39,6 +41,7 @@ class HttpSource(Source):
             "url": url,
             "headers": as_texts(headers),
             "idle_limit": milliseconds(idle_limit, "idle_limit"),
+            "root_certificate": root_certificate and os.fspath(root_certificate),
             "on_large_record": one_of("on_large_record", on_large_record, "stop", "skip"),
         }
 

@@ -4,12 +4,13 @@ use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use millpond_connector::Backoff;
 use millpond_connector::clock::{Clock, SystemClock};
+use millpond_connector::http::{self, Roots};
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{BatchTime, Result};
 use percent_encoding::percent_decode_str;
 use ureq::http::{HeaderValue, Response, Uri};
-use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Body};
 
 use super::HttpSource;
@@ -19,6 +20,7 @@ use crate::policy::{self, Access, GROUP_BYTES, Handle, RECORD_LIMIT_BYTES, retry
 
 /// Maximum time until the server begins to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const REDIRECTS: u32 = 10;
 /// Pause before the second attempt to connect. Each further failure doubles it.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
@@ -54,22 +56,22 @@ impl Client {
     }
 
     fn next_pause(&mut self) -> Duration {
-        let own = (FIRST_PAUSE * (1 << self.failures)).min(LONGEST_PAUSE);
-        self.failures = (self.failures + 1).min(16);
+        let own = Backoff(FIRST_PAUSE, LONGEST_PAUSE).next(&mut self.failures);
         self.asked.take().unwrap_or(own.max(self.retry.unwrap_or_default())).clamp(FIRST_PAUSE, PAUSE_LIMIT)
     }
 
     fn receive(&mut self, options: &HttpSource, handle: &Handle) -> Result<()> {
         let last = Position::decode(handle.last_position())?;
-        let response = log_in(options, &last).map_err(|error| {
-            let what = format!("cannot connect: {error}").replace(&options.url, "the URL");
-            match error {
-                ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
-                    self.access.refused(format_args!("{what}. Check the URL and the headers"), Instant::now())
+        let response =
+            log_in(options, &Roots::of_file(options.root_certificate.as_deref())?, &last).map_err(|error| {
+                let what = format!("cannot connect: {error}").replace(&options.url, "the URL");
+                match error {
+                    ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
+                        self.access.refused(format_args!("{what}. Check the URL and the headers"), Instant::now())
+                    }
+                    _ => retry(what),
                 }
-                _ => retry(what),
-            }
-        })?;
+            })?;
         let what = format!("the server answers with status {}", response.status());
         match response.status().as_u16() {
             200 => self.read(options, response, last, handle),
@@ -206,15 +208,15 @@ impl Group<'_> {
 }
 
 /// Sends the URL's login percent-decoded, or else literally, as earlier releases did.
-fn log_in(options: &HttpSource, last: &Position) -> Result<Response<Body>, ureq::Error> {
+fn log_in(options: &HttpSource, roots: &Roots, last: &Position) -> Result<Response<Body>, ureq::Error> {
     let has_header = options.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
     if let Some(login) = decoded_login(&options.url).filter(|_| !has_header) {
-        let response = request(&options.clone().header("authorization", login), last)?;
+        let response = request(&options.clone().header("authorization", login), roots, last)?;
         if !matches!(response.status().as_u16(), 401 | 403) || response.headers().contains_key("retry-after") {
             return Ok(response);
         }
     }
-    request(options, last)
+    request(options, roots, last)
 }
 
 /// Returns the header for a login with escapes, which `ureq` does not decode.
@@ -225,16 +227,13 @@ fn decoded_login(url: &str) -> Option<String> {
     Some(format!("Basic {}", BASE64_STANDARD.encode(decoded)))
 }
 
-fn request(options: &HttpSource, last: &Position) -> Result<Response<Body>, ureq::Error> {
-    // The default roots are not compiled in, and using them panics.
-    let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(RootCerts::PlatformVerifier).build();
-    let config = Agent::config_builder()
-        .http_status_as_error(false)
+fn request(options: &HttpSource, roots: &Roots, last: &Position) -> Result<Response<Body>, ureq::Error> {
+    let config = http::client(roots)
+        .max_redirects(REDIRECTS)
         .accept("text/event-stream, */*")
         .timeout_connect(Some(ANSWER_LIMIT))
         .timeout_recv_response(Some(ANSWER_LIMIT))
-        .timeout_per_read(Some(options.idle_limit))
-        .tls_config(tls);
+        .timeout_per_read(Some(options.idle_limit));
     let mut request = Agent::from(config.build()).get(&options.url).header("cache-control", "no-cache");
     // An id of the program only says where to begin.
     let own = options

@@ -4,6 +4,7 @@ mod connection;
 mod events;
 mod position;
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub struct HttpSource {
     url: String,
     headers: Vec<(String, String)>,
     idle_limit: Duration,
+    root_certificate: Option<PathBuf>,
     on_large: Option<DataLoss>,
 }
 
@@ -40,7 +42,13 @@ crate::decoders!(HttpSource, HttpReceiver);
 impl HttpSource {
     /// Creates a source of the events at `url`. Does not connect.
     pub fn get(url: impl Into<String>) -> Self {
-        HttpSource { url: url.into(), headers: Vec::new(), idle_limit: Duration::from_secs(90), on_large: None }
+        HttpSource {
+            url: url.into(),
+            headers: Vec::new(),
+            idle_limit: Duration::from_secs(90),
+            on_large: None,
+            root_certificate: None,
+        }
     }
 
     /// Adds a header to the request, such as `authorization`.
@@ -51,11 +59,18 @@ impl HttpSource {
     ///
     /// let posts = HttpSource::get("https://api.example/stream")
     ///     .header("authorization", "Bearer secret")
+    ///     .root_certificate("/etc/shop/ca.pem")
     ///     .idle_limit(Duration::from_secs(30))
     ///     .json::<Vec<u64>>();
     /// ```
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Trusts the certificates in this PEM file, in place of those of the system.
+    pub fn root_certificate(mut self, path: impl Into<PathBuf>) -> Self {
+        self.root_certificate = Some(path.into());
         self
     }
 

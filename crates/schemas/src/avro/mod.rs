@@ -19,6 +19,7 @@ const DEFAULT: &str = "millpond.default";
 pub(crate) struct Avro {
     root: Type,
     named: HashMap<Name, Type>,
+    has_meanings: bool,
 }
 
 impl Avro {
@@ -32,9 +33,11 @@ impl Avro {
         prepare(&mut all);
         let all = Type::parse(&all)?;
         let resolved = ResolvedSchema::new(&all)?;
-        let named = resolved.get_names().iter().map(|(name, one)| (name.clone(), (*one).clone())).collect();
+        let named: HashMap<_, _> =
+            resolved.get_names().iter().map(|(name, one)| (name.clone(), (*one).clone())).collect();
         let Type::Record(record) = &all else { unreachable!("it was made as a record") };
-        Ok(Avro { root: record.fields[record.fields.len() - 1].schema.clone(), named })
+        let has_meanings = named.values().any(|of| matches!(of, Type::Record(record) if record.fields.iter().any(|field| field.custom_attributes.contains_key(MEANING))));
+        Ok(Avro { has_meanings, root: record.fields[record.fields.len() - 1].schema.clone(), named })
     }
 
     #[inline]
@@ -65,12 +68,21 @@ fn prepare(schema: &mut Json) {
     for field in
         object.get_mut("fields").and_then(Json::as_array_mut).into_iter().flatten().filter_map(Json::as_object_mut)
     {
+        field.extend(field.get("type").and_then(meaning_of).map(|name| (MEANING.to_owned(), name)));
         let default = field.remove("default");
         field.extend(default.map(|default| (DEFAULT.to_owned(), default)));
     }
     for part in ["type", "fields", "items", "values"] {
         object.get_mut(part).into_iter().for_each(prepare);
     }
+}
+
+/// The attribute in which a field keeps the name of a type of Debezium. The parser drops those of plain types.
+const MEANING: &str = "millpond.meaning";
+
+fn meaning_of(of: &Json) -> Option<Json> {
+    let own = of.get("connect.name").filter(|name| crate::debezium::MEANINGS.iter().any(|known| *name == known));
+    own.cloned().or_else(|| of.as_array().into_iter().flatten().chain(of.get("items")).find_map(meaning_of))
 }
 
 fn time_of(of: &Type) -> Option<(TimeKind, i64)> {

@@ -3,7 +3,8 @@
 use apache_avro::schema::{Schema as Type, UuidSchema};
 use uuid::Uuid;
 
-use super::{Avro, DURATION, size_of, time_of};
+use super::{Avro, DURATION, MEANING, size_of, time_of};
+use crate::debezium::with_meaning;
 use crate::value::{Mismatch, Outcome, Time, Value, decimal, deeper};
 use crate::zigzag;
 
@@ -96,6 +97,12 @@ impl<'a> Reader<'a> {
                     let value = self.value(&field.schema, depth).map_err(|error| error.within(&field.name))?;
                     fields.push((field.name.as_str().into(), value));
                 }
+                for ((_, value), field) in fields.iter_mut().zip(&record.fields).take_while(|_| self.avro.has_meanings)
+                {
+                    if let Some(name) = field.custom_attributes.get(MEANING).and_then(|name| name.as_str()) {
+                        *value = with_meaning(name, std::mem::replace(value, Value::Null));
+                    }
+                }
                 Value::Record(record.name.name(), fields)
             }
             Type::Array(array) => Value::List(self.blocks(|reader| reader.value(&array.items, depth))?),
@@ -123,8 +130,13 @@ impl<'a> Reader<'a> {
             Type::Uuid(_) => Value::Uuid(Uuid::from_slice(self.bytes(size_of(of))?).map_err(Mismatch::new)?),
             Type::Duration(_) => {
                 let parts =
-                    DURATION.map(|name| Ok((name.into(), Value::Int(u32::from_le_bytes(self.array()?).into()))));
-                Value::Record("Duration", parts.into_iter().collect::<Outcome<_>>()?)
+                    [self.array()?, self.array()?, self.array()?].map(|part| i128::from(u32::from_le_bytes(part)));
+                let plain = Value::Record(
+                    "Duration",
+                    DURATION.map(Into::into).into_iter().zip(parts.map(Value::Int)).collect(),
+                );
+                let [0, days, ms] = parts else { return Ok(plain) };
+                plain.lasting(days * i128::from(Time::DAY) + ms * i128::from(Time::MILLISECOND))
             }
             _ => {
                 let (kind, unit_ns) = time_of(of).ok_or_else(|| Mismatch::new(format!("the type {of} is unknown")))?;

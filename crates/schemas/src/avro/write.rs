@@ -88,7 +88,21 @@ impl Writer<'_> {
     fn value(&mut self, of: &Type, value: &Value<'_>, depth: usize) -> Outcome<()> {
         let of = self.avro.resolved(of);
         match (of, value) {
+            (_, Value::Twofold(_)) if self.evolves => self.value(of, value.plain(), depth),
+            (_, Value::Twofold(forms)) if value.duration_ns().is_none() => {
+                let start = self.out.len();
+                self.value(of, &forms[0], depth).or_else(|error| {
+                    self.out.truncate(start);
+                    self.value(of, &forms[1], depth).or(Err(error))
+                })
+            }
             (Type::Union(union), _) => self.union(union.variants(), value, depth),
+            (Type::Float | Type::Double, Value::Twofold(forms)) => {
+                value.check_float().and_then(|()| self.value(of, &forms[0], depth))
+            }
+            (_, Value::Twofold(forms)) => {
+                self.value(of, &forms[usize::from(time_of(of).is_some() || matches!(of, Type::Duration(_)))], depth)
+            }
             (_, Value::Variant(name, inner)) if is_named(of, name) => self.value(of, inner, depth),
             (Type::Record(record), Value::Map(_) | Value::Record(..)) => self.record(record, value, deeper(depth)?),
             (Type::Array(array), Value::List(parts)) => {
@@ -142,6 +156,12 @@ impl Writer<'_> {
             }
             (Type::Uuid(UuidSchema::String), _) => id().and_then(|id| self.bytes(id.to_string().as_bytes(), None)),
             (Type::Uuid(_), _) => id().and_then(|id| self.bytes(id.as_bytes(), size_of(of))),
+            (Type::Duration(_), Value::Duration(ns @ 0..)) => {
+                let parts = [0, ns / i128::from(Time::DAY), ns % i128::from(Time::DAY) / i128::from(Time::MILLISECOND)];
+                parts
+                    .into_iter()
+                    .try_for_each(|part| u32::try_from(part).ok().map(|part| self.out.extend(part.to_le_bytes())))
+            }
             (Type::Duration(_), _) => DURATION
                 .iter()
                 .try_for_each(|name| value.field(name)?.int::<u32>().map(|part| self.out.extend(part.to_le_bytes()))),
@@ -173,7 +193,7 @@ impl Writer<'_> {
 
     /// Takes the branch with the name of the value, else one of its own type, else the first one that it fits.
     fn union(&mut self, branches: &[Type], value: &Value<'_>, depth: usize) -> Outcome<()> {
-        let rank = |branch: &Type| match (branch, value) {
+        let rank = |branch: &Type| match (branch, value.plain()) {
             (_, Value::Record(name, _) | Value::Variant(name, _)) if is_named(branch, name) => 0,
             (Type::Null, Value::Null)
             | (Type::Int | Type::Long, Value::Int(_))

@@ -11,6 +11,9 @@ use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 use crate::value::{Mismatch, Outcome};
 use crate::{Schema, zigzag};
 
+const DURATION: &str = "google.protobuf.Duration";
+/// The messages that stand for an object, a list and any value of JSON.
+const JSON: [&str; 3] = ["google.protobuf.Struct", "google.protobuf.ListValue", "google.protobuf.Value"];
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
 const DATE: &str = "google.type.Date";
 const TIME_OF_DAY: &str = "google.type.TimeOfDay";

@@ -1,8 +1,9 @@
 //! Reads a message.
 
+use millpond_connector::Doubt;
 use prost_reflect::{DynamicMessage, Kind, ReflectMessage, Value as Field};
 
-use super::{DATE, DECIMAL, Protobuf, TIME_OF_DAY, TIMESTAMP, is_wrapper};
+use super::{DATE, DECIMAL, DURATION, JSON, Protobuf, TIME_OF_DAY, TIMESTAMP, is_wrapper};
 use crate::value::{Fields, Mismatch, Outcome, Time, TimeKind, Value, decimal};
 
 impl Protobuf {
@@ -27,6 +28,15 @@ impl Protobuf {
             };
             fields.push((field.name().to_owned().into(), value));
         }
+        if JSON.contains(&descriptor.full_name()) {
+            if Doubt::WRAPPED_JSON.is_prevented() {
+                let set = fields.into_iter().find(|(name, value)| name != "null_value" && *value != Value::Null);
+                return Ok(set.map_or(Value::Null, |(_, value)| value));
+            }
+            Doubt::WRAPPED_JSON
+                .raise(format_args!("a {} is read as its message", descriptor.name()))
+                .map_err(Mismatch::new)?;
+        }
         if is_wrapper(&descriptor) {
             return Ok(fields.swap_remove(0).1);
         }
@@ -35,6 +45,7 @@ impl Protobuf {
         let time =
             |kind, seconds| Time { kind, count: seconds * i128::from(Time::SECOND) + number("nanos"), unit_ns: 1 };
         Ok(match descriptor.full_name() {
+            DURATION => record.clone().lasting(time(TimeKind::Instant, number("seconds")).count),
             TIMESTAMP => Value::Time(time(TimeKind::Instant, number("seconds"))),
             TIME_OF_DAY => {
                 Value::Time(time(TimeKind::OfDay, (number("hours") * 60 + number("minutes")) * 60 + number("seconds")))

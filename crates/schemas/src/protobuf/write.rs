@@ -1,11 +1,13 @@
 //! Writes a message.
 
+use std::borrow::Cow;
+
 use chrono::{Datelike, Timelike};
-use millpond_connector::BoxError;
+use millpond_connector::{BoxError, Doubt};
 use prost_reflect::prost::Message as _;
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Field};
 
-use super::{DATE, DECIMAL, Protobuf, TIME_OF_DAY, TIMESTAMP, is_wrapper};
+use super::{DATE, DECIMAL, DURATION, JSON, Protobuf, TIME_OF_DAY, TIMESTAMP, is_wrapper};
 use crate::value::{Fields, Mismatch, Outcome, Time, TimeKind, Value, decimal};
 
 impl crate::schema::Writer for Protobuf {
@@ -20,16 +22,41 @@ impl crate::schema::Writer for Protobuf {
 }
 
 fn message(of: &MessageDescriptor, value: &Value<'_>) -> Outcome<DynamicMessage> {
-    let fields = match value.fields() {
-        Some(fields) => fields,
-        None => &fields_of(of, value)?,
+    match (value, value.fields()) {
+        (Value::Twofold(forms), _) => message(of, &forms[0]).or_else(|error| message(of, &forms[1]).or(Err(error))),
+        (_, fields) if JSON.contains(&of.full_name()) => {
+            let wrapped =
+                fields.filter(|_| !Doubt::WRAPPED_JSON.is_prevented()).and_then(|fields| filled(of, fields).ok());
+            wrapped.map_or_else(|| filled(of, &vec![json_field(of, value)]), Ok)
+        }
+        (_, Some(fields)) => filled(of, fields),
+        (_, None) => filled(of, &fields_of(of, value)?),
+    }
+}
+
+/// Returns the field in which one of the messages for JSON has a plain value.
+fn json_field<'a>(of: &MessageDescriptor, value: &Value<'a>) -> (Cow<'a, str>, Value<'a>) {
+    let name = match (of.name(), value) {
+        ("Struct", Value::Record(_, fields)) => return ("fields".into(), Value::Map(fields.clone())),
+        ("Struct", _) => "fields",
+        ("ListValue", _) => "values",
+        (_, Value::Null) => return ("null_value".into(), Value::Int(0)),
+        (_, Value::Bool(_)) => "bool_value",
+        (_, Value::Int(_) | Value::Float(_)) => "number_value",
+        (_, Value::List(_)) => "list_value",
+        (_, Value::Map(_) | Value::Record(..)) => "struct_value",
+        _ => "string_value",
     };
+    (name.into(), value.clone())
+}
+
+fn filled(of: &MessageDescriptor, fields: &Fields<'_>) -> Outcome<DynamicMessage> {
     let mut message = DynamicMessage::new(of.clone());
     for (name, part) in fields {
         let mut set = || {
             let field =
                 of.get_field_by_name(name).ok_or_else(|| Mismatch::new(format!("{} has no such field", of.name())))?;
-            if *part == Value::Null {
+            if *part == Value::Null && of.full_name() != "google.protobuf.Struct.FieldsEntry" {
                 // Readers would take it for a zero.
                 return field
                     .supports_presence()
@@ -63,6 +90,12 @@ fn fields_of<'a>(of: &MessageDescriptor, value: &Value<'a>) -> Outcome<Fields<'a
             .map(|time| [time.hour(), time.minute(), time.second(), time.nanosecond()])?
             .map(i64::from)
             .into(),
+        DURATION => {
+            let parts = |ns: i128| {
+                Some(vec![i64::try_from(ns / i128::from(Time::SECOND)).ok()?, (ns % i128::from(Time::SECOND)) as i64])
+            };
+            value.duration_ns().and_then(parts).ok_or_else(|| value.is_no(DURATION))?
+        }
         DECIMAL => {
             let (bytes, scale) = decimal::write(value, None)?;
             return Ok(vec![("value".into(), Value::Bytes(bytes.into())), ("scale".into(), Value::Int(scale.into()))]);
@@ -80,7 +113,7 @@ fn fields_of<'a>(of: &MessageDescriptor, value: &Value<'a>) -> Outcome<Fields<'a
 fn field_of(field: &FieldDescriptor, value: &Value<'_>) -> Outcome<Field> {
     let kind = field.kind();
     let keys = || kind.as_message()?.get_field_by_name("key").map(|key| key.kind());
-    let parts: Outcome<_> = match value {
+    let parts: Outcome<_> = match value.plain() {
         _ if !field.is_list() => return single(&kind, value),
         Value::List(parts) => parts.iter().map(|part| single(&kind, part)).collect(),
         Value::Map(entries) if keys().is_some() => {
@@ -97,6 +130,14 @@ fn field_of(field: &FieldDescriptor, value: &Value<'_>) -> Outcome<Field> {
 }
 
 fn single(kind: &Kind, value: &Value<'_>) -> Outcome<Field> {
+    if let Value::Twofold(forms) = value {
+        if matches!(kind, Kind::Float | Kind::Double) {
+            value.check_float()?;
+        }
+        // The number of a member need not be that of the symbol with its name.
+        let first = usize::from(kind.as_enum().is_some() && matches!(forms[0], Value::Int(_)));
+        return single(kind, &forms[first]).or_else(|error| single(kind, &forms[1 - first]).or(Err(error)));
+    }
     let field = match kind {
         Kind::Message(of) => Some(Field::Message(message(of, value)?)),
         Kind::Bool => matches!(value, Value::Bool(_)).then(|| Field::Bool(*value == Value::Bool(true))),

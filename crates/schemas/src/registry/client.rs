@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use millpond_connector::http::{self, Roots};
 use millpond_connector::{Error, ErrorKind, Result};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
 use ureq::Agent;
 use ureq::http::{Method, Request};
-use ureq::tls::{PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
 
 use super::SchemaRegistry;
 use crate::schema::{AVRO, Schema};
@@ -110,9 +110,9 @@ impl SchemaRegistry {
         let request = request
             .body(())
             .map_err(|error| Error::configuration("the URL or a header is invalid").with_source(error))?;
-        let tls = TlsConfig::builder().provider(TlsProvider::NativeTls).root_certs(self.roots()?).build();
-        let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(LIMIT)).max_redirects(0);
-        let agent = Agent::from(config.tls_config(tls).build());
+        let agent = Agent::from(
+            http::client(&Roots::of_file(self.root_certificate.as_deref())?).timeout_global(Some(LIMIT)).build(),
+        );
         let answer = match body {
             Some(body) => agent.run(request.map(|()| body.to_string())),
             None => agent.run(request),
@@ -124,14 +124,6 @@ impl SchemaRegistry {
                 false => Error::new(ErrorKind::Retry, "it is away").with_source(error),
             })?;
         Ok((status, serde_json::from_slice(&bytes).unwrap_or_default()))
-    }
-
-    fn roots(&self) -> Result<RootCerts> {
-        let Some(path) = &self.root_certificate else { return Ok(RootCerts::PlatformVerifier) };
-        let pem = std::fs::read(path)
-            .map_err(|error| Error::configuration(format!("cannot read {}", path.display())).with_source(error))?;
-        let certificate = |item| if let Ok(PemItem::Certificate(one)) = item { Some(one.to_owned()) } else { None };
-        Ok(RootCerts::new_with_certs(&Vec::from_iter(parse_pem(&pem).filter_map(certificate))))
     }
 }
 

@@ -12,9 +12,16 @@ const TRACE_LIMIT: usize = 4096;
 
 /// Returns the text of `T`: its name if it cannot be traced.
 pub(super) fn describe<T: DeserializeOwned>() -> String {
-    match millpond_connector::guard::caught(|| trace(|tracer, samples| Some(tracer.trace_type::<T>(samples).ok()?.0))) {
+    describe_any(std::any::type_name::<T>(), |tracer, samples| match tracer.trace_type::<T>(samples) {
+        Ok((format, _)) => Some(format),
+        Err(_) => None,
+    })
+}
+
+fn describe_any(name: &str, once: fn(&mut Tracer, &Samples) -> Option<Format>) -> String {
+    match millpond_connector::guard::caught(|| trace(once)) {
         Ok(Some((root, registry))) => Shape::shortened(describe_format(&root, &registry)),
-        _ => format!("{}{}", std::any::type_name::<T>(), Shape::NAME_ONLY),
+        _ => Shape::name_only(name),
     }
 }
 

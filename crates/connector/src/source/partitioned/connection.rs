@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::PartitionedLog;
 use super::run::Buffer;
 use super::survey::Survey;
+use crate::Backoff;
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::{self, Place, UserCode};
 use crate::source::{OwnedRecord, RecordDetails};
@@ -22,21 +23,7 @@ const FETCH_BYTES: u64 = 4 << 20;
 /// Assumed size of a record before the first fetch.
 const FIRST_RECORD_BYTES: u64 = 64 << 10;
 /// Wait after an error. It doubles with each further error in a row.
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
-
-/// Waiting times between attempts.
-#[derive(Debug, Default)]
-pub(super) struct Backoff(Option<Duration>);
-
-impl Backoff {
-    /// Returns how long to wait after one more error.
-    pub(super) fn next(&mut self) -> Duration {
-        let wait = self.0.map_or(FIRST_WAIT, |last| (last * 2).min(LONGEST_WAIT));
-        self.0 = Some(wait);
-        wait
-    }
-}
+pub(super) const PAUSES: Backoff = Backoff(Duration::from_millis(100), Duration::from_secs(10));
 
 pub(super) struct Connection<L> {
     connect: Connect<L>,
@@ -115,11 +102,11 @@ pub(super) fn retry<R>(
     mut report: impl FnMut(Error),
     mut attempt: impl FnMut() -> Result<R>,
 ) -> Result<R> {
-    let (since, mut backoff) = (Instant::now(), Backoff::default());
+    let (since, mut failures) = (Instant::now(), 0);
     loop {
         match attempt() {
             Err(error) if error.kind() == ErrorKind::Retry => {
-                let wait = backoff.next();
+                let wait = PAUSES.next(&mut failures);
                 if since.elapsed() + wait > limit {
                     return Err(error);
                 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::PartitionedLog;
-use super::connection::{Backoff, Connect, Connection, retry};
+use super::connection::{Connect, Connection, PAUSES, retry};
 use super::position::InDoubt;
 use super::queues::PartitionQueue;
 use super::run::{Buffer, Lease, Run};
@@ -15,6 +15,7 @@ use super::shared;
 use super::source::Options;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Budget;
+use crate::remedy::SKIP_LOSS;
 use crate::source::{DataLoss, OwnedRecord, SourceEvents};
 
 pub(super) type Shared = shared::Shared<Arc<str>, Vec<OwnedRecord>, InDoubt>;
@@ -69,16 +70,16 @@ impl<L: PartitionedLog> Fetcher<L> {
 
     /// Fetches until the source is stopped or an error occurs.
     pub(super) fn run(mut self) -> Result<()> {
-        let mut backoff = Backoff::default();
+        let mut failures = 0;
         while self.task.shared.goes_on() {
             match self.step() {
-                Ok(()) => backoff = Backoff::default(),
+                Ok(()) => failures = 0,
                 Err(error) if error.kind() == ErrorKind::Retry => {
                     let mut queues = self.task.shared.queues();
                     queues.partitions.values_mut().for_each(|queue| queue.origin = InDoubt(true));
                     drop(queues);
                     self.report(error);
-                    self.rest(backoff.next());
+                    self.rest(PAUSES.next(&mut failures));
                 }
                 Err(error) => return Err(error),
             }
@@ -226,7 +227,7 @@ impl<L: PartitionedLog> Fetcher<L> {
     /// Applies the data loss policy.
     fn lose(&mut self, what: &str, offsets: Option<i64>) -> Result<()> {
         let count = offsets.map_or_else(String::new, |count| format!(": {count} offsets are lost"));
-        let way_out = "Restore the records, or accept the loss with on_data_loss(DataLoss::Skip)";
+        let way_out = &format!("Restore the records, or accept the loss with {SKIP_LOSS}");
         let error = Error::new(ErrorKind::Restore, format!("{what}{count}. {way_out}"));
         match self.task.options.lost {
             DataLoss::Stop => Err(error),

@@ -8,6 +8,7 @@ use super::PartitionedLog;
 use super::connection::{Connect, Connection, retry};
 use super::ranges::PlannedRange;
 use crate::error::{Error, ErrorKind, Result};
+use crate::remedy::SKIP_LOSS;
 use crate::source::{DataLoss, OwnedRecord};
 
 /// Maximum wait for the first record of a fetch.
@@ -83,9 +84,7 @@ impl<L: PartitionedLog> Replayer<L> {
         match self.on_loss {
             DataLoss::Stop => Err(Error::new(
                 ErrorKind::Restore,
-                format!(
-                    "{what}. To continue without them, set on_data_loss(DataLoss::Skip) and accept_changed_program()"
-                ),
+                format!("{what}. To continue without them, set {SKIP_LOSS} and accept_changed_program()"),
             )),
             DataLoss::Skip => {
                 self.lost.fetch_add(records.saturating_sub(found), Ordering::Relaxed);

@@ -15,6 +15,7 @@ use super::plans::{LogState, Plans};
 use crate::stream::Fingerprint;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchPlan;
+use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::time::BatchTime;
 
 /// Entries kept for parts that the program does not currently have.
@@ -140,7 +141,7 @@ impl Names<'_> {
             if let Some(new) = of_its_kind {
                 return Err(Error::configuration(format!(
                     "source `{name}` is not in the program any more, and `{new}` is new: it would be read from its beginning. If it is the same \
-                     source, call .renamed(\"{name}\", \"{new}\") on the builder; if not, call .removed(\"{name}\")"
+                     source, call .renamed(\"{name}\", \"{new}\") {ON_THE_BUILDER}; if not, call .removed(\"{name}\")"
                 )));
             }
         }

@@ -213,7 +213,7 @@ mod tests {
         let unrecorded = Routes { by_key: None, ..Routes::of(&earlier) };
         let outcomes = [(1, "elsewhere"), (2, "elsewhere"), (2, "counts")].map(|(number, place)| {
             let allowed = vec![(Doubt::CHANGED_SHUFFLES, place.into())];
-            let doubts = Doubts::new(Edition { number, allowed, ..Edition::default() });
+            let doubts = Doubts::new(Edition { number, allowed });
             let checked = doubts.run(|| unrecorded.check_keys(&earlier.fingerprint, &|_| None, &now));
             checked.map(|()| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
         });

@@ -6,6 +6,7 @@
 use crate::stream::Fingerprint;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
+use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::sink::Cursor;
 use millpond_connector::time::BatchTime;
 
@@ -202,7 +203,7 @@ pub(crate) fn check_settings(earlier: &Fingerprint, now: &Fingerprint) -> Result
         if let Some([was, is]) = tops.or(settings.map(|(was, is)| [was, is].map(str::to_owned))) {
             return Err(Error::configuration(format!(
                 "`{name}` had {was}, and has {is} now, which its state does not fit. To begin it anew, give it another name, and call \
-                 .removed(\"{name}\") on the builder. All other operators keep their state"
+                 .removed(\"{name}\") {ON_THE_BUILDER}. All other operators keep their state"
             )));
         }
     }

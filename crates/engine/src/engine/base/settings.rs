@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use millpond_connector::doubt::{Doubts, Edition};
+use millpond_connector::remedy::{CALL, ON_THE_BUILDER, setting};
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};
 
@@ -162,7 +163,8 @@ impl Settings {
         let keepers =
             if keepers.is_empty() { "the log".to_owned() } else { format!("the state of {}", keepers.join(", ")) };
         Err(Error::configuration(format!(
-            "no directory set: {keepers} needs one. Call .directory(path) on the builder"
+            "no directory set: {keepers} needs one. {CALL} {directory} {ON_THE_BUILDER}",
+            directory = setting("directory", "path")
         )))
     }
 

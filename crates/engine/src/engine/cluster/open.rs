@@ -28,6 +28,7 @@ use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSett
 use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
+use millpond_connector::remedy::{CALL, setting};
 
 /// Marks a [`Builder`] of an application in a cluster.
 #[derive(Debug)]
@@ -181,14 +182,15 @@ impl Builder<InCluster> {
         }
         if let Some(only) = storage.only.as_ref().filter(|only| only.is_empty() || only.end > count) {
             return Err(Error::configuration(format!(
-                "only({only:?}): the application has the tasks 0 to {}",
+                "`only` is {only:?}, but the application has the tasks 0 to {}",
                 count - 1
             )));
         }
         if count > 1 && settings.directory.as_ref().is_some_and(|directory| directory.join("checkpoints").is_dir()) {
             return Err(Error::configuration(format!(
-                "the directory has the state of an application with one task, and this one has {count}. Call .tasks(1) on the cluster, or \
-                 choose another directory and application id"
+                "the directory has the state of an application with one task, and this one has {count}. {CALL} {tasks} on the cluster, or \
+                 choose another directory and application id",
+                tasks = setting("tasks", "1")
             )));
         }
         if count > 1 && settings.savepoint.is_some() {
@@ -237,7 +239,8 @@ impl Builder<InCluster> {
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
             return Err(Error::configuration(format!(
-                "followers({followers}): {obstacle}. Call .standbys({followers}) instead"
+                "`followers` ({followers}): {obstacle}. {CALL} {standbys} instead",
+                standbys = setting("standbys", followers)
             )));
         }
         if tasks.heartbeat_timeout() < Duration::from_millis(100) {

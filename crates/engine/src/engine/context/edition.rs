@@ -2,7 +2,7 @@
 
 use super::builder::Builder;
 use super::running::Running;
-use millpond_connector::doubt::{Doubt, Language, RaisedDoubt};
+use millpond_connector::doubt::{Doubt, RaisedDoubt};
 
 impl<C> Builder<C> {
     /// Chooses what happens where Millpond would have to guess, drop a record or change a value. Default: 1, which does so and
@@ -29,13 +29,6 @@ impl<C> Builder<C> {
     /// ```
     pub fn allow(mut self, doubt: Doubt, place: &str) -> Self {
         self.settings.edition.allowed.push((doubt, place.to_owned()));
-        self
-    }
-
-    /// Sets the language of remedies.
-    #[doc(hidden)]
-    pub fn language(mut self, language: Language) -> Self {
-        self.settings.edition.language = language;
         self
     }
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::remedy::COMMAND;
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
@@ -267,7 +268,7 @@ impl Driver {
 
     pub(super) fn advise_to_accept(&mut self) {
         self.on_call.advice = Some(format!(
-            "To go on with the state of the replay, run `millpond accept {} --batch {}`, and start again",
+            "To go on with the state of the replay, run `{COMMAND} accept {} --batch {}`, and start again",
             self.place(),
             self.fixed_until().as_ms()
         ));
@@ -282,7 +283,10 @@ impl Driver {
         let way_out = match &self.on_call.searched {
             Some((searched, Some(why))) if searched.batch == batch => format!("No record was skipped, because {why}"),
             _ => {
-                format!("To go on without the records that fail, run `millpond skip {}`, and start again", self.place())
+                format!(
+                    "To go on without the records that fail, run `{COMMAND} skip {}`, and start again",
+                    self.place()
+                )
             }
         };
         let input = if plan.records() == 0 { "no input".into() } else { listed(input.collect()) };

@@ -21,6 +21,7 @@ use crate::stream::{GROUPS, is_dispensable};
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::LogEntry;
+use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
@@ -238,7 +239,7 @@ impl Driver {
         let allowed = |name: &str| is_removed(&of(name)) || of(name).strip_suffix(GROUPS).is_some_and(is_removed);
         let refuse = |kind: &str, name: &str, what: String| {
             Err(Error::configuration(format!(
-                "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) on the builder"
+                "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) {ON_THE_BUILDER}"
             )))
         };
         let store = self.state.store()?;

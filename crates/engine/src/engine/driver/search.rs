@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::engine::parts::orders::Order;
 use crate::exec::Trial;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::remedy::COMMAND;
 use millpond_connector::sink::Guarantee;
 use millpond_connector::time::BatchTime;
 
@@ -81,10 +82,10 @@ impl Driver {
             is_older: false,
         };
         let unseen = || {
-            no_help(
-                "the batch does not fail without its outputs. Name the record with `millpond skip DIR SOURCE RECORD`. \
-                 `millpond records DIR` lists them",
-            )
+            no_help(&format!(
+                "the batch does not fail without its outputs. Name the record with `{COMMAND} skip DIR SOURCE RECORD`. \
+                 `{COMMAND} records DIR` lists them"
+            ))
         };
         let outcome =
             search.run(at_most as usize).and_then(|()| if search.found.is_empty() { Err(unseen()) } else { Ok(()) });
@@ -188,7 +189,7 @@ impl Search<'_> {
             }
             (Ok(first), Ok(())) => match lacking(&first, &self.found).zip(lacking(&self.found, &first)) {
                 Some((one, other)) => Err(no_help(&format!(
-                    "either {one} or {other} may be at fault. Name one with `millpond skip DIR SOURCE RECORD`"
+                    "either {one} or {other} may be at fault. Name one with `{COMMAND} skip DIR SOURCE RECORD`"
                 ))),
                 None => Ok(()),
             },
@@ -206,7 +207,7 @@ impl Search<'_> {
         while let Some(mut error) = self.trial(None)? {
             if self.found.len() == at_most {
                 return Err(no_help(&format!(
-                    "more than {at_most} fail. Correct the program, or allow more with `millpond skip --at-most`"
+                    "more than {at_most} fail. Correct the program, or allow more with `{COMMAND} skip --at-most`"
                 )));
             }
             // The first `good` records pass, and the first `bad` ones fail.

@@ -30,6 +30,7 @@ use crate::engine::base::settings::{SHARDS, Settings};
 use crate::stream::{Fingerprint, GraphParts};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::remedy::{CALL, ON_THE_BUILDER, THEN_CALL, Term, setting};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{PRIVATE, create_private, delete, failed, sync_above};
@@ -311,9 +312,10 @@ impl Directory {
 /// Returns the directory that the program has set.
 pub(crate) fn path_of(settings: &Settings) -> Result<PathBuf> {
     settings.directory.clone().ok_or_else(|| {
-        Error::configuration(
-            "no directory set: the log and the checkpoints need one. Call .directory(path) on the builder",
-        )
+        Error::configuration(format!(
+            "no directory set: the log and the checkpoints need one. {CALL} {directory} {ON_THE_BUILDER}",
+            directory = setting("directory", "path")
+        ))
     })
 }
 
@@ -343,7 +345,11 @@ fn check_backend(snapshot: &Snapshot, settings: &Settings, what: &str) -> Result
         Some(StateBackend::RocksDb) if cfg!(not(feature = "rocksdb")) => {
             "build Millpond with its feature `rocksdb`".to_owned()
         }
-        Some(written) => format!("call .state_backend(StateBackend::{written:?}) on the builder"),
+        Some(written) => {
+            let backend =
+                setting("state_backend", Term(&format!("StateBackend::{written:?}"), &format!("\"{written}\"")));
+            format!("{THEN_CALL} {backend} {ON_THE_BUILDER}")
+        }
     };
     let (written, wanted) = match settings.state_backend {
         StateBackend::Memory => ("in RocksDB", "in memory"),

@@ -4,6 +4,7 @@ use crate::stream::{GraphParts, SinkEntry};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{Place as At, UserCode};
+use millpond_connector::remedy::{KEEP_RECORDS, OBJECT_SINK, Term, setting};
 use millpond_connector::source::Replay;
 
 /// Name of the sink that writes the records. No part of a program can have it, because it contains a slash.
@@ -17,9 +18,12 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<(
     if let Some(source) = parts.sources.iter().find(|source| source.replay() != Replay::ByPosition) {
         let name = source.name();
         let advice = match (source.kind(), source.replay()) {
-            ("kafka", _) => "Remove .keep_records_in_log(). If the topic is compacted, set its min.compaction.lag.ms above your longest downtime".to_owned(),
+            ("kafka", _) => format!(
+                "Remove {KEEP_RECORDS}. If the topic is compacted, set its min.compaction.lag.ms above your longest downtime"
+            ),
             (_, Replay::FromLog) => {
-                format!("Add a Kafka topic to the source: .through(KafkaTopic::on(brokers, \"{name}\"))")
+                let topic = format!("{}(brokers, {name:?})", Term("KafkaTopic::on", "KafkaTopic"));
+                format!("Add a Kafka topic to the source: {}", setting("through", topic))
             }
             _ => "Write the records to a Kafka topic, and read them with a KafkaSource".to_owned(),
         };
@@ -34,7 +38,7 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<(
         if is_local.map_err(|error| error.context(format!("sink `{}`", entry.name)))? {
             return Err(Error::configuration(format!(
                 "sink `{}` keeps output on the disk of this machine, where no other machine of a cluster finds it. Write files \
-                 with ObjectSink::text(\"s3://bucket/prefix\"), or use a sink for Kafka or PostgreSQL",
+                 with {OBJECT_SINK}(\"s3://bucket/prefix\"), or use a sink for Kafka or PostgreSQL",
                 entry.name
             )));
         }

@@ -6,6 +6,7 @@ use std::io::Read;
 use serde::{Deserialize, Serialize};
 
 use millpond_connector::error::{Error, Result};
+use millpond_connector::remedy::{THEN_CALL, setting};
 use millpond_connector::time::BatchTime;
 
 /// Beginning of the key of a heartbeat. The id of the process follows.
@@ -135,6 +136,9 @@ pub(crate) fn version_of_executable() -> Result<String> {
         }
         Ok(hasher.digest())
     };
-    let what = "cannot read the executable to identify the program: call .program_version(..) on the cluster";
+    let what = &format!(
+        "cannot read the executable to identify the program: {THEN_CALL} {program_version} on the cluster",
+        program_version = setting("program_version", "")
+    );
     hash().map(|hash| format!("{hash:016x}")).map_err(|error| Error::configuration(what).with_source(error))
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::edits::Stamped;
 use super::times::{Rank, Removals, Times, Truncations, Version, truncated_ms};
 use crate::exec::{Stage, Task, run_stages};
-use crate::rdd::{Bucket, Key, Keyed, KeyedExchange, Value, shuffle};
+use crate::rdd::{Key, Keyed, KeyedExchange, Value, shuffle};
 use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
 use crate::stream::{BatchOutputs, BatchRun, Node, Output};
 use millpond_connector::codec;
@@ -35,7 +35,7 @@ pub(super) type Patch<R> = fn(Option<&R>, &[u8]) -> Result<Option<R>, BoxError>;
 /// What the batches of a table share.
 pub(super) struct TableOperator<K, R> {
     pub(super) name: Arc<str>,
-    pub(super) edits: Arc<dyn Node<Stamped<K, R>>>,
+    pub(super) edits: Node<Stamped<K, R>>,
     pub(super) patch: Patch<R>,
     pub(super) state: Arc<Stateful<Stored<R>>>,
     pub(super) memo: usize,
@@ -141,7 +141,7 @@ impl<R: Value> Edited<R> {
 /// The stage that collects the edits of a batch. It does not change the state.
 pub(super) struct TableBatch<K, R> {
     pub(super) name: Arc<str>,
-    exchange: Arc<KeyedExchange<K, Edit<R>>>,
+    exchange: KeyedExchange<K, Edit<R>>,
     patch: Patch<R>,
     state: Operator<Stored<R>>,
     truncations: Arc<Mutex<Truncations>>,
@@ -168,7 +168,7 @@ impl<K, R: Value> TableBatch<K, R> {
 
 impl<K: Key, R: Value> Stage for TableBatch<K, R> {
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.exchange.clone()]
+        self.exchange.stages()
     }
 
     fn tasks(&self) -> usize {
@@ -183,12 +183,19 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
         *edited = Edited::new();
         let (is_ranked, is_versioned) = (self.times.is_ranked(), self.times.versioning.get().is_some());
         let needs_row = |edit: &RowEdit<R>| is_ranked || is_versioned || matches!(edit, RowEdit::Patch(_));
-        let records = buckets.iter().flat_map(Bucket::pieces).flatten().filter(|record| needs_row(&record.value.1));
-        let keys = records
-            .map(|record| KeyBytes::encode_with(state.key_codec(), &record.key))
-            .collect::<Result<Vec<_>, _>>()?;
+        let mut keys = Vec::new();
+        for bucket in &buckets {
+            for piece in bucket.pieces() {
+                for record in piece {
+                    if needs_row(&record.value.1) {
+                        keys.push(KeyBytes::encode_with(state.key_codec(), &record.key)?);
+                    }
+                }
+            }
+        }
         let mut slots = look_up_encoded(&mut state, keys.iter().map(KeyBytes::as_bytes))?.into_iter();
-        let (removed, truncations) = (self.times.removals_of(task.partition, &keys)?, self.truncations());
+        let removed = self.times.removals.get().map(|stored| stored.removals_of(task.partition, &keys)).transpose()?;
+        let (removed, truncations) = (removed.unwrap_or_default(), self.truncations());
         let rows = codec::Codec::new();
         let bytes_of = |row: &R| {
             let mut bytes = Vec::new();
@@ -268,7 +275,9 @@ impl<K: Key, R: Value> Stage for Write<K, R> {
         task.enter(&self.table.name);
         let (mut edited, mut state) = self.table.lock(task.partition);
         let edited = std::mem::replace(&mut *edited, Edited::new());
-        self.table.times.keep_removals(task, &edited.removals, self.interval_ms)?;
+        if let Some(stored) = self.table.times.removals.get() {
+            stored.keep_removals(task, &edited.removals, self.interval_ms)?;
+        }
         for (slot, (_, row)) in edited.look_up(&mut state)?.into_iter().zip(edited.rows) {
             state.put(slot, row);
         }

@@ -6,7 +6,7 @@ use super::Difference;
 use super::batch::TableBatch;
 use super::times::{Version, truncated_ms};
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Key, KeyedExchange, Out, Value, in_chunks};
+use crate::rdd::{Compute, Feed, Key, KeyedExchange, Out, Value, in_chunks};
 use crate::stream::state::look_up;
 use millpond_connector::codec;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -17,8 +17,8 @@ use millpond_connector::source::chunk_len;
 pub(super) struct Differences<K, R>(pub(super) Arc<TableBatch<K, R>>, pub(super) bool);
 
 impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
-    fn partitions(&self) -> usize {
-        self.0.tasks()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.0.tasks())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -61,10 +61,6 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
         if chunk.is_empty() { Ok(()) } else { out(chunk) }
     }
 
-    fn retryable(&self) -> bool {
-        true
-    }
-
     fn repeatable(&self) -> bool {
         false
     }
@@ -74,8 +70,8 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
 pub(super) struct Versions<K, R>(pub(super) Arc<TableBatch<K, R>>, pub(super) bool);
 
 impl<K: Key, R: Value> Compute<(u64, (K, Version<R>))> for Versions<K, R> {
-    fn partitions(&self) -> usize {
-        self.0.tasks()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.0.tasks())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -106,10 +102,6 @@ impl<K: Key, R: Value> Compute<(u64, (K, Version<R>))> for Versions<K, R> {
         in_chunks(versions, out)
     }
 
-    fn retryable(&self) -> bool {
-        true
-    }
-
     fn repeatable(&self) -> bool {
         false
     }
@@ -119,7 +111,7 @@ pub(in crate::stream) const DROPS: &str = "join_table drops records whose keys h
 
 pub(super) struct Joined<K, V, R> {
     pub(super) table: Arc<TableBatch<K, R>>,
-    pub(super) records: Arc<KeyedExchange<K, V>>,
+    pub(super) records: KeyedExchange<K, V>,
     pub(super) label: Arc<str>,
     /// The place of the doubt, if the records without a row are dropped next.
     pub(super) drops_at: Option<Arc<str>>,
@@ -134,8 +126,8 @@ impl<K, V, R> Joined<K, V, R> {
 }
 
 impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joined<K, V, R> {
-    fn partitions(&self) -> usize {
-        self.records.readers()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.records.readers())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {

@@ -7,7 +7,7 @@ use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::rules::Rules;
 use millpond_connector::source::Stamp;
-use millpond_state::{KeyBytes, Operator, StateStore};
+use millpond_state::{KeyBytes, StateStore};
 
 use super::batch::Stored;
 use crate::exec::Task;
@@ -118,14 +118,12 @@ impl<R> Times<R> {
         }
         Ok(stamp)
     }
+}
 
-    fn stored_removals(&self) -> Option<Operator<(u64, u64)>> {
-        self.removals.get()?.0.operator().ok()
-    }
-
+impl StoredRemovals {
     /// Returns the removals of these keys in earlier batches.
     pub(super) fn removals_of(&self, partition: usize, keys: &[KeyBytes]) -> Result<Removals> {
-        let Some(stored) = self.stored_removals().filter(|_| !keys.is_empty()) else { return Ok(Removals::new()) };
+        let Some(stored) = self.0.operator().ok().filter(|_| !keys.is_empty()) else { return Ok(Removals::new()) };
         let mut rows = stored.partition(partition);
         let slots = look_up_encoded(&mut rows, keys.iter().map(KeyBytes::as_bytes))?;
         Ok(slots
@@ -138,7 +136,7 @@ impl<R> Times<R> {
     pub(super) fn keep_removals(&self, task: &Task, removals: &Removals, interval_ms: u64) -> Result<()> {
         let batch_ms = task.batch.as_ms();
         let sweeps = batch_ms % SWEEP_MS < interval_ms;
-        let Some(stored) = self.stored_removals().filter(|_| sweeps || !removals.is_empty()) else { return Ok(()) };
+        let Some(stored) = self.0.operator().ok().filter(|_| sweeps || !removals.is_empty()) else { return Ok(()) };
         let mut state = stored.partition(task.partition);
         let slots = look_up_encoded(&mut state, removals.keys().map(Vec::as_slice))?;
         slots.into_iter().zip(removals.values()).for_each(|(slot, rank)| state.put(slot, Some((rank.0, batch_ms))));

@@ -240,7 +240,8 @@ impl<E: Value, V: Value> Stored for Map<E, V> {
         let pages = PageTable::whole(name, types.followed_at(Vec::new()));
         // Messages could not show these keys as the program knows them.
         let rows = Stateful::with_spec(format!("{name}{ENTRIES}").into(), "entries", Some(types), |spec| {
-            spec.keys::<(Vec<u8>, E)>().key_codec(KeyCodec::of::<(Vec<u8>, E)>()).hidden(true)
+            spec.set_keys::<(Vec<u8>, E)>();
+            (spec.key_codec, spec.is_hidden) = (Some(KeyCodec::of::<(Vec<u8>, E)>()), true);
         });
         let operator: Arc<dyn AnyOperator> = rows.clone();
         graph.add_operator(pages.clone());

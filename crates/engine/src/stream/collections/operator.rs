@@ -9,8 +9,8 @@ use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot, hash};
 
 use super::{Collection, CollectionSize, Lock};
 use crate::exec::blame::for_key;
-use crate::exec::{Effect, Stage, Task};
-use crate::rdd::{Compute, Key, Keyed, Out};
+use crate::exec::{Effect, Task};
+use crate::rdd::{Compute, Feed, Key, Keyed, Out};
 use crate::stream::DStream;
 use crate::stream::map_with_state::{FOREVER_MS, Output};
 use crate::stream::state::{
@@ -96,19 +96,15 @@ where
     F: Fn(BatchTime, &K, V, &mut C) -> I + Send + Sync,
     I: IntoIterator,
 {
-    fn partitions(&self) -> usize {
-        self.batch.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.batch.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::State(&self.batch.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, I::Item>) -> Result<()> {
         let (Shared { f, tables, salts, bucket_ms }, label, now_ms) =
             (&*self.shared, &self.batch.label, task.batch.as_ms());
         let (once, buckets) = self.batch.begin(partition, task)?;
-        let mut state = self.batch.opened.plain(label)?.partition(partition);
+        let mut state = self.batch.keyed.plain()?.partition(partition);
         let (mut times, header) = Times::of(&self.expiry, salts, partition, &self.batch.env)?;
         let (header, _) = header.map_or(Resumed::Now, Resumed::Before).header(FOREVER_MS, *bucket_ms, now_ms);
         let mut work = Work {
@@ -140,14 +136,6 @@ where
     /// Expiry has no output, so it can wait for the next batch with records.
     fn is_idle(&self, _: usize) -> bool {
         self.batch.is_idle()
-    }
-
-    fn retryable(&self) -> bool {
-        self.batch.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        false
     }
 }
 

@@ -11,8 +11,8 @@ use millpond_connector::time::BatchTime;
 use super::label::unlabelled;
 use super::ledger::{self, Member};
 use super::links::{Lineage, Links};
-use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Out, Rdd, RddEnv, in_chunks};
+use crate::exec::Task;
+use crate::rdd::{Compute, Feed, Out, Rdd, RddEnv, in_chunks};
 use crate::stream::{BatchRun, Inbox, Node};
 
 /// How much more a batch takes out of the inboxes than it has received. It always takes whole batches of the writers.
@@ -39,7 +39,7 @@ pub(super) struct Wiring {
 pub(super) struct Ends {
     /// A hash of its name.
     pub(super) id: u64,
-    pub(super) source: Arc<dyn Node<Shuffled>>,
+    pub(super) source: Node<Shuffled>,
     pub(super) inbox: Arc<Inbox>,
     pub(super) sink: usize,
 }
@@ -140,25 +140,13 @@ impl Shuffles {
 struct DeliveredRdd(Vec<Arc<Vec<Shuffled>>>);
 
 impl Compute<Shuffled> for DeliveredRdd {
-    fn partitions(&self) -> usize {
-        1
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        Vec::new()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(1)
     }
 
     fn compute(&self, _: usize, _: &Task, out: &mut Out<'_, Shuffled>) -> Result<()> {
         // The inbox has read each label before.
         let records = self.0.iter().flat_map(|records| records.iter());
         in_chunks(records.filter_map(|record| unlabelled(record).expect("the label is valid")), out)
-    }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }

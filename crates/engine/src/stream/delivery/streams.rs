@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millpond_connector::cluster::Shuffled;
-use millpond_connector::error::Result;
 use millpond_connector::source::Source;
 use millpond_state::hash;
 
@@ -13,7 +12,7 @@ use super::receive::{Ends, Shuffles};
 use super::send::{EndOfBatch, Outbox};
 use crate::rdd::Rdd;
 use crate::stream::scope::Scope;
-use crate::stream::{BatchRun, DStream, Graph, Inbox, Node, Route};
+use crate::stream::{DStream, Graph, Inbox, Node, Route};
 
 /// What a shuffle knows of the stream that it sends.
 pub(crate) struct Outgoing {
@@ -71,13 +70,13 @@ impl<'g> Graph<'g> {
     }
 
     /// Makes the node of a stream compute each round by itself, if the stream turns out to have rounds.
-    pub(crate) fn by_round<T: Send + 'static>(&self, stream: &Lineage, node: Arc<dyn Node<T>>) -> Arc<dyn Node<T>> {
+    pub(crate) fn by_round(&self, stream: &Lineage, node: Node) -> Node {
         if stream.nearest.is_empty() {
             return node;
         }
         let (shuffles, stream) = (self.shuffles(), stream.clone());
         shuffles.rewire().links.meet(&stream);
-        Arc::new(move |run: &Arc<BatchRun>| -> Result<Rdd<'static, T>> {
+        Node::new(move |run| {
             let Some(rounds) = shuffles.rounds(&stream, run)? else { return node.rdd(run) };
             let mut rdds = Vec::new();
             for round in &rounds {

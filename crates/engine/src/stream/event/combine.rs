@@ -9,9 +9,9 @@ use millpond_state::{KeyBytes, hash};
 
 use super::panes::Shape;
 use super::wiring::Combine;
+use crate::exec::Task;
 use crate::exec::blame::for_key;
-use crate::exec::{Stage, Task};
-use crate::rdd::{CombineTable, Compute, Key, Out, Rdd, in_chunks};
+use crate::rdd::{CombineTable, Compute, Feed, Key, Out, Rdd, in_chunks};
 
 /// Number of results after which a task passes them on. If it has merged fewer records by then, it merges no more. Both follow from
 /// the records alone, so a replay adds floating-point numbers in the same order.
@@ -44,12 +44,8 @@ struct ByPane<K, V> {
 }
 
 impl<K: Key, V: Send + 'static> Compute<(K, (u64, V))> for ByPane<K, V> {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, (u64, V))>) -> Result<()> {
@@ -99,13 +95,5 @@ impl<K: Key, V: Send + 'static> Compute<(K, (u64, V))> for ByPane<K, V> {
             task.enter_with(&self.label, merged);
         }
         in_chunks(table.into_records().map(|((), record)| record), out)
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
     }
 }

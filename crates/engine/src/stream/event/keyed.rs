@@ -12,7 +12,7 @@ use crate::exec::blame::for_key;
 use millpond_connector::codec;
 use millpond_connector::controls;
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::error::Result;
 use millpond_connector::rules::Rules as Release;
 use millpond_connector::source::chunk_len;
 use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot};
@@ -24,11 +24,10 @@ use super::mark::Mark;
 use super::progress::Progress;
 use super::reading::{Reading, Report};
 use super::watermarks::InSilence;
-use crate::exec::{Effect, EventTime, Stage, Task, Trial};
-use crate::rdd::{Bucket, Compute, Key, Keyed, Out, Value};
+use crate::exec::{Effect, EventTime, Task, Trial};
+use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, Held, KeyedBatch, PageTable, PartitionKeys, Row, Times, for_each_due,
-    for_each_looked_up,
+    ComputeOnce, Entered, Entries, KeyedBatch, PageTable, PartitionKeys, Row, Times, for_each_due, for_each_looked_up,
 };
 
 /// The state of a key.
@@ -277,21 +276,14 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
 }
 
 impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for EventRdd<K, V, R> {
-    fn partitions(&self) -> usize {
-        self.batch.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.batch.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::State(&self.batch.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, (K, R::Output))>) -> Result<()> {
         let (once, buckets) = self.batch.begin(partition, task)?;
         let (env, label) = (&self.batch.env, &self.batch.label);
-        let Held::Plain(operator) = &self.batch.opened.held else {
-            return Err(Error::new(ErrorKind::Restart, format!("the state of `{label}` has times")));
-        };
-        let mut state = operator.partition(partition);
+        let mut state = self.batch.keyed.plain()?.partition(partition);
         let (mut ends, _) = Times::of(&self.ends, &self.inputs.salts, partition, env)?;
         let mut rows = self.noted.partition(partition);
         let (hash, key) = PartitionKeys::new(&self.inputs.salts, partition, env).key(&0_u8)?;
@@ -358,14 +350,6 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         call.locked.into_iter().for_each(|locked| locked.stage(task));
         task.stage(Staged { state, ends, noted: rows, once });
         Ok(())
-    }
-
-    fn retryable(&self) -> bool {
-        self.batch.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        false
     }
 }
 

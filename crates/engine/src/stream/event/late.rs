@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::EventStream;
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Out, Rdd};
+use crate::rdd::{Compute, Feed, Out, Rdd};
 use crate::stream::{AnyOperator, BatchRun, DStream};
 use millpond_connector::error::Result;
 
@@ -73,8 +73,8 @@ struct LateRdd<T> {
 }
 
 impl<T: Clone + Send + 'static> Compute<Late<T>> for LateRdd<T> {
-    fn partitions(&self) -> usize {
-        self.late.0.len()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.late.0.len())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -84,14 +84,6 @@ impl<T: Clone + Send + 'static> Compute<Late<T>> for LateRdd<T> {
     fn compute(&self, partition: usize, _: &Task, out: &mut Out<'_, Late<T>>) -> Result<()> {
         let late = self.late.0[partition].lock().unwrap_or_else(PoisonError::into_inner).clone();
         if late.is_empty() { Ok(()) } else { out(late) }
-    }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

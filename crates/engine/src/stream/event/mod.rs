@@ -63,8 +63,8 @@ pub use window::{Window, Windowed};
 
 use super::source::{FromSource, NoInput, Withheld};
 use super::{BatchRun, DStream};
-use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Out, Rdd};
+use crate::exec::Task;
+use crate::rdd::{Compute, Feed, Out, Rdd};
 use inputs::{InputKind, Origin};
 use late::Lates;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -196,12 +196,8 @@ pub(super) fn other_unit(time: u64, batch_ms: u64) -> Option<&'static str> {
 }
 
 impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for TimedRdd<T, F> {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, T)>) -> Result<()> {
@@ -237,14 +233,6 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
                 doubts.raise(Doubt::WRONG_CLOCK, ahead, detail)
             }
         }
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
     }
 }
 

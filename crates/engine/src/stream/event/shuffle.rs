@@ -18,8 +18,8 @@ use super::EventStream;
 use super::inputs::{InputKind, Inputs, Origin};
 use super::progress::Progress;
 use super::reading::{Reading, Report};
-use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Key, Out, Rdd};
+use crate::exec::Task;
+use crate::rdd::{Compute, Feed, Key, Out, Rdd};
 use crate::stream::scope::{Scope, task_of_key};
 use crate::stream::shuffle::{Boxed, Wire};
 use crate::stream::{BatchRun, DStream, Route};
@@ -117,7 +117,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
             &format!("{name}.out"),
             Boxed(sink),
             move |(time_ms, record), _, out| encode(&Sent::Record { time_ms: *time_ms, value: () }, record, out),
-            Arc::new(report),
+            crate::stream::Node::new(report),
             move |report: &Report, _, out| {
                 let mut sent = Vec::new();
                 codec::encode(&Sent::<()>::Report { writer, report: *report }, &mut sent)?;
@@ -223,12 +223,8 @@ struct ReportRdd {
 }
 
 impl Compute<Report> for ReportRdd {
-    fn partitions(&self) -> usize {
-        1
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        Vec::new()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(1)
     }
 
     fn compute(&self, _: usize, task: &Task, out: &mut Out<'_, Report>) -> Result<()> {
@@ -237,10 +233,6 @@ impl Compute<Report> for ReportRdd {
             self.inputs.update(&self.state, 0, task, |progress| Ok(progress.advance(&self.inputs, guards, 0)))
         })?;
         out(vec![advanced.report])
-    }
-
-    fn retryable(&self) -> bool {
-        true
     }
 
     fn repeatable(&self) -> bool {
@@ -256,12 +248,8 @@ struct ReceivedRdd<F> {
 }
 
 impl<T, F: Fn(&Shuffled) -> Result<Sent<T>> + Send + Sync> Compute<(u64, T)> for ReceivedRdd<F> {
-    fn partitions(&self) -> usize {
-        self.parent.op.partitions()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, T)>) -> Result<()> {
@@ -279,14 +267,6 @@ impl<T, F: Fn(&Shuffled) -> Result<Sent<T>> + Send + Sync> Compute<(u64, T)> for
         // Only at the end, so that a slower attempt of the task cannot put an older report back.
         newest.into_iter().for_each(|(writer, report)| self.reading.report(writer, report));
         Ok(())
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
-    }
-
-    fn repeatable(&self) -> bool {
-        self.parent.op.repeatable()
     }
 }
 

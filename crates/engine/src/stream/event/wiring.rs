@@ -15,8 +15,8 @@ use super::late::{Late, Lates};
 use super::progress::Progress;
 use super::rules::{Holds, Rules};
 use crate::rdd::{Key, Rdd};
-use crate::stream::BatchRun;
 use crate::stream::state::{PageTable, Row, RowKey, Stateful};
+use crate::stream::{Graph, Node};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
 pub(super) type Combine<T> =
@@ -69,10 +69,8 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
     ) -> EventStream<'g, (K, R::Output)> {
         let EventStream { records, mut origins, in_silence, mut trail, is_punctual, .. } = self;
         let graph = records.graph.clone();
-        let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
-        let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
-        graph.add_operator(ends.clone());
-        graph.add_operator(noted.clone());
+
+        let (ends, noted) = add_tables(&graph, name);
         let (lates, rules) = (Lates::of::<(K, L)>(name), Arc::new(rules));
         let (of_records, settings) = (lates.clone(), rules.settings());
         let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
@@ -97,7 +95,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             let (node, noted, label) = (keyed.node(), noted.clone(), Arc::from(name));
             // Equal keys under this codec are equal under that of the state.
             let keys = codec::KeyCodec::of::<K>().with_exact_decimals();
-            keyed.node.replace(Arc::new(move |run: &Arc<BatchRun>| {
+            keyed.node.replace(Node::new(move |run| {
                 let records = node.rdd(run)?;
                 Ok(if run.is_missed {
                     records
@@ -118,10 +116,15 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         let of_batches = pages.clone();
         let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
             let late = of_records.of_batch::<(K, L)>(run)?.map(|records| -> KeepLate<(K, V)> {
-                let shown = move |Late { record: (key, value), time_ms, watermark_ms }| {
-                    Some(Late { record: (key, as_late(value)?), time_ms, watermark_ms })
-                };
-                Box::new(move |partition, late| records.set(partition, late.into_iter().filter_map(shown).collect()))
+                Box::new(move |partition, late| {
+                    let mut shown = Vec::new();
+                    for Late { record: (key, value), time_ms, watermark_ms } in late {
+                        if let Some(value) = as_late(value) {
+                            shown.push(Late { record: (key, value), time_ms, watermark_ms });
+                        }
+                    }
+                    records.set(partition, shown)
+                })
             });
             let slack_ms =
                 Some(slack_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0 && keeps_lateness(&of_records.operator));
@@ -154,7 +157,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             }
         }
         graph.add_parameter(&results.label, R::KIND, &settings);
-        let origins = origins.into_iter().map(|origin| origin.held_back(held_ms)).collect();
+        let origins = held_back(origins, held_ms);
         EventStream {
             records: results.in_scope(scope),
             origins,
@@ -164,4 +167,17 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             lates: Some(lates),
         }
     }
+}
+
+/// Adds the tables of an operator that have its due keys and its watermark.
+fn add_tables(graph: &Graph<'_>, name: &str) -> (Arc<Stateful<Row>>, Arc<Stateful<Noted>>) {
+    let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
+    let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
+    graph.add_operator(ends.clone());
+    graph.add_operator(noted.clone());
+    (ends, noted)
+}
+
+fn held_back(origins: Vec<Origin>, held_ms: u64) -> Vec<Origin> {
+    origins.into_iter().map(|origin| origin.held_back(held_ms)).collect()
 }

@@ -18,9 +18,9 @@ use millpond_state::{PartitionGuard, Slot};
 
 use super::DStream;
 use super::outside::Due;
-use super::state::{Held, KeyedBatch, KeyedState, StagedState};
-use crate::exec::{Stage, Task, Watch};
-use crate::rdd::{Compute, Key, Out, Value};
+use super::state::{Held, KeyedBatch, StagedState, Timeouts};
+use crate::exec::{Task, Watch};
+use crate::rdd::{Compute, Feed, Key, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
 use millpond_connector::time::BatchTime;
@@ -54,7 +54,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let (f, slide_ms) = (Arc::new(f), self.slide_ms);
-        self.keyed_operator(name, KIND, Some(KeyedState::with_timeouts), move |batch, _| {
+        self.keyed_operator(name, KIND, Some(Timeouts::of::<S>()), move |batch, _| {
             Ok(MapWithStateRdd { batch, slide_ms, timers_ms: None, f: f.clone(), output: PhantomData })
         })
     }
@@ -173,12 +173,8 @@ where
     U: Send + 'static,
     F: Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync,
 {
-    fn partitions(&self) -> usize {
-        self.batch.exchange.readers()
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.batch.exchange.clone()]
+    fn feed(&self) -> Feed<'_> {
+        Feed::State(&self.batch.exchange)
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, U>) -> Result<()> {
@@ -190,7 +186,7 @@ where
         if self.timers_ms.is_none() {
             output.due = self.batch.due.begin(&self.batch.env, partition)?;
         }
-        match (&self.batch.opened.held, &self.batch.opened.timers) {
+        match (&self.batch.held, &self.batch.opened.timers) {
             (Held::Plain(operator), Some(timers)) => {
                 let state = operator.partition(partition);
                 let (state, times, timers) = self.map_with_timers(state, timers, partition, buckets, &mut output)?;
@@ -211,19 +207,11 @@ where
 
     fn is_idle(&self, partition: usize) -> bool {
         let KeyedBatch { opened, env, .. } = &self.batch;
-        let timeout_ms = match opened.held {
+        let timeout_ms = match self.batch.held {
             Held::Timed(_, timeout_ms) => Some(timeout_ms),
             Held::Plain(_) => opened.timers.as_ref().map(|_| FOREVER_MS),
         };
         self.batch.is_idle() && self.timers_ms.is_none() && opened.has_nothing_due(partition, timeout_ms, env)
-    }
-
-    fn retryable(&self) -> bool {
-        self.batch.exchange.repeatable()
-    }
-
-    fn repeatable(&self) -> bool {
-        false
     }
 }
 

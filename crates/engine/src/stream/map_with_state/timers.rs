@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use super::{Change, KIND, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use crate::stream::state::{
-    DUE_KEYS, Entered, Entries, KeyedState, Overflow, Resumed, RunHeader, Timeline, TimerRow, Times, for_each_due,
+    DUE_KEYS, Entered, Entries, Overflow, Resumed, RunHeader, Timeline, Timeouts, TimerRow, Times, for_each_due,
     look_up, look_up_encoded,
 };
 use crate::stream::{BatchRun, DStream};
@@ -37,7 +37,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let f = Arc::new(f);
-        let stream = self.keyed_operator(name, KIND, Some(KeyedState::with_timeouts), move |batch, run| {
+        let stream = self.keyed_operator(name, KIND, Some(Timeouts::of::<S>()), move |batch, run| {
             Ok(MapWithStateRdd {
                 batch,
                 slide_ms: step_ms,

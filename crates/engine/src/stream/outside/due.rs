@@ -102,9 +102,12 @@ impl Screening {
             return false;
         }
         if self.next > self.limit && self.found.is_none() {
-            let origin = format!("operator `{}`, {what} at {time_ms} ms", self.calls.operator);
-            let (key, value) = if self.is_hidden { (None, None) } else { ((self.calls.show_key)(key), value()) };
-            let record = MalformedRecord { origin, reason: String::new(), key, value, headers: Vec::new() };
+            let record = letter(
+                &self.calls.operator,
+                &format!("{what} at {time_ms} ms"),
+                self.is_hidden,
+                [(self.calls.show_key)(key), value()],
+            );
             self.found = Some(Skipped { strand: self.strand.clone(), index, record, order: None });
         }
         self.next <= self.limit
@@ -116,5 +119,17 @@ impl Drop for Screening {
         if let Some(probe) = &self.probe {
             probe.seen().insert(self.strand.clone(), (self.next, self.found.take()));
         }
+    }
+}
+
+/// Returns the dead letter for something of an operator, with its key and its value unless they are hidden.
+pub(in crate::stream) fn letter(operator: &str, what: &str, is_hidden: bool, shown: [Json; 2]) -> MalformedRecord {
+    let [key, value] = if is_hidden { [None, None] } else { shown };
+    MalformedRecord {
+        origin: format!("operator `{operator}`, {what}"),
+        reason: String::new(),
+        key,
+        value,
+        headers: Vec::new(),
     }
 }

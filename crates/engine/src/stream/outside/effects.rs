@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::codec::{self, Codec, Shaped};
 use millpond_connector::error::{BoxError, Error, Result};
-use millpond_connector::source::MalformedRecord;
+use millpond_connector::remedy::COMMAND;
+
 use millpond_connector::time::BatchTime;
 use millpond_state::{PartitionGuard, hash};
 use serde::Serialize;
@@ -105,8 +106,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         env: &RddEnv,
         records: Vec<(K, R)>,
     ) -> Result<Vec<Outcome<K, R, A>>> {
-        let (opened, codec) = (self.keyed.opened()?, Codec::<A>::new());
-        let operator = opened.plain(&self.name)?;
+        let (operator, codec) = (self.keyed.plain()?, Codec::<A>::new());
         let mut state = Vec::from_iter((0..env.partitions).map(|partition| operator.partition(partition)));
         let (batch, is_live) = {
             let occasion = self.outside.occasion();
@@ -130,8 +130,10 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                     Err(error) if !error.is_of_record() => return Err(error),
                     Err(_) if !due.admits("an answer", key, env.batch.as_ms(), &|| json(&call)) => {}
                     Err(error) => {
-                        return Err(error
-                            .context(format!("the call that `millpond skip DIR {} {}` gives up", self.name, call.id)));
+                        return Err(error.context(format!(
+                            "the call that `{COMMAND} skip DIR {} {}` gives up",
+                            self.name, call.id
+                        )));
                     }
                 }
             }
@@ -171,7 +173,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         for order in self.outside.take_orders(&self.name)? {
             let (id, failure) = (&order.origins[0], encode_failure(0, format!("given up by order {}", order.order))?);
             for partition in 0..env.partitions {
-                self.keyed.opened()?.plain(&self.name)?.partition(partition).visit_all(|row| {
+                self.keyed.plain()?.partition(partition).visit_all(|row| {
                     let Some((_, request)) = row.get().into_iter().flatten().find(|(open, _)| open == id) else {
                         return Ok(());
                     };
@@ -182,9 +184,8 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                         write_entries("", &[(row.key(), id, &failure)]),
                     )?;
                     let shown = [json(&codec::decode::<K>(row.key())?), json(request)];
-                    let [key, value] = if env.executor.reports.hides(&self.name) { [None, None] } else { shown };
-                    let origin = format!("operator `{}`, call {id}", self.name);
-                    let record = MalformedRecord { origin, reason: String::new(), key, value, headers: Vec::new() };
+                    let record =
+                        super::letter(&self.name, &format!("call {id}"), env.executor.reports.hides(&self.name), shown);
                     self.outside.skip(
                         &order,
                         Skipped {

@@ -23,7 +23,7 @@ use crate::answers::{Answers, Kind, Section};
 use crate::calls::Signals;
 use crate::rdd::{Probe, Skipped};
 
-pub(super) use due::{Due, DueCalls, json};
+pub(super) use due::{Due, DueCalls, json, letter};
 pub(crate) use effects::OpenCalls;
 pub use feed::{Feed, Lagged, Subscription};
 

@@ -24,8 +24,9 @@ type Records<K, V> = Vec<Bucket<Keyed<K, V>>>;
 
 /// Data shared by the tasks of one batch.
 pub(crate) struct KeyedBatch<K, V, S: Value> {
-    pub(crate) exchange: Arc<KeyedExchange<K, V>>,
-    pub(crate) opened: Opened<S>,
+    pub(crate) exchange: KeyedExchange<K, V>,
+    pub(crate) opened: Opened,
+    pub(crate) held: Held<S>,
     pub(crate) keyed: Arc<KeyedState<K, S>>,
     /// Receives copies of all states, if `state_snapshots` is used.
     pub(crate) snapshots: Option<Arc<Snapshots<K, S>>>,
@@ -41,20 +42,11 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     pub(crate) fn begin(&self, partition: usize, task: &Task) -> Result<(ComputeOnce, Records<K, V>)> {
         let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
         // The other tasks wait here, so all records are still in the exchange.
-        self.read_ahead.get_or_init(|| match &self.opened.held {
-            Held::Plain(operator) => operator.read_ahead(|| self.few_keys()),
-            Held::Timed(operator, _) => operator.read_ahead(|| self.few_keys()),
-        });
+        self.read_ahead.get_or_init(|| self.opened.states.read_ahead(Box::new(|| self.few_keys())));
         let buckets = self.exchange.take(partition, task)?;
         task.enter(&self.label);
-        match (&self.opened.held, self.busiest(&buckets)) {
-            (_, None) => {}
-            (Held::Plain(operator), Some((key, records))) => {
-                operator.partition(partition).note(Measure::Records, &key, records)
-            }
-            (Held::Timed(operator, _), Some((key, records))) => {
-                operator.partition(partition).note(Measure::Records, &key, records)
-            }
+        if let Some((key, records)) = self.busiest(&buckets) {
+            self.opened.states.note(partition, Measure::Records, &key, records);
         }
         Ok((once, buckets))
     }
@@ -66,23 +58,25 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
 
     /// Estimates which key has the most records, and how many, if it has about an eighth of them or more.
     fn busiest(&self, buckets: &Records<K, V>) -> Option<(KeyBytes, u64)> {
-        let step = Some(buckets.iter().map(Bucket::len).sum::<usize>() / SAMPLES).filter(|step| *step > 0)?;
-        // An odd step sees more than one of the keys that take turns.
-        let samples = || buckets.iter().flat_map(Bucket::pieces).flatten().step_by(step | 1);
-        let (hash, count) = most_frequent(samples().map(|record| record.hash).collect())?;
-        let key = &samples().find(|record| record.hash == hash)?.key;
-        Some((KeyBytes::encode_with(&self.keyed.types.keys.codec(), key).ok()?, (count * (step | 1)) as u64))
+        let (record, count) = most_frequent(Bucket::total(buckets), &|position| nth(buckets, position).hash)?;
+        Some((self.encoded(nth(buckets, record))?, count))
+    }
+
+    /// A key that cannot be encoded fails in its own task.
+    fn encoded(&self, record: &Keyed<K, V>) -> Option<KeyBytes> {
+        KeyBytes::encode_with(&self.keyed.types.keys.codec(), &record.key).ok()
     }
 
     /// Returns the keys of all partitions; none if there are more than [`READ_AHEAD_RECORDS`].
     fn few_keys(&self) -> Vec<KeyBytes> {
         let (mut records, mut keys) = (0, Vec::new());
-        self.exchange.peek(|bucket| records += bucket.len());
+        self.exchange.peek(&mut |bucket| records += bucket.len());
         if records <= READ_AHEAD_RECORDS {
-            // A key that cannot be encoded fails in its own task.
-            let encoded =
-                |record: &Keyed<K, V>| KeyBytes::encode_with(&self.keyed.types.keys.codec(), &record.key).ok();
-            self.exchange.peek(|bucket| keys.extend(bucket.pieces().flatten().filter_map(encoded)));
+            self.exchange.peek(&mut |bucket| {
+                for position in 0..bucket.len() {
+                    keys.extend(self.encoded(bucket.get(position)));
+                }
+            });
         }
         keys
     }
@@ -94,7 +88,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         mut self,
         name: &str,
         kind: &'static str,
-        timeouts: super::keyed::Timeouts<K, S>,
+        timeouts: Option<super::Timeouts>,
         compute: impl Fn(KeyedBatch<K, V, S>, &Arc<BatchRun>) -> Result<C> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         self.combines_whole_keys(name);
@@ -104,7 +98,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         self.graph.add_readable(Readable::new::<K, S>(&name, keyed.clone(), &keyed.access));
         // Other operators have rows beside the state of a key.
         if kind == "map_with_state" || kind.starts_with("update_") {
-            super::forget::obey_orders(&self.graph, &name, keyed.clone());
+            super::forget::obey_orders::<K, S>(&self.graph, &name, keyed.any.clone());
         }
         let due = DueCalls::new::<K>(&self.graph, &name);
         let (node, graph) = (self.node(), self.graph.clone());
@@ -116,12 +110,13 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
                 let batch = KeyedBatch {
                     exchange: shuffle(node.rdd(run)?, &name, Some(keyed.types.keys.codec())),
                     opened: keyed.opened()?,
+                    held: keyed.opened()?.held(),
                     keyed: keyed.clone(),
                     snapshots,
                     env: env.clone(),
                     label: name.clone(),
                     due: due.clone(),
-                    computed: (0..env.partitions).map(|_| Arc::default()).collect(),
+                    computed: std::iter::repeat_with(Arc::default).take(env.partitions).collect(),
                     read_ahead: OnceLock::new(),
                 };
                 Ok(Rdd::new(env, compute(batch, run)?))
@@ -132,8 +127,22 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 }
 
-fn most_frequent(mut hashes: Vec<u64>) -> Option<(u64, usize)> {
-    hashes.sort_unstable();
-    let runs = hashes.chunk_by(u64::eq).map(|run| (run[0], run.len()));
-    runs.max_by_key(|(_, count)| *count).filter(|(_, count)| *count >= SAMPLES / 8)
+fn nth<T>(buckets: &[Bucket<T>], mut position: usize) -> &T {
+    for bucket in buckets {
+        if position < bucket.len() {
+            return bucket.get(position);
+        }
+        position -= bucket.len();
+    }
+    unreachable!()
+}
+
+/// Returns the position of a record whose hash is the most frequent one in a sample, and its estimated number of records.
+fn most_frequent(records: usize, hash_at: &dyn Fn(usize) -> u64) -> Option<(usize, u64)> {
+    // An odd step sees more than one of the keys that take turns.
+    let step = Some(records / SAMPLES).filter(|step| *step > 0)? | 1;
+    let mut samples = Vec::from_iter((0..records).step_by(step).map(|position| (hash_at(position), position)));
+    samples.sort_unstable();
+    let run = samples.chunk_by(|one, other| one.0 == other.0).max_by_key(|run| run.len())?;
+    (run.len() >= SAMPLES / 8).then_some((run[0].1, (run.len() * step) as u64))
 }

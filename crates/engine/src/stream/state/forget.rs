@@ -1,26 +1,41 @@
 //! Drops the state of a key by an order. It is recorded like a skipped record, so a replay drops it in the same batch.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use millpond_connector::codec;
-use millpond_connector::error::{Error, Result};
-use millpond_connector::source::MalformedRecord;
+use millpond_connector::error::Result;
 use millpond_state::{Operator, hash};
 use serde_json::Value as Json;
 
-use super::{Held, KeyedState, PageTable, Timeline, TimerRow};
+use super::keyed::AnyKeyed;
+use super::{PageTable, Timeline, TimerRow};
 use crate::exec::Effect;
 use crate::rdd::{Key, RddEnv, Skipped, Value};
-use crate::stream::outside::{each_batch, json};
+use crate::stream::outside::{each_batch, json, letter};
 use crate::stream::{Graph, Outside, ToSkip};
 
 /// Follows the name of an operator where the answers of a batch record a dropped state.
 pub(crate) const FORGOTTEN: &str = "/forgotten";
 
-/// Gets an encoded key and a way to show its state. Returns whether to drop it.
-type Judge<'a> = &'a mut dyn FnMut(&[u8], &dyn Fn() -> Option<Vec<u8>>) -> Result<bool>;
+/// Shows a state as JSON.
+type ShowState = fn(&dyn Any) -> Option<Vec<u8>>;
 
-pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &Arc<str>, keyed: Arc<KeyedState<K, S>>) {
+pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &Arc<str>, keyed: Arc<AnyKeyed>) {
+    obey(graph, name, keyed, show_key::<K>, |state| json(state.downcast_ref::<S>()?));
+}
+
+fn show_key<K: Key>(key: &[u8]) -> Result<Option<Json>> {
+    Ok(serde_json::to_value(codec::decode::<K>(key)?).ok())
+}
+
+fn obey(
+    graph: &Graph<'_>,
+    name: &Arc<str>,
+    keyed: Arc<AnyKeyed>,
+    show_key: fn(&[u8]) -> Result<Option<Json>>,
+    show_state: ShowState,
+) {
     let (outside, part, operator) = (graph.outside(), format!("{name}{FORGOTTEN}"), name.clone());
     graph.obey(
         &part.clone(),
@@ -31,23 +46,26 @@ pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &Arc<str>, 
             );
             for partition in (0..env.partitions).filter(|_| !orders.is_empty() || !recorded.is_empty()) {
                 let opened = keyed.opened()?;
-                let judge: Judge<'_> = &mut |key, state| {
-                    let shown = serde_json::to_value(codec::decode::<K>(key)?).ok();
+                opened.states.remove_where(partition, &mut |key, row| {
+                    let shown = show_key(key)?;
                     let order =
                         shown.as_ref().and_then(|shown| orders.iter().find(|order| names(&order.origins[0], shown)));
                     order.map_or(Ok(()), |order| {
-                        record(&outside, order, &operator, env, key, [json(&shown), state()])
+                        record(
+                            &outside,
+                            order,
+                            &operator,
+                            env,
+                            key,
+                            [json(&shown), row.and_then(keyed.rows().1).and_then(show_state)],
+                        )
                     })?;
                     let is_dropped = order.is_some() || recorded.contains(&hash::key_hash(key));
                     if let Some(timers) = opened.timers.as_ref().filter(|_| is_dropped) {
                         drop_timers(timers, &keyed.timer_pages, env, partition, key)?;
                     }
                     Ok(is_dropped)
-                };
-                match &opened.held {
-                    Held::Plain(states) => drop_states(states, partition, judge)?,
-                    Held::Timed(states, _) => drop_states(states, partition, judge)?,
-                }
+                })?;
             }
             Ok(())
         }),
@@ -66,22 +84,9 @@ fn record(
     key: &[u8],
     shown: [Option<Vec<u8>>; 2],
 ) -> Result<()> {
-    let (index, origin) = (hash::key_hash(key), format!("operator `{operator}`, the state of a key"));
-    let [key, value] = if env.executor.reports.hides(operator) { [None, None] } else { shown };
-    let record = MalformedRecord { origin, reason: String::new(), key, value, headers: Vec::new() };
+    let (index, record) =
+        (hash::key_hash(key), letter(operator, "the state of a key", env.executor.reports.hides(operator), shown));
     outside.skip(order, Skipped { strand: (order.source.clone(), env.batch, 0), index, record, order: None })
-}
-
-/// Visits all keys, because their JSON does not say how they are encoded.
-fn drop_states<S: Value>(states: &Operator<S>, partition: usize, judge: Judge<'_>) -> Result<()> {
-    let mut states = states.partition(partition);
-    states.visit_all(|row| {
-        if judge(row.key(), &|| json(&row.get()))? {
-            row.put(None);
-        }
-        Ok::<_, Error>(())
-    })?;
-    Ok(states.commit_task()?)
 }
 
 fn drop_timers(

@@ -69,12 +69,15 @@ impl<K: Key, S: Value> Initial<K, S> {
     /// Sets the states. Can only be called once. The last state of each key wins.
     pub(super) fn give(&self, states: GivenStates) -> Result<()> {
         let share = states.share;
-        let mut states = match states.typed.downcast::<Vec<(K, S)>>() {
+        let states = match states.typed.downcast::<Vec<(K, S)>>() {
             Ok(states) => *states,
             Err(others) => {
                 let converted = (states.as_json)(&*others).and_then(|pairs| {
-                    let from = |(key, state)| Ok((serde_json::from_value(key)?, serde_json::from_value(state)?));
-                    pairs.into_iter().map(from).collect()
+                    let mut states = Vec::new();
+                    for (key, state) in pairs {
+                        states.push((serde_json::from_value(key)?, serde_json::from_value(state)?));
+                    }
+                    Ok(states)
                 });
                 converted.map_err(|error| {
                     let types = std::any::type_name::<(K, S)>();
@@ -87,9 +90,15 @@ impl<K: Key, S: Value> Initial<K, S> {
             }
         };
         let (keys, values) = (KeyCodec::of::<K>(), Codec::<S>::new());
-        states.iter().try_for_each(|(key, state)| keys.check(key).and_then(|()| values.check(state)))?;
-        states.retain(|(key, _)| share.is_none_or(|(own, tasks)| task_of_key(&keys, key, tasks) == Some(own)));
-        let outcome = self.given.set(Mutex::new(states));
+        let mut kept = Vec::new();
+        for (key, state) in states {
+            keys.check(&key)?;
+            values.check(&state)?;
+            if share.is_none_or(|(own, tasks)| task_of_key(&keys, &key, tasks) == Some(own)) {
+                kept.push((key, state));
+            }
+        }
+        let outcome = self.given.set(Mutex::new(kept));
         outcome.map_err(|_| Error::configuration("there is an initial state already"))
     }
 

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use millpond_connector::codec::{KeyCodec, Shape};
 use millpond_connector::{Datum, Result};
-use millpond_state::{OperatorRecord, OperatorSpec};
+use millpond_state::{AnySpec, OperatorRecord};
 
-use crate::rdd::{Key, Value};
+use crate::rdd::Key;
 use crate::stream::{Graph, GraphParts};
 
 type CheckClasses = fn(&str, &BTreeSet<String>) -> Result<()>;
@@ -44,8 +44,8 @@ impl KeyType {
     }
 
     /// Adds what is settled to the spec of a table that has these keys.
-    pub(super) fn apply<V: Value>(&self, spec: OperatorSpec<V>) -> OperatorSpec<V> {
-        spec.key_codec(self.codec()).check_key_classes(self.check_classes.get().copied())
+    pub(super) fn apply(&self, spec: &mut AnySpec) {
+        (spec.key_codec, spec.check_classes) = (Some(self.codec()), self.check_classes.get().copied());
     }
 }
 

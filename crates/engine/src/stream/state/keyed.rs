@@ -6,14 +6,15 @@ use std::any::Any;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use super::PageTable;
-use millpond_state::{Operator, OperatorSpec, PartitionGuard, StateStore};
+use super::migrations::ToRow;
+use millpond_state::{AnySpec, Operator, PartitionGuard, StateStore, Untyped, ValueType};
 use serde::{Deserialize, Serialize};
 
 use super::initial::{GivenStates, Initial};
 use super::salts::Salts;
 use super::times::{Row, RowKey, RunHeader, TimerRow, Times};
-use super::{Access, AnyOperator, KeyType, Part, Stateful, Types};
-use crate::rdd::{Key, RddEnv, Value};
+use super::{Access, AnyOperator, KeyType, Part, Stateful, States, Types};
+use crate::rdd::{Key, RddEnv, Value, unboxed};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Suffix of the operator's name for the rows stored in addition to its state. User-defined names cannot contain a
@@ -37,8 +38,10 @@ pub(crate) struct Timed<S> {
 }
 
 /// The operator's state in an open store.
-pub(crate) struct Opened<S> {
-    pub(crate) held: Held<S>,
+#[derive(Clone)]
+pub(crate) struct Opened {
+    pub(super) states: States,
+    timeout_ms: Option<u64>,
     pub(crate) times: Option<Operator<Row>>,
     /// Set if the program uses timers.
     pub(crate) timers: Option<Operator<TimerRow>>,
@@ -47,31 +50,10 @@ pub(crate) struct Opened<S> {
     was_empty: bool,
 }
 
-impl<S> Clone for Opened<S> {
-    fn clone(&self) -> Self {
-        Opened {
-            held: self.held.clone(),
-            times: self.times.clone(),
-            timers: self.timers.clone(),
-            salts: self.salts.clone(),
-            was_empty: self.was_empty,
-        }
-    }
-}
-
 /// The states, stored as is or with their times.
 pub(crate) enum Held<S> {
     Plain(Operator<S>),
     Timed(Operator<Timed<S>>, u64),
-}
-
-impl<S> Clone for Held<S> {
-    fn clone(&self) -> Self {
-        match self {
-            Held::Plain(operator) => Held::Plain(operator.clone()),
-            Held::Timed(operator, timeout_ms) => Held::Timed(operator.clone(), *timeout_ms),
-        }
-    }
 }
 
 /// How a batch finds a partition.
@@ -96,12 +78,11 @@ impl Resumed {
     }
 }
 
-impl<S: Value> Opened<S> {
-    /// Returns the states of an operator without timeouts.
-    pub(crate) fn plain(&self, name: &str) -> Result<&Operator<S>> {
-        match &self.held {
-            Held::Plain(operator) => Ok(operator),
-            Held::Timed(..) => Err(Error::new(ErrorKind::Restart, format!("the states of `{name}` have times"))),
+impl Opened {
+    pub(super) fn held<S>(&self) -> Held<S> {
+        match self.timeout_ms {
+            None => Held::Plain(self.states.typed()),
+            Some(timeout_ms) => Held::Timed(self.states.typed(), timeout_ms),
         }
     }
 
@@ -137,9 +118,25 @@ impl<S> Timed<S> {
 
 /// A named operator that keeps a state for each key.
 pub(crate) struct KeyedState<K, S> {
+    pub(super) any: Arc<AnyKeyed>,
+    pub(crate) initial: Initial<K, S>,
+}
+
+impl<K, S> std::ops::Deref for KeyedState<K, S> {
+    type Target = AnyKeyed;
+
+    fn deref(&self) -> &AnyKeyed {
+        &self.any
+    }
+}
+
+/// The part of a [`KeyedState`] that does not depend on its types.
+pub(crate) struct AnyKeyed {
+    of: ValueType,
+    set_keys: fn(&mut AnySpec),
     name: Arc<str>,
     kind: &'static str,
-    timeouts: Timeouts<K, S>,
+    timeouts: Option<Timeouts>,
     times: Arc<Stateful<Row>>,
     timers: Arc<Stateful<TimerRow>>,
     pub(crate) timer_pages: Arc<PageTable<u64>>,
@@ -147,46 +144,26 @@ pub(crate) struct KeyedState<K, S> {
     salts: Arc<Salts>,
     pub(crate) types: Types,
     pub(super) timeout_ms: OnceLock<u64>,
-    pub(crate) initial: Initial<K, S>,
     /// Memos of the batch's output and of its snapshots, if snapshots are used.
     pub(crate) snapshots: OnceLock<(usize, usize)>,
     pub(crate) access: Arc<Access>,
-    pub(super) open: RwLock<Option<Opened<S>>>,
+    pub(super) open: RwLock<Option<Opened>>,
 }
 
 impl<K: Key, S: Value> KeyedState<K, S> {
-    pub(crate) fn new(name: Arc<str>, kind: &'static str, keys: Arc<KeyType>, timeouts: Timeouts<K, S>) -> Arc<Self> {
-        let times = Stateful::new::<(RowKey, u32)>(format!("{name}{TIMES}").into(), "times");
-        let timers = Stateful::new::<K>(format!("{name}{TIMERS}").into(), "timers");
+    pub(crate) fn new(name: Arc<str>, kind: &'static str, keys: Arc<KeyType>, timeouts: Option<Timeouts>) -> Arc<Self> {
+        let types = Types::new(keys, Part::at::<S>(&[]));
         Arc::new(KeyedState {
-            timer_pages: PageTable::overflow(timers.name(), None),
-            name,
-            kind,
-            timeouts,
-            times,
-            timers,
-            has_timers: OnceLock::new(),
-            salts: Arc::default(),
-            types: Types::new(keys, Part::at::<S>(&[])),
-            timeout_ms: OnceLock::new(),
+            any: AnyKeyed::new(ValueType::of::<S>(), AnySpec::set_keys::<K>, name, kind, types, timeouts),
             initial: Initial::default(),
-            snapshots: OnceLock::new(),
-            access: Arc::default(),
-            open: RwLock::default(),
         })
-    }
-
-    /// Returns the operator's state for one batch.
-    pub(crate) fn opened(&self) -> Result<Opened<S>> {
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
-        open.clone().ok_or_else(|| Error::new(ErrorKind::Restart, format!("the state of `{}` is not open", self.name)))
     }
 
     /// Prepares a partition without a timeout: stores the initial state in the operator's first batch and updates the
     /// header.
     pub(crate) fn begin(
         &self,
-        opened: &Opened<S>,
+        opened: &Opened,
         state: &mut PartitionGuard<S>,
         partition: usize,
         env: &RddEnv,
@@ -207,49 +184,79 @@ impl<K: Key, S: Value> KeyedState<K, S> {
         }
         Ok(Some(times))
     }
+}
 
-    /// Returns the spec of the states. `row` makes of each what is stored.
-    fn spec<V: Value>(&self, store: &StateStore, kind: &str, row: fn(Timed<S>) -> V) -> Result<OperatorSpec<V>> {
-        let stored = store.unopened_operators();
-        self.types.keys.settle(&stored);
-        let spec = self.types.keys.apply(OperatorSpec::new(&*self.name, kind).keys::<K>());
-        let stored =
-            stored.iter().find(|record| *record.name == *self.name && record.kind.trim_end_matches(TIMED) == self.kind);
-        self.types.apply(self.access.apply(spec), stored, row)
-    }
-
-    /// Opens the states of an operator that can have a timeout, now or in an earlier program.
-    pub(crate) fn with_timeouts(&self, store: &StateStore) -> Result<Held<S>> {
-        let (version, timed_kind) = (self.types.version(), format!("{}{TIMED}", self.kind));
-        Ok(match self.timeout_ms.get() {
-            Some(timeout_ms) => {
-                let spec = self.spec(store, &timed_kind, |timed| timed)?;
-                Held::Timed(
-                    store.operator(spec.migrate_from_kind(self.kind, version, Timed::unscheduled))?,
-                    *timeout_ms,
-                )
-            }
-            None => {
-                let spec = self.spec(store, self.kind, |timed| timed.state)?;
-                Held::Plain(store.operator(spec.migrate_from_kind(timed_kind, version, |timed: Timed<S>| timed.state))?)
-            }
-        })
+impl<K, S> KeyedState<K, S> {
+    /// Returns the states of an operator that cannot have a timeout.
+    pub(crate) fn plain(&self) -> Result<Operator<S>> {
+        Ok(self.opened()?.states.typed())
     }
 }
 
-/// [`KeyedState::with_timeouts`], if the operator can have them. For the others, states with times are not compiled.
-pub(crate) type Timeouts<K, S> = Option<fn(&KeyedState<K, S>, &StateStore) -> Result<Held<S>>>;
-
-impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
-    fn name(&self) -> &str {
-        &self.name
+impl AnyKeyed {
+    fn new(
+        of: ValueType,
+        set_keys: fn(&mut AnySpec),
+        name: Arc<str>,
+        kind: &'static str,
+        types: Types,
+        timeouts: Option<Timeouts>,
+    ) -> Arc<Self> {
+        let times = Stateful::new::<(RowKey, u32)>(format!("{name}{TIMES}").into(), "times");
+        let timers = Stateful::with_spec(format!("{name}{TIMERS}").into(), "timers", None, set_keys);
+        Arc::new(AnyKeyed {
+            of,
+            set_keys,
+            timer_pages: PageTable::overflow(timers.name(), None),
+            name,
+            kind,
+            timeouts,
+            times,
+            timers,
+            has_timers: OnceLock::new(),
+            salts: Arc::default(),
+            types,
+            timeout_ms: OnceLock::new(),
+            snapshots: OnceLock::new(),
+            access: Arc::default(),
+            open: RwLock::default(),
+        })
     }
 
-    fn open(&self, store: &StateStore) -> Result<()> {
+    /// Returns the operator's state for one batch.
+    pub(crate) fn opened(&self) -> Result<Opened> {
+        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        open.clone().ok_or_else(|| Error::new(ErrorKind::Restart, format!("the state of `{}` is not open", self.name)))
+    }
+
+    /// Returns the type of the stored rows, and the function that finds the state in one.
+    pub(super) fn rows(&self) -> (ValueType, StateIn) {
+        self.timeout_ms.get().and(self.timeouts).map_or((self.of, |row| Some(row)), |timed| (timed.of, timed.state))
+    }
+
+    fn open_states(&self, store: &StateStore, kind: &str) -> Result<States> {
+        let stored = store.unopened_operators();
+        self.types.keys.settle(&stored);
+        let mut spec = self.access.spec(self.rows().0, &self.name, kind);
+        (self.set_keys)(&mut spec);
+        self.types.keys.apply(&mut spec);
+        let stored =
+            stored.iter().find(|record| *record.name == *self.name && record.kind.trim_end_matches(TIMED) == self.kind);
+        let timed = self.timeout_ms.get().and(self.timeouts);
+        self.types.apply(&mut spec, stored, timed.map_or(|row| row.state, |timed| timed.row))?;
+        match (timed, self.timeouts) {
+            (Some(timed), _) => spec.migrate_from_kind(self.kind.into(), self.of, timed.add),
+            (None, Some(timed)) => spec.migrate_from_kind(format!("{kind}{TIMED}"), timed.of, timed.remove),
+            (None, None) => {}
+        }
+        Ok(store.any_operator(spec)?)
+    }
+
+    fn open_with(&self, store: &StateStore, has_initial: bool) -> Result<()> {
         let timed_kind = format!("{}{TIMED}", self.kind);
         self.types.dropped().clear();
         let has_timers = self.has_timers.get().is_some();
-        let wants_times = self.timeout_ms.get().is_some() || has_timers || self.initial.is_given();
+        let wants_times = self.timeout_ms.get().is_some() || has_timers || has_initial;
         let stored = store.unopened_operators();
         let found = |name: &str| stored.iter().find(|record| record.name == name);
         let kind = if self.timeout_ms.get().is_some() { &*timed_kind } else { self.kind };
@@ -260,10 +267,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         if found(self.times.name()).is_some() && (migrates || !wants_times) {
             store.remove_operator(self.times.name())?;
         }
-        let held = match self.timeouts {
-            Some(open) => open(self, store)?,
-            None => Held::Plain(store.operator(self.spec(store, self.kind, |timed| timed.state)?)?),
-        };
+        let (states, timeout_ms) = (self.open_states(store, kind)?, self.timeout_ms.get().copied());
         let was_empty = found(&self.name).is_none_or(|record| record.keys == 0);
         let times = if wants_times {
             self.times.open(store)?;
@@ -280,9 +284,43 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
             left.try_for_each(|table| store.remove_operator(&table.name))?;
             None
         };
-        let opened = Opened { held, times, timers, salts: self.salts.clone(), was_empty };
+        let opened = Opened { states, timeout_ms, times, timers, salts: self.salts.clone(), was_empty };
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some(opened);
         Ok(())
+    }
+}
+
+type StateIn = fn(&dyn Any) -> Option<&dyn Any>;
+
+/// The states of an operator with their times. They are not compiled for operators that cannot have a timeout.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeouts {
+    of: ValueType,
+    row: ToRow,
+    state: StateIn,
+    add: fn(Untyped) -> Untyped,
+    remove: fn(Untyped) -> Untyped,
+}
+
+impl Timeouts {
+    pub(crate) fn of<S: Value>() -> Self {
+        Timeouts {
+            of: ValueType::of::<Timed<S>>(),
+            row: |row| Box::new(row.map(unboxed::<S>)),
+            state: |row| Some(&row.downcast_ref::<Timed<S>>()?.state),
+            add: |state| Box::new(Timed::<S>::unscheduled(unboxed(state))),
+            remove: |row| Box::new(unboxed::<Timed<S>>(row).state),
+        }
+    }
+}
+
+impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn open(&self, store: &StateStore) -> Result<()> {
+        self.open_with(store, self.initial.is_given())
     }
 
     fn close(&self) {

@@ -6,12 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_connector::codec::{self, Codec, Conversion, Document, Shape, Structure};
 use millpond_connector::error::{Error, Result};
-use millpond_state::{Migrate, OperatorRecord, Schema};
+use millpond_state::{AnySpec, OperatorRecord, Schema};
 
 use super::{KeyType, TIMED, Timed};
-use crate::rdd::Value;
+use crate::rdd::{Value, unboxed};
 
 type AnyValue = Box<dyn Any>;
+
+/// Makes the stored row of a state.
+pub(super) type ToRow = fn(Timed<AnyValue>) -> AnyValue;
 
 /// Reads stored values as the type that a step takes.
 #[derive(Clone, Copy)]
@@ -57,10 +60,10 @@ impl Step {
                     Ok(conversion.read(&Codec::<Timed<Old>>::new(), bytes)?.map(|old| Box::new(old) as _))
                 },
             },
-            apply: Box::new(move |old| Box::new(migrate(typed(old)))),
+            apply: Box::new(move |old| Box::new(migrate(unboxed(old)))),
             write: |new| {
                 let (codec, mut bytes) = (Codec::<New>::new(), Vec::new());
-                codec.encode_checked(&typed(new), &mut bytes)?;
+                codec.encode_checked(&unboxed(new), &mut bytes)?;
                 Ok(Document::read(&bytes, codec.shape().structure())?.encode())
             },
         }
@@ -74,10 +77,6 @@ impl Step {
             format!("schema({}, ..)", self.from + 1)
         }
     }
-}
-
-fn typed<T: 'static>(value: AnyValue) -> T {
-    *value.downcast().expect("each step takes what the one before it gives")
 }
 
 /// Where the rows of an operator have values of the program.
@@ -206,26 +205,21 @@ impl Types {
     }
 
     /// Adds the version, the migration of what is `stored`, and the rescue to the spec of a table. `row` makes a row of a state.
-    pub(super) fn apply<S: Value, V: Value>(
-        &self,
-        spec: millpond_state::OperatorSpec<V>,
-        stored: Option<&OperatorRecord>,
-        row: fn(Timed<S>) -> V,
-    ) -> Result<millpond_state::OperatorSpec<V>> {
-        let migrate: Option<Migrate<V>> = match self.way(stored)? {
-            None => None,
-            Some(way) => Some(Box::new(move |bytes| match &way {
-                Way::Whole(reader, conversion, chain) => {
-                    Ok(row(run(chain, (reader.read)(conversion, bytes)?).map(typed)))
-                }
+    pub(super) fn apply(&self, spec: &mut AnySpec, stored: Option<&OperatorRecord>, row: ToRow) -> Result<()> {
+        let of = spec.of;
+        if let Some(way) = self.way(stored)? {
+            spec.chosen = Some(Box::new(move |bytes| match &way {
+                Way::Whole(reader, conversion, chain) => Ok(row(run(chain, (reader.read)(conversion, bytes)?))),
                 Way::Parts(structure, parts) => {
-                    Ok(Conversion::default().read(&Codec::new(), &replace(structure, parts, bytes)?)?)
+                    Ok(of.read(&Conversion::default(), &replace(structure, parts, bytes)?)?)
                 }
-            })),
-        };
-        let spec = spec.version(self.version(), migrate).exact_decimals(self.keys.codec().has_exact_decimals());
-        let Some(rescue) = lock(&self.rescue).clone() else { return Ok(spec) };
-        Ok(spec.on_unreadable(move |key, bytes| Ok(rescue(key, bytes)?.map(|new| row(Timed::unscheduled(typed(new)))))))
+            }));
+        }
+        if let Some(rescue) = lock(&self.rescue).clone() {
+            spec.rescue = Some(Box::new(move |key, bytes| Ok(rescue(key, bytes)?.map(Timed::unscheduled).map(row))));
+        }
+        (spec.version, spec.has_exact_decimals) = (self.version(), self.keys.codec().has_exact_decimals());
+        Ok(())
     }
 
     pub(super) fn version(&self) -> u32 {

@@ -21,7 +21,7 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use millpond_state::{Operator, OperatorSpec, PartitionGuard, StateStore};
+use millpond_state::{AnySpec, Operator, PartitionGuard, StateStore, ValueType};
 
 use crate::exec::Effect;
 use crate::rdd::{Key, Value};
@@ -34,7 +34,7 @@ pub(crate) use batch::KeyedBatch;
 pub(crate) use forget::FORGOTTEN;
 pub(crate) use initial::GivenStates;
 pub(crate) use key_types::KeyType;
-pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed};
+pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed, Timeouts};
 pub(crate) use look_up::{DUE_KEYS, find, for_each_due, for_each_looked_up, look_up, look_up_encoded};
 pub(crate) use migrations::{Part, Step, Types};
 pub(crate) use page_table::{PAGES, PageTable};
@@ -106,67 +106,62 @@ pub(crate) fn is_by_partition(stored: &str) -> bool {
 /// How a table stays consistent when the program drops what is unreadable.
 pub(crate) struct Repair<V> {
     /// Returns the row that takes the place of an unreadable one.
-    pub(crate) lost: fn() -> V,
+    pub(crate) lost: fn() -> Box<dyn Any>,
     /// Adapts each row after an earlier table of the operator has dropped keys.
     pub(crate) after_lost_keys: Option<fn(&mut V)>,
 }
 
 /// Changes all rows of a table between two batches.
 fn change_all<V: Value>(operator: &Operator<V>, store: &StateStore, change: &dyn Fn(&mut V)) -> Result<()> {
-    (0..store.options().partitions).try_for_each(|partition| {
+    for partition in 0..store.options().partitions {
         let mut rows = operator.partition(partition);
         rows.visit_all(|row| {
-            row.get_mut().iter_mut().for_each(change);
+            if let Some(row) = row.get_mut() {
+                change(row);
+            }
             Ok::<_, Error>(())
         })?;
-        Ok(rows.commit_task()?)
-    })
+        rows.commit_task()?;
+    }
+    Ok(())
 }
 
 /// A stateful operator's handle to its state, set when the store is opened.
 pub(crate) struct Stateful<V> {
-    name: Arc<str>,
-    kind: &'static str,
-    /// Adds the type of its keys to a spec.
-    keys: fn(OperatorSpec<V>) -> OperatorSpec<V>,
-    /// Set if the rows have values of the program.
-    types: Option<Types>,
+    table: StateTable,
     /// Adapts a row in [`AnyOperator::divide`].
     pub(crate) divide: OnceLock<fn(&mut V, &KeyCodec, IsOwn<'_>)>,
     /// Set if rows refer to each other, so that an unreadable one cannot be removed.
     pub(crate) repair: OnceLock<Repair<V>>,
-    access: Arc<Access>,
-    open: RwLock<Option<Operator<V>>>,
 }
 
-impl<V: Value> Stateful<V> {
-    /// Creates an operator with keys of type `K`.
-    pub(crate) fn new<K: Key>(name: Arc<str>, kind: &'static str) -> Arc<Self> {
-        Stateful::with_types::<K>(name, kind, None)
-    }
+impl<V> std::ops::Deref for Stateful<V> {
+    type Target = StateTable;
 
-    /// Like `new`, for rows that can have values of the program.
-    pub(crate) fn with_types<K: Key>(name: Arc<str>, kind: &'static str, types: Option<Types>) -> Arc<Self> {
-        Stateful::with_spec(name, kind, types, OperatorSpec::keys::<K>)
+    fn deref(&self) -> &StateTable {
+        &self.table
     }
+}
 
-    /// Like `with_types`, with a function that describes the keys.
-    pub(crate) fn with_spec(
-        name: Arc<str>,
-        kind: &'static str,
-        types: Option<Types>,
-        keys: fn(OperatorSpec<V>) -> OperatorSpec<V>,
-    ) -> Arc<Self> {
-        Arc::new(Stateful {
-            name,
-            kind,
-            keys,
-            types,
-            divide: OnceLock::new(),
-            repair: OnceLock::new(),
-            access: Arc::default(),
-            open: RwLock::default(),
-        })
+/// The part of a [`Stateful`] that does not depend on its type.
+pub(crate) struct StateTable {
+    of: ValueType,
+    name: Arc<str>,
+    kind: &'static str,
+    /// Adds the type of its keys to a spec.
+    keys: fn(&mut AnySpec),
+    /// Set if the rows have values of the program.
+    types: Option<Types>,
+    access: Arc<Access>,
+    open: RwLock<Option<States>>,
+}
+
+/// The open state of an operator of any type.
+type States = Arc<millpond_state::AnyOperator>;
+
+impl StateTable {
+    fn new(of: ValueType, name: Arc<str>, kind: &'static str, types: Option<Types>, keys: fn(&mut AnySpec)) -> Self {
+        StateTable { of, name, kind, keys, types, access: Arc::default(), open: RwLock::default() }
     }
 
     /// Returns whether the store has this operator, and has not opened it yet.
@@ -179,10 +174,65 @@ impl<V: Value> Stateful<V> {
         self.types.as_ref().map_or_else(KeyCodec::of::<()>, |types| types.keys.codec())
     }
 
-    /// Returns the operator's state for one batch.
-    pub(crate) fn operator(&self) -> Result<Operator<V>> {
+    fn states(&self) -> Result<States> {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
         open.clone().ok_or_else(|| Error::new(ErrorKind::Restart, format!("the state of `{}` is not open", self.name)))
+    }
+
+    fn set(&self, states: Option<States>) {
+        *self.open.write().unwrap_or_else(PoisonError::into_inner) = states;
+    }
+
+    /// `lost` makes the rows that replace unreadable ones.
+    fn open_with(&self, store: &StateStore, lost: Option<fn() -> Box<dyn Any>>) -> Result<States> {
+        let mut spec = self.access.spec(self.of, &self.name, self.kind);
+        (self.keys)(&mut spec);
+        if let Some(types) = &self.types {
+            let stored = store.unopened_operators();
+            types.keys.settle(&stored);
+            if !self.name.contains('/') {
+                types.keys.apply(&mut spec);
+            }
+            let stored = stored.iter().find(|record| *record.name == *self.name && record.kind == self.kind);
+            types.apply(&mut spec, stored, |row| row.state)?;
+            if let Some(lost) = lost.filter(|_| types.has_rescue()) {
+                spec.rescue = Some(Box::new(move |_, _| Ok(Some(lost()))));
+            }
+        }
+        Ok(store.any_operator(spec)?)
+    }
+
+    /// Returns whether keys have been dropped as unreadable since the last call.
+    fn has_lost_keys(&self) -> bool {
+        self.types.as_ref().is_some_and(|types| !std::mem::take(&mut *types.dropped()).is_empty())
+    }
+}
+
+impl<V: Value> Stateful<V> {
+    /// Creates an operator with keys of type `K`.
+    pub(crate) fn new<K: Key>(name: Arc<str>, kind: &'static str) -> Arc<Self> {
+        Stateful::with_types::<K>(name, kind, None)
+    }
+
+    /// Like `new`, for rows that can have values of the program.
+    pub(crate) fn with_types<K: Key>(name: Arc<str>, kind: &'static str, types: Option<Types>) -> Arc<Self> {
+        Stateful::with_spec(name, kind, types, AnySpec::set_keys::<K>)
+    }
+
+    /// Like `with_types`, with a function that describes the keys.
+    pub(crate) fn with_spec(
+        name: Arc<str>,
+        kind: &'static str,
+        types: Option<Types>,
+        keys: fn(&mut AnySpec),
+    ) -> Arc<Self> {
+        let table = StateTable::new(ValueType::of::<V>(), name, kind, types, keys);
+        Arc::new(Stateful { table, divide: OnceLock::new(), repair: OnceLock::new() })
+    }
+
+    /// Returns the operator's state for one batch.
+    pub(crate) fn operator(&self) -> Result<Operator<V>> {
+        Ok(self.states()?.typed())
     }
 }
 
@@ -192,30 +242,19 @@ impl<V: Value> AnyOperator for Stateful<V> {
     }
 
     fn open(&self, store: &StateStore) -> Result<()> {
-        let mut spec = (self.keys)(self.access.apply(OperatorSpec::new(&*self.name, self.kind)));
-        if let Some(types) = &self.types {
-            let stored = store.unopened_operators();
-            types.keys.settle(&stored);
-            let stored = stored.iter().find(|record| *record.name == *self.name && record.kind == self.kind);
-            spec = types
-                .apply(if self.name.contains('/') { spec } else { types.keys.apply(spec) }, stored, |row| row.state)?;
-        }
-        let repair = self.repair.get().zip(self.types.as_ref().filter(|types| types.has_rescue()));
-        if let Some((&Repair { lost, .. }, _)) = repair {
-            spec = spec.on_unreadable(move |_, _| Ok(Some(lost())));
-        }
-        let operator = store.operator(spec)?;
-        if let Some((Repair { after_lost_keys: Some(adapt), .. }, types)) = repair
-            && !std::mem::take(&mut *types.dropped()).is_empty()
+        let repair = self.repair.get();
+        let states = self.open_with(store, repair.map(|repair| repair.lost))?;
+        if let Some(Repair { after_lost_keys: Some(adapt), .. }) = repair
+            && self.has_lost_keys()
         {
-            change_all(&operator, store, adapt)?;
+            change_all(&states.typed(), store, adapt)?;
         }
-        *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some(operator);
+        self.set(Some(states));
         Ok(())
     }
 
     fn close(&self) {
-        *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
+        self.set(None);
     }
 
     fn divide(&self, store: &StateStore, is_own: IsOwn<'_>) -> Result<()> {

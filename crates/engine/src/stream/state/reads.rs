@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use millpond_connector::codec::{self, KeyCodec};
-use millpond_state::{KeyBytes, Operator, OperatorSpec};
+use millpond_state::{AnySpec, KeyBytes, ValueType};
 
-use super::keyed::{Held, KeyedState};
-use super::{DStream, Stateful};
+use super::keyed::KeyedState;
+use super::{DStream, Stateful, States};
 use crate::rdd::{Key, Value};
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
@@ -82,10 +82,12 @@ pub(crate) struct Access {
 
 impl Access {
     /// Adds the settings to an operator's spec.
-    pub(super) fn apply<V: Value>(&self, spec: OperatorSpec<V>) -> OperatorSpec<V> {
-        spec.served(self.is_served.load(Ordering::Relaxed))
-            .hidden(self.is_hidden.load(Ordering::Relaxed))
-            .declared_type(self.declared_type.get().cloned())
+    pub(super) fn spec(&self, of: ValueType, name: &str, kind: &str) -> AnySpec {
+        let mut spec = AnySpec::new(of, name.into(), kind.into());
+        spec.is_served = self.is_served.load(Ordering::Relaxed);
+        spec.is_hidden = self.is_hidden.load(Ordering::Relaxed);
+        spec.declared_type = self.declared_type.get().cloned();
+        spec
     }
 }
 
@@ -173,85 +175,81 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 }
 
-/// Reads with a function that shows a stored value as the program knows it.
-fn read<T: Value, V>(
-    operator: &Operator<T>,
-    keys: &[KeyBytes],
-    show: impl Fn(&[u8], &T) -> Result<Option<V>>,
-    found: Found<'_, V>,
-) -> Result<bool> {
-    let mut failure = Ok(());
-    let is_read = operator.read(keys, |number, stored| show_to(&show, keys, number, stored, found, &mut failure))?;
-    failure.map(|()| is_read)
+/// Takes the position of a key, the key, and its stored row. A scan ends if it returns false.
+type EachRow<'a> = &'a mut dyn FnMut(usize, &[u8], Option<&dyn Any>) -> Result<bool>;
+
+fn read(states: &States, keys: &[KeyBytes], each: EachRow<'_>) -> Result<bool> {
+    let mut failure = None;
+    let is_read =
+        states.read(keys, &mut |at, row| failure = each(at, keys[at].as_bytes(), row).err().or(failure.take()))?;
+    failure.map_or(Ok(is_read), Err)
 }
 
-/// Like [`read`], from the operator's view.
-fn read_served<T: Value, V>(
-    operator: &Operator<T>,
-    keys: &[KeyBytes],
-    show: impl Fn(&[u8], &T) -> Result<Option<V>>,
-    found: Found<'_, V>,
-) -> Result<Option<BatchTime>> {
-    let mut failure = Ok(());
-    let batch =
-        operator.read_served(keys, &mut |number, stored| show_to(&show, keys, number, stored, found, &mut failure))?;
-    failure.map(|()| batch.map(BatchTime::from_ms))
+fn read_served(states: Option<&States>, keys: &[KeyBytes], each: EachRow<'_>) -> Result<Option<BatchTime>> {
+    let (Some(states), mut failure) = (states, None) else { return Ok(None) };
+    let batch = states
+        .read_served(keys, &mut |at, row| failure = each(at, keys[at].as_bytes(), row).err().or(failure.take()))?;
+    failure.map_or(Ok(batch.map(BatchTime::from_ms)), Err)
 }
 
-fn show_to<T, V>(
-    show: &impl Fn(&[u8], &T) -> Result<Option<V>>,
-    keys: &[KeyBytes],
-    number: usize,
-    stored: Option<&T>,
-    found: Found<'_, V>,
-    failure: &mut Result<()>,
-) {
-    match stored.map_or(Ok(None), |stored| show(keys[number].as_bytes(), stored)) {
-        Ok(value) => found(number, value),
-        Err(error) => *failure = Err(error),
-    }
+fn scan(scan: &ScanStored<'_>, of: ValueType, each: EachRow<'_>) -> Result<()> {
+    scan.reader.scan_untyped(scan.operator, of, |key, row| each(0, key, row))
 }
 
-fn scan<T: Value, V>(
-    scan: &ScanStored<'_>,
-    show: impl Fn(&[u8], &T) -> Result<Option<V>>,
-    each: &mut dyn FnMut(&[u8], V) -> Result<bool>,
-) -> Result<()> {
-    scan.reader.scan_typed(scan.operator, |key, stored: T| match show(key, &stored)? {
-        Some(value) => each(key, value),
-        None => Ok(true),
-    })
+/// An operator with a stored row for each key, from which its value is made.
+trait Rows<V>: Send + Sync {
+    fn keys_and_rows(&self) -> (KeyCodec, ValueType);
+    fn states(&self) -> Result<States>;
+    /// Holds a lock while it reads, so that a recovery waits before it opens the database again.
+    fn served(&self, keys: &[KeyBytes], each: EachRow<'_>) -> Result<Option<BatchTime>>;
+    fn value(&self, key: &[u8], row: Option<&dyn Any>) -> Result<Option<V>>;
 }
 
-impl<K: Key, S: Value> ReadState<S> for KeyedState<K, S> {
+impl<V, R: Rows<V>> ReadState<V> for R {
     fn key_codec(&self) -> KeyCodec {
-        self.types.keys.codec()
+        self.keys_and_rows().0
     }
 
-    fn read(&self, keys: &[KeyBytes], found: Found<'_, S>) -> Result<bool> {
-        match self.opened()?.held {
-            Held::Plain(operator) => read(&operator, keys, |_, state| Ok(Some(state.clone())), found),
-            Held::Timed(operator, _) => read(&operator, keys, |_, timed| Ok(Some(timed.state.clone())), found),
-        }
+    fn read(&self, keys: &[KeyBytes], found: Found<'_, V>) -> Result<bool> {
+        read(&self.states()?, keys, &mut |at, key, row| {
+            found(at, self.value(key, row)?);
+            Ok(true)
+        })
     }
 
-    fn read_served(&self, keys: &[KeyBytes], found: Found<'_, S>) -> Result<Option<BatchTime>> {
-        // Held while reading, so that a recovery waits before it opens the database again.
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
-        match open.as_ref().map(|opened| &opened.held) {
-            None => Ok(None),
-            Some(Held::Plain(operator)) => read_served(operator, keys, |_, state| Ok(Some(state.clone())), found),
-            Some(Held::Timed(operator, _)) => {
-                read_served(operator, keys, |_, timed| Ok(Some(timed.state.clone())), found)
-            }
-        }
+    fn read_served(&self, keys: &[KeyBytes], found: Found<'_, V>) -> Result<Option<BatchTime>> {
+        self.served(keys, &mut |at, key, row| {
+            found(at, self.value(key, row)?);
+            Ok(true)
+        })
     }
 
-    fn scan(&self, stored: ScanStored<'_>, each: &mut dyn FnMut(&[u8], S) -> Result<bool>) -> Result<()> {
-        match self.timeout_ms.get() {
-            None => scan(&stored, |_, state: &S| Ok(Some(state.clone())), each),
-            Some(_) => scan(&stored, |_, timed: &super::Timed<S>| Ok(Some(timed.state.clone())), each),
-        }
+    fn scan(&self, stored: ScanStored<'_>, each: &mut dyn FnMut(&[u8], V) -> Result<bool>) -> Result<()> {
+        scan(&stored, self.keys_and_rows().1, &mut |_, key, row| {
+            if let Some(value) = self.value(key, row)? { each(key, value) } else { Ok(true) }
+        })
+    }
+}
+
+impl<K: Key, S: Value> Rows<S> for KeyedState<K, S> {
+    fn keys_and_rows(&self) -> (KeyCodec, ValueType) {
+        (self.types.keys.codec(), self.rows().0)
+    }
+
+    fn states(&self) -> Result<States> {
+        Ok(self.opened()?.states)
+    }
+
+    fn served(&self, keys: &[KeyBytes], each: EachRow<'_>) -> Result<Option<BatchTime>> {
+        read_served(
+            self.open.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(|opened| &opened.states),
+            keys,
+            each,
+        )
+    }
+
+    fn value(&self, _: &[u8], row: Option<&dyn Any>) -> Result<Option<S>> {
+        Ok(row.and_then(self.rows().1).and_then(<dyn Any>::downcast_ref).cloned())
     }
 }
 
@@ -272,28 +270,23 @@ impl<T: Value, K: Key, V: Value> WindowValues<T, K, V> {
         let reads = Arc::new(WindowValues { keys: keys.clone(), show: Box::new(show) });
         Readable::new::<K, V>(&keys.name, reads, &keys.access)
     }
-
-    fn show(&self, key: &[u8], stored: &T) -> Result<Option<V>> {
-        Ok((self.show)(&codec::decode(key)?, stored))
-    }
 }
 
-impl<T: Value, K: Key, V: Value> ReadState<V> for WindowValues<T, K, V> {
-    fn key_codec(&self) -> KeyCodec {
-        self.keys.key_codec()
+impl<T: Value, K: Key, V: Value> Rows<V> for WindowValues<T, K, V> {
+    fn keys_and_rows(&self) -> (KeyCodec, ValueType) {
+        (self.keys.key_codec(), self.keys.of)
     }
 
-    fn read(&self, keys: &[KeyBytes], found: Found<'_, V>) -> Result<bool> {
-        read(&self.keys.operator()?, keys, |key, stored| self.show(key, stored), found)
+    fn states(&self) -> Result<States> {
+        self.keys.states()
     }
 
-    fn read_served(&self, keys: &[KeyBytes], found: Found<'_, V>) -> Result<Option<BatchTime>> {
-        let open = self.keys.open.read().unwrap_or_else(PoisonError::into_inner);
-        open.as_ref()
-            .map_or(Ok(None), |operator| read_served(operator, keys, |key, stored| self.show(key, stored), found))
+    fn served(&self, keys: &[KeyBytes], each: EachRow<'_>) -> Result<Option<BatchTime>> {
+        read_served(self.keys.open.read().unwrap_or_else(PoisonError::into_inner).as_ref(), keys, each)
     }
 
-    fn scan(&self, stored: ScanStored<'_>, each: &mut dyn FnMut(&[u8], V) -> Result<bool>) -> Result<()> {
-        scan(&stored, |key, stored| self.show(key, stored), each)
+    fn value(&self, key: &[u8], row: Option<&dyn Any>) -> Result<Option<V>> {
+        let Some(row) = row.and_then(<dyn Any>::downcast_ref) else { return Ok(None) };
+        Ok((self.show)(&codec::decode(key)?, row))
     }
 }

@@ -7,7 +7,7 @@ use millpond_state::PartitionGuard;
 
 use super::keyed::KeyedState;
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Key, Out, Rdd, Value};
+use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value};
 use crate::stream::{BatchRun, DStream};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{chunk, chunk_len};
@@ -115,8 +115,8 @@ struct SnapshotRdd<K, S> {
 }
 
 impl<K: Key + Clone, S: Value> Compute<(K, S)> for SnapshotRdd<K, S> {
-    fn partitions(&self) -> usize {
-        self.snapshots.0.len()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Own(self.snapshots.0.len())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
@@ -133,14 +133,6 @@ impl<K: Key + Clone, S: Value> Compute<(K, S)> for SnapshotRdd<K, S> {
             out(chunk)?;
         }
         Ok(())
-    }
-
-    fn retryable(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

@@ -205,7 +205,14 @@ impl<T: Value> Panes<T> {
 
     /// Reads the records of a pane in order, chunk by chunk.
     pub(super) fn read(&mut self, pane: &Pane, mut each: impl FnMut(&[T]) -> Result<()>) -> Result<()> {
-        let slots: Vec<Slot> = (1..=pane.chunks).map(|index| self.slot(pane.time, index)).collect::<Result<_>>()?;
+        self.read_with(pane, &mut each)
+    }
+
+    fn read_with(&mut self, pane: &Pane, each: &mut dyn FnMut(&[T]) -> Result<()>) -> Result<()> {
+        let mut slots = Vec::new();
+        for index in 1..=pane.chunks {
+            slots.push(self.slot(pane.time, index)?);
+        }
         self.rows.load_misses()?;
         for slot in slots {
             match self.rows.get(slot) {

@@ -12,8 +12,8 @@ use crate::stream::outside::{Due, DueCalls, json};
 use millpond_state::{Operator, PartitionGuard};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
-use crate::exec::{Effect, Stage, Task};
-use crate::rdd::{Compute, Key, Out, Rdd, Value};
+use crate::exec::{Effect, Task};
+use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value};
 use crate::stream::state::{ComputeOnce, PartitionKeys, Repair, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
@@ -109,9 +109,10 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
             }
         }
     });
-    panes
-        .repair
-        .get_or_init(|| Repair { lost: || Row::Pane { chunks: 0, next: None }, after_lost_keys: W::AFTER_LOST_KEYS });
+    panes.repair.get_or_init(|| Repair {
+        lost: || Box::new(Row::<T>::Pane { chunks: 0, next: None }),
+        after_lost_keys: W::AFTER_LOST_KEYS,
+    });
     parent.graph.add_operator(panes.clone());
     let asked = parent.graph.next_memo();
     let parent_slide_ms = parent.slide_ms;
@@ -139,7 +140,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
 
 struct Window<T: Value, W> {
     name: Arc<str>,
-    parent: Arc<dyn Node<T>>,
+    parent: Node<T>,
     panes: Arc<Stateful<Row<T>>>,
     salts: Arc<Salts>,
     /// For what enters a window, and for its results.
@@ -247,12 +248,12 @@ impl<T: Value, W: Slide<T>> WindowRdd<T, W> {
 }
 
 impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
-    fn partitions(&self) -> usize {
-        self.computed.len()
+    fn feed(&self) -> Feed<'_> {
+        Feed::Parent(&*self.parent.op)
     }
 
-    fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        self.parent.op.dependencies()
+    fn partitions(&self) -> usize {
+        self.computed.len()
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, W::Output>) -> Result<()> {
@@ -309,10 +310,6 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
 
     fn is_idle(&self, partition: usize) -> bool {
         self.is_unchanged(partition) && self.work.as_ref().is_none_or(|work| !work.has_keys(partition))
-    }
-
-    fn retryable(&self) -> bool {
-        self.parent.op.retryable()
     }
 
     fn repeatable(&self) -> bool {

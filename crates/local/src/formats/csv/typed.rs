@@ -3,7 +3,10 @@
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 
+use millpond_connector::json::{Documents, Failure};
+use millpond_connector::rules::Rules;
 use millpond_connector::source::RecordRef;
+use millpond_connector::texts::{check_rounding, fits_fixed_point};
 use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, Visitor};
 use serde::forward_to_deserialize_any;
@@ -26,10 +29,19 @@ impl<T: DeserializeOwned + Send + 'static> DecodeRow for Typed<T> {
     #[inline]
     fn decode_row(&self, row: Result<Row<'_>, String>, _: &RecordRef<'_>) -> Result<T, String> {
         let row = row?;
-        T::deserialize(OfRow(row)).map_err(|error| match error {
-            Error::Missing(field) => row.lacks(field),
-            Error::Other(reason) => reason,
-        })
+        let read = |documents: Json<'_>| {
+            T::deserialize(OfRow(row, documents)).map_err(|error| match error {
+                Error::Missing(field) => row.lacks(field),
+                Error::Other(reason) => reason,
+            })
+        };
+        match read(None) {
+            Err(_) if Rules::of_batch() >= Rules::Third && row.all_cells().any(is_json) => {
+                Documents::read(|documents| read(Some(documents)).map_err(Failure::custom))
+                    .map_err(|error| error.to_string())
+            }
+            outcome => outcome,
+        }
     }
 }
 
@@ -60,17 +72,24 @@ impl de::Error for Error {
     }
 }
 
-struct OfRow<'a>(Row<'a>);
+/// It is set if fields with parts read JSON, as a sink writes them. Only rows that need it pay for that.
+type Json<'a> = Option<&'a Documents<'a>>;
+
+fn is_json(cell: Cell<'_>) -> bool {
+    cell.text.starts_with(['[', '{'])
+}
+
+struct OfRow<'a>(Row<'a>, Json<'a>);
 
 impl<'de> Deserializer<'de> for OfRow<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_map(Cells { rest: self.0.cells(), current: None })
+        visitor.visit_map(Cells { rest: self.0.cells(), current: None, json: self.1 })
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_seq(Cells { rest: self.0.all_cells(), current: None })
+        visitor.visit_seq(Cells { rest: self.0.all_cells(), current: None, json: self.1 })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
@@ -94,11 +113,12 @@ impl<'de> Deserializer<'de> for OfRow<'_> {
 struct Cells<'a, I> {
     rest: I,
     current: Option<Cell<'a>>,
+    json: Json<'a>,
 }
 
 #[inline]
-fn read<'de, S: DeserializeSeed<'de>>(seed: S, cell: Cell<'_>) -> Result<S::Value> {
-    seed.deserialize(OfCell(cell)).map_err(|why| Error::Other(cell.refuse(why)))
+fn read<'de, S: DeserializeSeed<'de>>(seed: S, json: Json<'_>, cell: Cell<'_>) -> Result<S::Value> {
+    seed.deserialize(OfCell(cell, json)).map_err(|why| Error::Other(cell.refuse(why)))
 }
 
 impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::MapAccess<'de> for Cells<'a, I> {
@@ -112,7 +132,7 @@ impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::MapAccess<'de> for Cells<'a, I> 
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        read(seed, self.current.ok_or_else(|| Error::custom("the type asks for a value before its name"))?)
+        read(seed, self.json, self.current.ok_or_else(|| Error::custom("the type asks for a value before its name"))?)
     }
 }
 
@@ -120,7 +140,7 @@ impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::SeqAccess<'de> for Cells<'a, I> 
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        self.rest.next().map(|cell| read(seed, cell)).transpose()
+        self.rest.next().map(|cell| read(seed, self.json, cell)).transpose()
     }
 }
 
@@ -138,7 +158,24 @@ fn wanted(expected: &dyn Expected) -> Wanted {
     }
 }
 
-struct OfCell<'a>(Cell<'a>);
+struct OfCell<'a>(Cell<'a>, Json<'a>);
+
+macro_rules! with_parts {
+    ($($method:ident($($name:ident: $type:ty),*) or $otherwise:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value> {
+            let Some(documents) = self.1.filter(|_| is_json(self.0)) else { return self.$otherwise(visitor) };
+            let mut parser = serde_json::Deserializer::from_reader(self.0.text.as_bytes());
+            let value = documents.watch(self.0.text, &mut parser).$method($($name,)* visitor).map_err(Error::custom)?;
+            parser.end().map(|()| value).map_err(Error::custom)
+        }
+    )*};
+}
+
+impl OfCell<'_> {
+    fn symbol<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_enum(StrDeserializer::new(self.0.text.trim()))
+    }
+}
 
 macro_rules! integers {
     ($($method:ident $visit:ident)*) => {$(
@@ -151,10 +188,13 @@ macro_rules! integers {
 }
 
 macro_rules! floats {
-    ($($method:ident $visit:ident)*) => {$(
+    ($($method:ident $visit:ident $type:ident)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             let number = self.0.number().map_err(Error::custom)?;
+            if number.len() > $type::DIGITS as usize {
+                check_rounding(number.parse().ok(), $type::MANTISSA_DIGITS).map_err(Error::custom)?;
+            }
             visitor.$visit(number.parse().map_err(|_| Error::custom("it is no number"))?)
         }
     )*};
@@ -165,7 +205,7 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
 
     #[inline]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let OfCell(cell) = self;
+        let OfCell(cell, _) = self;
         match cell.column.wanted.get_or_init(|| wanted(&visitor)) {
             Wanted::Text => visitor.visit_str(cell.text),
             Wanted::Decimal => visitor.visit_str(&cell.number().map_err(Error::custom)?),
@@ -181,7 +221,7 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
         deserialize_i128 visit_i128 deserialize_u128 visit_u128
     }
 
-    floats! { deserialize_f32 visit_f32 deserialize_f64 visit_f64 }
+    floats! { deserialize_f32 visit_f32 f32 deserialize_f64 visit_f64 f64 }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_bool(self.0.boolean().map_err(Error::custom)?)
@@ -195,8 +235,13 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value> {
-        visitor.visit_enum(StrDeserializer::new(self.0.text.trim()))
+    with_parts! {
+        deserialize_seq() or deserialize_any
+        deserialize_map() or deserialize_any
+        deserialize_tuple(length: usize) or deserialize_any
+        deserialize_tuple_struct(name: &'static str, length: usize) or deserialize_any
+        deserialize_struct(name: &'static str, fields: &'static [&'static str]) or deserialize_any
+        deserialize_enum(name: &'static str, variants: &'static [&'static str]) or symbol
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -204,17 +249,12 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
     }
 
     forward_to_deserialize_any! {
-        char str string bytes byte_buf unit_struct seq tuple tuple_struct map struct identifier ignored_any
+        char str string bytes byte_buf unit_struct identifier ignored_any
     }
 }
 
 fn unrounded(number: &str) -> Result<&str> {
-    let (whole, fraction) =
-        number.split(['e', 'E']).next().and_then(|digits| digits.split_once('.')).unwrap_or_default();
-    let fraction = fraction.trim_end_matches('0');
-    let digits = whole.chars().chain(fraction.chars()).filter_map(|digit| digit.to_digit(10));
-    let size = digits.fold(0_u128, |size, digit| size.saturating_mul(10).saturating_add(digit.into()));
-    (fraction.len() <= 28 && size < 1 << 96).then_some(number).ok_or_else(|| Error::custom("its type would round it"))
+    fits_fixed_point(number).then_some(number).ok_or_else(|| Error::custom("its type would round it"))
 }
 
 /// Passes a cell as a number if that loses neither leading zeros nor digits.

@@ -301,7 +301,7 @@ impl Capture<'_> {
         }
         if transaction.bytes > limit && !std::mem::replace(&mut transaction.is_divided, true) {
             self.handle.report_error(format_args!(
-                "the transaction at {} exceeds transaction_limit_bytes({limit}), and is divided among batches",
+                "the transaction at {} exceeds `transaction_limit_bytes` ({limit}), and is divided among batches",
                 transaction.commit
             ));
         }

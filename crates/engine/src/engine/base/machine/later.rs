@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Command, Failure, Machine, Phase};
+use millpond_connector::Backoff;
 use millpond_connector::time::BatchTime;
 
 /// The first pause. It doubles until the batch succeeds.
@@ -47,7 +48,7 @@ impl Machine {
     /// Recovers at once, because only a connection may have broken, and then after pauses.
     pub(super) fn wait(&mut self, commands: &mut Vec<Command>) {
         self.phase = Phase::Recovering { draining: self.is_stopping() };
-        let pause = |earlier| LONGEST_WAIT.min(FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(earlier)));
+        let pause = |earlier| Backoff(FIRST_PAUSE, LONGEST_WAIT).pause(earlier);
         let pause = self.outage.failures.checked_sub(2).map(pause);
         self.outage.is_resting = pause.is_some();
         commands.push(pause.map_or(Command::Recover, Command::Wait));
@@ -60,7 +61,7 @@ impl Machine {
 
     pub(super) fn postpone(&mut self, batch: BatchTime, commands: &mut Vec<Command>) {
         let last = self.postponed;
-        let pause = if batch <= last.batch { LONGEST_PAUSE.min(2 * last.pause) } else { FIRST_PAUSE };
+        let pause = if batch <= last.batch { Backoff(last.pause, LONGEST_PAUSE).pause(1) } else { FIRST_PAUSE };
         self.postponed = Postponed { batch, pause, is_resting: true };
         // The recovery undoes what the batch has done, and ends its transactions. It does not count against the limit.
         match self.phase {

@@ -13,6 +13,7 @@ use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::engine::stored::refusals::SINK;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::remedy::{Term, setting};
 use millpond_connector::sink::{Cursor, SinkStart};
 
 /// The run of a seal. No process has it, so one that still runs the task notices that it was replaced.
@@ -71,12 +72,12 @@ fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result
     }
     let is_last = |batch| batch >= planned && batch == Some(newest.committed);
     let Some(name) = newest.checkpoints.last().filter(|name| is_last(batch_of(name))) else {
+        let (first, end) = (storage.task.number, storage.task.number + 1);
         return Err(Error::configuration(format!(
             "{} still runs, or was not stopped gracefully. Stop all its processes with SIGTERM. If they are gone, start one, with \
-             .only({}..{}) if it says that other tasks were continued, and stop it",
+             {} if it says that other tasks were continued, and stop it",
             storage.task,
-            storage.task.number,
-            storage.task.number + 1
+            setting("only", Term(&format!("{first}..{end}"), &format!("range({first}, {end})")))
         )));
     };
     let checkpoint = Checkpoints::new(&storage.checkpoints).find(name)?;

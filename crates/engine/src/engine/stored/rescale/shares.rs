@@ -14,6 +14,7 @@ use crate::engine::stored::directory::partitions_of;
 use crate::stream::{GROUPS, GraphParts, Home, is_by_partition, is_dispensable};
 use millpond_connector::cluster::task_of_shard;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::remedy::ON_THE_BUILDER;
 
 pub(super) type Shards = Range<u16>;
 
@@ -91,7 +92,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
             if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle(), or any \
-                     after gather(), with its old name. To begin it anew, call .removed(\"{name}\") on the builder"
+                     after gather(), with its old name. To begin it anew, call .removed(\"{name}\") {ON_THE_BUILDER}"
                 )));
             }
         }
@@ -102,7 +103,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         {
             return Err(Error::configuration(format!(
                 "source `{name}` is not in the program any more. Keep its name until the tasks have started, or call \
-                 .removed(\"{name}\") on the builder"
+                 .removed(\"{name}\") {ON_THE_BUILDER}"
             )));
         }
     }

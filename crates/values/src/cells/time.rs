@@ -1,0 +1,101 @@
+//! Dates and times, which formats have as numbers, and the types of programs as ISO 8601.
+
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
+
+use super::{Outcome, Value};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeKind {
+    Date,
+    OfDay,
+    /// A date and a time without a zone.
+    Local,
+    Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Time {
+    pub kind: TimeKind,
+    /// The number of units since the Unix epoch, or since midnight.
+    pub count: i128,
+    pub unit_ns: i64,
+}
+
+impl Time {
+    pub const MICROSECOND: i64 = 1_000;
+    pub const MILLISECOND: i64 = 1_000_000;
+    pub const SECOND: i64 = 1_000_000_000;
+    pub const DAY: i64 = 86_400 * Time::SECOND;
+
+    /// Returns the kind and the unit of a type of Debezium or Kafka Connect, by its name.
+    pub fn of_connect(name: &str) -> Option<(TimeKind, i64)> {
+        let name = name.strip_prefix("io.debezium.time.").or(name.strip_prefix("org.apache.kafka.connect.data."))?;
+        Some(match name {
+            "Date" => (TimeKind::Date, Time::DAY),
+            "Time" => (TimeKind::OfDay, Time::MILLISECOND),
+            "MicroTime" => (TimeKind::OfDay, Time::MICROSECOND),
+            "NanoTime" => (TimeKind::OfDay, 1),
+            "Timestamp" => (TimeKind::Local, Time::MILLISECOND),
+            "MicroTimestamp" => (TimeKind::Local, Time::MICROSECOND),
+            "NanoTimestamp" => (TimeKind::Local, 1),
+            _ => return None,
+        })
+    }
+
+    /// Returns `None` beyond the years of the calendar, or beyond the day.
+    pub fn naive(&self) -> Option<NaiveDateTime> {
+        let (ns, second) = (self.count.checked_mul(self.unit_ns.into())?, i128::from(Time::SECOND));
+        let time = DateTime::from_timestamp(ns.div_euclid(second).try_into().ok()?, ns.rem_euclid(second) as u32)?;
+        (self.kind != TimeKind::OfDay || (0..Time::DAY.into()).contains(&ns)).then(|| time.naive_utc())
+    }
+
+    pub fn text(&self) -> Option<String> {
+        let time = self.naive()?;
+        Some(match self.kind {
+            TimeKind::Date => time.date().to_string(),
+            TimeKind::OfDay => time.time().to_string(),
+            TimeKind::Local => format!("{time:?}"),
+            TimeKind::Instant => format!("{time:?}Z"),
+        })
+    }
+
+    /// Takes an integer as a number of units. What is finer than the unit is cut off.
+    pub fn of(value: &Value<'_>, (kind, unit_ns): (TimeKind, i64)) -> Outcome<Time> {
+        if let Some(ns) = value.duration_ns() {
+            let is_of_day = kind == TimeKind::OfDay && (0..Time::DAY.into()).contains(&ns);
+            return is_of_day
+                .then(|| Time { kind, count: ns / i128::from(unit_ns), unit_ns })
+                .ok_or_else(|| Value::Duration(ns).is_no("a date or a time"));
+        }
+        if let Some(count) = value.int() {
+            return Ok(Time { kind, count, unit_ns });
+        }
+        let text = value.text().unwrap_or_default();
+        let (time, wanted) = match kind {
+            TimeKind::Date => (text.parse::<NaiveDate>().map(NaiveDateTime::from), "a date"),
+            TimeKind::OfDay => {
+                (text.parse::<NaiveTime>().map(|time| NaiveDate::default().and_time(time)), "a time of day")
+            }
+            TimeKind::Local => (text.parse(), "a timestamp without a zone"),
+            TimeKind::Instant => {
+                (text.parse().map(|time: DateTime<chrono::Utc>| time.naive_utc()), "a timestamp with a zone")
+            }
+        };
+
+        let time =
+            time.ok().filter(|_| !crate::texts::has_short_year(&text)).ok_or_else(|| value.is_no(wanted))?.and_utc();
+        let ns = i128::from(time.timestamp()) * i128::from(Time::SECOND) + i128::from(time.timestamp_subsec_nanos());
+        Ok(Time { kind, count: ns.div_euclid(unit_ns.into()), unit_ns })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_year_needs_four_digits() {
+        let is_date = |text: &str| Time::of(&Value::Text(text.into()), (TimeKind::Date, Time::SECOND)).is_ok();
+        assert_eq!(["31-12-25", "0031-12-25", "-0001-01-01"].map(is_date), [false, true, true]);
+    }
+}

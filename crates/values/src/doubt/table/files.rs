@@ -1,0 +1,39 @@
+//! The doubts of files, sockets and pushes.
+
+doubts! {
+    UNESCAPED_TEXT "unescaped_text": SafeDefault("escapes these separators"),
+        "A record for a text file has a line break or a tab, so readers see several records or fields.",
+        rust: "Call `escape()` on the sink, use `save_as_escaped_text_file`, or write JSON or CSV.",
+        python: "Pass `escape=True`, or write JSON or CSV.";
+    EXISTING_FILES "existing_files": SafeDefault("reads them"),
+        "A file source skips the files that exist at its first start.",
+        both: "Set `existing_files` before the first start.";
+    HIDDEN_FILES "hidden_files": Shown,
+        "A wildcard skips a name that begins with `_`.",
+        both: "Rename the file, or begin the pattern with an underscore.";
+    LONE_CARRIAGE_RETURN "lone_carriage_return": SafeDefault("keeps the line whole, in a new `FileSource`"),
+        "A lone CR splits a line in a file whose other lines end with LF.",
+        rust: "With `Encoding::BINARY`, only LF ends a line of text.",
+        python: "With `encoding=\"binary\"`, only LF ends a line of text.";
+    FILE_INCIDENT "file_incident": Shown,
+        "An input file is truncated, overwritten or deleted, so lines may be lost or doubled.",
+        both: "Rotate files by renaming them.";
+    FILES_BY_NAME "files_by_name": Shown,
+        "A cluster of the second release divides files by name, so a renamed file can count twice.",
+        both: "Do not rename files, or move the read ones away and give the source a new name.";
+    LITERAL_PATH "literal_path": RefusesStart,
+        "A path that begins like `~`, `$HOME` or a URL is a local directory of that very name.",
+        both: "Begin the path with `./`, or move the data and correct it.";
+    UNCHECKED_FIELDS "unchecked_fields": Stops,
+        "`object_file` has too many different fields to check that none is lost.",
+        rust: "Read the values as the saved type, and convert them with `map`.";
+    UNPARSED_COLUMN "unparsed_column": RefusesStart,
+        "SQL reads a CSV column of ambiguous numbers or dates as text.",
+        rust: "Set the decimal mark or the date order with `csv_with`.";
+    MALFORMED_LINES "malformed_lines": FailsRecord,
+        "A socket skips lines that are too long, or cannot be decoded.",
+        both: "Choose `skip_malformed` or `split_malformed`.";
+    OLD_PUSH_NUMBER "old_push_number": FailsRecord,
+        "`push_once` drops a number that is too old to tell whether it is a repetition.",
+        both: "Number the pushes without gaps, or give them ids.";
+}

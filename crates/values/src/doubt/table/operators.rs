@@ -1,0 +1,112 @@
+//! The doubts of operators, clusters, replays and models.
+
+doubts! {
+    UNMATCHED_RECORDS "unmatched_records": NeedsOutlet,
+        "`join_table` drops records whose keys have no row.",
+        both: "Keep them with `left_join_table`.";
+    INCOMPLETE_TABLE "incomplete_table": RefusesStart,
+        "A new table lacks the rows that its source has read already.",
+        both: "Give the table a source with a new name.";
+    UNFILLED_READER "unfilled_reader": RefusesStart,
+        "A new reader of a table lacks its rows, because it shares its stream with an older one, or may be a renamed sink.",
+        both: "Call `updates()` or `differences()` once more for it. Remove a sink and add another in two steps.";
+    REPLACED_TABLE "replaced_table": RefusesStart,
+        "A mirror or another reader follows another table than before, and keeps the rows of the earlier one.",
+        both: "Give the reader a new name, and empty the copy that it has written.";
+    TABLE_WITHOUT_TIME "table_without_time": RefusesStart,
+        "Records with event time are joined with the newest rows, so downtime changes the results.",
+        both: "Call `versioned` on the table.";
+    LATE_VERSION "late_version": Stops,
+        "A version of a row arrives after records of its time may have been joined without it.",
+        both: "Give `versioned` a longer delay for the next ones.";
+    REPLACED_RESULTS "replaced_results": RefusesStart,
+        "An operator accumulates results that replace each other, as if each were a new fact.",
+        both: "Make them a table, and use its `group_by`.";
+    UNORDERED_CHANGES "unordered_changes": RefusesStart,
+        "The changes of a table feed another one by hand, so a key that changes hands can lose its row.",
+        both: "Use `key_by`, `filter` or `map` of the table.";
+    DUPLICATE_KEY "duplicate_key": Stops,
+        "Several rows of a table have the same new key, and only the first is shown.",
+        both: "Choose a unique key, or use `group_by`.";
+    CONTESTED_KEY "contested_key": Shown,
+        "In a cluster, a row takes a new key that another has not given up yet. The first is shown until it does.",
+        both: "Check that the key is unique.";
+    CANCELLED_LATENESS "cancelled_lateness": SafeDefault("keeps such records"),
+        "An operator drops records as late that a window after it allows.",
+        both: "Choose the edition, or a watermark that waits longer.";
+    DISTINCT_NONE "distinct_none": SafeDefault("leaves it out"),
+        "A distinct count takes None for a value, unlike SQL.",
+        python: "Filter such records.";
+    ALIGNED_TABLE "aligned_table": Stops,
+        "With `align_sources`, a join misses rows that are newer than its record.",
+        both: "Choose `loaded_first()` or `without_waiting()` on the table.";
+    UNHELD_SOURCE "unheld_source": Stops,
+        "A source of your own hands out records before their table is loaded.",
+        rust: "Obey `max_records`, or call `without_waiting()` on the table.";
+    MISSING_TOMBSTONE "missing_tombstone": Stops,
+        "An update removes a state, but its Kafka topic or its table keeps the last value.",
+        rust: "Use `update_active_by_key_with_removals`.",
+        python: "Pass `with_removals=True` to `update_active_by_key`.";
+    LATE_RECORDS "late_records": NeedsOutlet,
+        "An operator over event time drops records that the watermark has passed.",
+        both: "Keep them with `split_late`. A watermark that waits longer has fewer.";
+    PACED_WATERMARK "paced_watermark": SafeDefault("stands still"),
+        "Silence advances the watermark, so records after a pause can be late.",
+        rust: "Choose `stand_still()` or `keep_pace()`.",
+        python: "Choose `in_silence=\"stand_still\"` or `\"keep_pace\"`.";
+    TIME_UNIT "time_unit": Stops,
+        "All event times so far would be recent only in another unit.",
+        rust: "Return milliseconds since 1970.",
+        python: "Return a `datetime`, or milliseconds since 1970.";
+    WRONG_CLOCK "wrong_clock": Shown,
+        "Records that are far ahead do not advance the watermark.",
+        both: "Check the clock of their producer, or raise `at_most_ahead`.";
+    STRAY_ADDITION "stray_addition": Shown,
+        "An accumulator ignores what is added outside a batch.",
+        rust: "Add in a function of the pipeline.";
+    PARTIAL_RESULTS "partial_results": RefusesStart,
+        "A function between a reduction and its shuffle gets the partial results of each task.",
+        both: "Add `.shuffle(\"by-key\")` or `.per_task()` before the reduction.";
+    REPEATED_RECORDS "repeated_records": RefusesStart,
+        "A shuffle of `source_for_every_task` gets each record from every task.",
+        both: "Use `source`, or add `.per_task()` before the shuffle.";
+    CHANGED_SHUFFLES "changed_shuffles": RefusesStart,
+        "The shuffles before a state of the second release have changed, so keys may miss it.",
+        both: "If it had `per_task()` before it, go back to that program.";
+    CHANGED_KEY_FUNCTION "changed_key_function": Shown,
+        "Another version continues `per_task` state, and may compute other keys for its shuffle.",
+        both: "If it does, go back to the former keys.";
+    OLD_DECIMAL_KEYS "old_decimal_keys": Shown,
+        "State of the second release keeps the decimals 10 and 10.0 as two keys.",
+        both: "Give all keys the same scale, or begin again under a new name.";
+    UNFINISHED_STOP "unfinished_stop": Shown,
+        "A graceful stop has no time for all that was received. The next start processes the rest.",
+        both: "Start again, or raise `graceful_stop_timeout`.";
+    TIMER_BEHIND_BATCHES "timer_behind_batches": Shown,
+        "While batch time is ahead of the clock, a timer is set for a time between the two. It waits for the clock.",
+        both: "Count timers from the time of the batch, or use event time.";
+    REPLAY_BY_OTHER_RULES "replay_by_other_rules": Shown,
+        "A replay differs from what an older release has committed, which stays.",
+        both: "Stop gracefully before an upgrade.";
+    REPLAY_ON_OTHER_CPU "replay_on_other_cpu": Shown,
+        "The replay of an ONNX model differs from the committed output, which stays.",
+        rust: "Run on one kind of CPU.";
+    TRUNCATED_LOG "truncated_log": Shown,
+        "The newest file of the log was cut short, so acknowledged records are lost.",
+        both: "Send them again, or restore a backup.";
+    SKIPPED_MODEL "skipped_model": Shown,
+        "A record in a topic of models is unreadable or overtaken, and is skipped.",
+        rust: "Check which version is in use.";
+    KEPT_OUTLIER "kept_outlier": SafeDefault("skips outliers"),
+        "An extreme value spoils the scale of a `Regression`.",
+        rust: "Call `skip_outliers()`.";
+    RESET_MODEL "reset_model": Shown,
+        "A `Regression` that skips outliers finds its scale spoiled, and begins again.",
+        rust: "Filter extreme values.";
+    UNLEARNED_RECORDS "unlearned_records": FailsRecord,
+        "A learner ignores a record of the wrong length, or with an invalid number.",
+        rust: "Filter such records.";
+    UNLEARNED_BATCH "unlearned_batch": Stops,
+        "A learner ignores a batch that would make its model infinite or NaN.",
+        rust: "Scale the features, or lower the step size.";
+}

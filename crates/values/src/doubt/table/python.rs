@@ -1,0 +1,37 @@
+//! The doubts about Python's values and annotations.
+
+doubts! {
+    LOST_ATTRIBUTE "lost_attribute": Stops,
+        "An attribute that is no field and cannot be encoded, such as a lock, is left out of its object.",
+        python: "Keep it outside the object, or pass the class to `millpond.register` with `encode` and `decode`.";
+    LOST_SUBCLASS "lost_subclass": Stops,
+        "An object of a subclass, such as a `Timestamp` of pandas, comes back as the plain type.",
+        python: "Convert it yourself, or pass the class to `millpond.register` with `encode` and `decode`.";
+    LOST_FACTORY "lost_factory": Stops,
+        "A `defaultdict` comes back without its factory.",
+        python: "Use a class or a function that captures nothing, whose result can be encoded.";
+    NUMPY_TIME_AS_NUMBER "numpy_time_as_number": Stops,
+        "A NumPy time in a unit that Python lacks becomes a number in a key, a column, an aggregation or a sink.",
+        python: "Convert it to microseconds with `astype`.";
+    INTEGERS_AS_FLOATS "integers_as_floats": Stops,
+        "pandas gets a column of integers as floats, because one is `None`.",
+        python: "Replace `None` first, or take a batch of Polars or Arrow.";
+    COLUMN_AS_DURATION "column_as_duration": Stops,
+        "An integer column of Postgres counts as the microseconds of a `timedelta`.",
+        python: "Annotate the field as `int`, and convert it.";
+    AMBIGUOUS_JSON_COLUMN "ambiguous_json_column": Stops,
+        "A string or `null` in a JSON column of Postgres looks like JSON text or `NULL` afterwards.",
+        python: "Annotate the field as `str` to keep its JSON text.";
+    SKIPPED_EMPTY_BATCHES "skipped_empty_batches": Stops,
+        "A `transform` has output for empty batches, but may skip those that were missed.",
+        python: "Pass `every_batch=True`.";
+    NEEDS_OWN_JSON "needs_own_json": Stops,
+        "A class of pydantic or msgspec cannot read the JSON that a sink writes for it.",
+        python: "Pass `own_json=True` to the sink.";
+    VANISHED_KEY_CLASS "vanished_key_class": RefusesStart,
+        "Stored keys have a class that the program does not know, so records may not find their states.",
+        python: "Keep the name and the module of the class, and import it before the start.";
+    UNDECODED_STATE "undecoded_state": Stops,
+        "A migration gets the plain value of an object whose decoding raises an exception.",
+        python: "Keep the old members of an `Enum`, and let `decode` take old values.";
+}

@@ -1,0 +1,37 @@
+//! The doubts about values on their way to and from other systems.
+
+doubts! {
+    SKIPPED_FIELD "skipped_field": SafeDefault("resets the column to its default"),
+        "An upsert into Postgres keeps the old value of a column whose field `skip_serializing_if` leaves out.",
+        rust: "Name the column in `optional_columns`, or do not skip the field.";
+    GUESSED_FIELD "guessed_field": Shown,
+        "A column gets the value of a skipped field by trying which usual value the type skips, or else null.",
+        rust: "Remove the field's `skip_serializing_if`, or make it an `Option`.";
+    FIELD_WITHOUT_COLUMN "field_without_column": Stops,
+        "A field keeps its default, because the Postgres table has no such column.",
+        both: "Rename or remove the field. Unquoted names are lowercase, and generated columns are not captured.";
+    ROUNDED_INTEGER "rounded_integer": Stops,
+        "A float rounds a large integer, in a field that is read or in a column of Postgres.",
+        both: "Make the field or the column an integer or a decimal.";
+    NAN_AS_NULL "nan_as_null": FailsRecord,
+        "A sink writes NaN or infinity as `null`, because JSON has neither.",
+        both: "Replace such numbers before the sink.";
+    CUT_DECIMAL "cut_decimal": Stops,
+        "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale.",
+        both: "Round the values, or give the column a larger scale.";
+    WRAPPED_JSON "wrapped_json": SafeDefault("reads the plain value"),
+        "A `Struct`, `Value` or `ListValue` of Protobuf is read as its message, with fields such as `number_value`.",
+        both: "Set the edition, and take the plain value.";
+    DURATION_AS_NUMBER "duration_as_number": Stops,
+        "A `timedelta` is written as its microseconds into a float, or into a column of Postgres that is no `interval`.",
+        python: "Convert it, for example with `total_seconds()`.";
+    TEXT_AS_JSON "text_as_json": Stops,
+        "A `str` gets quotes, because its column of Parquet, Delta or Iceberg is JSON text, as that of a union is.",
+        python: "Annotate the field as `str`, or parse JSON text with `json.loads`.";
+    ENUM_BY_NAME "enum_by_name": SafeDefault("writes the value"),
+        "A sink writes the name of a member, although its `Enum` has other texts as values, or is an `IntEnum`.",
+        python: "Write `.value` or `.name`.";
+    ENUM_IN_KEY "enum_in_key": Stops,
+        "Such a member may be part of the key in a sink, so its value would miss the rows that have its name.",
+        python: "Put `.value` or `.name` into the key.";
+}

@@ -1,0 +1,19 @@
+//! JSON as sources read it and sinks write it. Unlike plain `serde_json`, it drops no digits in silence, and does not
+//! depend on the order of a hash map. Use it in your own decoders and encoders.
+
+mod documents;
+mod numbers;
+mod read;
+mod watch;
+mod write;
+
+#[doc(hidden)]
+pub use numbers::declare_exact_doubles;
+#[doc(hidden)]
+pub use numbers::report_doubles;
+pub use read::from_slice;
+pub use write::to_vec;
+#[doc(hidden)]
+pub use write::{Written, check_nan};
+#[doc(hidden)]
+pub use {documents::Documents, watch::Failure};
