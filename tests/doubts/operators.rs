@@ -9,7 +9,7 @@ use millpond::source::{NextTime, Plan, PlanRequest, QueueSource, Replay, Source,
 use millpond_testkit::TestPond;
 
 use crate::harness::{Way, three_ways};
-use crate::support::{App, Outcome, ZERO_MS, batches};
+use crate::support::{App, LIMIT, Outcome, ZERO_MS, batches};
 
 #[test]
 fn stray_addition() {
@@ -193,4 +193,23 @@ fn time_unit() {
 #[test]
 fn wrong_clock() {
     three_ways(Doubt::WRONG_CLOCK, "time", 1, |way| counted(&App::new(), way, 1, &[ZERO_MS * 1000, ZERO_MS]));
+}
+
+#[test]
+fn stray_answer() {
+    let (answer, _) = three_ways(Doubt::STRAY_ANSWER, "in.answers", 2, |way| {
+        let (app, (asker, source)) = (App::new(), millpond::source::requests::<u64, u64>(minutes(1)));
+        let builder = way.apply(StreamingContext::builder("app")).directory(app.path("pond"));
+        let context = builder.batch_interval(milliseconds(10)).open(|graph| {
+            let answers =
+                graph.source("in", source).flat_map(|(id, _)| [(id.clone(), 1), (id, 2), ("other".into(), 3)]);
+            answers.answer("in", &asker);
+            Ok(())
+        });
+        let running = context?.start()?;
+        let answer = asker.ask("a", 0, LIMIT).wait();
+        running.stop().and(running.await_termination())?;
+        Ok((running.doubts(), answer?))
+    });
+    assert_eq!(answer, 1);
 }

@@ -7,6 +7,7 @@
 
 mod backoff;
 pub mod batch;
+mod blocking;
 pub mod bytes;
 mod chunk;
 pub mod clock;
@@ -35,6 +36,8 @@ pub mod time;
 
 #[doc(hidden)]
 pub use backoff::Backoff;
+#[doc(hidden)]
+pub use blocking::block_on;
 pub use datum::Datum;
 pub use doubt::Doubt;
 pub use error::{BoxError, Error, ErrorKind, Result};

@@ -23,6 +23,9 @@ impl From<BatchTime> for u64 {
 }
 
 impl BatchTime {
+    /// A time after all batches.
+    pub const NEVER: BatchTime = BatchTime(u64::MAX);
+
     /// Creates a batch time from milliseconds since the epoch.
     ///
     /// ```

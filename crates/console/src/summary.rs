@@ -92,9 +92,9 @@ impl Summary {
         let mut summary = Summary {
             verdict: Verdict::default(),
             records_per_second: per_second(recent, status, |batch| batch.records),
-            result_age_ms: status.now_ms.saturating_sub(status.cursors.committed_ms),
+            result_age_ms: if status.is_idle() { 0 } else { status.now_ms.saturating_sub(status.cursors.committed_ms) },
             delays: delays(status),
-            load: load(recent, status.batch_interval_ms),
+            load: if status.is_idle() { 0.0 } else { load(recent, status.batch_interval_ms) },
             records_behind: behind.filter(|_| !partitions.is_empty()),
             stages: stage_figures(status, recent),
             slowest: slowest(status, recent),
@@ -108,7 +108,7 @@ impl Summary {
 /// Returns a sum over batches per second. Batches that were computed faster than their interval, as after downtime,
 /// count by the time that they really took.
 fn per_second(recent: &[Batch], status: &Status, of: impl Fn(&Batch) -> u64) -> f64 {
-    let (Some(first), Some(last)) = (recent.first(), recent.last()) else { return 0.0 };
+    let (Some(first), Some(last), false) = (recent.first(), recent.last(), status.is_idle()) else { return 0.0 };
     let took_ms = match recent.len() {
         1 => status.batch_interval_ms,
         // Between the ends, the first batch's records are not included.
@@ -188,6 +188,13 @@ fn crash_cost(status: &Status) -> CrashCost {
         records: cost.records + batch.records,
         ..cost
     })
+}
+
+impl Status {
+    /// Returns whether the engine has left out the last batches.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.missed_batches == 0 && self.active_ms > self.cursors.committed_ms + self.batch_interval_ms
+    }
 }
 
 #[cfg(test)]

@@ -168,6 +168,8 @@ fn load(status: &Status, summary: &Summary) -> Verdict {
     let takes = format!("a batch takes {percent} % of its interval.");
     if status.batches.is_empty() {
         verdict(Level::Good, "running", "Running. No batch has been completed yet.")
+    } else if status.is_idle() {
+        verdict(Level::Good, "keeping up", "Keeping up: there is no input, so no batch is due.")
     } else if summary.load < LITTLE_ROOM {
         verdict(Level::Good, "keeping up", format!("Keeping up: {takes}"))
     } else if summary.load < 1.0 {

@@ -33,9 +33,9 @@ impl<T> Reply<T> {
         let waker = waker.take();
         *state = State::Arrived(answer);
         drop(state);
-        self.arrived.notify_one();
-        if let Some(waker) = waker {
-            guard::call_or_log(Place::Waker, "a future", || waker.wake());
+        match waker {
+            Some(waker) => guard::call_or_log(Place::Waker, "a future", || waker.wake()),
+            None => self.arrived.notify_one(),
         }
     }
 

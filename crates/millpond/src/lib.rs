@@ -41,6 +41,7 @@ pub use millpond_receivers as receivers;
 #[cfg(feature = "schemas")]
 pub use millpond_schemas as schemas;
 
+mod ask;
 #[cfg(feature = "kafka")]
 mod cluster;
 mod deprecated;
@@ -72,6 +73,7 @@ pub mod batch {
 
 /// Sources that need no server, and the traits for writing your own.
 pub mod source {
+    pub use crate::ask::{Ask, Asker, requests};
     pub use crate::deprecated::in_source::*;
     pub use millpond_connector::source::*;
     pub use millpond_local::{

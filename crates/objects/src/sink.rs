@@ -390,6 +390,10 @@ where
         true
     }
 
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(BatchTime::NEVER)
+    }
+
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
         if let Some(table) = self.format.table() {
             table.check(&records)?;

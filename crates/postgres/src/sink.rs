@@ -202,6 +202,10 @@ impl Sink for PostgresSink {
         true
     }
 
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(BatchTime::NEVER)
+    }
+
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {
         let joined = self.joined()?;
         joined.group.write(&joined.name, &records)

@@ -29,6 +29,9 @@ struct Connection {
 /// Adds the source of a node, if that is a channel.
 pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Option<Records<'g>>> {
     let (name, arguments) = (node.text("name")?, node.part("source")?.ok_or_else(|| unknown("source"))?);
+    if arguments.flag("is_answered")? {
+        return crate::requests::add(graph, &name, &arguments).map(Some);
+    }
     let Some(channel) = arguments.optional::<Bound<'_, Channel>>("channel")? else { return Ok(None) };
     let doubts = Doubts::here().at(&*name);
     let (pusher, source) = source::channel();

@@ -34,25 +34,27 @@ const VALUE: &str = "value";
 /// same calls.
 pub(crate) fn map_batches<'g>(records: Records<'g>, node: &Arguments<'_>) -> Result<Records<'g>> {
     let (function, shape, max_rows) = (node.function("function")?, node.text("shape")?, node.get("max_rows")?);
-    Ok(records.try_map_partitions(move |records| {
-        let mut results = Vec::new();
-        for rows in records.as_slice().chunks(max_rows) {
-            let rows: Vec<_> = rows.iter().map(details::without).collect();
-            let class = match rows[0].reader().token()? {
-                Token::Record(names) => names.split('\0').next(),
-                _ => None,
-            };
-            let input = to_stream(&to_columns(&rows)?).map_err(program)?;
-            let output: PyBackedBytes = attach(|py| {
-                function
-                    .bind(py)
-                    .call1((input, class))
-                    .and_then(|output| Ok(output.extract()?))
-                    .map_err(|error| failed(py, error, &[]))
-            })?;
-            Rows::of_stream(&output, &shape)?.iter().for_each(|rows| rows.append_to(&mut results));
-        }
-        Ok::<_, Error>(results)
+    Ok(records.graph().for_records_only(|| {
+        records.try_map_partitions(move |records| {
+            let mut results = Vec::new();
+            for rows in records.as_slice().chunks(max_rows) {
+                let rows: Vec<_> = rows.iter().map(details::without).collect();
+                let class = match rows[0].reader().token()? {
+                    Token::Record(names) => names.split('\0').next(),
+                    _ => None,
+                };
+                let input = to_stream(&to_columns(&rows)?).map_err(program)?;
+                let output: PyBackedBytes = attach(|py| {
+                    function
+                        .bind(py)
+                        .call1((input, class))
+                        .and_then(|output| Ok(output.extract()?))
+                        .map_err(|error| failed(py, error, &[]))
+                })?;
+                Rows::of_stream(&output, &shape)?.iter().for_each(|rows| rows.append_to(&mut results));
+            }
+            Ok::<_, Error>(results)
+        })
     }))
 }
 

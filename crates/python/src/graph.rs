@@ -85,6 +85,10 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 }),
                 "dead_letters" => Some(Stream::Records(outside::dead_letters(graph, &node)?)),
                 "publish" => outside::publish(streams.take(&node, "input")?.records(), &node).map(|()| None)?,
+                "answer" => {
+                    let source = Arguments(nodes[node.get::<usize>("requests")?].bind(py).clone());
+                    crate::requests::answer(streams.take(&node, "input")?.records(), &source).map(|()| None)?
+                }
                 // It follows its operator directly.
                 "late" => late.take().map(Stream::Records),
                 "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,

@@ -122,6 +122,12 @@ fn reduce_state<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Re
             };
             Ok(with_options(seeded::<K, _, _>(counts, node, count)?, node)?.map_values(graph::count))
         }
+        Reducer::Python(function) => {
+            let totals = pairs.update_active_by_key(&name, move |values, total: Option<Datum>| {
+                or_fail(attach(|py| fold(function.bind(py), total.into_iter().chain(values))))
+            });
+            with_options(seeded::<K, _, _>(totals, node, Ok)?, node)
+        }
         reducer => {
             let totals = pairs.update_active_by_key(&name, move |values, total: Option<Datum>| {
                 let values = values.map(|value| reducer.first(value));
@@ -130,6 +136,21 @@ fn reduce_state<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Re
             with_options(seeded::<K, _, _>(totals, node, Ok)?, node)
         }
     }
+}
+
+/// Reduces the values of a key, and encodes only the last result.
+fn fold(function: &Bound<'_, PyAny>, values: impl Iterator<Item = Datum>) -> Result<Option<Datum>> {
+    let (py, mut values) = (function.py(), values.peekable());
+    let first = values.next();
+    let (Some(total), Some(_)) = (&first, values.peek()) else { return Ok(first) };
+    let object = |datum: &Datum| convert::object(py, datum).map_err(|error| failed(py, error, &[]));
+    let total = values.try_fold(object(total)?, |total, value| {
+        let value = object(&value)?;
+        function
+            .call1((&total, &value))
+            .map_err(|error| explained(py, error, vec![("first", total), ("second", value)]))
+    })?;
+    result_of(&mut Encoder::default(), &total).map(Some)
 }
 
 /// Gives an operator its initial states, which `state` converts to its type.

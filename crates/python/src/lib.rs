@@ -43,6 +43,7 @@ mod own_sources;
 mod published;
 mod receivers;
 mod reducer;
+mod requests;
 mod rules;
 mod running;
 mod schemas;
@@ -65,6 +66,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<connection::Connection>()?;
     module.add_class::<futures::Commit>()?;
     module.add_class::<futures::Feed>()?;
+    module.add_class::<requests::Requests>()?;
     module.add_class::<futures::Subscription>()?;
     module.add_class::<outside::Attempt>()?;
     module.add_class::<sources::Queue>()?;

@@ -29,6 +29,12 @@ type Answer = Pin<Box<dyn Future<Output = Result<Datum>> + Send>>;
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct Get(DroppedDetached<Mutex<Answer>>);
 
+impl Get {
+    pub(crate) fn new(answer: Answer) -> Self {
+        Get(DroppedDetached::new(Mutex::new(answer)))
+    }
+}
+
 #[pymethods]
 impl Get {
     /// Returns a list with the state. Otherwise `wake` is called later.
@@ -149,7 +155,7 @@ impl State {
     }
 
     fn ask(&self, key: Bound<'_, PyAny>) -> PyResult<Get> {
-        Ok(Get(DroppedDetached::new(Mutex::new(self.0.ask(Encoder::default().datum(&key)?)))))
+        Ok(Get::new(self.0.ask(Encoder::default().datum(&key)?)))
     }
 
     fn read(&self, py: Python<'_>, kind: &str, key: Bound<'_, PyAny>, function: Py<PyAny>) -> PyResult<()> {

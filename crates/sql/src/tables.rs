@@ -222,9 +222,11 @@ impl<'g> Tables<'g> {
             chunks.graph().needs_every_batch();
         }
         let label = label(sql);
-        Ok(chunks.try_map_batch(move |chunks, time| match needs_every_batch || !chunks.is_empty() {
-            true => run(chunks, time).map_err(|error| error.context(&label)),
-            false => Ok(Vec::new()),
+        Ok(chunks.graph().for_records_only(|| {
+            chunks.try_map_batch(move |chunks, time| match needs_every_batch || !chunks.is_empty() {
+                true => run(chunks, time).map_err(|error| error.context(&label)),
+                false => Ok(Vec::new()),
+            })
         }))
     }
 

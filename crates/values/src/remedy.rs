@@ -32,6 +32,11 @@ pub fn setting(name: &str, value: impl Display) -> String {
     }
 }
 
+/// Like [`setting`], inside a sentence.
+pub fn option(name: &str, value: impl Display) -> String {
+    if is_python() { format!("{name}={value}") } else { format!("{name}({value})") }
+}
+
 pub const CALL: Term = Term("Call", "Set");
 pub const COLUMN_TYPE: Term = Term("`column_type`", "`column_types`");
 pub const COLUMN_TYPES: Term = Term("`ColumnType`", "`column_types`");

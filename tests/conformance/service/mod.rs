@@ -1,12 +1,17 @@
 //! A pipeline inside a service: calls of other services, futures, and the ways past a record that fails.
 
+mod answers;
+mod backlog;
 mod calls;
 mod clusters;
 mod futures;
+mod idle;
 mod on_call;
 mod outages;
 mod overload;
 mod poison;
+mod real_time;
+mod starts;
 mod store;
 mod wrong_clocks;
 

@@ -131,6 +131,13 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns the time before which the sink needs no batch without output; [`BatchTime::NEVER`] if it needs none. The engine asks
+    /// after each commit. It may then leave out such batches, and add some between the multiples of the interval during a backlog.
+    /// Default: `None`, and the sink gets one batch for each interval.
+    fn idle_until(&self) -> Option<BatchTime> {
+        None
+    }
+
     /// Writes the complete output of one finished task of `batch`. Tasks of a batch may arrive in any order. Batches
     /// arrive in order; output of batches missed before the one that was begun is committed with it.
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()>;

@@ -1,6 +1,7 @@
 //! A boxed source is a source too.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use super::{
@@ -92,6 +93,14 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn is_fetching(&self, request: &PlanRequest) -> bool {
         (**self).is_fetching(request)
     }
+    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
+        (**self).is_idle(request, waker)
+    }
+
+    fn is_behind(&self) -> bool {
+        (**self).is_behind()
+    }
+
     fn has_pending(&self) -> bool {
         (**self).has_pending()
     }

@@ -18,6 +18,7 @@ pub mod partitioned;
 mod planned;
 mod record;
 mod relay;
+mod status;
 mod table;
 
 pub use crate::chunk::{chunk, chunk_len};
@@ -30,9 +31,11 @@ pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
 pub use relay::{Relay, RelayWriter};
+pub use status::{PartitionStatus, PassedOver, SourceStatus};
 pub use table::{KeyedChange, RowEdit, Stamp, TableChange, TableEdit};
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Result};
@@ -302,6 +305,23 @@ pub trait Source: Send + 'static {
         false
     }
 
+    /// Returns whether this plan would have no records and no new positions, so that its batch can be left out. If so, the source
+    /// must call `waker` when that may have changed. One that has to look for input calls it at once, and is asked again for the
+    /// next batch. Default: false, and every batch is planned.
+    ///
+    /// # Errors
+    /// Same as [`plan`](Source::plan).
+    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
+        let _ = (request, waker);
+        Ok(false)
+    }
+
+    /// Returns whether records are ready that only the engine's limits have kept out of earlier plans. The source may then be planned
+    /// between two multiples of the interval, so it must return false if it limits its own rate. Must be fast. Default: false.
+    fn is_behind(&self) -> bool {
+        false
+    }
+
     /// Returns whether received records are waiting to be planned. A graceful stop plans batches until there are none.
     fn has_pending(&self) -> bool {
         #[allow(deprecated)]
@@ -399,45 +419,6 @@ impl<'a> Prefetch<'a> {
     pub fn new(name: &'a str, application: &'a str, plan: Option<&'a Plan>) -> Self {
         Prefetch { name, application, plan }
     }
-}
-
-/// What a source knows about its input at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SourceStatus {
-    /// The partitions that it reads.
-    pub partitions: Vec<PartitionStatus>,
-    /// Number of records lost since the source was started, with [`DataLoss::Skip`].
-    pub lost_records: u64,
-    /// Number of partitions whose next records are held back by an open transaction of another producer.
-    pub held_back_partitions: u64,
-    /// Number of records that were received and are in no batch yet, if the source has no partitions with offsets.
-    pub waiting_records: u64,
-    /// How far the source is behind in ms, if it has no partitions with offsets: the age of the oldest input that is in no batch
-    /// yet, or what the other system says.
-    pub waiting_ms: u64,
-}
-
-/// The files that a source does not read, or may not have read exactly once.
-#[non_exhaustive]
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PassedOver {
-    /// Number of files that are not read at present.
-    pub count: u64,
-    /// Names and reasons of at most 20 files. They may include incidents, which `count` does not.
-    pub examples: Vec<(String, String)>,
-    /// Number of files since the start with which records may have been lost or doubled.
-    pub incidents: u64,
-}
-
-/// How far a partition has been read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionStatus {
-    /// Its name, as in the positions.
-    pub partition: String,
-    /// Offset of the first record that is in no batch yet.
-    pub next: u64,
-    /// Offset after the newest record that the server has. Equal to `next` if all records are in batches.
-    pub end: u64,
 }
 
 /// One partition of a batch's input. It may be computed more than once, because failed tasks are repeated.

@@ -44,6 +44,8 @@ pub(crate) struct Signals {
     figures: Mutex<BTreeMap<Arc<str>, Figures>>,
     /// Gets the name of an operator when its calls begin and cease to fail.
     pub(crate) on_outage: OnceLock<OnOutage>,
+    /// Tells an idle driver of an outcome.
+    pub(crate) driver: OnceLock<std::task::Waker>,
 }
 
 /// The calls of one operator, for the metrics.

@@ -3,6 +3,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::task::Waker;
 use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, TryRecvError};
@@ -28,10 +29,15 @@ impl Sender {
         let ((requests, inbox), (outbox, outcomes)) = (crossbeam_channel::unbounded(), crossbeam_channel::unbounded());
         let mut caller = Caller::<Address>::new(name, calls, signals);
         caller.id_of = Some(|(_, id)| id);
+        let signals = signals.clone();
+        let report = move |outcome| {
+            let _ = outbox.send(outcome);
+            signals.driver.get().into_iter().for_each(Waker::wake_by_ref);
+        };
         let thread = std::thread::Builder::new().name(format!("{name}-calls")).spawn(move || {
-            let sent = guard::call(Place::Output, || send(caller, &inbox, &outbox));
+            let sent = guard::call(Place::Output, || send(caller, &inbox, &report));
             if let Ok(Err(error)) | Err(error) = sent.map_err(|panic| Error::configuration(panic.message())) {
-                let _ = outbox.send(Err(error));
+                report(Err(error));
             }
         });
         let thread =
@@ -56,11 +62,7 @@ impl Drop for Sender {
     }
 }
 
-fn send(
-    mut caller: Caller<Address>,
-    inbox: &Receiver<Request>,
-    outbox: &crossbeam_channel::Sender<Outcome>,
-) -> Result<()> {
+fn send(mut caller: Caller<Address>, inbox: &Receiver<Request>, report: &dyn Fn(Outcome)) -> Result<()> {
     // For each key that has a call, the requests after it.
     let mut later = HashMap::<Vec<u8>, VecDeque<Request>>::new();
     loop {
@@ -85,7 +87,7 @@ fn send(
                     }
                     None => drop(later.remove(&address.0)),
                 }
-                let _ = outbox.send(Ok((address, result)));
+                report(Ok((address, result)));
             }
         }
     }

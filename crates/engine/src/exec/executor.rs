@@ -27,6 +27,8 @@ pub(crate) struct Executor {
     pub(crate) reports: Arc<TaskReports>,
     /// Whether the current batch was missed, and has no input.
     pub(crate) is_missed: AtomicBool,
+    /// Whether waking other threads would be a large part of the current batch and of its interval.
+    pub(crate) is_small: AtomicBool,
 }
 
 impl Executor {
@@ -39,6 +41,7 @@ impl Executor {
             speculation: None,
             reports: Arc::default(),
             is_missed: AtomicBool::new(false),
+            is_small: AtomicBool::new(false),
         }
     }
 
@@ -71,7 +74,9 @@ pub(crate) fn run_stages(executor: &Executor, batch: BatchTime, stages: Vec<Arc<
 fn run_stage(executor: &Executor, batch: BatchTime, stage: &Arc<dyn Stage>) -> Result<()> {
     let span = tracing::debug_span!("stage", tasks = stage.tasks());
     let _entered = span.enter();
-    let first = if executor.is_catching_up() { run_here(executor, batch, &**stage)? } else { 0 };
+    let is_quick =
+        executor.is_catching_up() || executor.is_small.load(Ordering::Relaxed) && executor.speculation.is_none();
+    let first = if is_quick { run_here(executor, batch, &**stage)? } else { 0 };
     if first == stage.tasks() {
         return Ok(());
     }
@@ -115,7 +120,7 @@ fn run_here(executor: &Executor, batch: BatchTime, stage: &dyn Stage) -> Result<
     const WORTH_THREADS: Duration = Duration::from_millis(1);
     refuse_in_task()?;
     let (mut began, failed) = (None, AtomicBool::new(false));
-    for partition in (0..stage.tasks()).filter(|partition| !stage.skip(*partition)) {
+    for partition in (0..stage.tasks()).filter(|partition| !(executor.is_catching_up() && stage.skip(*partition))) {
         // A single thread gains nothing, and a simulation must not depend on the time.
         if executor.pool.threads() > 1 && began.get_or_insert_with(Instant::now).elapsed() > WORTH_THREADS {
             return Ok(partition);

@@ -1,6 +1,7 @@
 //! A source without its type, so that the guards around its calls are compiled once.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use millpond_connector::source::{
@@ -51,6 +52,8 @@ erased! {
     next_time(&Self) -> Option<NextTime>;
     is_fetching(&Self, request: &PlanRequest) -> bool;
     has_pending(&Self) -> bool;
+    is_behind(&Self) -> bool;
+    is_idle(&mut Self, request: &PlanRequest, waker: &Waker) -> Result<bool>;
     status(&Self) -> SourceStatus;
     passed_over(&Self) -> PassedOver;
     survey_partitions(&mut Self) -> bool;

@@ -87,6 +87,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self,
         f: impl Fn(Vec<T>, BatchTime) -> Result<Vec<U>> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
+        self.graph.sees_batches();
         let (f, scope) = (Arc::new(f), self.scope_of_total("try_map_batch"));
         let mapped = self.apply("try_map_batch", move |rdd, label, run| {
             let (f, time) = (f.clone(), run.env.batch);

@@ -92,6 +92,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 new.map(|new| store(lock(&state, &run.env)?, new)).transpose()
             })
         });
+        graph.sees_batches();
         graph.add_output(Box::new(Update { name: name.clone(), changed: changed.clone() }));
 
         let (upstream, of_batch) = (input.as_upstream().operator(name.clone()), changed.clone());

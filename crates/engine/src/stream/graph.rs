@@ -139,6 +139,13 @@ pub(crate) struct GraphParts {
     pub(crate) needs_every_batch: bool,
     /// The longest slide of any window, in milliseconds; 0 without windows.
     pub(crate) longest_slide_ms: u64,
+    pub(crate) cadence: super::Cadence,
+    /// For each served stream: returns an output that computes it, if nothing else reads it.
+    pub(super) served: Vec<super::state::Unread>,
+    /// The operators whose results can come in a later batch than their records.
+    pub(super) delaying: Vec<Arc<str>>,
+    /// By the name of their source.
+    pub(super) ids: HashMap<Arc<str>, Arc<super::repeated::Repeated>>,
     /// The shortest checkpoint interval requested by a stream.
     pub(crate) checkpoint_interval: Option<Duration>,
 }
@@ -188,6 +195,8 @@ impl Graph<'_> {
                 parts.machine_dependent.push(part.name.clone());
             }
         }
+        parts.outputs.extend(parts.served.iter().filter_map(|unread| unread()));
+        parts.served.clear();
         if parts.outputs.is_empty() {
             return Err(Error::configuration(format!(
                 "no output operations registered: a stream is computed only where it ends in a sink, {FOR_EACH} or print"
@@ -434,21 +443,6 @@ impl Graph<'_> {
         self.described.parts.borrow().readable.iter().find(|readable| *readable.name == *name).cloned()
     }
 
-    /// Declares that an operator of your own can have output in a batch without input. The batches that were missed during
-    /// downtime are then computed one by one (H18).
-    ///
-    /// ```
-    /// use millpond::prelude::*;
-    ///
-    /// fn is_silent<'g>(lines: DStream<'g, String>) -> DStream<'g, bool> {
-    ///     lines.graph().needs_every_batch();
-    ///     lines.try_map_batch(|lines, _time| Ok(vec![lines.is_empty()]))
-    /// }
-    /// ```
-    pub fn needs_every_batch(&self) {
-        self.described.parts.borrow_mut().needs_every_batch = true;
-    }
-
     /// Requests checkpoints at least this often.
     pub(crate) fn checkpoint_every(&self, interval: Duration) {
         let shortest = &mut self.described.parts.borrow_mut().checkpoint_interval;
@@ -473,11 +467,18 @@ impl Graph<'_> {
         self.accumulates(name);
         let mut parts = self.described.parts.borrow_mut();
         parts.windows.push(name.clone());
+        parts.delaying.push(name.clone());
+        parts.cadence.is_regular = true;
         // Before its upstream windows: computing this window also adds their panes, and adding a pane twice would be
         // wrong.
         parts.upkeep.insert(0, upkeep);
         let slide_ms = self.described.slides.borrow().get(name).copied().unwrap_or_default();
         parts.longest_slide_ms = parts.longest_slide_ms.max(slide_ms);
+    }
+
+    /// Returns whether a test feeds the sources, and keeps the records of the sinks.
+    pub(super) fn is_under_test(&self) -> bool {
+        self.described.replace.keep_values && self.described.replace.source.is_some()
     }
 
     pub(crate) fn add_output(&self, output: Box<dyn Output>) {

@@ -4,6 +4,7 @@
 //! stream twice, clone it: its batches are still computed once (H14).
 
 mod as_table;
+mod cadence;
 mod checkpoint;
 pub mod collections;
 mod delivery;
@@ -32,6 +33,7 @@ mod save;
 mod scope;
 mod shuffle;
 mod source;
+mod stand_in;
 mod state;
 mod table;
 mod table_load;
@@ -57,7 +59,7 @@ pub use global::{BatchRecords, GlobalState};
 pub use graph::Graph;
 pub(crate) use inbox::{INHERITED, Inbox, Route};
 pub use map_with_state::State;
-pub use outside::{Feed, Lagged, Subscription};
+pub use outside::{Feed, Lagged, Replies, Subscription};
 pub use parts::PartInfo;
 pub use remember::Slices;
 pub(crate) use state::{FORGOTTEN, is_by_partition, is_dispensable};
@@ -65,6 +67,7 @@ pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 
 pub(crate) use as_table::GROUPS;
+pub(crate) use cadence::{Cadence, NextDue};
 pub(crate) use delivery::label::unlabelled;
 pub(crate) use event::shuffle::route as route_of_event;
 pub(crate) use fingerprint::TABLE;

@@ -157,6 +157,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         f: impl Fn(std::vec::IntoIter<T>) -> I + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let f = Arc::new(f);
+        self.graph.sees_batches();
         self.apply("map_partitions", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.map_partitions_labelled(label, move |records| f(records)))
@@ -176,6 +177,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         f: impl Fn(usize, std::vec::IntoIter<T>) -> I + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let f = Arc::new(f);
+        self.graph.sees_batches();
         self.apply("map_partitions_with_index", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.map_partitions_with_index_labelled(label, move |index, records| f(index, records)))
@@ -195,6 +197,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         f: impl Fn(std::vec::IntoIter<T>) -> Result<I, E> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let f = Arc::new(f);
+        self.graph.sees_batches();
         self.apply("try_map_partitions", move |rdd, label, _| {
             let f = f.clone();
             Ok(rdd.try_map_partitions_labelled(label, move |records| f(records).map_err(failed)))
@@ -300,6 +303,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn glom(self) -> DStream<'g, Vec<T>> {
+        self.graph.sees_batches();
         self.apply("glom", |rdd, _, _| Ok(rdd.glom()))
     }
 
@@ -340,7 +344,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn count(self) -> DStream<'g, u64> {
-        self.graph.needs_every_batch();
+        self.graph.with_parts(|parts| (parts.needs_every_batch, parts.cadence.sees_empty) = (true, true));
         let scope = self.scope_of_total("count");
         let count = self.apply("count", |rdd, label, _| {
             let counts = rdd.narrow(label, |chunk, out| out(vec![chunk.len() as u64]));

@@ -406,10 +406,7 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn discard(self) {
-        let (graph, mut with_effects) = (self.graph.clone(), None);
-        graph.with_parts(|parts| with_effects = parts.with_effects.take());
-        self.per_task().for_each_rdd(|rdd, _| Ok(rdd.count().map(drop)?));
-        graph.with_parts(|parts| parts.with_effects = with_effects);
+        self.graph.add_output(computing(&format!("{}.for_each_rdd", self.label).into(), self.node()));
     }
 
     /// Prints the first ten records of each batch to standard output. At least once, like [`for_each_rdd`](DStream::for_each_rdd).
@@ -458,4 +455,9 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
             }
         });
     }
+}
+
+/// Returns an output that computes a stream, and drops its records.
+pub(super) fn computing<T: Send + 'static>(name: &Arc<str>, node: super::Node<T>) -> Box<dyn Output> {
+    super::outside::each_batch(name, move |run| node.rdd(run)?.count().map(drop))
 }

@@ -15,7 +15,7 @@ use millpond_connector::source::{RecordId, SourceOutput, SourcePartition};
 use millpond_connector::time::BatchTime;
 
 /// The ids that expire within such a period are deleted together.
-const STEP_MS: u64 = 10_000;
+pub(super) const STEP_MS: u64 = 10_000;
 /// Keeps sums of times from overflowing.
 const NEVER_MS: u64 = 1 << 53;
 
@@ -37,6 +37,8 @@ pub(super) struct Repeated {
     repetitions: Option<Node<Arrival>>,
     arrivals_memo: usize,
     result_memo: usize,
+    flags_memo: usize,
+    retention_ms: u64,
 }
 
 impl Repeated {
@@ -54,11 +56,18 @@ impl Repeated {
         let repetitions = ids.in_scope(scope).map_with_clock(
             (&format!("{source}.ids"), &format!("retention {retention_ms} ms")),
             STEP_MS,
-            move |run| Ok(arrivals(run)?.iter().map(|(_, of)| of.received_ms).fold(run.env.batch.as_ms(), u64::min)),
+            move |run| Ok(clock_ms(run, &arrivals(run)?)),
             move |batch, _, arrival, until| repetition(batch, arrival, until, retention_ms),
         );
         let repetitions = is_here.then_some(repetitions.hidden().node());
-        Repeated { source: source.clone(), repetitions, arrivals_memo, result_memo: graph.next_memo() }
+        Repeated {
+            source: source.clone(),
+            repetitions,
+            arrivals_memo,
+            result_memo: graph.next_memo(),
+            flags_memo: graph.next_memo(),
+            retention_ms,
+        }
     }
 
     /// Returns the partitions of a batch without the repetitions.
@@ -72,11 +81,29 @@ impl Repeated {
             for all in input {
                 ids.push(Arc::new(Ids(ids.len(), all.clone())));
             }
-            for repeated in self.find(run, ids)? {
+            for repeated in run.once(self.flags_memo, || self.find(run, ids))? {
                 kept.push(Arc::new(Without(input[kept.len()].clone(), repeated)));
             }
             Ok(kept)
         })
+    }
+
+    /// Returns the ids of a batch whose source has been read. A new one has the time until which it is remembered.
+    pub(super) fn of_batch(&self, run: &BatchRun) -> Result<Vec<(String, Option<u64>)>> {
+        let repeated: Vec<Vec<bool>> = run.once(self.flags_memo, || Ok(Vec::new()))?;
+        let until = |of: &Arrival| {
+            (!repeated[of.partition][of.index]).then(|| until_ms(run.env.batch, of.received_ms, self.retention_ms))
+        };
+        Ok(self.arrivals(run)?.iter().map(|(id, arrival)| (id.clone(), until(arrival))).collect())
+    }
+
+    /// Returns the time up to which ids expire in that batch.
+    pub(super) fn clock_ms(&self, run: &BatchRun) -> Result<u64> {
+        Ok(clock_ms(run, &self.arrivals(run)?))
+    }
+
+    fn arrivals(&self, run: &BatchRun) -> Result<Arrivals> {
+        run.once(self.arrivals_memo, || Ok(Arrivals::default()))
     }
 
     /// Returns for each id of each partition whether it is a repetition.
@@ -103,6 +130,18 @@ impl Repeated {
     }
 }
 
+fn clock_ms(run: &BatchRun, arrivals: &Arrivals) -> u64 {
+    arrivals.iter().map(|(_, of)| of.received_ms).fold(run.env.batch.as_ms(), u64::min)
+}
+
+fn until_ms(batch: BatchTime, received_ms: u64, retention_ms: u64) -> u64 {
+    received_ms.max(batch.as_ms()).min(NEVER_MS) + retention_ms
+}
+
+pub(super) fn timer_ms(until_ms: u64) -> u64 {
+    (until_ms + 1).next_multiple_of(STEP_MS)
+}
+
 /// Returns an arrival if its id is remembered. Where the clocks of batch and receiver differ, the one that remembers longer counts.
 fn repetition(
     batch: BatchTime,
@@ -110,7 +149,6 @@ fn repetition(
     until: &mut State<'_, u64>,
     retention_ms: u64,
 ) -> Option<Arrival> {
-    let timer_ms = |until_ms: u64| (until_ms + 1).next_multiple_of(STEP_MS);
     let Some(Arrival { received_ms, .. }) = arrival else {
         until.remove();
         return None;
@@ -121,7 +159,7 @@ fn repetition(
         }
         until.cancel_timer(timer_ms(until_ms));
     }
-    let until_ms = received_ms.max(batch.as_ms()).min(NEVER_MS) + retention_ms;
+    let until_ms = until_ms(batch, received_ms, retention_ms);
     until.update(until_ms);
     until.set_timer(timer_ms(until_ms));
     None

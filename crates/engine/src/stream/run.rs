@@ -15,13 +15,22 @@ pub(crate) struct BatchRun {
     pub(crate) inputs: Vec<Input>,
     /// The batch was due while the context was down or busy. It has no input, because later batches have the records.
     pub(crate) is_missed: bool,
+    /// For how long the sources have been watched since the batch before. Usually one interval.
+    pub(crate) elapsed_ms: u64,
     /// Values computed once per batch, by memo number.
     memo: Mutex<HashMap<usize, Arc<dyn Any + Send + Sync>>>,
 }
 
 impl BatchRun {
-    pub(crate) fn new(env: Arc<RddEnv>, inputs: Vec<Input>, is_missed: bool) -> Arc<Self> {
-        Arc::new(BatchRun { env, inputs, is_missed, memo: Mutex::default() })
+    /// A missed batch has no `elapsed_ms`.
+    pub(crate) fn new(env: Arc<RddEnv>, inputs: Vec<Input>, elapsed_ms: Option<u64>) -> Arc<Self> {
+        Arc::new(BatchRun {
+            env,
+            inputs,
+            is_missed: elapsed_ms.is_none(),
+            elapsed_ms: elapsed_ms.unwrap_or(0),
+            memo: Mutex::default(),
+        })
     }
 
     /// Returns whether the memo has a value.

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::sync::{Arc, PoisonError};
+use std::task::Waker;
 use std::time::Duration;
 
 use super::erased_source::{Erased, Typed};
@@ -94,6 +95,12 @@ pub(crate) trait AnySource: Send {
         false
     }
     fn has_pending(&self) -> bool;
+    fn is_idle(&mut self, _: &PlanRequest, _: &Waker) -> Result<bool> {
+        Ok(false)
+    }
+    fn is_behind(&self) -> bool {
+        false
+    }
     fn status(&self) -> SourceStatus {
         SourceStatus::default()
     }
@@ -246,6 +253,14 @@ impl AnySource for Guarded {
             false
         })
     }
+    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
+        self.call(Place::SourcePlan, |source| source.is_idle(request, waker))
+    }
+
+    fn is_behind(&self) -> bool {
+        self.report(self.source.ask(Place::SourceHasPending, |source| source.is_behind()))
+    }
+
     fn has_pending(&self) -> bool {
         self.report(self.source.ask(Place::SourceHasPending, |source| source.has_pending()))
     }
@@ -333,7 +348,8 @@ impl<'g> Graph<'g> {
     ) -> DStream<'g, S::Item> {
         let name = self.name_source(name, source.kind(), &source.identity());
         let division = source.division();
-        let repeated = source.deduplicates_for().map(|retention| Repeated::new(self, &name, retention, ids));
+        let repeated = source.deduplicates_for().map(|retention| Arc::new(Repeated::new(self, &name, retention, ids)));
+        self.with_parts(|parts| parts.ids.extend(repeated.clone().map(|ids| (name.clone(), ids))));
         let (number, refused) = self.add_source(Box::new(Guarded::new(name.clone(), Box::new(Typed(source)))));
         let (label, outside) = (name.clone(), self.outside());
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {

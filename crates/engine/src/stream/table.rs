@@ -55,6 +55,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let name = all.graph.name(name, KIND, "", &all.upstream);
         let types = Types::new(all.graph.key_type::<K>(&name), Part::at::<S>(&[]));
         let state = Stateful::<S>::with_types::<K>(name.clone(), KIND, Some(types));
+        all.graph.sees_batches();
         all.graph.add_operator(state.clone());
         all.graph.add_readable(WindowValues::readable(&state, |_: &K, value: &S| Some(value.clone())));
         let (node, upstream, operator) = (all.node(), all.as_upstream().operator(name.clone()), state.clone());

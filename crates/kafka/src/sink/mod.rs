@@ -394,6 +394,10 @@ impl Sink for KafkaSink {
         true
     }
 
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(BatchTime::NEVER)
+    }
+
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {
         self.options.route(records, |topic, records| match &self.plain {
             Some(plain) => plain.write(topic, records, self.options.broker_timeout),

@@ -8,6 +8,7 @@ use millpond_connector::Backoff;
 use millpond_connector::cluster::RIVAL_LIMIT;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::remedy::OWN_TOPIC_SETTING;
+use millpond_connector::remedy::option;
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
@@ -144,8 +145,9 @@ impl OwnTopic {
                 ErrorKind::Configuration,
                 format!(
                     "consumer group `{group}` has members: another service uses it, and would skip records if this \
-                     application committed its offsets there. Set another group with `offsets_group`, or stop that \
-                     service"
+                     application committed its offsets there. Set another group with {way_out}, or stop that \
+                     service",
+                    way_out = option("offsets_group", "")
                 ),
             )),
             Err(error) => {
@@ -316,8 +318,11 @@ impl OwnTopic {
                     "Another process may have failed while it took the task over. If this error repeats, find and end that \
                      transaction (kafka-transactions.sh)"
                 } else {
-                    "Only this application may write to the topic: find and end that transaction (kafka-transactions.sh), or set \
-                     another topic with `cursor_topic`"
+                    &format!(
+                        "Only this application may write to the topic: find and end that transaction (kafka-transactions.sh), or set \
+                     another topic with {}",
+                        option("cursor_topic", "")
+                    )
                 };
                 let what = format!(
                     "partition {partition} of {topic} ends at offset {high}, but a transaction that is \

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use millpond_connector::remedy::KEEP_RECORDS;
 use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::consumer::Consumer as _;
@@ -430,10 +431,10 @@ impl Replayer {
 }
 
 /// Returns how to prevent the next loss.
-fn prevention(options: &Options) -> &'static str {
+fn prevention(options: &Options) -> String {
     match options.is_in_cluster {
-        true => "retention.ms and min.compaction.lag.ms of the topic must exceed the longest downtime",
-        false => "`keep_records_in_log` keeps a copy of what was received, which compacted topics need",
+        true => "retention.ms and min.compaction.lag.ms of the topic must exceed the longest downtime".into(),
+        false => format!("{KEEP_RECORDS} keeps a copy of what was received, which compacted topics need"),
     }
 }
 

@@ -362,6 +362,10 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         true
     }
 
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(self.roll.as_ref().and_then(Roll::due).unwrap_or(BatchTime::NEVER))
+    }
+
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
         if records.is_empty() && matches!(self.output, Output::Open(_)) {
             return Ok(());

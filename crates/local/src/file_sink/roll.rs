@@ -75,6 +75,12 @@ impl Roll {
         staged.extend(self.growing.take_if(is_due).map(|due| due.extent.first));
         Ok(self.growing.as_ref().map(|growing| growing.extent))
     }
+
+    /// Returns when the growing directory is old enough.
+    pub(super) fn due(&self) -> Option<BatchTime> {
+        let interval_ms = self.interval?.as_millis().try_into().ok()?;
+        self.growing.as_ref()?.extent.first.as_ms().checked_add(interval_ms).map(BatchTime::from_ms)
+    }
 }
 
 /// Removes what is not committed from a directory, unless readers have it already.

@@ -155,6 +155,11 @@ impl Ledger {
         are_stored
     }
 
+    /// Returns whether the next plan has something to record.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.changed_bytes > 0 || !self.obsolete.is_empty() || self.entries.iter().any(|entry| entry.live.is_dirty)
+    }
+
     /// Returns the positions of the next plan: all of them if they are within the limits, or else the changes.
     pub(crate) fn positions(&mut self, limit_files: usize, limit_bytes: usize) -> Vec<PartitionPosition> {
         let changes = std::mem::take(&mut self.changes);

@@ -44,6 +44,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -392,6 +393,15 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     fn is_loaded(&mut self) -> bool {
         self.running.as_mut().is_some_and(Running::is_loaded)
+    }
+
+    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
+        waker.wake_by_ref();
+        self.running()?.is_idle(request)
+    }
+
+    fn is_behind(&self) -> bool {
+        self.running.as_ref().is_some_and(Running::is_behind)
     }
 
     fn has_pending(&self) -> bool {

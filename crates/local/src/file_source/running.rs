@@ -17,7 +17,7 @@ use super::plan::{self, Part};
 use super::probe::{Obstacle, Probe};
 use super::recognize::{Rotating, Surroundings, Undecided, recognize};
 use super::report::{Concern, Report};
-use super::settings::Settings;
+use super::settings::{BATCH_BYTES, Settings};
 use super::take::{Partitions, Taking};
 use super::text::Parked;
 use crate::formats::Format;
@@ -182,6 +182,24 @@ impl Running {
 
     pub(super) fn has_pending(&self) -> bool {
         self.is_receiving && self.has_backlog
+    }
+
+    /// Lists the files, and returns whether a plan would neither read nor record anything.
+    pub(super) fn is_idle(&mut self, request: &PlanRequest) -> Result<bool> {
+        let has_work = |source: &Self| source.awaits_listing || !source.queue.is_empty() || source.ledger.has_changes();
+        if has_work(self) {
+            return Ok(false);
+        }
+        let has_listed = self.refresh(request)?;
+        if !has_work(self) {
+            self.report.end_batch(has_listed);
+        }
+        Ok(!has_work(self))
+    }
+
+    /// A program that has lowered the size of batches may want a rate.
+    pub(super) fn is_behind(&self) -> bool {
+        self.has_pending() && self.settings.batch_bytes >= BATCH_BYTES
     }
 
     pub(super) fn status(&self) -> SourceStatus {

@@ -5,6 +5,9 @@ use std::time::Duration;
 use millpond_connector::cluster::Task;
 use millpond_connector::source::{DataLoss, OnMalformed};
 
+/// The default size of a batch.
+pub(super) const BATCH_BYTES: u64 = 64 << 20;
+
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) on_malformed: OnMalformed,
@@ -34,7 +37,7 @@ impl Default for Settings {
             future: false,
             remember: Duration::from_secs(60),
             quiet: Duration::from_secs(10),
-            batch_bytes: 64 << 20,
+            batch_bytes: BATCH_BYTES,
             partition_bytes: 4 << 20,
             listed_files: 100,
             content_bytes: 256 << 10,

@@ -5,8 +5,8 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
+use std::task::{Context, Poll, Waker};
+
 use std::time::Duration;
 
 use serde::Serialize;
@@ -147,7 +147,7 @@ impl<T> Pusher<T> {
             }
         });
         let step = step.unwrap_or_else(Step::Failed);
-        Push { intake: Arc::clone(&self.intake), step, record: PhantomData }
+        Push { intake: Arc::clone(&self.intake), step, is_quiet: false, record: PhantomData }
     }
 
     /// Pushes all items of an asynchronous stream in order. The future completes when the stream has ended and all
@@ -225,6 +225,7 @@ impl<T> fmt::Debug for Pusher<T> {
 pub struct Push<T> {
     intake: Arc<Intake>,
     step: Step,
+    is_quiet: bool,
     // The record is already encoded, so the future is `Send` and `Unpin` for any `T`.
     record: PhantomData<fn(T)>,
 }
@@ -252,20 +253,15 @@ impl<T> Push<T> {
     ///
     /// # Errors
     /// Those of the future.
-    pub fn wait(mut self) -> Result<()> {
-        struct Unpark(Thread);
-        impl Wake for Unpark {
-            fn wake(self: Arc<Self>) {
-                self.0.unpark();
-            }
-        }
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        loop {
-            match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(outcome) => return outcome,
-                Poll::Pending => thread::park(),
-            }
-        }
+    pub fn wait(self) -> Result<()> {
+        millpond_connector::block_on(self)
+    }
+
+    /// Leaves the task asleep when the push succeeds, because it waits for something later.
+    #[doc(hidden)]
+    pub fn quietly(mut self) -> Self {
+        self.is_quiet = true;
+        self
     }
 
     /// Whether the record is in a block, or the push is complete.
@@ -302,7 +298,7 @@ impl<T> Future for Push<T> {
                     }
                 },
                 Step::Logged(ticket) => {
-                    let polled = ticket.poll(context);
+                    let polled = ticket.poll_with(context, self.is_quiet);
                     if polled.is_pending() {
                         self.step = Step::Logged(ticket);
                     } else {
@@ -404,6 +400,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
 
     fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
         self.intake.close(limit.min(CLOSE_LIMIT))
+    }
+
+    fn is_idle(&mut self, _: &PlanRequest, waker: &Waker) -> Result<bool> {
+        Ok(self.intake.lock().is_idle(waker))
     }
 
     fn has_pending(&self) -> bool {

@@ -1,6 +1,7 @@
 //! A [`ReceiverSource`] as the engine drives it.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use super::{Receiver, ReceiverSource, logger, partition};
@@ -87,6 +88,10 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
             ErrorKind::Program,
             format!("the receiver of source `{source}` was asked to stop and did not within {limit_ms} ms"),
         ))
+    }
+
+    fn is_idle(&mut self, _: &PlanRequest, waker: &Waker) -> Result<bool> {
+        Ok(self.intake.lock().is_idle(waker))
     }
 
     fn has_pending(&self) -> bool {

@@ -4,6 +4,8 @@
 //! Only this file changes the state. The intake locks it and waits for changes. Through the intake, the logger takes
 //! blocks and reports the answers of the log.
 
+mod queries;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar};
@@ -57,6 +59,8 @@ pub(super) struct State {
     next_number: u64,
     rate: RateLimiter,
     room_wakers: Vec<Waker>,
+    /// Tells the engine of the next block, while it is idle.
+    engine: Option<Waker>,
     tracker: Tracker,
     sequences: Sequences,
     sizes: Sizes,
@@ -81,6 +85,7 @@ impl State {
             next_number: 0,
             rate: RateLimiter::new(None, 0),
             room_wakers: Vec::new(),
+            engine: None,
             tracker: Tracker::default(),
             sequences: Sequences::default(),
             sizes: Sizes::default(),
@@ -202,6 +207,7 @@ impl State {
             let interval_ms = (self.limits.block_interval.as_millis() as u64).max(1);
             let number = self.next_number;
             self.next_number += 1;
+            self.engine.take().into_iter().for_each(Waker::wake);
             // Tells the logger when the interval ends.
             self.changed.notify_all();
             Block {
@@ -405,51 +411,9 @@ impl State {
         std::mem::take(&mut self.room_wakers)
     }
 
-    pub(super) fn outside(&self) -> Option<&IntakeContext> {
-        self.outside.as_ref()
-    }
-
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.phase == Phase::Abandoned
-    }
-
-    /// Returns the log's error, if it rejected a block that is kept.
-    pub(super) fn log_error(&self) -> Option<Error> {
-        self.failing.as_ref().map(|(told, _)| told.error())
-    }
-
-    /// Returns the number of the newest complete block that is not in the log.
-    pub(super) fn newest_complete(&self) -> Option<u64> {
-        self.complete().max()
-    }
-
-    /// Whether all blocks up to this one are in the log, or the log or the budget holds them up.
-    pub(super) fn is_settled(&self, newest: u64) -> bool {
-        let held_up = self.blocked || (self.failing.is_some() && self.under_way.is_empty());
-        held_up || self.complete().min().is_none_or(|oldest| oldest > newest)
-    }
-
-    fn complete(&self) -> impl Iterator<Item = u64> {
-        self.under_way.keys().copied().chain(self.cut.iter().map(|block| block.number))
-    }
-
-    /// Returns the number of complete blocks that are not in the log.
-    pub(super) fn blocks_waiting(&self) -> usize {
-        self.cut.len() + self.under_way.len()
-    }
-
-    pub(super) fn has_unlogged(&self) -> bool {
-        self.building.is_some() || self.blocks_waiting() > 0
-    }
-
-    /// Returns the number of records that are not in the log.
-    pub(super) fn unlogged_records(&self) -> u64 {
-        self.cut.iter().chain(&self.building).map(|block| block.records).chain(self.under_way.values().copied()).sum()
-    }
-
-    /// Whether there are blocks that no batch has taken.
-    pub(super) fn has_pending(&self) -> bool {
-        self.tracker.is_waiting() || self.has_unlogged()
+    pub(super) fn is_idle(&mut self, engine: &Waker) -> bool {
+        self.engine = (!self.has_pending()).then(|| engine.clone());
+        self.engine.is_some()
     }
 
     pub(super) fn is_loaded(&mut self) -> bool {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::Duration;
 
 use super::decode::Decoder;
@@ -302,6 +303,14 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
 
     fn next_time(&self) -> Option<NextTime> {
         self.reader().next_time()
+    }
+
+    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
+        self.reader().is_idle(request, waker)
+    }
+
+    fn is_behind(&self) -> bool {
+        self.reader().is_behind()
     }
 
     fn is_fetching(&self, request: &PlanRequest) -> bool {

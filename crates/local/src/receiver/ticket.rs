@@ -41,6 +41,8 @@ pub(crate) struct Ticket {
 struct State {
     outcome: Option<Result<(), SharedResult>>,
     wakers: Vec<Waker>,
+    /// They are woken only by an error.
+    on_failure: Vec<Waker>,
 }
 
 impl Ticket {
@@ -48,7 +50,10 @@ impl Ticket {
     pub(crate) fn complete(&self, outcome: Result<(), SharedResult>) {
         let wakers = {
             let mut state = self.lock();
-            state.outcome.get_or_insert(outcome);
+            let on_failure = std::mem::take(&mut state.on_failure);
+            if state.outcome.get_or_insert(outcome).is_err() {
+                state.wakers.extend(on_failure);
+            }
             std::mem::take(&mut state.wakers)
         };
         self.done.notify_all();
@@ -68,12 +73,17 @@ impl Ticket {
     }
 
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<Result<()>> {
+        self.poll_with(context, false)
+    }
+
+    pub(crate) fn poll_with(&self, context: &Context<'_>, is_quiet: bool) -> Poll<Result<()>> {
         let mut state = self.lock();
         if let Some(outcome) = &state.outcome {
             return Poll::Ready(outcome.clone().map_err(|told| told.error()));
         }
-        if !state.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
-            state.wakers.push(context.waker().clone());
+        let wakers = if is_quiet { &mut state.on_failure } else { &mut state.wakers };
+        if !wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+            wakers.push(context.waker().clone());
         }
         Poll::Pending
     }

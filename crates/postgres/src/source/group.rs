@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use millpond_connector::remedy::option;
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{Error, Result};
 
@@ -130,8 +131,9 @@ impl<'a> Group<'a> {
         if bytes > ROW_LIMIT_BYTES {
             return Err(Error::configuration(format!(
                 "a row of table {} has {bytes} bytes as text, and the limit is {ROW_LIMIT_BYTES}. \
-                 Leave its large columns out with `skip_columns`",
-                self.tables[at].label
+                 Leave its large columns out with {way_out}",
+                self.tables[at].label,
+                way_out = option("skip_columns", "")
             )));
         }
         self.bytes += bytes;

@@ -37,7 +37,7 @@ from millpond.errors import (
 from millpond.events import EventStream, Late, Revision, Window, Windowed
 from millpond.feeds import Feed, Subscription
 from millpond.groups import Grouped
-from millpond.inputs import Channel, Queue
+from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
 from millpond.lake import DeltaSink, IcebergSink, ParquetSink, TableOptions
 from millpond.needs import Need, Needs
@@ -103,6 +103,7 @@ __all__ = [
     "ReceiverSource",
     "RestartError",
     "RestoreError",
+    "Requests",
     "RetryError",
     "Revision",
     "Running",

@@ -3,7 +3,21 @@
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, final
 
-__all__ = ["Channel", "Get", "Push", "Queue", "Rig", "Running", "State", "__version__", "close", "decode", "encode", "json"]
+__all__ = [
+    "Channel",
+    "Get",
+    "Push",
+    "Queue",
+    "Requests",
+    "Rig",
+    "Running",
+    "State",
+    "__version__",
+    "close",
+    "decode",
+    "encode",
+    "json",
+]
 __all__ += ["has_first_rules", "note_excluded_field", "note_malformed", "note_new_type", "rules_of_batch"]
 __all__ += ["next_log_record", "set_log_level", "skip_destructors_at_exit", "start", "wake_log_reader"]
 __all__ += ["Attempt", "Commit", "Connection", "Feed", "Lent", "Subscription", "check", "command", "note_fork", "park_at_exit"]
@@ -85,6 +99,11 @@ class Channel:
     def disconnect(self) -> None: ...
     def push(self, record: object, number: tuple[str, int] | None, id: str | None) -> Push: ...
     def last_sequence(self, producer: str) -> int | None: ...
+
+@final
+class Requests:
+    def disconnect(self) -> None: ...
+    def ask(self, id: str, request: object, timeout_ms: int | None) -> Get: ...
 
 @final
 class Push:

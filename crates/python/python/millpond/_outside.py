@@ -12,8 +12,9 @@ from millpond._functions import checked
 from millpond._stream import Stream
 from millpond._types import milliseconds
 from millpond.calls import Call, CallFailed, Calls
-from millpond.errors import _headline
+from millpond.errors import ConfigurationError, _headline
 from millpond.feeds import Feed
+from millpond.inputs import Requests
 
 if TYPE_CHECKING:
     from millpond.streams import DStream
@@ -112,6 +113,24 @@ class Outside(Calling, Generic[T]):
         if not isinstance(feed, Feed):
             raise TypeError(f"publish needs a Feed, but it got {feed!r}")
         self._stream()._then("publish", feed=feed._native)
+
+    def answer(self, requests: Requests[Any, Any]) -> None:
+        """Answers requests once their batch has committed. Each record is a pair of the id of a request and its answer.
+
+        It must be in the same batch as its request. A request without one gets an error. A program with answers needs no sink.
+        """
+        if not isinstance(requests, Requests):
+            raise TypeError(f"answer needs the Requests that the stream is from, but it got {requests!r}")
+        stream = self._stream()
+        read: set[object] = {stream._node}
+        for node in reversed(stream._plan.nodes):
+            if node in read and node.arguments.get("source") is requests._arguments:
+                stream._then("answer", requests=node)
+                return
+            read |= {node.input, node.other} if node in read else set()
+        raise ConfigurationError(
+            "answer() needs a stream that follows from its requests: begin it with app.source(name, requests)"
+        )
 
 
 def _result(fields: list[Any]) -> Any:

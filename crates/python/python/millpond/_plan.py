@@ -10,7 +10,7 @@ from millpond import _functions, _version
 from millpond.aggregations import Aggregation
 from millpond.errors import ConfigurationError
 
-OUTPUTS = ("sink", "for_each_batch", "discard", "publish")
+OUTPUTS = ("sink", "for_each_batch", "discard", "publish", "answer")
 KEY_TYPES: dict[type | None, str] = {str: "str", int: "int", bytes: "bytes", object: "any", None: "any"}
 
 
@@ -90,6 +90,8 @@ class Plan:
                 arguments["follows_source"] = node.origin().operator == "source"
             inputs = {"input": first.input, "other": node.other}
             arguments |= {name: numbers[read] for name, read in inputs.items() if read is not None}
+            if node.operator == "answer":
+                arguments["requests"] = numbers[arguments["requests"]]
             numbers[node] = len(compiled)
             compiled.append(arguments | {"operator": node.operator, "readers": readers[node]})
         return compiled

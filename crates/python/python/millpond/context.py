@@ -32,7 +32,7 @@ from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Source, as_list
 from millpond.errors import ConfigurationError, DeadLetter
-from millpond.inputs import Channel, Queue
+from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
 from millpond.needs import Need, Needs
 from millpond.own_sources import OwnSource
@@ -141,6 +141,8 @@ class StreamingContext:
     @overload
     def source(self, name: str, source: Channel[T] | Queue[T] | OwnSource[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
     @overload
+    def source(self, name: str, source: Requests[T, Any]) -> DStream[tuple[str, T]]: ...  # type: ignore[overload-overlap]
+    @overload
     def source(self, name: str, source: CoPartitioned) -> DStream[tuple[str, str]]: ...  # type: ignore[overload-overlap]
     @overload
     def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...
@@ -166,8 +168,10 @@ class StreamingContext:
         """
         if not isinstance(source, Source):
             raise TypeError(f"source needs a name and a source such as FileSource, but it got {source!r}")
-        is_pushed = isinstance(source, Channel | Queue) or (isinstance(source, OwnSource) and record_type is str)
-        if isinstance(source, Channel) and any(node.arguments.get("source") is source._arguments for node in self._plan.nodes):
+        is_pushed = isinstance(source, Channel | Queue | Requests) or (isinstance(source, OwnSource) and record_type is str)
+        if isinstance(source, Channel | Requests) and any(
+            node.arguments.get("source") is source._arguments for node in self._plan.nodes
+        ):
             raise ConfigurationError(_ONE_SOURCE)
         format = "datum" if is_pushed else source._arguments.get("format") or _FORMATS.get(record_type, "json")
         if source._arguments.get("registry") or isinstance(source, Keyed):
@@ -299,7 +303,9 @@ class StreamingContext:
         _process.prepare()
         # A channel belongs to the last pipeline that was built with it.
         nodes = [
-            node | {"source": node["source"] | {"channel": _millpond.Channel()}} if "channel" in node.get("source", {}) else node
+            node | {"source": node["source"] | {"channel": type(node["source"]["channel"])()}}
+            if "channel" in node.get("source", {})
+            else node
             for node in self._plan.compile()
         ]
         needs, script = _process.interruptibly(lambda: _millpond.check(self._settings, nodes))

@@ -212,6 +212,6 @@ def _of_engine(kind: str, message: str) -> Error:
     message, cause = _spelled(message)
     if cause is None:
         return _KINDS.get(kind, RestartError)(message)
-    error = TaskFailed(message).with_traceback(_users_frames(cause))
+    error = (StoppedError if kind == "Stopped" else TaskFailed)(message).with_traceback(_users_frames(cause))
     error.__cause__ = cause.with_traceback(_users_frames(cause))
     return error

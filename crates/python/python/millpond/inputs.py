@@ -1,7 +1,7 @@
 """Sources that the program feeds itself."""
 
 from collections.abc import Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from millpond import _batches, _loops, _millpond, _process
 from millpond._types import Duration, milliseconds
@@ -9,6 +9,7 @@ from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
 
 T = TypeVar("T")
+A = TypeVar("A")
 
 
 class Channel(Source, Generic[T]):
@@ -51,6 +52,38 @@ class Channel(Source, Generic[T]):
             raise TypeError("a push takes either `once` or `id`")
         _process.enter()
         return self._native.push(record, once, id)
+
+
+class Requests(Source, Generic[T, A]):
+    """Requests that the service asks, from any thread or task. Their stream has pairs of id and request, and ends with `DStream.answer`.
+
+    For at least `id_retention`, only the first request with an id counts. All others get its answer, also after a crash.
+    """
+
+    def __init__(self, *, id_retention: Duration) -> None:
+        self._native = _millpond.Requests()
+        self._arguments = {
+            "kind": "channel",
+            "channel": self._native,
+            "is_answered": True,
+            "id_retention": milliseconds(id_retention),
+        }
+
+    async def ask(self, request: T, *, id: str, timeout: Duration = 60) -> A:
+        """Returns the answer once it is committed.
+
+        Raises `TaskFailed` if the pipeline has filtered the request out or skipped it, and `RetryError` after the timeout. After
+        that, a stop or a cancellation, the request may still count, so ask again with the same id.
+        """
+        return cast("A", (await _loops.awaited(self._begin(request, id, timeout).poll))[0])
+
+    def ask_blocking(self, request: T, *, id: str, timeout: Duration = 60) -> A:
+        """Like `ask`, for a thread without an event loop."""
+        return cast("A", _loops.waited(self._begin(request, id, timeout).poll)[0])
+
+    def _begin(self, request: T, id: str, timeout: Duration) -> _millpond.Get:
+        _process.enter()
+        return self._native.ask(id, request, milliseconds(timeout))
 
 
 class Queue(Source, Generic[T]):

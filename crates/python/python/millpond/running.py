@@ -234,6 +234,8 @@ class Batches:
 
     def __init__(self, running: Running) -> None:
         self._running, self._newest_ms = running, running.progress().committed_ms
+        # From this call on, no empty batch is left out.
+        running._native.batches_after(self._newest_ms)
 
     def _new(self) -> tuple[list[Batch], bool]:
         """Returns the batches since the last call, and whether more can follow."""

@@ -8,12 +8,14 @@ from typing import Any
 
 from millpond import _doubts, _millpond, _mirror, _schedules
 from millpond._types import Duration, milliseconds
+from millpond.connectors import FileSink
 from millpond.context import StreamingContext
 from millpond.errors import Error
 from millpond.kafka import KafkaRecord
 from millpond.postgres import Change
 from millpond.running import RaisedDoubt, Running
 from millpond.state import LiveState
+from millpond.streams import DStream
 
 # The year 2100. Records that are ahead of the clock would not advance the watermark.
 _AFTER_ALL_EVENTS_MS = 4_102_444_800_000
@@ -78,6 +80,11 @@ class Pond:
                 "pond", directory=self._directory.name, batch_interval=self._interval, edition=self._edition, task_attempts=1
             )
             self.build(app)
+            for node in [node for node in app._plan.nodes if node.operator == "answer"]:
+                app._plan.nodes.remove(node)
+                DStream(app._plan, node.input or node).sink(
+                    f"{node.arguments['requests'].arguments['name']}.answers", FileSink("answers", format="json")
+                )
             if not self._nodes:
                 default_ms = _AFTER_ALL_EVENTS_MS if any(node.has_event_time for node in app._plan.nodes) else 0
                 self._rig = _millpond.Rig(default_ms if self._start_ms is None else self._start_ms)

@@ -112,7 +112,7 @@ fn doubt_unparsed_column() {
     let files = folder(&[("1.csv", "card,day\n7,03/04/2026\n")]);
     let outcomes = [(1, "elsewhere"), (2, "elsewhere"), (2, "t:day")].map(|(number, place)| {
         let allowed = vec![(Doubt::UNPARSED_COLUMN, place.into())];
-        let doubts = Doubts::new(Edition { number, allowed, ..Edition::default() });
+        let doubts = Doubts::new(Edition { number, allowed });
         let read = doubts.run(|| Tables::new().csv("t", &files));
         read.map(|_| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
     });

@@ -36,6 +36,10 @@ pub struct PartitionQueue<B, O> {
     reached_ms: Option<u64>,
     /// The last plan left records because other partitions are behind.
     is_held_back: bool,
+    /// The offset after the newest plan of this process, and whether that was the end.
+    planned: Option<(i64, bool)>,
+    /// No plan has reached an end since the start, or since one has left records.
+    is_behind: bool,
 }
 
 impl<B: Buffer, O> PartitionQueue<B, O> {
@@ -53,6 +57,8 @@ impl<B: Buffer, O> PartitionQueue<B, O> {
             waiting_records: 0,
             reached_ms: Some(0),
             is_held_back: false,
+            planned: None,
+            is_behind: true,
         }
     }
 
@@ -243,6 +249,23 @@ impl<K: Ord + Clone, B: Buffer, O> Queues<K, B, O> {
         read.filter_map(PartitionQueue::next_time).min()
     }
 
+    /// Returns whether the next plan would only repeat the positions of the last.
+    pub(super) fn are_idle(&self) -> bool {
+        let is_idle = |queue: &PartitionQueue<B, O>| {
+            queue.waiting.is_empty() && queue.planned == Some((queue.next, queue.is_at_end()))
+        };
+        self.failure.is_none() && self.discarded.is_empty() && self.partitions.values().all(is_idle)
+    }
+
+    /// See [`Source::is_behind`](crate::source::Source::is_behind).
+    pub fn are_behind(&self, limits: &PartitionLimits) -> bool {
+        let ready = self.partitions.values().filter(|queue| !queue.is_held_back && !queue.waiting.is_empty());
+        let unplanned: u64 =
+            ready.clone().filter(|queue| queue.planned.is_none()).map(|queue| queue.waiting_records).sum();
+        limits.max_records.or(limits.max_rate).is_none()
+            && (unplanned >= AHEAD_FLOOR || ready.into_iter().any(|queue| queue.is_behind && queue.planned.is_some()))
+    }
+
     pub fn has_pending(&self) -> bool {
         self.partitions.values().any(|queue| !queue.waiting.is_empty())
     }
@@ -311,7 +334,9 @@ impl<K: Ord + Clone, B: Buffer, O> Queues<K, B, O> {
         self.expect(of_batch);
         let (mut plan, mut held, mut ranges) = (Plan::default(), Vec::new(), Vec::new());
         for (index, ((key, queue), limit)) in self.partitions.iter_mut().zip(of_batch.divide(&available)).enumerate() {
+            let has_met_end = queue.end > Some(queue.next) || queue.is_read_whole();
             let runs = queue.take(limit);
+            queue.is_behind = !queue.waiting.is_empty() || queue.is_behind && !has_met_end;
             if let Some(last) = runs.last() {
                 let (start, end) = (queue.next, last.end);
                 let records = runs.iter().map(|run| run.records).sum();
@@ -323,6 +348,7 @@ impl<K: Ord + Clone, B: Buffer, O> Queues<K, B, O> {
                 queue.pass_empty();
                 held.push((key.clone(), start, Held { runs }));
             }
+            queue.planned = Some((queue.next, queue.is_at_end()));
             plan.positions.push(position(key, queue));
         }
         plan.blocks.append(&mut self.discarded);

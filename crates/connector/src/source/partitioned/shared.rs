@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use super::limits::Limits;
@@ -22,11 +23,18 @@ pub struct Shared<K, B, O> {
     /// Notified when records, the end of a partition or a failure arrive.
     changed: Condvar,
     stop: AtomicBool,
+    /// Tells the engine of news, while it is idle.
+    engine: Mutex<Option<Waker>>,
 }
 
 impl<K, B, O> Default for Shared<K, B, O> {
     fn default() -> Self {
-        Shared { queues: Mutex::default(), changed: Condvar::new(), stop: AtomicBool::new(false) }
+        Shared {
+            queues: Mutex::default(),
+            changed: Condvar::new(),
+            stop: AtomicBool::new(false),
+            engine: Mutex::default(),
+        }
     }
 }
 
@@ -56,9 +64,17 @@ impl<K: Ord + Clone, B: Buffer, O> Shared<K, B, O> {
         queues.would_take_more(limits)
     }
 
-    /// Wakes waiters. Call it after adding anything to the queues.
+    /// See [`Source::is_idle`](crate::source::Source::is_idle).
+    pub fn is_idle(&self, engine: &Waker) -> bool {
+        *self.engine.lock().unwrap_or_else(PoisonError::into_inner) = Some(engine.clone());
+        self.queues().are_idle()
+    }
+
+    /// Wakes waiters. Call it after adding anything to the queues, and without their lock.
     pub fn announce(&self) {
         self.changed.notify_all();
+        let engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| !self.queues().are_idle());
+        engine.into_iter().for_each(Waker::wake);
     }
 
     pub fn stop(&self) {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -354,6 +355,14 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
 
     fn next_time(&self) -> Option<NextTime> {
         self.running.as_ref()?.shared.queues().next_time(|_| true)
+    }
+
+    fn is_idle(&mut self, _: &PlanRequest, waker: &Waker) -> Result<bool> {
+        Ok(self.running.as_ref().is_some_and(|running| running.shared.is_idle(waker)))
+    }
+
+    fn is_behind(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.shared.queues().are_behind(&self.options.limits))
     }
 
     fn is_fetching(&self, request: &PlanRequest) -> bool {

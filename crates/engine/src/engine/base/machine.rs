@@ -9,6 +9,7 @@
 //!                                          ^              |                           |
 //!                                          |              v                           v
 //!                                          +---------- (Freeze ----> Frozen) ----> (Write ----> Written)
+//!   Plan ----> Idle ----> Woken
 //!   Failed --> (Wait --> Rested) --> Recover --> Recovered
 //!   StopIsLate --> (Recover --> Recovered) --> Withdraw --> Withdrawn
 //! ```
@@ -24,6 +25,7 @@
 //! - A follower plans and commits nothing. It learns P and C from the owner of its task.
 //! - S <= C <= P holds after every event.
 
+mod idle;
 mod later;
 mod messages;
 mod outside;
@@ -117,6 +119,9 @@ pub(crate) struct Machine {
     postponed: later::Postponed,
     outage: later::Outage,
     stop: stop::Stop,
+    idle: idle::Idle,
+    /// Before this time, neither an operator nor a sink needs a batch without input.
+    pub(crate) quiet_until_ms: u64,
     /// Number of records that the pipeline manages in one batch.
     pub(crate) capacity: u64,
     /// The batches up to this one share no commit, so that it shows which of them a sink refuses.
@@ -163,6 +168,8 @@ impl Machine {
             postponed: later::Postponed::default(),
             outage: later::Outage::default(),
             stop: stop::Stop::default(),
+            idle: idle::Idle::default(),
+            quiet_until_ms: 0,
             capacity: u64::MAX,
             singly_until: BatchTime::default(),
             logs_answers: false,
@@ -194,7 +201,7 @@ impl Machine {
 
     /// Returns when the next batch is due, in ms; `None` if the clock does not trigger one.
     pub(crate) fn next_due_ms(&self) -> Option<u64> {
-        (self.phase == Phase::Live && !self.has_fallen_behind()).then(|| self.next_time().as_ms())
+        (self.phase == Phase::Live && !self.has_fallen_behind()).then(|| self.due_time().as_ms())
     }
 
     /// Returns whether computation has fallen behind the clock. Planning then waits, and the batch times in between become a
@@ -223,15 +230,11 @@ impl Machine {
 
     /// Returns the number of plans that are not committed.
     pub(crate) fn waiting_batches(&self) -> usize {
-        self.plans.iter().filter(|plan| plan.last > self.committed).count()
+        self.plans_after(self.committed).len()
     }
 
-    /// Returns the next batch time on the grid of the current interval, which starts at zero time. Existing plans may
-    /// use the grid of an earlier interval.
-    fn next_time(&self) -> BatchTime {
-        let Schedule { zero, interval_ms, .. } = self.schedule;
-        let intervals = self.planned.as_ms().saturating_sub(zero.as_ms()) / interval_ms;
-        BatchTime::from_ms(zero.as_ms() + (intervals + 1) * interval_ms)
+    fn plans_after(&self, batch: BatchTime) -> impl ExactSizeIterator<Item = &Planned> {
+        self.plans.range(self.plans.partition_point(|plan| plan.last <= batch)..)
     }
 
     /// Processes an event and returns the commands to execute, in order.
@@ -242,12 +245,17 @@ impl Machine {
         let mut commands = Vec::new();
         match event {
             Event::Tick(now_ms) => {
-                self.now_ms = self.now_ms.max(now_ms);
+                self.pass_time(now_ms, None);
                 self.plan_what_is_due(&mut commands);
             }
+            Event::Idle => self.pass_time(0, Some(true)),
+            Event::Woken(now_ms) => self.pass_time(now_ms, Some(false)),
+            Event::Backlog(now_ms) => {
+                self.pass_time(now_ms, None);
+                self.plan_backlog(&mut commands);
+            }
             Event::Planned { plan, waiting } => {
-                self.planned = plan.last;
-                self.plans.push_back(plan);
+                self.add_plan(plan);
                 match self.phase {
                     Phase::Draining { .. } => self.drain(waiting, &mut commands),
                     _ => self.plan_what_is_due(&mut commands),
@@ -342,15 +350,6 @@ impl Machine {
         commands.push(Command::Commit { batch: newest });
     }
 
-    fn plan_what_is_due(&self, commands: &mut Vec<Command>) {
-        let time = self.next_time();
-        if self.phase == Phase::Live && time.as_ms() <= self.now_ms && !self.has_fallen_behind() {
-            let behind = (self.now_ms - time.as_ms()) / self.schedule.interval_ms;
-            let until = BatchTime::from_ms(time.as_ms() + behind * self.schedule.interval_ms);
-            commands.push(Command::Plan { time, until });
-        }
-    }
-
     /// Issues all commands that are possible in the current state.
     fn advance(&mut self, commands: &mut Vec<Command>) {
         if matches!(self.phase, Phase::Recovering { .. } | Phase::RecoveringToClose | Phase::Finished)
@@ -399,7 +398,7 @@ impl Machine {
         if self.computing.is_some() || self.freezing || hold || self.uncommitted.len() > may_wait {
             return None;
         }
-        let next = self.plans.iter().find(|plan| plan.last > self.computed)?.last;
+        let next = self.plans_after(self.computed).next()?.last;
         // Before the final stop, only committed batches are recomputed.
         (self.phase != Phase::Closing || next <= self.committed).then_some(next).filter(|_| !self.postponed.holds(next))
     }
@@ -410,15 +409,13 @@ impl Machine {
         if batch == self.snapshot {
             return None;
         }
-        let Schedule { zero, checkpoint_interval_ms, checkpoint_lead_ms, unsaved_limit_ms, .. } = self.schedule;
-        let since_ms = |time: BatchTime| time.as_ms().saturating_sub(zero.as_ms()).saturating_add(checkpoint_lead_ms);
-        let intervals = |time: BatchTime| since_ms(time) / checkpoint_interval_ms;
+
         let last = self.compute_now().is_none() && self.nothing_left();
-        let full = last || intervals(batch) > intervals(self.full);
+        let full = last || self.is_checkpoint_due(batch);
         let is_drained = self.phase == (Phase::Draining { drained: true });
         // The last checkpoint of a stop would have to wait for this one.
         let is_next_to_last = is_drained && self.plans_with_records_after(batch) == 1;
-        let due = self.over_limit || !is_next_to_last && (full || self.unsaved_ms >= unsaved_limit_ms);
+        let due = self.over_limit || !is_next_to_last && (full || self.unsaved_ms >= self.schedule.unsaved_limit_ms);
         // No later freeze would make it full.
         let full = full || is_drained && batch == self.planned;
         due.then_some(Frozen { batch, full, writing: false })

@@ -12,6 +12,8 @@ use millpond_connector::source::{PartitionPosition, Plan};
 /// No source can have this name.
 pub(crate) const NAME: &str = "/rules";
 
+/// No table can have this name.
+pub(crate) const ELAPSED: &str = "/elapsed";
 /// The rules by their numbers in plans and heartbeats, from 1 on.
 const ALL: [Rules; 3] = [Rules::First, Rules::Second, Rules::Third];
 
@@ -51,6 +53,11 @@ pub(crate) fn tables(plan: &BatchPlan) -> Vec<(String, u64)> {
     positions
         .filter_map(|one| Some((one.partition.clone(), u64::from_le_bytes(*one.position.first_chunk()?))))
         .collect()
+}
+
+/// Returns for how long the sources were watched for a plan, unless that is one interval.
+pub(crate) fn elapsed_ms(plan: &BatchPlan) -> Option<u64> {
+    tables(plan).into_iter().find_map(|(name, ms)| (name == ELAPSED).then_some(ms))
 }
 
 /// Returns how far the batches of a plan were ahead of the real time, in ms.

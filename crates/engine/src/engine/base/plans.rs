@@ -13,12 +13,30 @@ use millpond_connector::time::BatchTime;
 
 /// A withdrawal is logged as a block of this source. No real one has a slash in its name.
 const WITHDRAWN: &str = "/withdrawn";
-const WITHDRAWAL_VERSION: u8 = 1;
+/// The same for the time at which a record has ended a silence.
+const WOKEN: &str = "/woken";
+const NOTE_VERSION: u8 = 1;
 
 /// Returns the entry that voids all earlier plans of batches after this one (docs/formats.md, "Entries of the log").
 pub(crate) fn withdrawal(after: BatchTime) -> LogEntry {
-    let payload = [&[WITHDRAWAL_VERSION][..], &after.as_ms().to_le_bytes()].concat();
-    LogEntry::Block(Block { source: WITHDRAWN.into(), records: 0, position: Vec::new(), payload })
+    note(WITHDRAWN, after)
+}
+
+/// Returns the entry that says that the records after it belong to no batch before this time.
+pub(crate) fn woken(at: BatchTime) -> LogEntry {
+    note(WOKEN, at)
+}
+
+fn note(source: &str, time: BatchTime) -> LogEntry {
+    let payload = [&[NOTE_VERSION][..], &time.as_ms().to_le_bytes()].concat();
+    LogEntry::Block(Block { source: source.into(), records: 0, position: Vec::new(), payload })
+}
+
+fn read_note(what: &'static str, payload: &[u8]) -> Result<BatchTime> {
+    let mut reader = Reader::new(what, payload);
+    reader.version(NOTE_VERSION)?;
+    let time = BatchTime::from_ms(reader.u64()?);
+    reader.end().map(|()| time)
 }
 
 /// The position of a plan in the log.
@@ -49,6 +67,8 @@ impl StoredPlan {
 pub(crate) struct Plans {
     after_snapshot: VecDeque<StoredPlan>,
     answered: BatchTime,
+    /// When the last silence of an earlier process has ended.
+    pub(crate) woken: BatchTime,
 }
 
 impl Plans {
@@ -57,7 +77,13 @@ impl Plans {
     }
 
     pub(crate) fn get(&self, batch: BatchTime) -> Option<&BatchPlan> {
-        self.after_snapshot.iter().map(|stored| &stored.plan).find(|plan| plan.last == batch)
+        self.after_snapshot.iter().map(|stored| &stored.plan).rfind(|plan| plan.last == batch)
+    }
+
+    pub(crate) fn after(&self, batch: BatchTime) -> impl Iterator<Item = &BatchPlan> {
+        self.after_snapshot
+            .range(self.after_snapshot.partition_point(|stored| stored.plan.last <= batch)..)
+            .map(|stored| &stored.plan)
     }
 
     /// Returns the logged answers of a plan.
@@ -153,6 +179,9 @@ impl LogState {
                 }
             }
             LogEntry::Block(block) if block.source == WITHDRAWN => self.withdraw(&block.payload)?,
+            LogEntry::Block(block) if block.source == WOKEN => {
+                self.plans.woken = read_note("the end of a silence", &block.payload)?
+            }
             LogEntry::Block(_) if at < needed => {}
             LogEntry::Block(block) => self.unplanned.push((at, block.source)),
             LogEntry::Plan(plan) => {
@@ -189,15 +218,13 @@ impl LogState {
     }
 
     fn withdraw(&mut self, payload: &[u8]) -> Result<()> {
-        let mut reader = Reader::new("a withdrawal of plans", payload);
-        reader.version(WITHDRAWAL_VERSION)?;
-        let after = BatchTime::from_ms(reader.u64()?);
+        let after = read_note("a withdrawal of plans", payload)?;
         self.plans.withdraw(after);
         self.incomplete.take_if(|(batch, _)| *batch > after);
         self.unplanned.extend(self.taken.extract_if(.., |(batch, _)| *batch > after).map(|(_, block)| block));
         self.unplanned.sort();
         self.saved_records = 0;
-        reader.end()
+        Ok(())
     }
 
     /// Removes the plan's blocks from the unplanned ones.

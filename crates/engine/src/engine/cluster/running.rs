@@ -104,7 +104,7 @@ impl Shared {
     }
 
     pub(super) fn ended(&self, outcome: Result<()>) {
-        self.tasks.after_commit.iter().for_each(|part| part.end());
+        self.tasks.after_commit.iter().for_each(|part| part.end(outcome.as_ref().err()));
         let failure = outcome.as_ref().err();
         let waiters = self.update(|state| {
             state.outcome = Some(failure.map(|error| (error.kind(), error.to_string())));

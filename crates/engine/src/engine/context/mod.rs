@@ -125,7 +125,7 @@ impl Builder {
         settings.full_disk_wait = hooks.full_disk_wait.or((!resources.waits(&settings)).then_some(FULL_DISK_WAIT));
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
-        let parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
+        let mut parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
@@ -152,6 +152,8 @@ impl Builder {
             (shown.watch, shown.overdue) = (parts.outside.signals.watch.clone(), settings.overdue());
         });
         let bus = Arc::new(Bus::default());
+        parts.cadence.sees_empty |= !listeners.is_empty();
+        parts.cadence.is_regular |= !listeners.is_empty();
         listeners.into_iter().try_for_each(|(name, listener)| bus.add(name, listener))?;
         let metrics = Arc::new(Metrics::new(&settings.application, doubts));
         metrics.describe(
@@ -323,6 +325,7 @@ impl StreamingContext {
             status: opened.status.clone(),
             outbox: mailbox.sender(),
             clock: opened.clock.clone(),
+            alarm: mailbox.alarm.clone(),
             bus: opened.bus.clone(),
             metrics: opened.metrics.clone(),
             accumulators: opened.parts.accumulators.clone().into(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 
 use super::live_state::{Links, LiveState};
+use crate::engine::parts::alarm::Alarm;
 use crate::engine::parts::mailbox::Message;
 use crate::engine::parts::status::{ContextState, Progress, Status, StatusSnapshot};
 use crate::exec::Accumulator;
@@ -29,6 +30,7 @@ use millpond_wal::Process;
 pub struct Running {
     pub(crate) status: Arc<Status>,
     pub(crate) outbox: Sender<Message>,
+    pub(crate) alarm: Arc<Alarm>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) bus: Arc<Bus>,
     pub(crate) metrics: Arc<Metrics>,
@@ -121,6 +123,9 @@ impl Running {
     /// # }
     /// ```
     pub fn progress(&self) -> Progress {
+        if self.process.is_this() {
+            self.alarm.ask();
+        }
         self.status.read().progress
     }
 
@@ -136,6 +141,9 @@ impl Running {
     /// # }
     /// ```
     pub fn batches(&self) -> &ProgressTracker {
+        if self.process.is_this() {
+            self.alarm.watch();
+        }
         self.bus.progress()
     }
 
@@ -169,6 +177,12 @@ impl Running {
     /// [`Stopped`](ErrorKind::Stopped) if the context has stopped.
     pub fn add_listener(&self, listener: impl StreamingListener) -> Result<()> {
         self.process.check()?;
+        self.alarm.watch();
+        self.listen(listener)
+    }
+
+    /// Adds a listener that needs no empty batches.
+    pub(crate) fn listen(&self, listener: impl StreamingListener) -> Result<()> {
         let name = std::any::type_name_of_val(&listener);
         self.bus.add(name, UserCode::new(Box::new(listener)))
     }
@@ -276,6 +290,7 @@ impl Running {
         mut done: impl FnMut(&StatusSnapshot) -> bool,
     ) -> Result<()> {
         self.process.check()?;
+        self.alarm.watch();
         let outcome = self.status.wait(Some(timeout), |shown| {
             if done(shown) {
                 return Some(Ok(()));
@@ -283,6 +298,7 @@ impl Running {
             let stopped = || Error::new(ErrorKind::Stopped, "the context has stopped");
             (shown.state == ContextState::Stopped).then(|| Err(shown.error().unwrap_or_else(stopped)))
         });
+        self.alarm.unwatch();
         outcome
             .unwrap_or_else(|| Err(Error::new(ErrorKind::Retry, format!("waited {timeout:?} for the context {what}"))))
     }

@@ -64,6 +64,9 @@ impl Driver {
     }
 
     fn plan(&mut self, time: BatchTime, until: BatchTime) -> Result<Event> {
+        if self.is_idle(until)? {
+            return Ok(Event::Idle);
+        }
         self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.open - calls.answered >= calls.limit);
         let limits = PlanLimits {
             observer: &self.reporting.observer,
@@ -72,6 +75,7 @@ impl Driver {
             is_stopping: self.clock.is_stopping(),
             has_break: self.turn.has_break(),
             rules: self.resources.control.rules(),
+            elapsed_ms: self.machine.elapsed_ms(time),
         };
         let plan = self.inputs.plan(time, until, &limits)?.chained(
             self.journal.chain,
@@ -90,6 +94,7 @@ impl Driver {
         };
         fail::fail_point!("plan-synced");
         self.inputs.planned(&plan);
+        self.rhythm.planned(&plan, self.clock.now());
         self.bound_orders(plan.last);
         self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
         self.reporting.planned(&plan, self.clock.now_ms());
@@ -117,7 +122,23 @@ impl Driver {
         let ((read, raised), not_kept) = rules.apply(|| doubts.watch(|| self.inputs.read(plan)));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
-        Ok(Job { incarnation, store, times, rules, not_kept, doubts, raised, inputs, empty, targets })
+        let elapsed_ms = plan_rules::elapsed_ms(plan).unwrap_or(times.interval_ms);
+        let looks_ahead = self.rhythm.may_sleep && plan.records() == 0;
+        Ok(Job {
+            incarnation,
+            records: plan.records(),
+            store,
+            times,
+            elapsed_ms,
+            looks_ahead,
+            rules,
+            not_kept,
+            doubts,
+            raised,
+            inputs,
+            empty,
+            targets,
+        })
     }
 
     fn compute(&mut self, batch: BatchTime) -> Result<()> {
@@ -143,7 +164,8 @@ impl Driver {
     pub(super) fn computed(&mut self, report: Computed) -> Event {
         let (has_answers, mut differing) = self.take_answers();
         match report {
-            Computed::Batch { batch, digests, added, over_limit, unread, mut reported, state } => {
+            Computed::Batch { batch, digests, added, over_limit, unread, mut reported, state, due_ms } => {
+                self.note_due(batch, due_ms);
                 let took = self.state.computing_for(self.clock.now());
                 self.reporting.computed(batch, took);
                 tracing::debug!(%batch, ?took, "computed");
@@ -284,16 +306,25 @@ impl Driver {
     pub(super) fn committed(&mut self, batch: BatchTime, busy: Duration) -> Event {
         tracing::debug!(%batch, "committed");
         self.state.totals.committed(batch);
-        let Done { plans, batches, .. } =
-            self.inputs.pace.committed(batch, self.journal.plans.iter(), self.settings.interval_ms(), self.clock.now());
+        let Done { plans, batches, .. } = self.inputs.pace.committed(
+            batch,
+            self.journal.plans.after(self.machine.committed),
+            self.settings.interval_ms(),
+            self.clock.now(),
+        );
         if batches > plans {
             tracing::info!(committed = %batch, missed_batches = self.missed_batches(batch), "catching up with missed batches");
         }
         self.reporting.committed(batch, plans, self.clock.now_ms());
         self.tell_role(role::Event::Committed(batch));
-        let is_news = |plan: &BatchPlan| plan.last > self.machine.committed && plan.last <= batch && plan.records() > 0;
-        self.resources.control.lock().has_continued |= self.journal.plans.iter().any(is_news);
-        let records = self.journal.plans.iter().filter(|plan| is_news(plan)).map(largest_input).sum();
+        let records = self
+            .journal
+            .plans
+            .after(self.machine.committed)
+            .take_while(|plan| plan.last <= batch)
+            .map(largest_input)
+            .sum();
+        self.resources.control.lock().has_continued |= records > 0;
         self.inputs.capacity.iter_mut().for_each(|capacity| capacity.written(records, busy));
         self.inputs.release(batch);
         self.release(batch);

@@ -16,6 +16,7 @@ mod outside;
 mod recover;
 mod replay;
 pub(crate) mod resources;
+mod rhythm;
 mod search;
 pub(crate) mod start;
 mod verify;
@@ -93,6 +94,7 @@ pub(crate) struct Driver {
     /// When the pause of a postponed batch or of an outage ends.
     rest_ends: Option<Instant>,
     replay: Replay,
+    rhythm: rhythm::Rhythm,
 }
 
 impl Driver {
@@ -124,6 +126,10 @@ impl Driver {
             None => Ok(self.tick()),
         };
         match event {
+            // The last batches come after those that were left out.
+            Ok(Some(Event::StopGracefully)) => [Event::Woken(self.clock.now_ms()), Event::StopGracefully]
+                .into_iter()
+                .try_for_each(|event| self.handle(event))?,
             Ok(Some(event)) => self.handle(event)?,
             Ok(None) => {}
             Err(failure) => return Flow::Break(failure),
@@ -139,6 +145,7 @@ impl Driver {
                 None => self.show(),
             }
         }
+        self.hurry()?;
         self.serve_questions();
         self.pass_barriers();
         self.look_at_orders();
@@ -189,6 +196,8 @@ impl Driver {
             self.rest_ends,
             self.barriers.due,
             self.calls_due(now),
+            self.backlog_due(now),
+            self.contacts.due(),
             self.clock.runtime.has_threads().then(|| now + SAMPLE_LIMIT),
         ]
         .into_iter()
@@ -201,7 +210,7 @@ impl Driver {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let has_recovered = matches!(event, Event::Recovered { .. });
-            self.machine.capacity = self.inputs.capacity();
+            (self.machine.capacity, self.machine.quiet_until_ms) = (self.inputs.capacity(), self.quiet_until_ms());
             let commands = self.machine.handle(event);
             // In a simulation, the committer cannot wait for another thread.
             let freezes = |command: &Command| matches!(command, Command::Freeze { .. });
@@ -280,6 +289,7 @@ impl Driver {
         }
         Ok(match message {
             Message::Wake => self.tick(),
+            Message::Woken => Some(Event::Woken(self.clock.now_ms())),
             Message::StopGracefully => {
                 self.clock.begin_stop(self.settings.graceful_stop_timeout());
                 Some(Event::StopGracefully)
@@ -339,6 +349,7 @@ impl Driver {
 
     fn pass_barriers(&mut self) {
         self.barriers.pass(&self.machine, || self.inputs.oldest_unplanned(), self.clock.now());
+        self.contacts.each(|part| part.expire(self.clock.now()));
     }
 
     fn show(&mut self) {
@@ -356,7 +367,7 @@ impl Driver {
 
     /// Returns the number of batches that are due but not committed.
     fn missed_batches(&self, committed: BatchTime) -> u64 {
-        self.clock.now_ms().saturating_sub(committed.as_ms()) / self.settings.interval_ms()
+        self.machine.missed_batches(committed, self.clock.now_ms())
     }
 
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
@@ -373,7 +384,7 @@ impl Driver {
         let directory = state.close(mailbox);
         self.contacts.reset();
         if self.resources.control.process.is_none() {
-            self.contacts.each(|part| part.end());
+            self.contacts.each(|part| part.end(failure.as_ref()));
         }
         if let Some(mut member) = member {
             let leave = |limit: Result<Duration>| member.leave(&outputs, self.machine.snapshot, limit?);

@@ -49,6 +49,10 @@ impl OnCall {
         })
     }
 
+    pub(super) fn has_orders(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     pub(super) fn is_impatient(&self, batch: BatchTime) -> bool {
         self.searching(batch).any(|(given, _)| matches!(given.order, Order::SkipUnanswered { .. }))
     }

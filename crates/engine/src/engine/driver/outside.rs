@@ -39,6 +39,7 @@ impl Contacts {
         let (outside, driver) = (parts.outside.clone(), mailbox.sender());
         let report = move |name: &Arc<str>, has_begun| drop(driver.send(Message::Outage(name.clone(), has_begun)));
         outside.signals.on_outage.get_or_init(|| Box::new(report));
+        outside.signals.driver.get_or_init(|| mailbox.alarm.clone().into());
         let after_commit = std::mem::take(&mut parts.after_commit);
         Contacts {
             outside,
@@ -63,6 +64,10 @@ impl Contacts {
     /// What the operators drop has types of the user.
     pub(super) fn each(&self, work: impl Fn(&dyn AfterCommit)) {
         self.after_commit.iter().for_each(|part| guard::call_or_log(Place::Drop, "a record", || work(&**part)));
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.after_commit.iter().filter_map(|part| part.deadline()).min()
     }
 
     pub(super) fn open_calls(&self) -> impl Iterator<Item = OpenCalls> {
@@ -172,6 +177,7 @@ impl Driver {
                  a topic, subscribe to a feed before the push, and wait for the result there",
             )));
         }
+        barrier.batch.iter().for_each(|_| self.mailbox.alarm.ring());
         self.barriers.add(barrier, self.journal.log.end(), self.clock.now());
     }
 

@@ -35,6 +35,10 @@ impl Replay {
         self.fetch_until = Some(now + (interval / 4).clamp(FIRST_FETCH.0, FIRST_FETCH.1));
     }
 
+    pub(super) fn holds_upkeep(&self) -> bool {
+        self.is_running || self.quiet_until_ms.is_some()
+    }
+
     pub(super) fn holds_plan(&self) -> bool {
         self.holds_plan
     }
@@ -49,6 +53,7 @@ impl Driver {
     /// Leaves the processors to the batches that must be computed again, up to the first that is not committed. Reading
     /// further input waits until then. Compacting state and verifying files wait up to [`QUIET_MS`] more.
     pub(super) fn begin_replay(&mut self) {
+        self.rhythm.due_ms = 0;
         let has_records = self.has_records_to_replay();
         (self.replay.is_running, self.replay.quiet_until_ms) = (has_records, None);
         self.inputs.pause_polling(has_records);
@@ -76,7 +81,7 @@ impl Driver {
 
     /// Returns whether a computed batch is the last of a replay, or a later one. The small remainder of an interval does not count.
     pub(super) fn ends_replay(&self, batch: BatchTime) -> bool {
-        let mut records = self.journal.plans.iter().filter(|plan| plan.last >= batch).map(BatchPlan::records);
+        let mut records = self.journal.plans.after(batch - Duration::from_millis(1)).map(BatchPlan::records);
         let is_small = records.next().zip(records.next()).is_some_and(|(own, next)| 4 * own < next);
         batch > self.machine.committed && !is_small || self.machine.waiting_records() == 0
     }

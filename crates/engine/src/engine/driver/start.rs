@@ -7,6 +7,7 @@ use super::Driver;
 use super::outside::Contacts;
 use super::replay::Replay;
 use super::resources::Resources;
+use super::rhythm::Rhythm;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::batch_clock::BatchClock;
 use crate::engine::base::input_rules::{self, Traces};
@@ -94,6 +95,11 @@ impl Opened {
             settings.check_missed_batches(journal.planned(), clock.now_ms())?;
         }
 
+        // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
+        let is_regular = resources.storage.is_some()
+            || clock.until(clock.now_ms()).is_none()
+            || settings.max_missed_batches.is_some();
+        let rhythm = if is_regular { Rhythm::default() } else { Rhythm::of(&parts.cadence) };
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
         let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
@@ -157,6 +163,7 @@ impl Opened {
             is_freezing_next: false,
             rest_ends: None,
             replay: Replay::default(),
+            rhythm,
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());
         let outcome = match driver.resources.control.goal() {

@@ -66,6 +66,11 @@ impl Barriers {
         self.checked = (self.waiting.len(), machine.planned, machine.committed);
     }
 
+    /// Returns whether a future waits for a later batch.
+    pub(crate) fn wait_beyond(&self, planned: BatchTime) -> bool {
+        self.waiting.iter().any(|(barrier, ..)| barrier.batch > Some(planned))
+    }
+
     /// Passes on the error that has stopped the context.
     pub(crate) fn fail(&self, error: &Error) {
         self.waiting

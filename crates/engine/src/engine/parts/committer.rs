@@ -68,7 +68,14 @@ pub(crate) struct Committer {
     worker: Worker<Order>,
     /// Output waiting for the sinks, from all batches.
     waiting: Option<Arc<Waiting>>,
-    remembered: Arc<Mutex<Vec<Vec<u8>>>>,
+    notes: Arc<Mutex<Notes>>,
+}
+
+/// What the sinks have said after their newest cursors.
+#[derive(Default)]
+struct Notes {
+    remembered: Vec<Vec<u8>>,
+    idle_until: Option<BatchTime>,
 }
 
 impl Committer {
@@ -78,20 +85,25 @@ impl Committer {
         settings: &Settings,
         report: impl Fn(Outcome) + Send + 'static,
     ) -> Result<Committer> {
-        let remembered: Arc<Mutex<Vec<Vec<u8>>>> = Arc::default();
-        let mut work = Work { sinks, failed: false, report, remember: remembered.clone() };
+        let notes = Arc::<Mutex<Notes>>::default();
+        let mut work = Work { sinks, failed: false, report, notes: notes.clone() };
         let worker =
             Worker::start(runtime, format!("{}-committer", settings.application), move |order| work.carry_out(order))?;
         Ok(Committer {
             worker,
             waiting: runtime.has_threads().then(|| Waiting::new(settings.limits.output as usize)),
-            remembered,
+            notes,
         })
     }
 
     /// Returns the data that each sink stores in the next checkpoint, as of its newest cursor.
     pub(crate) fn remembered(&self) -> Vec<Vec<u8>> {
-        self.remembered.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner).remembered.clone()
+    }
+
+    /// Returns the earliest [`Sink::idle_until`].
+    pub(crate) fn idle_until(&self) -> Option<BatchTime> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner).idle_until
     }
 
     /// Returns the handle for tasks to send output; `None` if the committer is closed.
@@ -147,7 +159,7 @@ struct Work<F> {
     /// After a failure, orders are ignored until `Abort`.
     failed: bool,
     report: F,
-    remember: Arc<Mutex<Vec<Vec<u8>>>>,
+    notes: Arc<Mutex<Notes>>,
 }
 
 impl<F: Fn(Outcome)> Work<F> {
@@ -214,12 +226,14 @@ impl<F: Fn(Outcome)> Work<F> {
     }
 
     fn remember(&self) -> Result<()> {
-        let remembered = |named: &NamedSink| {
-            let remembered = named.sink.ask(Place::SinkRemember, |sink| sink.remember());
-            remembered.map_err(|error| error.context(format!("sink `{}`", named.name)))
-        };
-        let remembered = self.sinks.iter().map(remembered).collect::<Result<_>>()?;
-        *self.remember.lock().unwrap_or_else(PoisonError::into_inner) = remembered;
+        let mut notes = Notes { remembered: Vec::new(), idle_until: Some(BatchTime::NEVER) };
+        for named in &self.sinks {
+            let said = named.sink.ask(Place::SinkRemember, |sink| (sink.remember(), sink.idle_until()));
+            let (remembered, idle_until) = said.map_err(|error| error.context(format!("sink `{}`", named.name)))?;
+            notes.remembered.push(remembered);
+            notes.idle_until = notes.idle_until.min(idle_until);
+        }
+        *self.notes.lock().unwrap_or_else(PoisonError::into_inner) = notes;
         Ok(())
     }
 

@@ -99,6 +99,10 @@ impl Holds {
         self.tables.iter().filter(|(table, _)| table.is_joined_by_time).map(complete).collect()
     }
 
+    pub(crate) fn are_loaded(&self) -> bool {
+        self.tables.iter().all(|(_, progress)| progress.loaded_ms.is_some())
+    }
+
     pub(crate) fn feeds_table(&self, source: usize) -> bool {
         self.tables.iter().any(|(table, _)| table.of_rows.contains(&source))
     }

@@ -1,6 +1,7 @@
 //! The inputs of a context: its sources with their positions, and the part of planning that concerns them.
 
 mod align;
+mod extent;
 mod limits;
 mod seek;
 
@@ -58,6 +59,8 @@ pub(crate) struct Inputs {
     pub(crate) is_full: bool,
     /// The program calls a service, which may be too slow for all that a source has fetched at a stop.
     has_calls: bool,
+    /// No record belongs to an earlier batch.
+    woken: BatchTime,
 }
 
 /// A plan that is not in the log yet. After a failure it is completed later with the same batches, because a source
@@ -84,6 +87,8 @@ pub(crate) struct PlanLimits<'a> {
     /// Other tasks compute before the next plan.
     pub(crate) has_break: bool,
     pub(crate) rules: Rules,
+    /// For how long the sources were watched, unless that is one interval. It is 0 for a batch that only takes backlogs.
+    pub(crate) elapsed_ms: Option<u64>,
 }
 
 /// What sources need to start.
@@ -138,6 +143,7 @@ impl Inputs {
             align_ms: settings.align_ms,
             is_idle: false,
             is_full: false,
+            woken: plans.woken,
             has_calls: in_flight.or(max_open).is_some(),
         }
     }
@@ -236,31 +242,6 @@ impl Inputs {
         }
     }
 
-    fn extent(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<Extent> {
-        if until <= time {
-            return Ok(Extent { first: time, last: time, too_early: vec![false; self.sources.len()] });
-        }
-        let mut due = Vec::with_capacity(self.sources.len());
-        for (number, source) in self.sources.iter_mut().enumerate() {
-            if self.holds.is_held(number) || self.is_full {
-                due.push(until);
-                continue;
-            }
-            let max_records = limits.observer.max_records(number);
-            let request =
-                PlanRequest { time: until, interval: self.batch_interval, max_records, ..PlanRequest::default() };
-            // With a rate limit, each missed batch takes its share of the pending records.
-            let under_rate = max_records.is_some() && source.has_pending();
-            let since = if under_rate { Ok(Some(time)) } else { source.pending_since(&request) };
-            let since = since.map_err(|error| error.context(format!("source `{}`", source.name())))?;
-            due.push(self.missed.due(time, until, since));
-        }
-        // The changed state of all batches of a plan stays in memory until they are committed. If it might not fit, each
-        // batch is planned separately.
-        let limit = if limits.state_fits { self.pace.missed_batches() } else { 1 };
-        Ok(self.missed.extent(time, until, &due, limit))
-    }
-
     /// Requests the missing parts of a plan from the sources.
     fn ask_sources(&mut self, plan: &mut UnloggedPlan, limits: &PlanLimits<'_>, moment: Moment) -> Result<()> {
         let UnloggedPlan { extent, sources, tables } = plan;
@@ -268,7 +249,13 @@ impl Inputs {
         // Held sources come last, because this plan may complete their tables.
         while let Some((is_held, number)) = (0..self.sources.len())
             .filter(|number| !sources.contains_key(number))
-            .map(|number| (self.is_held(number, limits.is_stopping), number))
+            .map(|number| {
+                (
+                    self.is_held(number, limits.is_stopping)
+                        || limits.elapsed_ms == Some(0) && extent.too_early[number],
+                    number,
+                )
+            })
             .min()
         {
             // A source without records for the plan keeps its positions. If it has none yet, it must be queried.
@@ -300,6 +287,7 @@ impl Inputs {
             self.holds.surveys.ask(&mut self.sources, moment.now_ms);
         }
         *tables = self.holds.complete(&mut self.sources, extent.last.as_ms());
+        tables.extend(limits.elapsed_ms.map(|ms| (plan_rules::ELAPSED.into(), ms)));
         Ok(())
     }
 
@@ -396,6 +384,7 @@ impl Inputs {
             is_stopping: false,
             has_break: false,
             rules: Rules::NEWEST,
+            elapsed_ms: None,
         };
         let is_fetching = |number: &usize| self.sources[*number].is_fetching(&self.request(*number, time, &limits));
         // Each source has to learn its limit.

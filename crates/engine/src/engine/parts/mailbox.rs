@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
+use super::alarm::Alarm;
 use super::barriers::Barrier;
 use super::checkpoint_writer::Written;
 use super::committer::Outcome;
@@ -19,6 +20,8 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 pub(crate) enum Message {
     /// The clock was changed, or what this process should do with its task.
     Wake,
+    /// The [`Alarm`] has rung.
+    Woken,
     /// Someone asks for the state.
     Ask(Box<dyn Question>),
     /// The compute thread has read the state for some questions.
@@ -88,6 +91,7 @@ pub(crate) fn died(thread: &str) -> Error {
 pub(crate) struct Mailbox {
     inbox: Receiver<Message>,
     outbox: Sender<Message>,
+    pub(crate) alarm: Arc<Alarm>,
     /// Recovery epoch; reports from earlier epochs are ignored.
     pub(crate) incarnation: u64,
 }
@@ -95,7 +99,7 @@ pub(crate) struct Mailbox {
 impl Mailbox {
     pub(crate) fn new() -> Self {
         let (outbox, inbox) = unbounded();
-        Mailbox { inbox, outbox, incarnation: 0 }
+        Mailbox { alarm: Alarm::new(outbox.clone()), inbox, outbox, incarnation: 0 }
     }
 
     pub(crate) fn sender(&self) -> Sender<Message> {

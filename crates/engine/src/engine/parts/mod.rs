@@ -2,6 +2,7 @@
 //! `reporting` (status, events, metrics). The threads in `workers`, `committer` and `checkpoint_writer` compute, commit and write.
 
 pub(crate) mod accumulator_totals;
+pub(crate) mod alarm;
 pub(crate) mod barriers;
 pub(crate) mod checkpoint_writer;
 pub(crate) mod committer;

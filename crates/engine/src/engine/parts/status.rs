@@ -178,8 +178,16 @@ impl Status {
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut StatusSnapshot)) {
-        change(&mut self.read());
-        self.changed.notify_all();
+        // Threads wait only for these, and the rest changes many times in each batch.
+        let awaited = |shown: &StatusSnapshot| {
+            (shown.state, shown.ready, shown.stopping, shown.progress.committed, shown.progress.snapshot)
+        };
+        let mut shown = self.read();
+        let before = awaited(&shown);
+        change(&mut shown);
+        if awaited(&shown) != before {
+            self.changed.notify_all();
+        }
     }
 
     /// Keeps something for as long as the context runs.

@@ -19,7 +19,7 @@ use crate::exec::{Accumulator, Executor, Pool, Reported, TaskReports, Trial, acc
 use crate::listen::{Bus, Event, OutputOperationInfo};
 use crate::metrics::{Metrics, OperatorState};
 use crate::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
-use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, Output, OutputTarget};
+use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, NextDue, Output, OutputTarget};
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
@@ -29,6 +29,9 @@ use millpond_connector::time::BatchTime;
 
 /// Interval between two looks at the sizes of the state.
 const STATE_INTERVAL_MS: u64 = 1000;
+/// Up to these limits, a stage begins on the compute thread.
+const SMALL_RECORDS: u64 = 256;
+const SMALL_INTERVAL_MS: u64 = 5;
 
 /// Messages to the compute thread.
 pub(crate) enum Compute {
@@ -52,6 +55,10 @@ pub(crate) struct Job {
     pub(crate) incarnation: u64,
     pub(crate) store: StateStore,
     pub(crate) times: BatchTimes,
+    pub(crate) elapsed_ms: u64,
+    pub(crate) records: u64,
+    /// The driver wants to know when the operators are due.
+    pub(crate) looks_ahead: bool,
     pub(crate) rules: Rules,
     /// The rule that a source could not keep when it read the plan.
     pub(crate) not_kept: Option<&'static str>,
@@ -85,6 +92,8 @@ pub(crate) enum Computed {
         reported: Box<Reported>,
         /// Sizes of the operators' state, about once per second.
         state: Option<Vec<OperatorState>>,
+        /// When an operator needs its next batch; 0 if that is unknown.
+        due_ms: u64,
     },
     Frozen {
         batch: BatchTime,
@@ -112,6 +121,7 @@ pub(crate) struct BatchRunner {
     partitions: usize,
     shards: u16,
     every_batch: bool,
+    schedules: Vec<NextDue>,
     bus: Arc<Bus>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
@@ -151,6 +161,7 @@ impl BatchRunner {
             interval_ms: settings.interval_ms(),
             partitions: directory.partitions(),
             shards: SHARDS,
+            schedules: std::mem::take(&mut parts.cadence.schedules),
             every_batch: parts.needs_every_batch || parts.longest_slide_ms > 0,
             bus,
             metrics,
@@ -186,7 +197,12 @@ impl BatchRunner {
     }
 
     fn batch(&self, job: Job, listener_clock: Option<ListenerClock>, trial: Option<Trial>) -> Computed {
-        let Job { store, times, rules, not_kept, doubts, raised, inputs, empty, targets, .. } = job;
+        self.executor
+            .is_small
+            .store(job.records <= SMALL_RECORDS && self.interval_ms <= SMALL_INTERVAL_MS, Ordering::Relaxed);
+        let Job {
+            store, times, elapsed_ms, looks_ahead, rules, not_kept, doubts, raised, inputs, empty, targets, ..
+        } = job;
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
         let outputs = BatchOutputs { targets };
@@ -200,7 +216,7 @@ impl BatchRunner {
             let doubts = Doubts::here();
             doubts.keep(raised);
             self.executor.reports.begin(rules, doubts);
-            caught(|| self.compute(times, inputs, empty, &outputs, listener_clock))
+            caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))
         };
         let ((outcome, raised), outside_tasks) =
             self.executor.reports.watch.during(times.last, || rules.apply(|| doubts.watch(compute)));
@@ -219,6 +235,7 @@ impl BatchRunner {
                 unread: store.take_unread_time(),
                 reported: Box::new(reported),
                 state: self.state(&store),
+                due_ms: self.due_ms(times.last, looks_ahead),
             },
             Err(error) => {
                 // A function that failed outside a task, in for_each_rdd, was tried once.
@@ -259,6 +276,7 @@ impl BatchRunner {
     fn compute(
         &self,
         times: BatchTimes,
+        elapsed_ms: u64,
         inputs: Vec<Input>,
         empty: Vec<Input>,
         outputs: &BatchOutputs,
@@ -269,11 +287,11 @@ impl BatchRunner {
         if self.is_several(times) {
             let mut time = times.first;
             while time < times.last {
-                self.compute_one(time, empty.clone(), true, outputs, None)?;
+                self.compute_one(time, empty.clone(), None, outputs, None)?;
                 time = BatchTime::from_ms(time.as_ms() + times.interval_ms);
             }
         }
-        self.compute_one(times.last, inputs, false, outputs, listener_clock)
+        self.compute_one(times.last, inputs, Some(elapsed_ms), outputs, listener_clock)
     }
 
     /// Returns whether each batch of the range must be computed.
@@ -281,15 +299,8 @@ impl BatchRunner {
         self.every_batch && times.first < times.last
     }
 
-    fn compute_one(
-        &self,
-        batch: BatchTime,
-        inputs: Vec<Input>,
-        is_missed: bool,
-        outputs: &BatchOutputs,
-        listener_clock: Option<(ListenerClock, BatchTime)>,
-    ) -> Result<()> {
-        let env = RddEnv {
+    fn env(&self, batch: BatchTime) -> RddEnv {
+        RddEnv {
             executor: self.executor.clone(),
             batch,
             zero: self.zero,
@@ -299,9 +310,25 @@ impl BatchRunner {
             shards: self.shards,
             data_set: false,
             storage: self.storage.clone(),
-        };
-        self.executor.is_missed.store(is_missed, Ordering::Relaxed);
-        let run = BatchRun::new(Arc::new(env), inputs, is_missed);
+        }
+    }
+
+    /// An operator that cannot tell is due, and its next batch meets the error.
+    fn due_ms(&self, batch: BatchTime, looks_ahead: bool) -> u64 {
+        let due_ms = |next: &NextDue| if looks_ahead { next(&self.env(batch)).unwrap_or(0) } else { 0 };
+        self.schedules.iter().map(due_ms).fold(u64::MAX, u64::min)
+    }
+
+    fn compute_one(
+        &self,
+        batch: BatchTime,
+        inputs: Vec<Input>,
+        elapsed_ms: Option<u64>,
+        outputs: &BatchOutputs,
+        listener_clock: Option<(ListenerClock, BatchTime)>,
+    ) -> Result<()> {
+        self.executor.is_missed.store(elapsed_ms.is_none(), Ordering::Relaxed);
+        let run = BatchRun::new(Arc::new(self.env(batch)), inputs, elapsed_ms);
         let run_all = |parts: &[Box<dyn Output>]| {
             parts.iter().try_for_each(|part| {
                 self.executor.reports.watch.enter(part.name())?;

@@ -271,7 +271,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn served(self) -> Self {
-        MaterializedTable { place: self.place.served(), ..self }
+        MaterializedTable { place: self.place.with_view(), ..self }
     }
 
     /// Keeps the rows out of the console and the command line, like [`DStream::hidden`].

@@ -17,7 +17,7 @@ use crate::stream::state::{AnyOperator, ComputeOnce, StagedState, Stateful, look
 /// For how long a removal overrules older versions that arrive after it. Kafka keeps its tombstones as long.
 const REMOVAL_MS: u64 = 24 * SWEEP_MS;
 /// Time between two searches for older removals.
-const SWEEP_MS: u64 = 3_600_000;
+pub(super) const SWEEP_MS: u64 = 3_600_000;
 
 /// A row from some time on.
 #[derive(Clone)]

@@ -74,6 +74,9 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         )));
         if !self.has_generations && self.operator.times.removals.set(removals.clone()).is_ok() {
             self.place.graph.add_operator(removals);
+            self.place
+                .graph
+                .schedule(Box::new(|env| Ok((env.batch.as_ms() + 1).next_multiple_of(super::times::SWEEP_MS))));
         }
         self
     }

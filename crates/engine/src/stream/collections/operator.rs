@@ -43,6 +43,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let (graph, tables) = (self.graph(), Arc::new(Tables::<C> { lock: OnceLock::new(), expiry: expiry.clone() }));
         let shared = Arc::new(Shared { f, tables: tables.clone(), salts: Arc::default(), bucket_ms: self.slide_ms });
         graph.add_operator(expiry.clone());
+        let (times, salts) = (expiry.clone(), shared.salts.clone());
+        graph.schedule(Box::new(move |env| Times::due_ms(&times.operator()?, &salts, env)));
         let mut stream = self.keyed_operator(name, C::KIND, None, move |batch, _| {
             Ok(CollectionRdd { batch, expiry: expiry.operator()?, shared: shared.clone() })
         });

@@ -90,7 +90,7 @@ impl Shuffles {
             let in_rounds = records.iter().enumerate().filter(|(shuffle, _)| self.wiring().links.has_rounds(*shuffle));
             for time_ms in in_rounds.flat_map(|(_, times)| times.keys().copied()).collect::<BTreeSet<_>>() {
                 let env = RddEnv { batch: BatchTime::from_ms(time_ms), ..RddEnv::clone(&run.env) };
-                let round = BatchRun::new(Arc::new(env), Vec::new(), false);
+                let round = BatchRun::new(Arc::new(env), Vec::new(), Some(run.env.interval_ms));
                 let own = records.iter().map(|all| [(time_ms, all.get(&time_ms).cloned().unwrap_or_default())].into());
                 round.once(self.received, || Ok(Arc::new(Delivery { records: own.collect(), rounds: None })))?;
                 rounds.insert(time_ms, round);

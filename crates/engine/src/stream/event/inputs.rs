@@ -90,7 +90,7 @@ pub(super) struct Inputs {
     pub(super) in_silence: InSilence,
     pub(super) env: Arc<RddEnv>,
     pub(super) salts: Arc<Salts>,
-    is_missed: bool,
+    elapsed_ms: u64,
     guards: Operator<Safeguards>,
 }
 
@@ -115,7 +115,7 @@ impl Inputs {
                 in_silence: in_silence.in_batch(),
                 env: run.env.clone(),
                 salts: salts.clone(),
-                is_missed: run.is_missed,
+                elapsed_ms: run.elapsed_ms,
                 guards,
             })
         }
@@ -202,8 +202,7 @@ impl Inputs {
             sources.push(Standing { name, watermark_ms, reached_ms, surveyed_ms, is_idle });
         }
         let (is_idle, batch_ms) = (sources.iter().all(|source| source.is_idle), self.env.batch.as_ms());
-        let awaits_idle =
-            guards.awaits_idle(self.in_silence, is_idle, if self.is_missed { 0 } else { self.env.interval_ms });
+        let awaits_idle = guards.awaits_idle(self.in_silence, is_idle, self.elapsed_ms.min(self.env.interval_ms));
         let awaited = sources.iter().filter(|source| !source.is_idle || (awaits_idle && source.watermark_ms.is_some()));
         // `None` is less than any time: event time begins when all sources that are not idle have had records.
         let common = |of: fn(&Standing) -> Option<u64>| {

@@ -4,6 +4,7 @@
 //! watermark after it.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::agenda::Agenda;
@@ -72,6 +73,8 @@ pub(super) struct EventRdd<K, V, R: Rules<V>> {
     pub(super) slack_ms: u64,
     /// See [`Rules::table_ms`].
     pub(super) table_ms: Option<u64>,
+    /// Only a record can move the watermark.
+    pub(super) stands_still: Arc<AtomicBool>,
 }
 
 /// Passes results on in chunks.
@@ -121,6 +124,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 advanced.watermark_ms.map(|ms| ms.saturating_sub(self.slack_ms).min(self.table_ms.unwrap_or(u64::MAX)));
             noted.watermark_ms = before_ms.max(own_ms);
             let (unpaced_ms, report) = (guards.unpaced_ms, advanced.report);
+            let is_settled = noted.watermark_ms == before_ms && advanced.watermark_ms >= report.watermark_ms;
+            self.stands_still
+                .store(report.is_idle && pace_ms == 0 && is_settled && self.table_ms.is_none(), Ordering::Relaxed);
             guards.note_pace(report.is_idle && pace_ms > 0, before_ms, report.watermark_ms, noted.watermark_ms);
             Ok((advanced, unpaced_ms))
         })

@@ -148,7 +148,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             // After downtime, a batch can leave a source out. That must not look like a task without partitions.
             let input = &run.inputs[source];
             let is_unknown = run.is_missed || input.is::<Withheld>() || (has_partitions && input.is::<NoInput>());
-            let interval_ms = (!is_unknown).then_some(run.env.interval_ms);
+            let interval_ms = (!is_unknown).then_some(run.elapsed_ms);
             run.once(memo, || {
                 parts(run, source).map(|(parts, surveyed)| Arc::new(Reading::new(parts, interval_ms, surveyed)))
             })

@@ -1,7 +1,7 @@
 //! Adds a keyed operator over event time to a graph, with its state and the origins of its watermark.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use millpond_connector::codec;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -114,6 +114,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         }
         let pages = Arc::<Paged<R::First, R::Second>>::default();
         let of_batches = pages.clone();
+        let stands_still = schedule(&graph, name);
         let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
             let late = of_records.of_batch::<(K, L)>(run)?.map(|records| -> KeepLate<(K, V)> {
                 Box::new(move |partition, late| {
@@ -142,6 +143,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 lates: of_records.clone(),
                 rules: rules.clone(),
                 pages: of_batches.clone(),
+                stands_still: stands_still.clone(),
             })
         });
         if let Some(types) = results.operator.as_ref().and_then(|operator| operator.stored_types()) {
@@ -180,4 +182,13 @@ fn add_tables(graph: &Graph<'_>, name: &str) -> (Arc<Stateful<Row>>, Arc<Statefu
 
 fn held_back(origins: Vec<Origin>, held_ms: u64) -> Vec<Origin> {
     origins.into_iter().map(|origin| origin.held_back(held_ms)).collect()
+}
+
+/// Returns the flag with which an operator says that it needs no batch before the next record.
+fn schedule(graph: &Graph<'_>, name: &str) -> Arc<AtomicBool> {
+    let flag = Arc::<AtomicBool>::default();
+    let stands_still = flag.clone();
+    graph.schedule(Box::new(move |_| Ok(if stands_still.load(Ordering::Relaxed) { u64::MAX } else { 0 })));
+    graph.with_parts(|parts| parts.delaying.push(name.into()));
+    flag
 }

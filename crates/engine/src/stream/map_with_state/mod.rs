@@ -12,6 +12,7 @@ pub(super) use timers::FOREVER_MS;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millpond_state::{PartitionGuard, Slot};
@@ -97,7 +98,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn timeout(self, after: Duration) -> DStream<'g, T> {
-        self.graph.needs_every_batch();
+        self.follow_batch_time();
         let timeout_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX).min(LONGEST_TIMEOUT_MS);
         let outcome = match &self.operator {
             Some(operator) => operator.set_timeout(timeout_ms),
@@ -138,8 +139,16 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn timers(self) -> DStream<'g, T> {
-        self.graph.needs_every_batch();
+        self.follow_batch_time();
         self.with_timers()
+    }
+
+    /// Each timer and timeout gets its own batch, also after downtime or a silence.
+    fn follow_batch_time(&self) {
+        self.graph.with_parts(|parts| parts.needs_every_batch = true);
+        if let Some(operator) = self.operator.clone() {
+            self.graph.schedule(Box::new(move |env| operator.due_ms(env)));
+        }
     }
 
     fn with_timers(self) -> DStream<'g, T> {
@@ -182,6 +191,13 @@ where
             return Ok(());
         }
         let (once, buckets) = self.batch.begin(partition, task)?;
+        // What follows its own clock can expire with the next record of the partition.
+        if self.timers_ms.is_some()
+            && self.batch.env.executor.is_small.load(Ordering::Relaxed)
+            && buckets.iter().all(|bucket| bucket.len() == 0)
+        {
+            return Ok(());
+        }
         let mut output = Output::new(out, task, &self.batch.label);
         if self.timers_ms.is_none() {
             output.due = self.batch.due.begin(&self.batch.env, partition)?;

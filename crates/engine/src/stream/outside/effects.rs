@@ -63,6 +63,7 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         self.needs_whole_keys(name);
         let name = graph.name(name, KIND, "", &self.upstream);
         graph.set_slide_ms(&name, ANY_SLIDE);
+        graph.with_parts(|parts| parts.delaying.push(name.clone()));
         let keyed = KeyedState::<K, Open<R>>::new(name.clone(), KIND, graph.key_type::<K>(&name), None);
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<K, Open<R>>(&name, keyed.clone(), &keyed.access));
@@ -249,7 +250,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             calls.push((encoded, Call { id, ..call }));
         }
         if differs {
-            self.outside.check_new_requests(&self.name)?;
+            self.outside.check_new("requests", &self.name)?;
         }
         // Like output, committed calls stay as they are, even if the user accepts a replay that differs.
         if !differs || self.outside.occasion().is_fixed {
@@ -266,7 +267,7 @@ type New<K, R> = ((Vec<u8>, Vec<u8>), Call<K, R>);
 /// An encoded key, an id, and an encoded request or result.
 type Entry<'a> = (&'a [u8], &'a str, &'a [u8]);
 
-fn write_entries(shape: &str, entries: &[Entry<'_>]) -> Vec<u8> {
+pub(super) fn write_entries(shape: &str, entries: &[Entry<'_>]) -> Vec<u8> {
     let mut out = Writer::new();
     out.text(shape);
     out.list(entries, |out, (key, id, value)| {
@@ -277,7 +278,7 @@ fn write_entries(shape: &str, entries: &[Entry<'_>]) -> Vec<u8> {
     out.into_bytes()
 }
 
-fn read_entries(section: &[u8]) -> Result<(&str, Vec<Entry<'_>>)> {
+pub(super) fn read_entries(section: &[u8]) -> Result<(&str, Vec<Entry<'_>>)> {
     let mut reader = Reader::new("recorded calls", section);
     Ok((reader.str()?, reader.list(|reader| Ok((reader.bytes()?, reader.str()?, reader.bytes()?)))?))
 }

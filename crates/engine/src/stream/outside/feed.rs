@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
+use millpond_connector::error::Error;
 use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
 
@@ -176,7 +177,7 @@ impl<T: Send + Sync> AfterCommit for Publisher<T> {
         lock(&self.uncommitted).clear();
     }
 
-    fn end(&self) {
+    fn end(&self, _: Option<&Error>) {
         lock(&self.feed.0).has_ended = true;
         self.feed.notify(|queue, _| queue.has_ended = true);
     }

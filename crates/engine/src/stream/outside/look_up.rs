@@ -222,7 +222,7 @@ impl<R> LookUp<R> {
             }
         }
         if !new.is_empty() {
-            self.outside.check_new_requests(&self.name)?;
+            self.outside.check_new("requests", &self.name)?;
             let mut out = Writer::new();
             out.text(self.shape);
             (self.ask)(new, &mut |number, result| {

@@ -4,15 +4,19 @@
 //! - `effects`: `call_after_commit`
 //! - `due`: timers, timeouts and other calls that are skipped like records
 //! - `feed`: committed results for the service
+//! - `answer`, `replies`: the result for each request, and those who wait for it
 //! - `failures`: functions that can fail, and the records that are skipped
 
+mod answer;
 mod due;
 mod effects;
 mod failures;
 mod feed;
 mod look_up;
+mod replies;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::Bytes;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -26,6 +30,7 @@ use crate::rdd::{Probe, Skipped};
 pub(super) use due::{Due, DueCalls, json, letter};
 pub(crate) use effects::OpenCalls;
 pub use feed::{Feed, Lagged, Subscription};
+pub use replies::Replies;
 
 /// What the driver knows about the batch that is being computed.
 #[derive(Default)]
@@ -145,7 +150,7 @@ impl Outside {
     }
 
     /// Refuses requests that are not recorded, if the batch must come out as before.
-    fn check_new_requests(&self, operator: &Arc<str>) -> Result<()> {
+    fn check_new(&self, what: &str, operator: &Arc<str>) -> Result<()> {
         let mut occasion = self.occasion();
         if occasion.is_fixed {
             occasion.differing.push(operator.clone());
@@ -154,7 +159,7 @@ impl Outside {
             return Ok(());
         }
         let what = format!(
-            "batch {} has other requests for `{operator}` than when it was committed. Either they are not deterministic (take ids \
+            "batch {} has other {what} for `{operator}` than when it was committed. Either they are not deterministic (take ids \
              and times from map_recorded), or the program was changed. Go back to the program that ran before, stop it gracefully \
              and change it then",
             occasion.batch
@@ -174,7 +179,15 @@ pub(crate) trait AfterCommit: Send + Sync {
     fn reset(&self);
 
     /// Notes that this process commits nothing more.
-    fn end(&self) {}
+    fn end(&self, _failure: Option<&Error>) {}
+
+    /// Returns when [`expire`](Self::expire) may have something to do.
+    fn deadline(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Ends the waits whose time is over.
+    fn expire(&self, _now: Instant) {}
 
     /// Returns how far its calls are, if it sends any.
     fn open_calls(&self) -> Option<OpenCalls> {

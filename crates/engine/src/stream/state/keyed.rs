@@ -354,6 +354,10 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         self.has_timers.set(()).map_err(|()| "it has timers already".to_owned())
     }
 
+    fn due_ms(&self, env: &RddEnv) -> Result<u64> {
+        Times::due_ms(&self.times.operator()?, &self.salts, env)
+    }
+
     fn give_initial(&self, states: GivenStates) -> Result<()> {
         if self.kind == crate::stream::global::KIND {
             return Err(Error::configuration("a global state has its initial value as an argument"));

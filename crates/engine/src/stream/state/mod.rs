@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use millpond_state::{AnySpec, Operator, PartitionGuard, StateStore, ValueType};
 
 use crate::exec::Effect;
-use crate::rdd::{Key, Value};
+use crate::rdd::{Key, RddEnv, Value};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -39,7 +39,7 @@ pub(crate) use look_up::{DUE_KEYS, find, for_each_due, for_each_looked_up, look_
 pub(crate) use migrations::{Part, Step, Types};
 pub(crate) use page_table::{PAGES, PageTable};
 pub(crate) use pages::{Item, NEVER, Pages, damaged, or_fail};
-pub(crate) use reads::{Access, ReadState, Readable, ScanStored, WindowValues};
+pub(crate) use reads::{Access, ReadState, Readable, ScanStored, Unread, WindowValues};
 pub(crate) use salts::{PartitionKeys, Salts};
 pub(crate) use snapshots::{Gathered, Snapshots};
 pub(crate) use timeline::{Overflow, Timeline};
@@ -66,6 +66,11 @@ pub(crate) trait AnyOperator: Send + Sync {
     fn set_timers(&self) -> Result<(), String> {
         Err("it has no timers: only map_with_state has".into())
     }
+    /// Returns when its next timer or timeout can be due.
+    fn due_ms(&self, _: &RddEnv) -> Result<u64> {
+        Ok(u64::MAX)
+    }
+
     /// Sets the initial state.
     fn give_initial(&self, _states: GivenStates) -> Result<()> {
         Err(Error::configuration("it keeps no state for each key"))

@@ -10,8 +10,13 @@ use millpond_state::{AnySpec, KeyBytes, ValueType};
 use super::keyed::KeyedState;
 use super::{DStream, Stateful, States};
 use crate::rdd::{Key, Value};
+use crate::stream::output::computing;
+use crate::stream::{Node, Output};
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
+
+/// Returns the output that a stream needs if the complete graph has no reader of it.
+pub(crate) type Unread = Box<dyn Fn() -> Option<Box<dyn Output>> + Send>;
 
 /// Receives the position of a key and its value.
 pub(crate) type Found<'a, V> = &'a mut dyn FnMut(usize, Option<V>);
@@ -121,6 +126,7 @@ impl Readable {
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Lets other threads read the committed state of the preceding operator at any time, and thousands of times per
     /// second. [`Running::state`](crate::Running::state) then answers from memory instead of waiting for the running batch.
+    /// The state is computed even if the stream goes nowhere, so a program needs no other output.
     ///
     /// Every changed key is copied once more, and up to a quarter of the context's memory for state holds these copies. Must be
     /// called directly on the operator's result; otherwise opening the context fails.
@@ -133,6 +139,15 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn served(self) -> DStream<'g, T> {
+        let (label, node, inner) = (self.label.clone(), self.node(), self.node());
+        self.node.replace(Node::new(move |run| inner.rdd(run)));
+        let readers = Arc::downgrade(&self.node().0);
+        let unread = move || (readers.strong_count() == 0).then(|| computing(&label, node.clone()));
+        self.graph.with_parts(|parts| parts.served.push(Box::new(unread)));
+        self.with_view()
+    }
+
+    pub(in crate::stream) fn with_view(self) -> DStream<'g, T> {
         self.set_access("served()", |access| access.is_served.store(true, Ordering::Relaxed))
     }
 

@@ -80,6 +80,29 @@ impl Times {
         rows.remembered().unwrap_or(0)
     }
 
+    /// Returns a time before which no key of any partition is due. With many rows, it looks only [`FEW_ROWS`] buckets ahead.
+    pub(crate) fn due_ms(operator: &Operator<Row>, salts: &Arc<Salts>, env: &RddEnv) -> Result<u64> {
+        let mut due_ms = u64::MAX;
+        for partition in 0..env.partitions {
+            let (mut times, Some(header)) = Times::of(operator, salts, partition, env)? else { return Ok(0) };
+            if operator.keys() <= FEW_ROWS {
+                drop(times);
+                due_ms = due_ms.min(Times::earliest_ms(operator, partition, header.timeout_ms).saturating_add(1));
+                continue;
+            }
+            let bucket_ms = header.bucket_ms.max(1);
+            let mut bucket = header.checked_ms.saturating_sub(1) / bucket_ms;
+            due_ms = due_ms.min((bucket + FEW_ROWS) * bucket_ms);
+            while bucket * bucket_ms < due_ms {
+                let head = times.slot(header.generation, bucket, 0)?;
+                times.rows.load_misses()?;
+                due_ms = times.chunk(head).map_or(due_ms, |chunk| due_ms.min(chunk.earliest_ms + 1));
+                bucket += 1;
+            }
+        }
+        Ok(due_ms)
+    }
+
     /// Returns the lock, for the task's effects.
     pub(crate) fn into_rows(self) -> PartitionGuard<Row> {
         self.rows

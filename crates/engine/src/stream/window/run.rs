@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use super::rows::List;
 use crate::exec::run_stages;
@@ -127,6 +128,14 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
         slide_ms,
         work: Arc::new(work),
     });
+    let rows = panes.clone();
+    parent.graph.schedule(Box::new(move |env| {
+        Ok(if rows.operator()?.keys() == 0 {
+            u64::MAX
+        } else {
+            env.batch.floor_from(Duration::from_millis(slide_ms), env.zero_of_slides()).as_ms() + slide_ms
+        })
+    }));
     let upkeep = Upkeep { window: window.clone(), asked, parent_slide_ms };
     parent.graph.add_window(&name, Box::new(upkeep));
     let upstream = parent.as_upstream().operator(name.clone()).window(window_ms);

@@ -41,7 +41,7 @@ fn each_version_of_the_position_keeps_its_lines_and_names_over_restarts() {
 fn doubt_files_by_name() {
     for (number, is_allowed) in [(1, false), (2, false), (2, true)] {
         let allowed = Vec::from_iter(is_allowed.then(|| (Doubt::FILES_BY_NAME, "in".into())));
-        let (doubts, place) = (Doubts::new(Edition { number, allowed, ..Edition::default() }), TempDir::new().unwrap());
+        let (doubts, place) = (Doubts::new(Edition { number, allowed }), TempDir::new().unwrap());
         let mut source = FileSource::directory(place.path());
         source.divide(&Task { application: "app".into(), number: 0, count: 2 }).unwrap();
         doubts.at("in").run(|| Ok(started(source, head(&[2], 36)))).unwrap();

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use millpond_connector::remedy::option;
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{Error, Result};
 
@@ -301,8 +302,9 @@ impl Capture<'_> {
         }
         if transaction.bytes > limit && !std::mem::replace(&mut transaction.is_divided, true) {
             self.handle.report_error(format_args!(
-                "the transaction at {} exceeds `transaction_limit_bytes` ({limit}), and is divided among batches",
-                transaction.commit
+                "the transaction at {} exceeds {way_out}, and is divided among batches",
+                transaction.commit,
+                way_out = option("transaction_limit_bytes", limit)
             ));
         }
         self.group.store(transaction.is_divided)

@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use millpond_connector::remedy::option;
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 
 use super::ahead::Fact;
@@ -28,10 +29,12 @@ impl Capture<'_> {
             None if !std::mem::replace(&mut self.transaction.is_unchecked, true) => {
                 self.handle.report_error(format_args!(
                     "the transaction at {} has changed a primary key of table {}, and the log omits a large value. The \
-                     source cannot read far enough ahead within `transaction_limit_bytes` ({}), so until later changes \
+                     source cannot read far enough ahead within {}, so until later changes \
                      arrive, the value from the table may belong to another row. Raise the limit, or set REPLICA \
                      IDENTITY FULL",
-                    self.transaction.commit, table.label, self.server.source.transaction_limit_bytes
+                    self.transaction.commit,
+                    table.label,
+                    option("transaction_limit_bytes", self.server.source.transaction_limit_bytes)
                 ));
             }
             _ => {}

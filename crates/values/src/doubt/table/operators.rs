@@ -1,6 +1,9 @@
 //! The doubts of operators, clusters, replays and models.
 
 doubts! {
+    STRAY_ANSWER "stray_answer": Stops,
+        "A record for `answer` is dropped, because its batch has no such request or an earlier answer to it.",
+        both: "Give each request at most one answer, with its id and in its batch. Publish later results to a feed.";
     UNMATCHED_RECORDS "unmatched_records": NeedsOutlet,
         "`join_table` drops records whose keys have no row.",
         both: "Keep them with `left_join_table`.";

@@ -35,6 +35,12 @@ pub(crate) struct Planned {
 pub(crate) enum Event {
     /// The current time in ms.
     Tick(u64),
+    /// The answer to [`Command::Plan`] if no source has input. [`Event::Woken`] follows when that may have changed.
+    Idle,
+    /// Like `Tick`, and the next batch may be needed.
+    Woken(u64),
+    /// Like `Tick`, and a source has records that need not wait for the end of the interval.
+    Backlog(u64),
     /// A plan is durable. `waiting`: a source still has records that are in no plan.
     Planned { plan: Planned, waiting: bool },
     /// A batch has been computed and its output has been sent to the committer.

@@ -2,6 +2,7 @@
 
 mod failures;
 mod follower;
+mod idle;
 mod stops;
 
 use proptest::prelude::*;

@@ -58,7 +58,7 @@ impl ConsoleSettings {
     /// Fails if the program's address cannot be used. One from the environment must not keep a service from starting.
     pub(crate) fn serve(self, running: &Running, settings: &Settings) -> Result<()> {
         let problems = Problems::new(running.clock.clone());
-        running.add_listener(problems.clone())?;
+        running.listen(problems.clone())?;
         let console = self.console(|access| Console::new(Arc::new(Watched::new(running, settings, problems)), access));
         if let Some(server) = self.listen(running.console.get_or_init(|| console).clone(), settings)? {
             running.status.update(|shown| shown.console_address = Some(server.address()));

@@ -62,7 +62,7 @@ impl Watched {
             started_ms: running.clock.now_ms(),
             stages: running.graph().iter().map(stage).collect(),
             status: running.status.clone(),
-            batches: running.batches().clone(),
+            batches: running.bus.progress().clone(),
             metrics: running.metrics.clone(),
             clock: running.clock.clone(),
             problems,

@@ -1,0 +1,119 @@
+//! Tells the machine when there is no input, and when there is more than the batches have taken.
+
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+use std::time::{Duration, Instant};
+
+use super::{Driver, Flow};
+use crate::engine::base::actor::Runtime;
+use crate::engine::base::machine::Event;
+use crate::engine::base::plans;
+use crate::engine::parts::alarm::Alarm;
+use crate::stream::Cadence;
+use millpond_connector::error::Result;
+use millpond_connector::log::{BatchLog, BatchPlan};
+use millpond_connector::time::BatchTime;
+
+/// Minimum time between the batches of a backlog, unless the interval is shorter.
+const BACKLOG_GAP: Duration = Duration::from_millis(100);
+/// The end of a shorter silence is not logged.
+const NOTABLE_SILENCE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(super) struct Rhythm {
+    pub(super) may_sleep: bool,
+    may_hurry: bool,
+    has_schedules: bool,
+    /// When an operator needs its next batch; 0 if that is unknown.
+    pub(super) due_ms: u64,
+    /// When to look for a backlog.
+    look_at: Option<Instant>,
+}
+
+impl Rhythm {
+    pub(super) fn of(cadence: &Cadence) -> Self {
+        Rhythm {
+            may_sleep: !cadence.sees_empty,
+            may_hurry: !cadence.is_regular,
+            has_schedules: !cadence.schedules.is_empty(),
+            ..Rhythm::default()
+        }
+    }
+
+    pub(super) fn planned(&mut self, plan: &BatchPlan, now: Instant) {
+        self.look_at = Some(now + BACKLOG_GAP);
+        if self.has_schedules && plan.records() > 0 {
+            self.due_ms = 0;
+        }
+    }
+}
+
+/// The waker of a source that logs its records. After a crash they would go to the first batch without a plan, which is too early.
+struct Silence {
+    alarm: Arc<Alarm>,
+    log: Arc<dyn BatchLog>,
+    runtime: Runtime,
+    planned: BatchTime,
+    /// One moment on both clocks.
+    since: (Instant, BatchTime),
+}
+
+impl Wake for Silence {
+    fn wake(self: Arc<Self>) {
+        self.alarm.ring();
+        let now = self.since.1 + (self.runtime.now() - self.since.0);
+        if now >= self.planned + NOTABLE_SILENCE {
+            // The block that follows meets the same error.
+            self.log.submit(plans::woken(now), Box::new(drop));
+        }
+    }
+}
+
+impl Driver {
+    pub(super) fn quiet_until_ms(&self) -> u64 {
+        let of_sinks = self.outputs.committer.idle_until().filter(|_| self.rhythm.may_sleep);
+        of_sinks.map_or(0, |time| time.as_ms().min(self.rhythm.due_ms))
+    }
+
+    /// Notes when the operators are due. A replay does not count, because they resume their calls only after it.
+    pub(super) fn note_due(&mut self, batch: BatchTime, due_ms: u64) {
+        let is_live = batch > self.fixed_until() && batch >= self.journal.plans.answered();
+        let may_change = self.rhythm.has_schedules && self.machine.waiting_records() > 0;
+        self.rhythm.due_ms = if is_live && !may_change { due_ms } else { 0 };
+    }
+
+    /// Returns whether the batches up to this one can be left out. If so, the alarm rings when another one is needed.
+    pub(super) fn is_idle(&mut self, until: BatchTime) -> Result<bool> {
+        let is_needed = !self.machine.may_sleep(until)
+            || !self.mailbox.alarm.set()
+            || self.barriers.wait_beyond(self.machine.planned)
+            || self.contacts.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
+            || self.on_call.has_orders()
+            || self.replay.holds_upkeep();
+        if is_needed {
+            return Ok(false);
+        }
+        let (alarm, log, runtime) = (self.mailbox.alarm.clone(), self.journal.log.clone(), self.clock.runtime.clone());
+        let since = (self.clock.now(), BatchTime::from_ms(self.clock.now_ms()));
+        let silence = Silence { alarm: alarm.clone(), log, runtime, planned: self.machine.planned, since };
+        self.inputs.are_idle(until, &Waker::from(Arc::new(silence)), &Waker::from(alarm))
+    }
+
+    /// Returns when [`hurry`](Self::hurry) has something to do.
+    pub(super) fn backlog_due(&self, now: Instant) -> Option<Instant> {
+        let looks = self.rhythm.may_hurry
+            && self.machine.has_room()
+            && self.inputs.may_be_behind()
+            && self.outputs.committer.idle_until().is_some();
+        looks.then(|| self.rhythm.look_at.unwrap_or(now))
+    }
+
+    pub(super) fn hurry(&mut self) -> Flow {
+        let now = self.clock.now();
+        if self.backlog_due(now).is_none_or(|due| now < due) {
+            return Flow::Continue(());
+        }
+        self.rhythm.look_at = Some(now + BACKLOG_GAP);
+        if self.inputs.are_behind() { self.handle(Event::Backlog(self.clock.now_ms())) } else { Flow::Continue(()) }
+    }
+}

@@ -1,0 +1,69 @@
+//! Which batches the sources have records for.
+
+use std::task::Waker;
+
+use super::{Inputs, PlanLimits};
+use crate::engine::base::missed::Extent;
+use millpond_connector::error::Result;
+use millpond_connector::source::{PlanRequest, Replay};
+use millpond_connector::time::BatchTime;
+
+impl Inputs {
+    pub(super) fn extent(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<Extent> {
+        if until <= time {
+            let too_early =
+                self.sources.iter().map(|source| limits.elapsed_ms == Some(0) && !source.is_behind()).collect();
+            return Ok(Extent { first: time, last: time, too_early });
+        }
+        let mut due = Vec::with_capacity(self.sources.len());
+        for (number, source) in self.sources.iter_mut().enumerate() {
+            if self.holds.is_held(number) || self.is_full {
+                due.push(until);
+                continue;
+            }
+            let max_records = limits.observer.max_records(number);
+            let request =
+                PlanRequest { time: until, interval: self.batch_interval, max_records, ..PlanRequest::default() };
+            // With a rate limit, each missed batch takes its share of the pending records.
+            let under_rate = max_records.is_some() && source.has_pending();
+            let since = if under_rate { Ok(Some(time)) } else { source.pending_since(&request) };
+            let since = since.map_err(|error| error.context(format!("source `{}`", source.name())))?;
+            due.push(self.missed.due(time, until, since.map(|since| since.max(self.woken))));
+        }
+        // The changed state of all batches of a plan stays in memory until they are committed. If it might not fit, each
+        // batch is planned separately.
+        let limit = if limits.state_fits { self.pace.missed_batches() } else { 1 };
+        Ok(self.missed.extent(time, until, &due, limit))
+    }
+
+    /// Returns whether no source has anything for a batch. Those that log their records get the waker `of_logged`.
+    pub(crate) fn are_idle(&mut self, time: BatchTime, of_logged: &Waker, of_others: &Waker) -> Result<bool> {
+        if self.begun.is_some() || !self.have_positions() || !self.holds.are_loaded() {
+            return Ok(false);
+        }
+        let request = PlanRequest { time, interval: self.batch_interval, ..PlanRequest::default() };
+        for source in &mut self.sources {
+            let waker = if source.replay() == Replay::FromLog { of_logged } else { of_others };
+            let is_idle = self.at_work.during(source.name().clone(), || source.is_idle(&request, waker));
+            if !is_idle.map_err(|error| error.context(format!("source `{}`, batch {time}", source.name())))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether it is worth asking [`are_behind`](Self::are_behind) before the next plan.
+    pub(crate) fn may_be_behind(&self) -> bool {
+        !self.is_idle && !self.has_rates && self.begun.is_none()
+    }
+
+    /// Returns whether a source has a backlog, and all others can be left out of its plan.
+    pub(crate) fn are_behind(&self) -> bool {
+        self.active(false).any(|(_, source)| source.is_behind())
+            && self
+                .sources
+                .iter()
+                .zip(&self.positions)
+                .all(|(source, positions)| positions.is_some() || source.is_behind())
+    }
+}

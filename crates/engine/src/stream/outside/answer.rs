@@ -1,0 +1,189 @@
+//! `answer`: the result for a request is logged with its batch, and is state for as long as its id is remembered.
+//!
+//! A handler is a reader without a cursor. The log takes that part: a replay has to arrive at the answers that were given.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use millpond_connector::codec::{Codec, Shaped};
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::Result;
+use millpond_connector::sink::{Encode, Json};
+use millpond_connector::time::BatchTime;
+
+use super::effects::{read_entries, write_entries};
+use super::replies::{Answered, Replies};
+use super::{Outside, each_batch};
+use crate::answers::Kind;
+use crate::calls::changed_type;
+use crate::rdd::{Rdd, Value};
+use crate::stream::repeated::{Repeated, STEP_MS, timer_ms};
+use crate::stream::stand_in::StandIn;
+use crate::stream::{BatchRun, DStream, Graph, State};
+
+/// Until when an id is remembered, and its answer if it has one.
+type Kept<A> = (u64, Option<A>);
+/// A request by its id. A repetition has nothing to keep.
+type Asked<A> = (String, Option<Kept<A>>);
+
+impl<A: Value + Sync> DStream<'_, (String, A)> {
+    /// Answers the requests of the source with this name. Each record is the id of a request and its answer, and must be in the same
+    /// batch as the request. A request without such a record gets an error.
+    ///
+    /// The answers are given after all sinks have committed, and need no sink themselves. They are state with the name of the source
+    /// and `.answers`. The test kit shows them as the output of that name.
+    ///
+    /// ```
+    /// # fn f(graph: &millpond::Graph<'_>) {
+    /// let (asker, source) = millpond::source::requests::<u64, bool>(millpond::minutes(60));
+    /// graph.source("payments", source).map_values(|cents| cents < 5000).answer("payments", &asker);
+    /// # }
+    /// ```
+    pub fn answer(self, source: &str, asker: &impl AsRef<Replies<A>>) {
+        let (graph, replies) = (self.graph.clone(), asker.as_ref().clone());
+        let is_second = std::mem::replace(&mut replies.lock().is_connected, true);
+        let ids = match graph.requests_of(source, &self.upstream, is_second) {
+            Ok(ids) => ids,
+            Err(why) => return graph.fail(format!("answer() for source `{source}`: {why}")),
+        };
+        let (name, node, memo) = (Arc::<str>::from(format!("{source}.answers")), self.node(), graph.next_memo());
+        if graph.is_under_test() {
+            return self.sink_records(&name, StandIn, |answer, _, out| Json.encode(answer, out));
+        }
+        let answers = Answers { name: name.clone(), ids: ids.clone(), outside: graph.outside(), codec: Codec::new() };
+        let asked = move |run: &Arc<BatchRun>| {
+            run.once(memo, || {
+                let asked = answers.of_batch(run, node.rdd(run)?.collect()?)?;
+                Ok((!asked.is_empty()).then(|| Rdd::of_partitions(run.env.clone(), vec![asked])))
+            })
+        };
+        let asked = Arc::new(asked);
+        let (input, outside) = (asked.clone(), graph.outside());
+        let requests = DStream::new(graph.clone(), self.label.clone(), self.as_upstream(), move |run| {
+            Ok(input(run)?.unwrap_or_else(|| Rdd::nothing(run.env.clone())))
+        });
+        let node =
+            requests.map_with_clock((&name, "answers"), STEP_MS, move |run| ids.clock_ms(run), recall).hidden().node();
+        graph.with_parts(|parts| parts.after_commit.push(Arc::new(replies.clone())));
+        graph.add_output(each_batch(&name, move |run| {
+            // Answers expire in the same batches as their ids.
+            if asked(run)?.is_some() {
+                let (answered, occasion) = (node.rdd(run)?.collect()?, outside.occasion());
+                replies.lock().uncommitted.extend(occasion.is_news.then_some((occasion.batch, answered)));
+            }
+            Ok(())
+        }));
+    }
+}
+
+impl Graph<'_> {
+    /// Returns the ids of a source, or why a stream cannot answer it.
+    fn requests_of(&self, source: &str, upstream: &[Arc<str>], is_second: bool) -> Result<Arc<Repeated>, &'static str> {
+        if self.storage().is_some() {
+            return Err(
+                "in a cluster, the answer may arise in another process than its request. Run one process, or write the results to a topic",
+            );
+        }
+        if is_second {
+            return Err("these requests are answered already. Bring all answers together with union()");
+        }
+        let has_slide = self.slide_ms_of(source, upstream) != self.slide_ms_of(source, &[]);
+        self.with_parts(|parts| {
+            let ids = parts.ids.get(source).ok_or("no source of requests has this name")?;
+            let mut prompt = HashSet::from([source]);
+            for part in parts.named.iter().filter(|part| !parts.delaying.contains(&part.name)) {
+                if part.upstream.iter().any(|name| prompt.contains(&**name)) {
+                    prompt.insert(&part.name);
+                }
+            }
+            if has_slide || !upstream.iter().any(|name| prompt.contains(&**name)) {
+                return Err("an answer must arise in the batch of its request, but this stream does not follow from the source, or only through \
+                     call_after_commit, event time or a window. Answer before that operator, and publish its results to a feed");
+            }
+            Ok(ids.clone())
+        })
+    }
+}
+
+struct Answers<A> {
+    name: Arc<str>,
+    ids: Arc<Repeated>,
+    outside: Arc<Outside>,
+    codec: Codec<A>,
+}
+
+impl<A: Value> Answers<A> {
+    /// Pairs the requests of a batch with the records that answer them.
+    fn of_batch(&self, run: &BatchRun, records: Vec<(String, A)>) -> Result<Vec<Asked<A>>> {
+        let (ids, count) = (self.ids.of_batch(run)?, records.len());
+        let mut first = HashMap::<_, _>::from_iter(records.into_iter().rev());
+        let new = || ids.iter().filter(|(_, until_ms)| until_ms.is_some());
+        let given = Vec::from_iter(new().filter_map(|(id, _)| first.remove_entry(id)));
+        if given.len() < count {
+            let detail = "a record answers no new request of its batch, or one that has an answer already";
+            Doubts::here().at(self.name.clone()).raise(Doubt::STRAY_ANSWER, (count - given.len()) as u64, detail)?;
+        }
+        let mut given =
+            HashMap::<_, _>::from_iter(if new().next().is_some() { self.log(run.env.batch, given)? } else { given });
+        let asked = |(id, until_ms): (String, Option<u64>)| {
+            let kept = until_ms.map(|until_ms| (until_ms, given.remove(&id)));
+            (id, kept)
+        };
+        Ok(ids.into_iter().map(asked).collect())
+    }
+
+    /// Logs the answers of a batch. Like output, committed ones stay as they are, even if the user accepts a replay that differs.
+    fn log(&self, time: BatchTime, given: Vec<(String, A)>) -> Result<Vec<(String, A)>> {
+        let (section, logged) = (self.encode(&given)?, self.outside.recorded(Kind::Requests, &self.name, time).pop());
+        let is_fixed = self.outside.occasion().is_fixed;
+        match logged {
+            Some(logged) if logged == section => Ok(given),
+            _ if !is_fixed => self.outside.record(Kind::Requests, &self.name, time, section).map(|_| given),
+            // The program had no answers then.
+            None => Ok(given),
+            Some(logged) => {
+                let (shape, entries) = read_entries(&logged)?;
+                let read = |(_, id, answer)| {
+                    Ok((String::from(id), Shaped::new(shape, answer).read(&self.codec).map_err(changed_type)?))
+                };
+                let logged: Vec<_> = entries.into_iter().map(read).collect::<Result<_>>()?;
+                if self.encode(&logged)? != section {
+                    self.outside.check_new("answers", &self.name)?;
+                }
+                Ok(logged)
+            }
+        }
+    }
+
+    fn encode(&self, answers: &[(String, A)]) -> Result<Vec<u8>> {
+        let (mut bytes, mut ends) = (Vec::new(), vec![0]);
+        for (_, answer) in answers {
+            self.codec.encode_stable(answer, &mut bytes)?;
+            ends.push(bytes.len());
+        }
+        let entries = answers.iter().zip(ends.windows(2)).map(|((id, _), at)| (&[][..], &**id, &bytes[at[0]..at[1]]));
+        Ok(write_entries(self.codec.shape().text(), &Vec::from_iter(entries)))
+    }
+}
+
+/// Keeps a new answer, and returns that of the id.
+#[expect(clippy::ptr_arg, reason = "the type of the keys")]
+fn recall<A: Value>(
+    _: BatchTime,
+    id: &String,
+    asked: Option<Option<Kept<A>>>,
+    state: &mut State<'_, Kept<A>>,
+) -> Option<Answered<A>> {
+    let Some(new) = asked else {
+        state.remove();
+        return None;
+    };
+    if let Some(new) = new {
+        if let Some(&(until_ms, _)) = state.get() {
+            state.cancel_timer(timer_ms(until_ms));
+        }
+        state.set_timer(timer_ms(new.0));
+        state.update(new);
+    }
+    Some((id.clone(), state.get().and_then(|(_, answer)| answer.clone())))
+}

@@ -1,0 +1,132 @@
+//! Requests: a push with an id, and the wait for its answer.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::source::{ChannelSource, Push, Pusher, channel};
+use crate::stream::Replies;
+use crate::{Pending, Result};
+
+/// Creates an [`Asker`], and the source of its requests. Each record is an id and a request. A stream of ids and answers ends with
+/// [`answer`](crate::DStream::answer). Ids and answers are remembered for at least `retention`.
+///
+/// ```
+/// use millpond::prelude::*;
+/// # let place = tempfile::tempdir().unwrap();
+///
+/// let (asker, source) = millpond::source::requests::<(String, u64), bool>(minutes(60));
+/// let builder = StreamingContext::builder("cards").directory(place.path().join("pond"));
+/// let context = builder.batch_interval(milliseconds(1)).open(|graph| {
+///     graph
+///         .source("payments", source)
+///         .map(|(id, (card, cents))| (card, (id, cents)))
+///         .map_with_state("spent", |_, _, payment, spent: &mut State<u64>| {
+///             let (id, cents) = payment?;
+///             let total = spent.get().unwrap_or(&0) + cents;
+///             if total <= 100 {
+///                 spent.update(total);
+///             }
+///             Some((id, total <= 100))
+///         })
+///         .answer("payments", &asker);
+///     Ok(())
+/// })?;
+/// let running = context.start()?;
+/// let pay = |id| asker.ask(id, ("ada".into(), 70), seconds(60)).wait();
+/// assert_eq!([pay("first")?, pay("second")?, pay("first")?], [true, false, true]);
+/// # running.stop_gracefully()
+/// ```
+pub fn requests<Q, A>(retention: Duration) -> (Asker<Q, A>, ChannelSource<(String, Q)>)
+where
+    Q: Serialize + DeserializeOwned + Send + 'static,
+{
+    let (pusher, source) = channel();
+    (Asker { pusher, replies: Replies::default() }, source.id_retention(retention))
+}
+
+/// Sends requests of the type `Q` into a pipeline, and gets its answers. It can be cloned, and used with any async runtime.
+pub struct Asker<Q, A> {
+    pusher: Pusher<(String, Q)>,
+    replies: Replies<A>,
+}
+
+impl<Q, A: Send + 'static> Asker<Q, A> {
+    /// Pushes a request, and returns its answer once that is committed. Within the retention, only the first request with an id
+    /// counts, and all others get its answer, also after a crash. An id has 1 to 255 bytes.
+    ///
+    /// ```
+    /// # async fn f(asker: millpond::source::Asker<u64, bool>) -> millpond::Result<bool> {
+    /// asker.ask("order-17", 250, millpond::seconds(5)).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Program`](crate::ErrorKind::Program) if the pipeline has filtered the request out or skipped it.
+    /// [`Retry`](crate::ErrorKind::Retry) after the timeout, and [`Stopped`](crate::ErrorKind::Stopped) if the context ends first;
+    /// the request may count then, so ask again with the same id. Also the errors of [`Pusher::push_with_id`].
+    pub fn ask(&self, id: &str, request: Q, timeout: Duration) -> Ask<Q, A> {
+        let push = self.pusher.push_with_id(id, (id.to_owned(), request)).quietly();
+        Ask { push: Some(push), answer: self.replies.expect(id, timeout) }
+    }
+}
+
+/// The future of [`Asker::ask`]. If it is dropped after its first poll, the request may still count.
+#[must_use = "a request is sent when it is polled"]
+pub struct Ask<Q, A> {
+    push: Option<Push<(String, Q)>>,
+    answer: Pending<A>,
+}
+
+impl<Q, A> Ask<Q, A> {
+    /// Blocks until the answer arrives, for a thread without an async runtime.
+    ///
+    /// # Errors
+    /// Those of the future.
+    pub fn wait(self) -> Result<A> {
+        millpond_connector::block_on(self)
+    }
+}
+
+impl<Q, A> Future for Ask<Q, A> {
+    type Output = Result<A>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<A>> {
+        let answer = Pin::new(&mut self.answer).poll(context);
+        if answer.is_pending()
+            && let Some(push) = &mut self.push
+            && Pin::new(push).poll(context)?.is_ready()
+        {
+            self.push = None;
+        }
+        answer
+    }
+}
+
+impl<Q, A> AsRef<Replies<A>> for Asker<Q, A> {
+    fn as_ref(&self) -> &Replies<A> {
+        &self.replies
+    }
+}
+
+impl<Q, A> Clone for Asker<Q, A> {
+    fn clone(&self) -> Self {
+        Asker { pusher: self.pusher.clone(), replies: self.replies.clone() }
+    }
+}
+
+impl<Q, A> fmt::Debug for Asker<Q, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Asker").finish_non_exhaustive()
+    }
+}
+
+impl<Q, A> fmt::Debug for Ask<Q, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ask").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,77 @@
+//! The requests that a Python program asks, and their answers.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use millpond::source::{self, Asker};
+use millpond::{Datum, Error, ErrorKind, Graph, Result};
+use millpond_connector::doubt::Doubts;
+use pyo3::prelude::*;
+
+use crate::arguments::{Arguments, unknown};
+use crate::convert::Encoder;
+use crate::function::raised;
+use crate::gil::DroppedDetached;
+use crate::graph::Records;
+
+use crate::state::Get;
+
+type Connection = Option<(Asker<Datum, Datum>, Doubts)>;
+
+#[pyclass(frozen, module = "millpond._millpond")]
+pub(crate) struct Requests(DroppedDetached<Mutex<Connection>>);
+
+/// Returns the pairs of id and request.
+pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, arguments: &Arguments<'_>) -> Result<Records<'g>> {
+    let (asker, source) = source::requests(arguments.duration("id_retention")?);
+    *arguments.get::<Bound<'_, Requests>>("channel")?.get().lock() = Some((asker, Doubts::here().at(name)));
+    // Unlike `map`, this lets `event_time` follow.
+    Ok(graph.source(name, source).try_map_chunks(|chunk| {
+        Ok::<_, Error>(chunk.iter().map(|(id, request)| Datum::pair(&Datum::from(&**id), request)).collect())
+    }))
+}
+
+/// `source` is the node of the requests.
+pub(crate) fn answer(records: Records<'_>, source: &Arguments<'_>) -> Result<()> {
+    let requests = source.part("source")?.ok_or_else(|| unknown("source"))?.get::<Bound<'_, Requests>>("channel")?;
+    let (asker, _) = requests.get().lock().clone().ok_or_else(|| unknown("answer"))?;
+    let with_id = |record: Datum| {
+        record.as_pair().and_then(|(id, answer)| Some((id.as_str()?.to_owned(), answer))).ok_or_else(|| {
+            Error::new(
+                ErrorKind::Program,
+                "answer() needs tuples of the id of a request, which is a str, and its answer",
+            )
+        })
+    };
+    records.try_map(with_id).answer(&source.text("name")?, &asker);
+    Ok(())
+}
+
+impl Requests {
+    fn lock(&self) -> MutexGuard<'_, Connection> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[pymethods]
+impl Requests {
+    #[new]
+    fn new() -> Self {
+        Requests(DroppedDetached::new(Mutex::default()))
+    }
+
+    fn disconnect(&self, py: Python<'_>) {
+        let connection = self.lock().take();
+        py.detach(|| drop(connection));
+    }
+
+    fn ask(&self, id: &str, request: &Bound<'_, PyAny>, timeout_ms: Option<u64>) -> PyResult<Get> {
+        let py = request.py();
+        let not_started =
+            || Error::configuration("nothing reads these requests: pass them to source(), and call start() first");
+        let connection = self.lock().clone();
+        let (asker, doubts) = connection.ok_or_else(|| raised(py, &not_started()))?;
+        let request = doubts.run(|| Ok(Encoder::default().datum(request))).map_err(|error| raised(py, &error))??;
+        Ok(Get::new(Box::pin(asker.ask(id, request, timeout_ms.map_or(Duration::MAX, Duration::from_millis)))))
+    }
+}

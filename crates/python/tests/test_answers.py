@@ -1,0 +1,142 @@
+"""Requests and their answers."""
+
+import asyncio
+import re
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
+
+import millpond as mp
+import pytest
+from conftest import lines_in
+
+
+def add(_, request, total):
+    id, amount = request
+    total.update((total.get() or 0) + amount)
+    return id, total.get()
+
+
+def totals(asked):
+    return asked.map(lambda request: ("all", request)).map_with_state("total", add)
+
+
+@pytest.fixture
+def app(tmp_path):
+    return mp.StreamingContext("app", directory=tmp_path / "pond", edition=2, batch_interval=0.01, graceful_stop_timeout=60)
+
+
+@pytest.fixture
+def requests():
+    return mp.Requests(id_retention=3600)
+
+
+def test_tasks_and_threads_get_one_answer_for_each_id(app, requests):
+    async def ask_all():
+        return await asyncio.gather(*(requests.ask(Decimal(1), id=str(id % 50)) for id in range(100)))
+
+    totals(app.source("in", requests)).answer(requests)
+    app.check()
+    with app.start(), ThreadPoolExecutor(8) as threads:
+        of_threads = threads.map(lambda id: requests.ask_blocking(Decimal(1), id=str(id)), range(50))
+        answers = asyncio.run(ask_all())
+        assert answers == [*of_threads] * 2 and sorted(answers[:50]) == [*range(1, 51)]
+    with pytest.raises(mp.StoppedError):
+        requests.ask_blocking(1, id="late")
+
+
+def test_a_request_that_is_filtered_out_or_skipped_raises_and_none_is_an_answer(app, requests, tmp_path):
+    app.source("in", requests).filter(lambda pair: pair[1] < 100).map_values(lambda number: 1 // number or None).answer(requests)
+    app.dead_letters().sink("dead", mp.FileSink(tmp_path / "dead", format="json"))
+    with app.start():
+        for id, number in [("large", 100), ("poison", 0), ("large", 1), ("poison", 1)]:
+            with pytest.raises(mp.TaskFailed, match="has no answer"):
+                requests.ask_blocking(number, id=id)
+        assert requests.ask_blocking(2, id="good") is None
+    assert len(lines_in(tmp_path / "dead")) == 1
+
+
+def test_a_request_counts_once_after_a_timeout_and_a_cancellation(app, requests):
+    is_up = False
+
+    async def double(amount):
+        while not is_up:
+            await asyncio.sleep(0.01)
+        return 2 * amount
+
+    doubled = app.source("in", requests).map_async("double", lambda pair: pair[1], double)
+    totals(doubled.map(lambda pair: (pair[0][0], pair[1]))).answer(requests)
+    with app.start():
+        with pytest.raises(mp.RetryError, match="same id"):
+            requests.ask_blocking(3, id="a", timeout=0.2)
+        with pytest.raises(asyncio.TimeoutError):
+            asyncio.run(asyncio.wait_for(requests.ask(3, id="a"), 0.1))
+        is_up = True
+        assert [requests.ask_blocking(3, id=id) for id in "ab"] == [6, 12]
+
+
+def test_a_failure_ends_the_wait(app, requests):
+    app.source("in", requests).map_values(lambda number: 1 // number).answer(requests)
+    running = app.start()
+    with pytest.raises(mp.StoppedError, match="ZeroDivisionError"):
+        requests.ask_blocking(0, id="a")
+    with pytest.raises(mp.TaskFailed):
+        running.await_termination(60)
+
+
+def test_answers_from_elsewhere_are_refused(app, requests):
+    asked = app.source("in", requests)
+    with pytest.raises(mp.ConfigurationError, match="follows from its requests"):
+        asked.answer(mp.Requests(id_retention=1))
+    asked.window("recent", 2, 1).answer(requests)
+    with pytest.raises(mp.ConfigurationError, match="in the batch of its request"):
+        app.start()
+
+
+def test_the_test_kit_shows_the_answers_as_output(pond, requests):
+    test = pond(lambda app: totals(app.source("in", requests)).answer(requests))
+    test.feed("in", [("a", 1)]).tick().crash().feed("in", [("b", 2)]).tick()
+    assert test.output("in.answers") == [("a", 1), ("b", 3)]
+
+
+TICKETS = """
+import asyncio, os, random, sys
+import millpond as mp
+
+def draw(_, id, drawn):
+    drawn.update((drawn.get() or 0) + 1)
+    return id, drawn.get()
+
+async def client(number):
+    for turn in range(25):
+        await asyncio.sleep(random.random() / 500)
+        id = f"{number}-{turn}"
+        os.write(1, f"<{id} {await requests.ask(None, id=id)}>".encode())
+
+async def main():
+    await asyncio.gather(*map(client, range(8)))
+
+requests = mp.Requests(id_retention=3600)
+app = mp.StreamingContext("tickets", directory="pond", edition=2, batch_interval=0.001, graceful_stop_timeout=60)
+tickets = app.source("in", requests).map(lambda pair: ("all", pair[0])).map_with_state("drawn", draw)
+tickets.answer(requests)
+if sys.argv[1]:
+    tickets.sink("out", mp.FileSink(sys.argv[1], format="json"))
+with app.start():
+    asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize("sink", ["", "out"])
+def test_no_kill_changes_an_answer(start, tmp_path, sink):
+    said = ""
+    for turn in (3, 10):
+        program = start(TICKETS, sink)
+        program.says(f"<0-{turn} ")
+        program.end(signal.SIGKILL)
+        said += program.said()
+    last = start(TICKETS, sink)
+    assert last.wait() == 0, last.said()
+    answers = set(re.findall(r"<(\d+-\d+) (\d+)>", said + last.said()))
+    assert sorted(int(ticket) for _, ticket in answers) == [*range(1, 201)]
+    assert len(lines_in(tmp_path / "out")) == (200 if sink else 0)
