@@ -2,7 +2,6 @@
 
 use crate::error::Result;
 use crate::task::Core;
-use std::sync::atomic::Ordering;
 
 impl Core {
     pub(crate) fn check_changes(&self) -> Result<()> {
@@ -14,9 +13,8 @@ impl Core {
         for slot in self.fresh.iter().take_while(|_| !keys.is_bincode()) {
             keys.check_encoded(entry(*slot).key.as_bytes()).map_err(|error| failed(*slot, error))?;
         }
-        if self.operator.has_plain_keys.load(Ordering::Relaxed) {
-            self.operator.watch_classes(self.fresh.iter().map(|slot| entry(*slot).key.as_bytes()));
-        }
+
+        self.operator.watch_classes(self.fresh.iter().map(|slot| entry(*slot).key.as_bytes()));
         let mut is_first = true;
         let slots = (0..if codec.is_bincode() { 0 } else { self.table.entries.changes() })
             .map(|number| self.table.entries.changed_slot(number));

@@ -56,10 +56,9 @@ impl StateStore {
         };
         shared.guard(copy())?;
         lock(&self.inner.disk).keys.insert(operator.to_owned(), keys);
-        operators.stored.insert(
-            operator.to_owned(),
-            OperatorRecord { keys, table_bytes: 0, ..record.clone().with_plain_keys(false) },
-        );
+        operators
+            .stored
+            .insert(operator.to_owned(), OperatorRecord { keys, table_bytes: 0, ..record.clone().without_notes() });
         Ok(())
     }
 }

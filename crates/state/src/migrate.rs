@@ -95,27 +95,6 @@ pub(crate) fn rewrite(operator: &OperatorShared, old: &Schema, work: &Rewrite, r
     Ok(removed)
 }
 
-/// Refuses a change that gives stored keys other bytes but the same shape, such as a new field in a tagged enum. Later, nothing
-/// tells such a key from a new one.
-pub(crate) fn check_keys(operator: &OperatorShared) -> Result<()> {
-    let keys = &operator.key_codec;
-    if !keys.shape().is_open() && !keys.shape().text().contains(['{', '<']) {
-        return Ok(());
-    }
-    operator.shared.database.scan(&operator.name, &[], None, |full, _| {
-        let key = full.get(SHARD_BYTES..).unwrap_or_default();
-        if keys.finds(key) {
-            return Ok(true);
-        }
-        let message = format!(
-            "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
-             or give the operator another name. A new field can be left out of such keys with `skip_serializing_if`",
-            operator.name_with(key)
-        );
-        Err(Error::new(ErrorKind::Mismatch, message))
-    })
-}
-
 /// Decodes the first values, so that most changes inside a tagged enum refuse the start. Each of the others is checked when
 /// it is loaded.
 pub(crate) fn check_some(operator: &OperatorShared) -> Result<()> {

@@ -1,7 +1,5 @@
 //! Publishes the store's state as snapshots, full or incremental.
 
-use std::sync::atomic::Ordering;
-
 #[cfg(doc)]
 use crate::checkpoint::CHANGES_LIMIT;
 use crate::checkpoint::SnapshotInfo;
@@ -147,7 +145,7 @@ impl StateStore {
         let operators = lock(&self.inner.operators);
         let current = |record: &OperatorRecord| match operators.open.iter().find(|open| open.shared.name == record.name)
         {
-            Some(open) => record.clone().with_plain_keys(open.shared.has_plain_keys.load(Ordering::Relaxed)),
+            Some(open) => open.shared.with_notes(record.clone()),
             None => record.clone(),
         };
         operators.stored.values().map(current).collect()

@@ -234,8 +234,7 @@ pub(crate) struct OperatorShared {
     pub(crate) key_codec: millpond_connector::codec::KeyCodec,
     /// Whether messages may show its keys, and know their type.
     pub(crate) shows_keys: bool,
-    /// Whether the keys are datums that are known to have no class.
-    pub(crate) has_plain_keys: AtomicBool,
+    pub(crate) notes: crate::key_checks::KeyNotes,
     /// Whether values own no heap memory.
     pub(crate) flat: bool,
     /// Exact number of keys with a value, after the last finished task.

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::StateValue;
 use crate::error::{Error, ErrorKind, Result};
-use crate::key_classes::CheckClasses;
+use crate::key_checks::CheckClasses;
 use crate::migrate::Rewrite;
 use crate::place::Untyped;
 use crate::schema::{Describe, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};

@@ -7,7 +7,7 @@ use crate::erased::AnyOperator;
 use crate::error::{Error, ErrorKind, Result};
 use crate::freeze::{ChangeFile, Frozen, FrozenOperator, FrozenPart};
 use crate::live::LiveDirectory;
-use crate::migrate::{check_keys, check_some, rewrite};
+use crate::migrate::{check_some, rewrite};
 use crate::operator::Operator;
 use crate::options::StoreOptions;
 use crate::schema::{EXACT_DECIMALS, Schema, TRACER, with_declared};
@@ -200,23 +200,21 @@ impl StateStore {
             return Err(Error::misuse(format!("operator `{}` is open already", spec.name)));
         }
         let stored = operators.stored.get(&spec.name);
-        let operator = OperatorShared {
+        let mut operator = OperatorShared {
             of: spec.of,
             shared: shared.clone(),
             name: spec.name.clone(),
             schema: schema.clone(),
             key_codec: spec.key_codec.unwrap_or_else(KeyCodec::of::<()>),
             shows_keys: spec.key_codec.is_some() && !spec.is_hidden,
-            has_plain_keys: false.into(),
+            notes: Default::default(),
             flat: shape.is_flat(),
             keys: Default::default(),
         };
         let mut keys = stored.map_or(0, |record| record.keys);
         let work = spec.check(&schema, stored)?;
         let kept = stored.filter(|stored| work.is_none() && spec.keeps_description(stored)).cloned();
-        if keys > 0 {
-            check_keys(&operator)?;
-        }
+        operator.check_keys(stored, spec.keys)?;
         if keys > 0 && operator.key_codec.has_exact_decimals() {
             operator.doubt_decimals()?;
         }

@@ -330,6 +330,11 @@ impl KeyCodec {
         if decoded.is_ok() { is_same } else { !is_named(stored) }
     }
 
+    #[doc(hidden)]
+    pub fn type_name(&self) -> &'static str {
+        self.of.shape.name
+    }
+
     fn purpose(&self) -> Purpose {
         Purpose::Key { merges_decimals: !self.is_exact }
     }

@@ -1,0 +1,153 @@
+//! Notices changes of the keys' type that its shape does not show: in a Rust type, or in the classes of keys that are datums.
+//!
+//! That takes a scan of all keys. So a checkpoint notes which program has found all its keys and which classes they have, and the
+//! next start of that program reads only a few.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering;
+
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::{Datum, codec};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::rows::SHARD_BYTES;
+use crate::schema::{Describe, TRACER};
+use crate::shared::OperatorShared;
+use crate::snapshot::OperatorRecord;
+use crate::store::lock;
+
+/// Takes the name of an operator, and the classes in its keys.
+pub(crate) type CheckClasses = fn(&str, &BTreeSet<String>) -> millpond_connector::Result<()>;
+
+/// The notes follow the shape of the keys. This one has the hash of a program.
+const FOUND_BY: &str = " declared as found by ";
+/// The last note lists the classes in JSON, or says that there are none.
+const CLASSES: &str = " declared as classes ";
+const PLAIN: &str = " declared as plain";
+
+/// Number of keys that every start reads.
+const SAMPLED_KEYS: u64 = 1000;
+
+/// What is known about all keys of an open operator.
+#[derive(Default)]
+pub(crate) struct KeyNotes {
+    /// A function of the keys' type, if this program finds all keys.
+    found_by: Option<Describe>,
+    /// It may have classes whose last key is gone.
+    classes: Option<Mutex<BTreeSet<String>>>,
+}
+
+/// A class is a record with a colon in its name, after its module.
+fn add_classes(mut key: &[u8], classes: &mut BTreeSet<String>) {
+    if key.contains(&b':')
+        && let Some(datum) = codec::take::<Datum>(&mut key)
+    {
+        for names in datum.records().filter(|names| names.contains(':')) {
+            if !classes.contains(names) {
+                classes.insert(names.to_owned());
+            }
+        }
+    }
+}
+
+impl OperatorShared {
+    /// Refuses a change that gives stored keys other bytes but the same shape, such as a new field in a tagged enum. Later, nothing
+    /// tells such a key from a new one.
+    pub(crate) fn check_keys(&mut self, stored: Option<&OperatorRecord>, describe: Option<Describe>) -> Result<()> {
+        let keys = self.key_codec;
+        if !keys.shape().is_open() && !keys.shape().text().contains(['{', '<']) {
+            return Ok(());
+        }
+        self.notes.found_by = describe;
+        let Some(stored) = stored.filter(|stored| stored.keys > 0) else { return Ok(()) };
+        let is_noted =
+            self.found_by(stored.keys).zip(stored.key_shape.as_ref()).is_some_and(|(note, text)| text.contains(&note));
+        let mut seen = 0;
+        self.shared.database.scan(&self.name, &[], None, |full, _| {
+  let key = full.get(SHARD_BYTES..).unwrap_or_default();
+  if keys.finds(key) { seen += 1; return Ok(!is_noted || seen < SAMPLED_KEYS); }
+            let message = format!(
+                "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
+                 or give the operator another name. A new field can be left out of such keys with `skip_serializing_if`",
+                self.name_with(key)
+            );
+  Err(Error::new(ErrorKind::Mismatch, message)) })
+    }
+
+    /// Returns the note that this program finds all keys, if there are enough to make it worth its hash.
+    fn found_by(&self, keys: u64) -> Option<String> {
+        let function = self.notes.found_by.filter(|_| keys > 10 * SAMPLED_KEYS)?;
+        Some(format!("{FOUND_BY}{:016x}", crate::program::hash(function as usize, self.key_codec.type_name())?))
+    }
+
+    /// Passes the classes of the stored keys to `check`, if there are any.
+    pub(crate) fn check_classes(&mut self, stored: Option<&OperatorRecord>, check: CheckClasses) -> Result<()> {
+        let check = |classes: &BTreeSet<String>| if classes.is_empty() { Ok(()) } else { check(&self.name, classes) };
+        let noted =
+            stored.map_or(Some(BTreeSet::new()), OperatorRecord::classes).filter(|classes| check(classes).is_ok());
+        let (is_known, mut classes) = (noted.is_some(), noted.unwrap_or_default());
+        if !is_known {
+            self.shared.database.scan(&self.name, &[], None, |full, _| {
+                add_classes(full.get(SHARD_BYTES..).unwrap_or_default(), &mut classes);
+                Ok::<_, Error>(true)
+            })?;
+            check(&classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
+        }
+        self.notes.classes = Some(Mutex::new(classes));
+        Ok(())
+    }
+
+    /// Raises a doubt if the first stored keys have decimals that keep their trailing zeros.
+    pub(crate) fn doubt_decimals(&self) -> Result<()> {
+        let (mut seen, mut is_found) = (0, false);
+        self.shared.database.scan(&self.name, &[], None, |full, _| {
+            (seen, is_found) = (seen + 1, self.key_codec.has_decimal(full.get(SHARD_BYTES..).unwrap_or_default()));
+            Ok::<_, Error>(!is_found && seen < SAMPLED_KEYS)
+        })?;
+        let detail = "its state is from a release in which the decimals 10 and 10.0 are two keys, and they stay so";
+        Doubts::here().note(Doubt::OLD_DECIMAL_KEYS, is_found.into(), detail);
+        Ok(())
+    }
+
+    /// Notes the classes of new keys.
+    pub(crate) fn watch_classes<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return };
+        keys.for_each(|key| add_classes(key, &mut new));
+        lock(known).extend(new);
+    }
+
+    /// Returns the record for a checkpoint.
+    pub(crate) fn with_notes(&self, record: OperatorRecord) -> OperatorRecord {
+        let classes = self.notes.classes.as_ref().map(|classes| match &*lock(classes) {
+            none if none.is_empty() => PLAIN.to_owned(),
+            classes => format!("{CLASSES}{}", serde_json::json!(classes)),
+        });
+        let (found_by, mut record) =
+            (self.found_by(self.keys.load(Ordering::Relaxed).max(0) as u64), record.without_notes());
+        if let Some(text) = record.key_shape.as_mut().filter(|_| record.schema.tracer == TRACER) {
+            text.extend(found_by.into_iter().chain(classes));
+        }
+        record
+    }
+}
+
+impl OperatorRecord {
+    fn classes(&self) -> Option<BTreeSet<String>> {
+        let text = self.key_shape.as_ref()?;
+        if text.ends_with(PLAIN) {
+            Some(BTreeSet::new())
+        } else {
+            serde_json::from_str(text.split_once(CLASSES)?.1).ok()
+        }
+    }
+
+    pub(crate) fn without_notes(mut self) -> Self {
+        if let Some(text) = &mut self.key_shape {
+            text.truncate(
+                [FOUND_BY, CLASSES, PLAIN].iter().filter_map(|note| text.find(note)).fold(text.len(), usize::min),
+            );
+        }
+        self
+    }
+}
