@@ -1,5 +1,5 @@
-//! A payments service. It looks up the risk of each payment, books it, and charges the card once the booking has committed. You can
-//! `kill -9` it at any time.
+//! A payments service. It looks up the risk of each payment, books it unless that overdraws the card, and charges the card once
+//! the booking has committed. You can `kill -9` it at any time.
 //!
 //! ```sh
 //! cargo run &
@@ -28,13 +28,13 @@ use axum::response::sse::{Event, Sse};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::{FutureExt, StreamExt};
-use millpond::{BoxError, StreamingContext, seconds};
+use millpond::{BoxError, ErrorKind, StreamingContext, seconds};
 use rust_decimal::Decimal;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 use partners::Partners;
-use pipeline::{Payment, Pipeline};
+use pipeline::{Decision, Payment, Pipeline};
 
 type Refusal = (StatusCode, &'static str);
 
@@ -44,7 +44,7 @@ struct NewPayment {
     amount: Decimal,
 }
 
-/// Books a payment, and returns the balance of its card. A client can repeat the request with the same key after any error.
+/// Books a payment, and returns the balance of its card. For a day, a request with the same key gets the same answer.
 async fn pay(
     State(pipeline): State<Pipeline>,
     headers: HeaderMap,
@@ -58,14 +58,16 @@ async fn pay(
             "send an amount above 0 and up to 1000000, and a card of up to 100 bytes",
         ));
     }
-    let payment = Payment { id: id.into(), card: new.card.clone(), amount: new.amount };
-    pipeline.payments.push_with_id(id, payment).await.map_err(unavailable)?;
-    pipeline.running.processed(seconds(30)).await.map_err(unavailable)?;
-    Ok((StatusCode::ACCEPTED, balance(State(pipeline), UrlPath(new.card)).await?))
+    let payment = Payment { id: id.into(), card: new.card, amount: new.amount };
+    match pipeline.payments.ask(id, payment, seconds(30)).await.map_err(failure)? {
+        Decision::Booked { balance } => Ok((StatusCode::ACCEPTED, Json(balance))),
+        Decision::OverLimit => Err((StatusCode::PAYMENT_REQUIRED, "this payment would overdraw the card")),
+        Decision::TooRisky => Err((StatusCode::FORBIDDEN, "this payment is too risky")),
+    }
 }
 
 async fn balance(State(pipeline): State<Pipeline>, UrlPath(card): UrlPath<String>) -> Result<Json<Decimal>, Refusal> {
-    Ok(Json(pipeline.balances.get_async(&card).await.map_err(unavailable)?.unwrap_or_default()))
+    Ok(Json(pipeline.balances.get_async(&card).await.map_err(failure)?.unwrap_or_default()))
 }
 
 /// Streams what becomes of the payments from now on. The folder `results` has all of it.
@@ -76,9 +78,13 @@ async fn results(State(pipeline): State<Pipeline>) -> impl IntoResponse {
     }))
 }
 
-fn unavailable(error: millpond::Error) -> Refusal {
+fn failure(error: millpond::Error) -> Refusal {
     eprintln!("a request has failed: {error}");
-    (StatusCode::SERVICE_UNAVAILABLE, "try again")
+    match error.kind() {
+        // The payment is among the dead letters, and a repetition would get the same error.
+        ErrorKind::Program => (StatusCode::INTERNAL_SERVER_ERROR, "this request cannot be processed"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "try again"),
+    }
 }
 
 /// Serves until `stop` completes or the pipeline fails.

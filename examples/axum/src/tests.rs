@@ -20,11 +20,25 @@ async fn text((_, body): (StatusCode, Body)) -> Result<String, BoxError> {
 }
 
 #[tokio::test]
-async fn a_payment_is_booked_and_charged_once_also_if_it_is_repeated_after_a_restart() -> Result<(), BoxError> {
+async fn a_payment_is_charged_or_refused_once_also_if_it_is_repeated_after_a_restart() -> Result<(), BoxError> {
     let place = tempfile::tempdir()?;
-    let first = [("1", "ada", "0.10", "0.10"), ("1", "ada", "0.10", "0.10"), ("2", "ada", "5000", "0.10")];
-    let second = [("1", "ada", "0.10", "0.10"), ("3", "ada", "0.20", "0.30"), ("4", "expired", "1", "1")];
-    for (payments, statuses) in [(first, ["charged", "too_risky"]), (second, ["charged", "declined"])] {
+    let first = [
+        ("1", "ada", "0.10", Ok("0.10")),
+        ("1", "ada", "0.10", Ok("0.10")),
+        ("2", "ada", "5000", Err("403")),
+        ("3", "ada", "1000", Ok("1000.10")),
+        ("4", "ada", "1000", Err("402")),
+    ];
+    let second = [
+        ("1", "ada", "0.10", Ok("0.10")),
+        ("4", "ada", "1000", Err("402")),
+        ("5", "ada", "999.90", Ok("2000.00")),
+        ("6", "ada", "0.01", Err("402")),
+        ("7", "expired", "1", Ok("1")),
+    ];
+    let statuses: [&[&str]; 2] =
+        [&["charged", "too_risky", "charged", "over_limit"], &["charged", "over_limit", "declined"]];
+    for (payments, statuses) in [first, second].into_iter().zip(statuses) {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (url, (stop, stopped)) =
             (format!("http://{}", listener.local_addr()?), tokio::sync::oneshot::channel::<()>());
@@ -33,10 +47,14 @@ async fn a_payment_is_booked_and_charged_once_also_if_it_is_repeated_after_a_res
             let pay = async |key, card, amount| {
                 service.post::<String>("/payments", key, &json!({"card": card, "amount": amount})).await
             };
-            for (key, card, amount, balance) in payments {
-                assert_eq!(pay(key, card, amount).await?, balance);
+            for (key, card, amount, expected) in payments {
+                let answer = pay(key, card, amount).await;
+                match expected {
+                    Ok(balance) => assert_eq!(answer?, balance),
+                    Err(status) => assert!(answer.is_err_and(|error| error.to_string().contains(status)), "{key}"),
+                }
             }
-            assert!(pay("5", "ada", "-1").await.is_err_and(|error| error.to_string().contains("400")));
+            assert!(pay("8", "ada", "-1").await.is_err_and(|error| error.to_string().contains("400")));
             let pages = [
                 ("balances/bob", "\"0\""),
                 ("pipeline/", "</html>"),
@@ -52,7 +70,8 @@ async fn a_payment_is_booked_and_charged_once_also_if_it_is_repeated_after_a_res
         };
         let ((), results) = tokio::try_join!(serve(listener, place.path(), partners::mock().await?, stopped), client)?;
         assert!(
-            results.matches("data: ").count() == 2 && statuses.iter().all(|status| results.contains(status)),
+            results.matches("data: ").count() == statuses.len()
+                && statuses.iter().all(|status| results.contains(status)),
             "{results}"
         );
     }

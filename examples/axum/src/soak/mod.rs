@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use futures_util::future::try_join_all;
-use millpond::BoxError;
 use millpond::prelude::*;
+use millpond::{BoxError, ErrorKind};
 use rust_decimal::Decimal;
 use tokio::time::sleep;
 
@@ -36,7 +36,7 @@ async fn start(directory: &Path, world: &Arc<World>, partners: &Partners) -> mil
 }
 
 async fn pay(pipeline: &Pipeline, id: String, card: String, amount: Decimal) -> millpond::Result<()> {
-    pipeline.payments.push_with_id(&id.clone(), Payment { id, card, amount }).await
+    pipeline.payments.ask(&id.clone(), Payment { id, card, amount }, LIMIT).await.map(drop)
 }
 
 /// Returns the least time in ms that copies of the running service take to recover.
@@ -80,9 +80,16 @@ async fn after_a_month_of_troubles_all_is_charged_once_and_nothing_has_grown() -
         // Clients repeat the last few.
         let ids = paid.saturating_sub(5)..paid + HOURLY + if hour % 24 == 12 { RUSH } else { 0 };
         paid = ids.end;
-        try_join_all(ids.map(|id| pay(&pipeline, id.to_string(), (id % CARDS).to_string(), Decimal::ONE))).await?;
+        let answers =
+            try_join_all(ids.map(|id| pay(&pipeline, id.to_string(), (id % CARDS).to_string(), Decimal::ONE)));
+        let outage = async {
+            if world.is_away.load(Relaxed) {
+                sleep(milliseconds(500)).await;
+                world.is_away.store(false, Relaxed);
+            }
+        };
+        tokio::join!(answers, outage).0?;
         match hour % 24 {
-            3 => sleep(milliseconds(500)).await,
             6 => {
                 let filled =
                     std::io::copy(&mut std::io::repeat(1).take(1 << 30), &mut fs::File::create(disk.join("others"))?);
@@ -91,10 +98,12 @@ async fn after_a_month_of_troubles_all_is_charged_once_and_nothing_has_grown() -
                 assert_eq!(pipeline.balances.get_async("overdrawn").await?, Some(Decimal::MIN));
                 fs::remove_file(disk.join("others"))?;
             }
-            15 => pay(&pipeline, format!("poison-{hour}"), "overdrawn".into(), Decimal::MIN).await?,
+            15 => {
+                let answer = pay(&pipeline, format!("poison-{hour}"), "overdrawn".into(), Decimal::MIN).await;
+                assert_eq!(answer.map_err(|error| error.kind()), Err(ErrorKind::Program));
+            }
             _ => {}
         }
-        world.is_away.store(false, Relaxed);
         pipeline.running.processed(LIMIT).await?;
         if hour % 24 == 23 {
             world.pause(true);
