@@ -150,6 +150,9 @@ bench-nexmark: setup-prebuilt ## Nexmark beside Flink and dbsp, and then `bench-
 		"$$target/release/bench-nexmark" --flink benches/flink/run --dbsp "$$target/dbsp/release/nexmark-dbsp" $(ARGS)
 	benches/peers
 
+bench-service: setup-prebuilt+kafka ## requests, silence, starts and backlogs; ARGS="requests 1 64"
+	$(CARGO) run --release -p millpond-benches --bin bench-service -- $(ARGS)
+
 bench-peers: setup-prebuilt ## the README's comparison with Kafka Streams and Flink
 	$(CARGO) build --release -p millpond-benches --bin millpond-benches
 	benches/peers

@@ -21,6 +21,7 @@ use serde_json::json;
 
 use crate::pond::Origin;
 
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -35,7 +36,7 @@ struct Arguments {
     #[arg(value_parser = clap::value_parser!(u8).range(0..=22))]
     queries: Vec<u8>,
     /// Number of events of the measured runs. They are held in memory, which takes 400 bytes each.
-    #[arg(long, default_value_t = 2_000_000)]
+    #[arg(long, default_value_t = 10_000_000)]
     events: usize,
     /// Number of events of the run before each of them, whose results are checked.
     #[arg(long, default_value_t = 150_000)]
@@ -81,17 +82,18 @@ fn main() -> Result<(), Failure> {
     let arguments = Arguments::parse();
     let place = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(".")?;
     let within = place.path();
-    let [checked, measured] = [(arguments.checked_events, "checked", true), (arguments.events, "measured", false)]
-        .map(|(count, topic, is_checked)| Input { events: events::generate(count).into(), topic, is_checked });
+    let [warm, checked, measured] = [
+        (arguments.events / 5, "warm", false),
+        (arguments.checked_events, "checked", true),
+        (arguments.events, "measured", false),
+    ]
+    .map(|(count, topic, is_checked)| Input { events: events::generate(count).into(), topic, is_checked });
     let broker = (!arguments.in_process).then(|| KafkaBroker::builder().heap_limit_mib(1024).start()).transpose()?;
     broker.iter().try_for_each(|broker| checked.publish(broker).and_then(|()| measured.publish(broker)))?;
     let brokers = broker.as_ref().map(KafkaBroker::bootstrap_servers);
     let mut flink =
         arguments.flink.zip(brokers).map(|(program, brokers)| peers::Flink::start(&program, brokers)).transpose()?;
-    if let Some(flink) = &mut flink {
-        // Lets the JVM compile the source and the decoder.
-        flink.run(0, "hashmap", &measured, within)?;
-    }
+    broker.iter().filter(|_| flink.is_some()).try_for_each(|broker| warm.publish(broker))?;
     let rate = |run: &mut dyn FnMut(&Input) -> Result<f64, Failure>| {
         run(&checked)?;
         run(&measured).map(|cpu_seconds| (arguments.events as f64 / cpu_seconds).round())
@@ -111,7 +113,12 @@ fn main() -> Result<(), Failure> {
         }
         // Flink's SQL cannot express query 6.
         if let Some(flink) = flink.as_mut().filter(|_| query != 6) {
-            let mut with = |backend| rate(&mut |input| flink.run(query, backend, input, within));
+            // The first run lets the JVM compile the query.
+            let mut with = |backend| {
+                flink
+                    .run(query, backend, &warm, within)
+                    .and_then(|_| rate(&mut |input| flink.run(query, backend, input, within)))
+            };
             let heap = with("hashmap")?;
             rates.extend([
                 ("flink_heap", heap),

@@ -54,7 +54,7 @@ pub(crate) fn run(kind: Kind, options: &Options, directory: &Path) -> Result<Rep
         Kind::Events => "kafka-events",
         Kind::Avro => "kafka-avro",
         Kind::Json => "kafka-json",
-        Kind::Count | Kind::Keep => "kafka-count",
+        Kind::Count | Kind::Bytes | Kind::Structs | Kind::Keep => "kafka-count",
     };
     let Options { records, keys, value_bytes, batch_ms, checkpoint_ms, .. } = *options;
     let broker = cluster::start()?;

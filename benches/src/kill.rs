@@ -41,6 +41,9 @@ pub(crate) struct Options {
     /// Then wait for the next commit, and kill the process right after it.
     #[arg(long)]
     at_commit: bool,
+    /// The pipeline: `count` has text keys, and `bytes` and `structs` have others.
+    #[arg(long, default_value = "count")]
+    kind: Kind,
     /// Instead, kill each process this long after its start, whatever it has committed.
     #[arg(long)]
     after_start_ms: Option<u64>,
@@ -85,7 +88,7 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     rustix::fs::sync();
 
     let pipeline = Pipeline {
-        kind: Kind::Count,
+        kind: options.kind,
         brokers: broker.bootstrap_servers().to_owned(),
         directory: directory.join("kill"),
         batch_ms: options.batch_ms,

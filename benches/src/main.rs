@@ -42,6 +42,7 @@ use clap::Parser;
 use millpond_benches::{Failure, generated, usage};
 
 // As the guide recommends for services.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

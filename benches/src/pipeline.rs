@@ -50,6 +50,10 @@ pub(crate) struct Pipeline {
 pub(crate) enum Kind {
     /// Counts records per key. After each batch, outputs the counts of the touched keys.
     Count,
+    /// Like `count`, with keys of the type `Vec<u8>`.
+    Bytes,
+    /// Like `count`, with keys that are structs.
+    Structs,
     /// Converts values to upper case, without state.
     Pass,
     /// Like `pass`, and sets the timestamps of the records.
@@ -68,6 +72,8 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Kind::Count => "count",
+            Kind::Bytes => "bytes",
+            Kind::Structs => "structs",
             Kind::Pass => "pass",
             Kind::Stamp => "stamp",
             Kind::Events => "events",
@@ -168,10 +174,9 @@ impl Pipeline {
                             .map(|((key, window), count)| (key, format!("{} {count}", window.start_ms)))
                             .sink("out", sink);
                     }
-                    Kind::Count => graph
-                        .source("records", source.decode(|record| Ok::<_, Failure>((text(record.key())?, 1_u64))))
-                        .update_active_by_key("counts", |ones, count| Some(count.unwrap_or(0) + ones.sum()))
-                        .sink_key_value("out", sink, |(key, count): &(String, u64)| (key.clone(), count.to_string())),
+                    Kind::Count => count(graph, source, sink, |key| key, |key| key.clone().into()),
+                    Kind::Bytes => count(graph, source, sink, String::into_bytes, Vec::clone),
+                    Kind::Structs => count(graph, source, sink, |name| Named { name }, |key| key.name.clone().into()),
                     Kind::Keep => graph
                         .source("records", source.decode(|record| text(record.key())))
                         .map(|key| (key.clone(), key))
@@ -339,4 +344,22 @@ impl Drop for Running {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+struct Named {
+    name: String,
+}
+
+fn count<K: millpond::rdd::Key>(
+    graph: &millpond::Graph<'_>,
+    source: KafkaSource,
+    sink: KafkaSink,
+    key: fn(String) -> K,
+    bytes: fn(&K) -> Vec<u8>,
+) {
+    graph
+        .source("records", source.decode(move |record| Ok::<_, Failure>((key(text(record.key())?), 1_u64))))
+        .update_active_by_key("counts", |ones, count| Some(count.unwrap_or(0) + ones.sum()))
+        .sink_key_value("out", sink, move |(key, count): &(K, u64)| (bytes(key), count.to_string()));
 }

@@ -1,0 +1,46 @@
+//! Clients that each wait for their answer, as tasks of tokio. `requests.sql` is the same work for pgbench.
+
+use std::time::Instant;
+
+use millpond::prelude::*;
+use millpond::source::requests;
+use serde_json::json;
+
+use crate::{Failure, LIMIT, builder, place};
+
+const TIME: Duration = Duration::from_secs(4);
+
+pub(crate) fn run(clients: u64) -> Result<(), Failure> {
+    let (place, (asker, source)) = (place()?, requests::<(u64, u64), u64>(minutes(60)));
+    let context = builder(place.path(), 1).open(|graph| {
+        let payments = graph.source("payments", source).map(|(id, (account, cents))| (account, (id, cents)));
+        let balances = payments.map_with_state("balances", |_, _, payment, balance: &mut State<'_, u64>| {
+            let (id, cents) = payment?;
+            balance.update(balance.get().unwrap_or(&0) + cents);
+            Some((id, *balance.get()?))
+        });
+        balances.answer("payments", &asker);
+        Ok(())
+    })?;
+    let (running, began) = (context.start()?, Instant::now());
+    let client = async |account: u64| {
+        let mut waits = Vec::new();
+        while began.elapsed() < TIME {
+            let asked = Instant::now();
+            let balance = asker.ask(&format!("{account}-{}", waits.len()), (account, 1), LIMIT).await?;
+            waits.push(asked.elapsed().as_micros());
+            assert_eq!(balance, waits.len() as u64);
+        }
+        Ok::<_, Failure>(waits)
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    let mut waits = runtime.block_on(futures_util::future::try_join_all((0..clients).map(client)))?.concat();
+    let rate = (waits.len() as f64 / began.elapsed().as_secs_f64()).round();
+    waits.sort_unstable();
+    let [median_us, p99_us] = [50, 99].map(|percent| waits.get(waits.len() * percent / 100));
+    println!(
+        "{}",
+        json!({ "clients": clients, "requests_per_second": rate, "median_us": median_us, "p99_us": p99_us })
+    );
+    Ok(running.stop_gracefully()?)
+}
