@@ -33,9 +33,14 @@ impl Killed {
         let mut lineage = Lineage::new(world.setup());
         let mut disk = Disk::under(world.place(), &["pond", "out"]).unwrap();
         kill_at(&mut lineage, &mut world, Point { name: "checkpoint-deleted", hit: 1 }, "").unwrap();
-        for (name, hit) in [("after-commit", 9), ("recovery-state-opened", 1)] {
-            kill_at(&mut lineage, &mut world, Point { name, hit }, "").unwrap();
-        }
+        // An early checkpoint has no table file, and a compaction replaces all of them.
+        let is_as_in_the_table = (0..10).any(|_| {
+            for (name, hit) in [("after-commit", 9), ("recovery-state-opened", 1)] {
+                kill_at(&mut lineage, &mut world, Point { name, hit }, "").unwrap();
+            }
+            all_checkpoints_have_the_oldest_table(world.place())
+        });
+        assert!(is_as_in_the_table, "the checkpoints never shared their oldest table file");
         disk.record(&mut lineage).unwrap();
         Disk::detach(&mut lineage);
         world.feed().unwrap();
@@ -188,8 +193,18 @@ fn is_refused(outcome: Result<(), Stopped>, text: &str) -> bool {
 /// Returns whether the oldest checkpoint needs this file too.
 fn oldest_manifest_names(place: &Path, file: &Path) -> bool {
     let manifests = files_below(place, &["pond/checkpoints/manifests"]).unwrap();
-    let (Some(oldest), Some(name)) = (manifests.first(), file.file_name()) else { return false };
-    let (bytes, name) = (std::fs::read(oldest).unwrap(), name.as_encoded_bytes());
+    manifests.first().is_some_and(|oldest| names(oldest, file))
+}
+
+fn all_checkpoints_have_the_oldest_table(place: &Path) -> bool {
+    let [manifests, files] =
+        ["pond/checkpoints/manifests", "pond/checkpoints/files"].map(|folder| files_below(place, &[folder]).unwrap());
+    let oldest = files.iter().filter(|file| file.extension().is_some_and(|ending| ending == "sst")).min();
+    oldest.is_some_and(|oldest| manifests.iter().all(|manifest| names(manifest, oldest)))
+}
+
+fn names(manifest: &Path, file: &Path) -> bool {
+    let (bytes, name) = (std::fs::read(manifest).unwrap(), file.file_name().unwrap().as_encoded_bytes());
     bytes.windows(name.len()).any(|window| window == name)
 }
 

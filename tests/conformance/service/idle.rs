@@ -136,6 +136,21 @@ fn a_window_slides_until_it_is_empty() {
 }
 
 #[test]
+fn a_window_with_an_inverse_repeats_its_keys_in_each_slide_after_its_panes_have_left() {
+    let (app, slide) = (App::new(), milliseconds(200));
+    let (running, pusher) = pushed(&app, |numbers| {
+        numbers
+            .map(|number| (0, number))
+            .reduce_by_key_and_window_incremental("sums", |a, b| a + b, |a, b| a - b, slide, slide)
+            .map(|(_, sum)| sum)
+    });
+    pusher.push_blocking(7).unwrap();
+    let output = app.output::<u64>(5);
+    assert_eq!(output[1..5], [200, 400, 600, 800].map(|ms| (output[0].0 + ms, 0)));
+    running.stop().unwrap();
+}
+
+#[test]
 fn a_file_sink_rolls_before_the_heartbeat() {
     let app = App::new();
     let (running, pusher) = pushed(&app, |numbers| {

@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use millpond_connector::cluster::Task;
+use millpond_connector::remedy::option;
 use millpond_connector::sink::{
     Cursor, Encode, Encoded, EncodedSink, Guarantee, Json, KeyedJson, Records, Sink, SinkStart, SourcePositions, Text,
 };
@@ -254,7 +255,8 @@ impl Options {
         let cursor_topic = self.cursor_topic(application);
         if has_transactions && !is_topic_name(&cursor_topic) {
             return wrong(format!(
-                "`{cursor_topic}` is not a valid name for the cursor topic: set one with `cursor_topic` on the sink"
+                "`{cursor_topic}` is not a valid name for the cursor topic: set one with {} on the sink",
+                option("cursor_topic", "")
             ));
         }
         if self.topics().any(|topic| *topic == cursor_topic) {

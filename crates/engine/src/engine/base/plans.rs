@@ -255,6 +255,16 @@ mod tests {
     use millpond_connector::error::ErrorKind;
 
     #[test]
+    fn the_end_of_a_silence_keeps_its_layout() {
+        let payload = vec![1, 0xb8, 0x0b, 0, 0, 0, 0, 0, 0];
+        let stored = LogEntry::Block(Block { source: "/woken".into(), records: 0, position: Vec::new(), payload });
+        assert_eq!(woken(BatchTime::from_ms(3000)).encode(), stored.encode());
+        let mut state = LogState::default();
+        state.read(BlockId([1; 16]), stored, BatchTime::default(), BlockId([2; 16])).unwrap();
+        assert_eq!((state.plans.woken.as_ms(), state.unplanned.len()), (3000, 0));
+    }
+
+    #[test]
     fn a_withdrawal_keeps_its_layout_and_a_cut_or_newer_one_is_refused() {
         let stored = [1, 0xb8, 0x0b, 0, 0, 0, 0, 0, 0];
         let LogEntry::Block(block) = withdrawal(BatchTime::from_ms(3000)) else { panic!("no block") };

@@ -75,6 +75,15 @@ impl Contacts {
     }
 }
 
+impl Drop for Contacts {
+    /// Nobody would keep the time limits of those who wait.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.each(|part| part.end(None));
+        }
+    }
+}
+
 impl Driver {
     /// Returns the newest batch that a sink may have. Without cursors, that is each batch with logged answers.
     pub(super) fn fixed_until(&self) -> BatchTime {

@@ -128,9 +128,11 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
         slide_ms,
         work: Arc::new(work),
     });
-    let rows = panes.clone();
+    let (rows, work) = (panes.clone(), window.work.clone());
     parent.graph.schedule(Box::new(move |env| {
-        Ok(if rows.operator()?.keys() == 0 {
+        // A window can put out keys whose panes have all left.
+        let has_keys = (0..env.partitions).any(|partition| work.has_keys(partition));
+        Ok(if rows.operator()?.keys() == 0 && !has_keys {
             u64::MAX
         } else {
             env.batch.floor_from(Duration::from_millis(slide_ms), env.zero_of_slides()).as_ms() + slide_ms

@@ -44,8 +44,10 @@ impl Machine {
         self.grid_after(before_ms.clamp(planned_ms, planned_ms + HEARTBEAT_MS.saturating_sub(interval_ms)))
     }
 
+    /// Returns when to plan, or to ask the sources again.
     pub(super) fn due_time(&self) -> BatchTime {
-        if self.idle.sleeps { self.alarm() } else { self.next_time() }
+        let after_silence = self.grid_after(self.idle.silent_until_ms.max(self.planned.as_ms()));
+        if self.idle.sleeps { self.alarm() } else { self.alarm().min(after_silence) }
     }
 
     fn has_news(&self) -> bool {

@@ -186,3 +186,10 @@ proptest! {
         prop_assert_eq!(driver.machine.snapshot, driver.log.last().map_or(T(0), |plan| plan.last));
     }
 }
+
+#[test]
+fn a_source_that_polls_is_asked_once_in_each_interval_also_during_a_long_batch() {
+    let mut driver = Driver { has_input: true, is_busy: true, ..Driver::new(10) };
+    [Event::Tick(1000), Event::Tick(2000), Event::Woken(2001)].into_iter().for_each(|event| driver.tell(event));
+    assert_eq!((driver.log.len(), driver.machine.next_due_ms()), (1, Some(3000)));
+}
