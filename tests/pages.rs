@@ -66,6 +66,9 @@ struct FileFormats;
 #[doc = include_str!("../docs/operators/calls.md")]
 struct Calls;
 
+#[doc = include_str!("../docs/operators/requests.md")]
+struct Requests;
+
 #[doc = include_str!("../docs/how-to/get-past-a-record.md")]
 struct GetPastARecord;
 

@@ -87,6 +87,8 @@ pub struct Setup {
     pub graph_version: u32,
     /// Whether changes are saved between full checkpoints.
     pub saves_changes: bool,
+    /// Whether batches without input are planned too.
+    pub needs_every_batch: bool,
     /// Memory of the context. `None` for the default.
     pub memory_bytes: Option<u64>,
     /// Current names of the parts `lines` and `counts`, if they were renamed.
@@ -204,6 +206,7 @@ impl Setup {
             program_version: 0,
             graph_version: 0,
             saves_changes: true,
+            needs_every_batch: false,
             memory_bytes: None,
             names: BTreeMap::new(),
             renamed: Vec::new(),
@@ -277,6 +280,9 @@ fn run(setup: &Setup) -> millpond::Result<()> {
         });
     if setup.pipeline == Pipeline::FilesInMemory {
         builder = builder.state_backend(StateBackend::Memory);
+    }
+    if setup.needs_every_batch {
+        builder = builder.listener(millpond::listen::ProgressTracker::default());
     }
     if let Some(bytes) = setup.memory_bytes {
         builder = builder.memory(bytes);

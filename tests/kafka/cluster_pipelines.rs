@@ -132,6 +132,7 @@ fn five_hundred_partitions_are_replayed_in_bounded_memory_and_idle_ones_take_no_
         // No checkpoints, so each start replays everything.
         setup.checkpoint_every = 10_000;
         setup.saves_changes = false;
+        setup.needs_every_batch = true;
     }
     world.feed_records(2000).unwrap();
     kill_at(&mut lineage, &mut world, points::SINK[2], "").unwrap();
@@ -149,12 +150,9 @@ fn five_hundred_partitions_are_replayed_in_bounded_memory_and_idle_ones_take_no_
     let directory = world.setup().directory;
     let log = || millpond::inspect::inspect(&directory).unwrap().log;
     let (mut before, mut bytes_a_plan) = (log(), 0);
-    let mut producer = Producer::new(brokers).unwrap();
     // Positions change once more when a partition is known to be at its end.
     process
-        .wait_while_alive(LIMIT, "short plans for batches with one busy partition", || {
-            producer.produce(&input, [Outgoing::value("all busy").partition(0)]).unwrap();
-            world.note("all busy");
+        .wait_while_alive(LIMIT, "short plans for batches without input", || {
             let after = log();
             if after.plans < before.plans + 20 {
                 return Ok(false);

@@ -39,7 +39,8 @@ use crate::{Pending, Result};
 /// let running = context.start()?;
 /// let pay = |id| asker.ask(id, ("ada".into(), 70), seconds(60)).wait();
 /// assert_eq!([pay("first")?, pay("second")?, pay("first")?], [true, false, true]);
-/// # running.stop_gracefully()
+/// # running.stop_gracefully()?;
+/// # Ok::<_, millpond::Error>(())
 /// ```
 pub fn requests<Q, A>(retention: Duration) -> (Asker<Q, A>, ChannelSource<(String, Q)>)
 where

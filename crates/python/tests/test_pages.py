@@ -34,6 +34,7 @@ PAGES = [
     "docs/how-to/watch.md",
     "docs/operators/collections.md",
     "docs/operators/file-formats.md",
+    "docs/operators/requests.md",
     "docs/operators/windows.md",
 ]
 

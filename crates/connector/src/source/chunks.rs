@@ -11,7 +11,7 @@ use crate::rules::Rules;
 
 /// Stands before the reason why a record is malformed, which may quote the record.
 const MALFORMED: &str = "the record is malformed: ";
-/// Follows the reason. The text of the error has it too, because a test looks there for the whole sentence.
+/// Follows the reason. Its words up to the comma mark where the reason ends.
 const WAY_OUT: Term = Term(
     ". Correct the decoder, skip malformed records (`skip_malformed`), or read them as a second stream (`split_malformed`)",
     ". To drop such records, pass skip_malformed=True to the source",
@@ -29,10 +29,11 @@ type Describe<'a> = Box<dyn FnOnce() -> MalformedRecord + 'a>;
 /// assert_eq!(without_record("the disk is full"), "the disk is full");
 /// ```
 pub fn without_record(text: &str) -> String {
-    let cut =
-        text.split_once(MALFORMED).and_then(|(before, rest)| Some((before, rest.rsplit_once(&WAY_OUT.to_string())?.1)));
+    let way_out = WAY_OUT.to_string();
+    let mark = way_out.split(',').next().unwrap_or_default();
+    let cut = text.split_once(MALFORMED).and_then(|(before, rest)| Some((before, rest.rsplit_once(mark)?.1)));
     match cut {
-        Some((before, after)) => format!("{before}{}{WAY_OUT}{after}", MALFORMED.trim_end_matches(": ")),
+        Some((before, after)) => format!("{before}{}{mark}{after}", MALFORMED.trim_end_matches(": ")),
         None => text.to_owned(),
     }
 }
