@@ -86,6 +86,7 @@ pub const NAMES: &[(&str, &str)] = &[
     ("break-own-transaction-awaited", "an owner whose producer has failed waits for its transaction before it fences"),
     ("break-old-copy-taken", "a copy takes its task over although its shuffled records may be deleted"),
     ("break-shuffle-left-behind", "a renamed shuffle gets a new topic, although records wait in the old one"),
+    ("break-acknowledged-before-upload", "an entry of a log in a store counts before the store has it"),
     ("break-objects-trusted", "objects that the store has lost are not uploaded again"),
     ("break-last-upload-ignored", "a graceful stop succeeds although its checkpoint is not uploaded"),
     ("break-task-ends-process", "a task that cannot be restored ends its process"),

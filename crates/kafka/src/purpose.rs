@@ -65,7 +65,10 @@ impl Purpose {
         [self.tuning, HOSTED, &[]].map(|tuning| {
             let needed = self.needed.iter().map(|(key, value, _)| (*key, *value));
             let set = chosen.settings.iter().map(|(key, value)| (&**key, &**value));
-            let all = tuning.iter().copied().chain(needed).chain(set).chain([("cleanup.policy", self.policy)]);
+            // With one replica in sync, an acknowledged record has a single disk.
+            let in_sync = (chosen.replicas >= Some(3) && !tuning.is_empty()).then_some(("min.insync.replicas", "2"));
+            let all =
+                tuning.iter().copied().chain(in_sync).chain(needed).chain(set).chain([("cleanup.policy", self.policy)]);
             let settings = all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
             NewTopic { name, partitions, replicas: chosen.replicas, settings }
         })

@@ -71,8 +71,11 @@ impl<Q, A: Send + 'static> Asker<Q, A> {
     /// [`Retry`](crate::ErrorKind::Retry) after the timeout, and [`Stopped`](crate::ErrorKind::Stopped) if the context ends first;
     /// the request may count then, so ask again with the same id. Also the errors of [`Pusher::push_with_id`].
     pub fn ask(&self, id: &str, request: Q, timeout: Duration) -> Ask<Q, A> {
-        let push = self.pusher.push_with_id(id, (id.to_owned(), request)).quietly();
-        Ask { push: Some(push), answer: self.replies.expect(id, timeout) }
+        let push = self.pusher.push_with_id(id, (id.to_owned(), request));
+        match self.replies.fetch(id, timeout) {
+            Some((answer, pushed)) => Ask { push: Some(push), answer, pushed: Some(pushed) },
+            None => Ask { push: Some(push.quietly()), answer: self.replies.expect(id, timeout), pushed: None },
+        }
     }
 }
 
@@ -81,6 +84,8 @@ impl<Q, A: Send + 'static> Asker<Q, A> {
 pub struct Ask<Q, A> {
     push: Option<Push<(String, Q)>>,
     answer: Pending<A>,
+    /// In a cluster, the wait for the answer begins after the push.
+    pushed: Option<std::sync::mpsc::Sender<()>>,
 }
 
 impl<Q, A> Ask<Q, A> {
@@ -103,6 +108,7 @@ impl<Q, A> Future for Ask<Q, A> {
             && Pin::new(push).poll(context)?.is_ready()
         {
             self.push = None;
+            self.pushed.iter().for_each(|pushed| _ = pushed.send(()));
         }
         answer
     }

@@ -250,6 +250,20 @@ impl Cluster {
         ClusterStatus::orders(&self.kafka, application)
     }
 
+    /// Saves an application under a name, in its place for checkpoints. All its processes must have stopped gracefully.
+    /// [`repeat_output_since`](crate::Builder::repeat_output_since) goes back to it.
+    ///
+    /// ```no_run
+    /// millpond::Cluster::on("kafka:9092").tasks(8).checkpoints("s3://state/shop").savepoint("shop", "before-v7")?;
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if a task still runs or was killed, if the name is taken, or if Kafka or the store cannot be reached.
+    pub fn savepoint(self, application: &str, name: &str) -> Result<()> {
+        millpond_engine::engine::save_cluster(&self.into_storage()?, application, name)
+    }
+
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.
     ///
     /// It is a URL that `ObjectFiles` accepts, such as `s3://bucket/prefix`,

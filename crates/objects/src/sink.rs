@@ -391,7 +391,7 @@ where
     }
 
     fn idle_until(&self) -> Option<BatchTime> {
-        Some(BatchTime::NEVER)
+        self.commits.as_ref().map_or(Some(BatchTime::NEVER), Commits::idle_until)
     }
 
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {

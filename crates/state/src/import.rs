@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::bulk_load::BulkLoad;
 use crate::error::{Error, ErrorKind, Result};
 use crate::reader::StateReader;
+use crate::rows::SHARD_BYTES;
 use crate::snapshot::OperatorRecord;
 use crate::store::{StateStore, lock};
 
@@ -25,6 +26,26 @@ impl StateStore {
     /// [`Mismatch`](ErrorKind::Mismatch) if the snapshot has another number of shards, or if the store has the operator with
     /// other types. A failed read or write, after which the store is unusable.
     pub fn import(&self, from: &StateReader, operator: &str, shards: &[Range<u16>]) -> Result<()> {
+        self.import_keys(from, operator, shards, &|_| true)
+    }
+
+    /// Adds a stored operator without its rows, to find out whether a program could open it.
+    #[doc(hidden)]
+    pub fn declare(&self, record: &OperatorRecord) -> Result<()> {
+        self.inner.shared.database.create_operator(&record.name)?;
+        lock(&self.inner.operators).stored.insert(record.name.clone(), record.clone());
+        Ok(())
+    }
+
+    /// Like [`import`](Self::import), for some of the encoded keys.
+    #[doc(hidden)]
+    pub fn import_keys(
+        &self,
+        from: &StateReader,
+        operator: &str,
+        shards: &[Range<u16>],
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<()> {
         let (shared, record) = (&self.inner.shared, from.record(operator)?);
         shared.check_poison()?;
         let mut checkpoints = lock(&self.inner.checkpoints);
@@ -47,8 +68,10 @@ impl StateStore {
             let mut load = BulkLoad::new(shared);
             for Range { start, end } in shards {
                 from.database.scan(operator, &start.to_be_bytes(), Some(end.to_be_bytes().into()), |key, stored| {
-                    load.put(key, Some(stored))?;
-                    keys += 1;
+                    if is_wanted(&key[SHARD_BYTES..]) {
+                        load.put(key, Some(stored))?;
+                        keys += 1;
+                    }
                     Ok::<_, Error>(true)
                 })?;
             }

@@ -1,6 +1,7 @@
 //! Reads the state in a snapshot without the program that wrote it, and without its types.
 
 use std::any::Any;
+use std::ops::Range;
 use std::path::Path;
 
 use crate::database::{Database, Layout};
@@ -106,9 +107,19 @@ impl StateReader {
     pub fn scan_typed<V: StateValue, E: From<Error>>(
         &self,
         operator: &str,
+        each: impl FnMut(&[u8], V) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        self.scan_shards(operator, 0..self.shards, each)
+    }
+
+    #[doc(hidden)]
+    pub fn scan_shards<V: StateValue, E: From<Error>>(
+        &self,
+        operator: &str,
+        shards: Range<u16>,
         mut each: impl FnMut(&[u8], V) -> Result<bool, E>,
     ) -> Result<(), E> {
-        self.scan_any(operator, AnyCodec::of::<V>(), describe::<V>, &mut None::<V>, |key, value| {
+        self.scan_any(operator, shards, AnyCodec::of::<V>(), describe::<V>, &mut None::<V>, |key, value| {
             let Some(value) = (value as &mut dyn Any).downcast_mut().and_then(Option::take) else { other_type() };
             each(key, value)
         })
@@ -122,12 +133,15 @@ impl StateReader {
         of: ValueType,
         mut each: impl FnMut(&[u8], Option<&dyn Any>) -> Result<bool, E>,
     ) -> Result<(), E> {
-        self.scan_any(operator, of.codec, of.describe, &mut *(of.empty)(), |key, value| each(key, value.get()))
+        self.scan_any(operator, 0..self.shards, of.codec, of.describe, &mut *(of.empty)(), |key, value| {
+            each(key, value.get())
+        })
     }
 
     fn scan_any<E: From<Error>>(
         &self,
         operator: &str,
+        shards: Range<u16>,
         codec: AnyCodec,
         describe: Describe,
         value: &mut dyn Place,
@@ -145,10 +159,15 @@ impl StateReader {
             )
             .into());
         }
-        self.database.scan(operator, &[], None, |key, stored| {
-            form.decode(stored, value)?;
-            each(&key[SHARD_BYTES..], value)
-        })
+        self.database.scan(
+            operator,
+            &shards.start.to_be_bytes(),
+            Some(shards.end.to_be_bytes().into()),
+            |key, stored| {
+                form.decode(stored, value)?;
+                each(&key[SHARD_BYTES..], value)
+            },
+        )
     }
 
     /// Passes a key of an operator with its value to `found`, if it has one. `key` is encoded. Returns whether it has.

@@ -36,6 +36,12 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn reads(&self, partition: &str) -> Result<bool> {
         (**self).reads(partition)
     }
+    fn inherit(&self, former: super::FormerPositions<'_>) -> Result<Vec<super::PartitionPosition>> {
+        (**self).inherit(former)
+    }
+    fn relays_pushes(&self) -> bool {
+        (**self).relays_pushes()
+    }
     fn seek(&self, position: &[u8], to: super::SeekTo) -> Result<Vec<u8>> {
         (**self).seek(position, to)
     }

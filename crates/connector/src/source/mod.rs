@@ -8,6 +8,7 @@ mod boxed;
 mod chunks;
 mod decode;
 mod events;
+mod inherit;
 #[doc(hidden)]
 pub mod lookup;
 mod output;
@@ -26,6 +27,7 @@ pub use crate::plan::{BlockId, PartitionPosition, Plan, PlanRequest};
 pub use chunks::{Chunks, OnMalformed, without_record};
 pub use decode::{Decode, DecodeWith, Json, Raw, Utf8};
 pub use events::{SourceEvent, SourceEvents};
+pub use inherit::FormerPositions;
 pub use output::{FedRecord, MalformedRecord, RecordId, SourceOutput};
 pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
@@ -174,6 +176,21 @@ pub trait Source: Send + 'static {
     fn reads(&self, partition: &str) -> Result<bool> {
         let what = format!("a `{}` source cannot continue with another number of tasks", self.kind());
         Err(Error::configuration(format!("{what}: no task can take over its position `{partition}`")))
+    }
+
+    /// Returns the positions with which this task continues an application that had other tasks. Default: those that it
+    /// [`reads`](Source::reads).
+    ///
+    /// # Errors
+    /// The positions cannot be dealt out anew.
+    fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
+        inherit::by_partition(former, &|partition| self.reads(partition))
+    }
+
+    /// Returns whether the records are pushes that have gone through a server, so that `processed` has to wait for its end.
+    #[doc(hidden)]
+    fn relays_pushes(&self) -> bool {
+        false
     }
 
     /// Returns the position with which a partition continues elsewhere. [`start`](Source::start) then gets it in place of `position`.

@@ -1,6 +1,6 @@
 //! [`Relay`]: a log on a server that keeps what a source receives, instead of the local disk.
 
-use super::{OwnedRecord, Source};
+use super::{OwnedRecord, PartitionPosition, Source};
 use crate::error::{Error, Result};
 
 /// A log through which received records reach the tasks of a cluster. `KafkaTopic` implements it.
@@ -30,6 +30,12 @@ pub trait Relay: Send + Sync + 'static {
         Err(Error::configuration("id_retention needs a relay that implements first_task_writer, such as KafkaTopic"))
     }
 
+    /// Returns whether these are positions of its [`source`](Relay::source), and not those that a receiver had without the relay.
+    /// Default: true.
+    fn has_positions(&self, _positions: &[PartitionPosition]) -> bool {
+        true
+    }
+
     /// Asks the server for all that a writer needs there, such as topics and rights, and changes nothing. Default: nothing.
     /// The argument is the application of an [exclusive](Relay::exclusive_writer) one.
     ///
@@ -54,6 +60,14 @@ pub trait RelayWriter: Send {
     /// # Errors
     /// After an error the outcome is unknown. [`TakenOver`](crate::ErrorKind::TakenOver) if a later writer has fenced this one.
     fn write(&mut self, values: &[Vec<u8>], positions: &[u8]) -> Result<()>;
+
+    /// Like [`write`](RelayWriter::write), with a key for each value. The records of a key keep their order among all shared writers.
+    ///
+    /// # Errors
+    /// Also if the log has no keys, which is the default.
+    fn write_by_key(&mut self, _values: &[Vec<u8>], _keys: &[[u8; 8]]) -> Result<()> {
+        Err(Error::configuration("order_by needs a relay that implements write_by_key, such as KafkaTopic"))
+    }
 
     /// Gives all later records this header. Returns false if the log has no headers, which is the default.
     fn set_header(&mut self, _name: &'static str, _value: &'static str) -> bool {

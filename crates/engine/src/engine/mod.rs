@@ -34,3 +34,5 @@ pub use context::live_state::{AsOf, Get, GetMany, LiveState, Scan};
 pub use context::running::Running;
 pub use context::supervisor::notify_systemd;
 pub use parts::status::{ContextState, Progress};
+#[doc(hidden)]
+pub use stored::rescale::saved::save_cluster;

@@ -5,8 +5,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use millpond_connector::source::{
-    FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, SeekTo, Source,
-    SourceOutput, SourceStart, SourceStatus, Use,
+    FedRecord, FormerPositions, MalformedRecord, NextTime, PartitionPosition, PassedOver, Plan, PlanRequest, Prefetch,
+    Replay, SeekTo, Source, SourceOutput, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::{BatchTime, Error, Need, Result};
 
@@ -46,7 +46,7 @@ erased! {
     kind(&Self) -> &'static str;
     replay(&Self) -> Replay;
     can_follow(&Self) -> bool;
-    reads(&Self, partition: &str) -> Result<bool>;
+    inherit(&Self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>>;
     seek(&Self, position: &[u8], to: SeekTo) -> Result<Vec<u8>>;
     needs(&Self, application: &str) -> Result<Vec<Need>>;
     next_time(&Self) -> Option<NextTime>;

@@ -18,6 +18,11 @@ const TOP: &str = " [top ";
 pub(crate) struct Fingerprint(pub(crate) BTreeMap<String, String>);
 
 impl Fingerprint {
+    /// Returns this program without the parts that it has added to an earlier one.
+    pub(crate) fn within(&self, earlier: &Fingerprint) -> Fingerprint {
+        Fingerprint(self.0.clone().into_iter().filter(|(name, _)| earlier.0.contains_key(name)).collect())
+    }
+
     /// Returns the fingerprint with renamed parts, including references to upstream parts.
     pub(crate) fn renamed(&self, new_name: &dyn Fn(&str) -> Option<String>) -> Fingerprint {
         let rename = |name: &str| new_name(name).unwrap_or_else(|| name.to_owned());

@@ -51,6 +51,19 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
+    /// Returns whether a record of the shuffle is one of the program, and no watermark or end of a batch.
+    pub(crate) fn is_of_program(&self, record: &Shuffled) -> Result<bool> {
+        Ok(super::unlabelled(record)?.is_some_and(|record| (self.route)(&record) != Route::Nowhere))
+    }
+
+    /// Returns whether a checkpoint has records in the inbox of a shuffle, besides its ledger.
+    pub(crate) fn holds_records(checkpoint: &millpond_state::Manifest, shuffle: &str) -> bool {
+        checkpoint
+            .operators
+            .iter()
+            .any(|stored| stored.name.strip_suffix(INHERITED) == Some(shuffle) && stored.keys > 1)
+    }
+
     pub(super) fn new(shuffle: &str, route: fn(&Shuffled) -> Route) -> Self {
         Inbox {
             shuffle: shuffle.to_owned(),

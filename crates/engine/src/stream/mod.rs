@@ -15,6 +15,7 @@ mod extend;
 mod fingerprint;
 mod global;
 mod graph;
+mod graph_parts;
 mod inbox;
 mod input_rules;
 mod join;
@@ -35,6 +36,7 @@ mod shuffle;
 mod source;
 mod stand_in;
 mod state;
+mod steps;
 mod table;
 mod table_load;
 mod target;
@@ -72,13 +74,14 @@ pub(crate) use delivery::label::unlabelled;
 pub(crate) use event::shuffle::route as route_of_event;
 pub(crate) use fingerprint::TABLE;
 pub(crate) use fingerprint::{Fingerprint, keys_have_moved};
-pub(crate) use graph::{GraphParts, Replace, ReplaceSink, ReplaceSource, SinkEntry};
+pub(crate) use graph::{Replace, ReplaceSink, ReplaceSource};
+pub(crate) use graph_parts::{GraphParts, SinkEntry};
 pub(crate) use output::{BatchOutputs, Output};
-pub(crate) use outside::{AfterCommit, Occasion, OpenCalls, Outside, ToSkip};
+pub(crate) use outside::{AfterCommit, Fetch, Occasion, OpenCalls, Outside, ToSkip};
 pub(crate) use run::BatchRun;
 pub(crate) use scope::Home;
 pub(crate) use source::{AnySource, Input, WITHHELD, Withheld};
-pub(crate) use state::{AnyOperator, ENTRIES, PAGES, ReadState, Readable, ScanStored, TIMED};
+pub(crate) use state::{AnyOperator, ENTRIES, Heritage, PAGES, Parent, ReadState, Readable, ScanStored, Share, TIMED};
 pub(crate) use table_load::{TableJoins, Waiting};
 pub(crate) use target::OutputTarget;
 pub(crate) use upstream::Upstream;
@@ -154,7 +157,8 @@ impl<T> Clone for Node<T> {
 
 impl<'g> DStream<'g, Untyped> {
     /// Takes a box, so that it is compiled once for each type of record and not for each operator.
-    fn of_node(graph: Graph<'g>, label: Arc<str>, upstream: Upstream, node: Node) -> Self {
+    fn of_node(graph: Graph<'g>, label: Arc<str>, mut upstream: Upstream, node: Node) -> Self {
+        graph.count_step(&label, &mut upstream);
         let slide_ms = graph.slide_ms_of(&label, &upstream.names);
         // Operators such as `count` have results even without input.
         let is_here = !graph.is_elsewhere(&upstream.scope);

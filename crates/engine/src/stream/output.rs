@@ -223,6 +223,7 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
             self.graph.with_parts(|parts| parts.outlets.needs_removals(&self.upstream));
         }
         let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
+        self.graph.note_steps(&name, &self.lineage);
         let (keep_values, is_removal) = (keep_values.then_some(to_value), self.is_removal);
         let encode = move |record: &T, time, out: &mut Records| {
             out.is_removal = is_removal.is_some_and(|is_removal| is_removal(record));

@@ -114,7 +114,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn per_task(mut self) -> DStream<'g, T> {
-        self.lineage.repeats = None;
+        (self.lineage.repeats, self.lineage.is_per_task) = (None, true);
         if self.scope == Scope::Gathered { self } else { self.in_scope(Scope::Own) }
     }
 

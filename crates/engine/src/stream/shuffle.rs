@@ -126,6 +126,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         encode_trailer: impl Fn(&U, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
         let (name, number, _) = self.graph.add_sink(name, sink, &self.upstream);
+        self.graph.note_steps(&name, &self.lineage);
         let records = sink_output((name.clone(), number), self.node(), encode);
         let trailer = sink_output((name, number), trailer, encode_trailer);
         self.graph.add_output(Box::new(WithTrailer { records, trailer }));

@@ -16,8 +16,8 @@ use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
-    Division, FedRecord, MalformedRecord, NextTime, PassedOver, Plan, PlanRequest, Prefetch, Replay, SeekTo, Source,
-    SourceEvents, SourcePartition, SourceStart, SourceStatus, Use,
+    Division, FedRecord, FormerPositions, MalformedRecord, NextTime, PartitionPosition, PassedOver, Plan, PlanRequest,
+    Prefetch, Replay, SeekTo, Source, SourceEvents, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -51,7 +51,7 @@ pub(crate) trait AnySource: Send {
     fn name(&self) -> &Arc<str>;
     fn kind(&self) -> &'static str;
     fn replay(&self) -> Replay;
-    fn reads(&self, _partition: &str) -> Result<bool> {
+    fn inherit(&self, _: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
         Err(Error::configuration("it cannot continue with another number of tasks"))
     }
     fn needs(&self, _application: &str) -> Result<Vec<Need>> {
@@ -169,8 +169,8 @@ impl AnySource for Guarded {
     fn replay(&self) -> Replay {
         self.replay
     }
-    fn reads(&self, partition: &str) -> Result<bool> {
-        self.source.ask(Place::SourceStart, |source| source.reads(partition)).map_err(broken)?
+    fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
+        self.source.ask(Place::SourceStart, |source| source.inherit(former)).map_err(broken)?
     }
     fn seek(&self, position: &[u8], to: SeekTo) -> Result<Vec<u8>> {
         self.source.ask(Place::SourceStart, |source| source.seek(position, to))?
@@ -327,7 +327,7 @@ impl<'g> Graph<'g> {
         // Other sources are refused in any cluster, with better advice.
         if let Some(storage) = self.cluster()
             && source.replay() == Replay::ByPosition
-            && let Err(error) = source.divide(&storage.task)
+            && let Err(error) = Doubts::here().at(name).run(|| source.divide(&storage.task))
         {
             self.fail(format!("source `{name}`: {error}"));
         }
@@ -348,6 +348,7 @@ impl<'g> Graph<'g> {
     ) -> DStream<'g, S::Item> {
         let name = self.name_source(name, source.kind(), &source.identity());
         let division = source.division();
+        self.with_parts(|parts| parts.relayed.extend(source.relays_pushes().then_some(parts.sources.len())));
         let repeated = source.deduplicates_for().map(|retention| Arc::new(Repeated::new(self, &name, retention, ids)));
         self.with_parts(|parts| parts.ids.extend(repeated.clone().map(|ids| (name.clone(), ids))));
         let (number, refused) = self.add_source(Box::new(Guarded::new(name.clone(), Box::new(Typed(source)))));

@@ -8,13 +8,14 @@ mod shared;
 
 use std::time::Duration;
 
-use millpond_connector::source::{OwnedRecord, Relay, RelayWriter, Source};
+use millpond_connector::source::{OwnedRecord, PartitionPosition, Relay, RelayWriter, Source};
 use millpond_connector::{Need, Result};
 
 use self::exclusive::ExclusiveWriter;
 use self::shared::SharedWriter;
 use crate::native::Right;
 use crate::needs::Checklist;
+use crate::position::decode_all;
 use crate::purpose::CURSOR_TOPIC;
 use crate::settings::Settings;
 use crate::source::{CURSOR_TOPIC_SUFFIX, KafkaSource};
@@ -78,6 +79,10 @@ impl Relay for KafkaTopic {
         let mut source = KafkaSource::subscribe(&self.brokers, [&self.name]).broker_timeout(self.broker_timeout);
         source.options.settings = self.settings.common();
         Box::new(source)
+    }
+
+    fn has_positions(&self, positions: &[PartitionPosition]) -> bool {
+        positions.is_empty() || positions.iter().any(|one| decode_all(std::slice::from_ref(one)).is_ok())
     }
 
     fn shared_writer(&self) -> Box<dyn RelayWriter> {

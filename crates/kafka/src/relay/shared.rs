@@ -41,7 +41,7 @@ impl SharedWriter {
         create(&config, Reports::new(format!("the writer of topic {name}")))
     }
 
-    fn send(&self, producer: &BaseProducer<Reports>, values: &[Vec<u8>]) -> Result<(), Code> {
+    fn send(&self, producer: &BaseProducer<Reports>, values: &[Vec<u8>], keys: &[[u8; 8]]) -> Result<(), Code> {
         let deadline = after(self.topic.broker_timeout);
         let wait = || {
             std::thread::sleep(POLL);
@@ -50,13 +50,13 @@ impl SharedWriter {
             if Instant::now() < deadline { Ok(()) } else { Err(Code::MessageTimedOut) }
         };
         let headers = |(key, value): (_, &str)| OwnedHeaders::new().insert(Header { key, value: Some(value) });
-        let record = || BaseRecord {
+        let record = |number: usize| BaseRecord {
             partition: self.partition,
             headers: self.header.map(headers),
-            ..BaseRecord::to(&self.topic.name).key(&self.key[..])
+            ..BaseRecord::to(&self.topic.name).key(&keys.get(number).unwrap_or(&self.key)[..])
         };
-        for value in values {
-            while let Err((error, _)) = producer.send(record().payload(value)) {
+        for (number, value) in values.iter().enumerate() {
+            while let Err((error, _)) = producer.send(record(number).payload(value)) {
                 match error.rdkafka_error_code() {
                     Some(Code::QueueFull) => wait()?,
                     code => return Err(code.unwrap_or(Code::Unknown)),
@@ -79,8 +79,12 @@ impl RelayWriter for SharedWriter {
     }
 
     fn write(&mut self, values: &[Vec<u8>], _: &[u8]) -> Result<()> {
+        self.write_by_key(values, &[])
+    }
+
+    fn write_by_key(&mut self, values: &[Vec<u8>], keys: &[[u8; 8]]) -> Result<()> {
         let producer = self.producer.take().map_or_else(|| self.connect(), Ok)?;
-        self.send(&producer, values).map_err(|code| {
+        self.send(&producer, values, keys).map_err(|code| {
             let KafkaTopic { brokers, name, .. } = &self.topic;
             let advice = match code {
                 Code::MessageSizeTooLarge => "Raise max.message.bytes of the topic, and grant DescribeConfigs on it",

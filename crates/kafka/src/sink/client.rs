@@ -93,6 +93,11 @@ pub(crate) trait TopicReader: Send + Sync {
     fn rights(&self, _topic: &str) -> Rights {
         Rights::Unknown
     }
+
+    /// Returns the number of brokers that are up.
+    fn brokers(&self) -> usize {
+        1
+    }
     fn create_topic(&self, topic: &NewTopic<'_>, limit: Duration) -> Result<(), CallError>;
     /// Returns the first offset and the end offset.
     fn watermarks(&self, isolation: Isolation, limit: Duration) -> Result<(i64, i64), CallError>;

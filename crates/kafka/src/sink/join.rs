@@ -44,6 +44,9 @@ impl Groups {
                     &options.settings.for_application(&start.application),
                     options.broker_timeout,
                 )?;
+                if options.task.as_ref().is_none_or(|task| task.count == 1) {
+                    cursors.check_ids(&options.transactional_id(&start.application), 1)?;
+                }
                 match groups.iter().find(|group| group.cluster_id == cluster_id && !cluster_id.is_empty()) {
                     Some(group) => Arc::clone(group),
                     None => {

@@ -295,6 +295,10 @@ impl TopicReader for Reader {
         Limits::read(client_of(&self.shared.uncommitted), topic)
     }
 
+    fn brokers(&self) -> usize {
+        client_of(&self.shared.uncommitted).fetch_metadata(None, REQUEST_LIMIT).map_or(1, |found| found.brokers().len())
+    }
+
     fn rights(&self, topic: &str) -> Rights {
         topic_rights(client_of(&self.shared.uncommitted), topic, REQUEST_LIMIT)
     }

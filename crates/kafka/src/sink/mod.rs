@@ -4,6 +4,7 @@ pub(crate) mod client;
 mod cursors;
 pub(crate) mod fence;
 mod group;
+mod ids;
 mod join;
 mod librdkafka;
 mod lingering;

@@ -192,7 +192,9 @@ impl OwnTopic {
         let (Purpose { name, .. }, topic) = (purpose, &place.topic);
         // Never fewer than the cluster's default because an output has one.
         let of_output = u16::try_from(replicas).ok().filter(|count| *count > 1 && self.chosen.replicas.is_none());
-        let chosen = Chosen { replicas: self.chosen.replicas.or(of_output), ..self.chosen.clone() };
+        let of_brokers = || Some(self.reader.brokers().min(3) as u16).filter(|count| *count > 1);
+        let chosen =
+            Chosen { replicas: self.chosen.replicas.or_else(|| of_output.max(of_brokers())), ..self.chosen.clone() };
         // A broker that has just started, or is overloaded, may not count as available yet.
         let patience = deadline(&*self.cluster, REQUEST_LIMIT);
         let create = |new: &NewTopic<'_>| {

@@ -85,6 +85,9 @@ impl KafkaTaskLog {
         let place_of = place(topic, &self.task)?;
         let (topic, _) =
             OwnTopic::connect(purpose, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
+        if purpose.name == TASK_TOPIC.name && self.task.number == 0 {
+            topic.check_ids(&self.task.application, self.task.count)?;
+        }
         self.doubts.run(|| topic.create(self.replicas(&topic)))?;
         Ok(topic)
     }

@@ -85,7 +85,9 @@ impl Member {
             ("auto.offset.reset", "latest"),
         ];
         let settings = options.settings.for_application(application).common();
-        let config = settings.client(&options.brokers, &[("fetch.wait.max.ms", "5000")], &must);
+        // While its metadata lacks the new task topic, the client does not join.
+        let ours = [("fetch.wait.max.ms", "5000"), ("topic.metadata.refresh.interval.ms", "10000")];
+        let config = settings.client(&options.brokers, &ours, &must);
         let (shared, reports) = (Arc::new(Shared::default()), Reports::new(format!("group `{group}`")));
         let state = Arc::clone(&shared);
         reports.on_rebalance(Box::new(move |rebalance| state.rebalances(rebalance)));

@@ -85,6 +85,8 @@ pub(crate) struct Live {
     pub(crate) retry_ms: u64,
     /// The compressed file was found to be complete.
     pub(crate) is_intact: bool,
+    /// Its first record has shown that it belongs to this task.
+    pub(crate) is_own: bool,
 }
 
 impl Entry {

@@ -17,6 +17,7 @@ mod entry;
 mod finished;
 mod formats;
 mod habits;
+mod inherit;
 mod ledger;
 mod looks;
 mod mark;
@@ -60,8 +61,8 @@ use millpond_connector::cluster::Task;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::files::FileStore;
 use millpond_connector::source::{
-    Chunks, DataLoss, Decode, DecodeWith, FedRecord, Json, OnMalformed, PassedOver, Plan, PlanRequest, RecordRef,
-    Replay, Source, SourceOutput, SourcePartition, SourceStart, SourceStatus, Utf8,
+    Chunks, DataLoss, Decode, DecodeWith, FedRecord, FormerPositions, Json, OnMalformed, PartitionPosition, PassedOver,
+    Plan, PlanRequest, RecordRef, Replay, Source, SourceOutput, SourcePartition, SourceStart, SourceStatus, Utf8,
 };
 use millpond_connector::time::BatchTime;
 
@@ -331,6 +332,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.settings.task = Some(task.clone());
         Ok(())
+    }
+
+    fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
+        inherit::positions(former, self.place.store.root(), self.settings.task.as_ref())
     }
 
     fn start(&mut self, start: SourceStart) -> Result<()> {

@@ -66,9 +66,15 @@ impl Taking<'_> {
         let is_compressed = text.is_compressed;
         let mut part = Part { path: file.path.clone(), identity, size: file.size, is_compressed, ..Part::default() };
 
-        if let Some(task) = self.task.filter(|_| entry.cursor.offset == 0) {
-            let owner = self.owner(entry, text_at(0)?).map_err(failed)?;
-            if !owner.as_ref().is_some_and(|owner| task.has_name(owner)) {
+        if let Some(task) = self.task.filter(|_| entry.cursor.offset == 0 || !entry.live.is_own) {
+            let beginning = if is_plain {
+                Text::plain(&|range| place.open(&file, range), 0..file.size)?.ok_or(Obstacle::Changed)
+            } else {
+                text_at(0)
+            };
+            let owner = self.owner(entry, beginning?).map_err(failed)?;
+            entry.live.is_own = owner.as_ref().is_some_and(|owner| task.has_name(owner));
+            if !entry.live.is_own {
                 entry.rest = if owner.is_some() { Rest::Nothing } else { Rest::Unfinished };
                 return Ok(false);
             }

@@ -37,7 +37,10 @@ pub fn channel<T: Serialize + DeserializeOwned + Send + 'static>() -> (Pusher<T>
     let encoder = Encoder::values();
     let intake = Intake::new(Limits::default(), encoder.layout(), Producers::Many);
     let decoder = Decoder::new(Values::new(), OnMalformed::Stop);
-    (Pusher { intake: Arc::clone(&intake), encoder }, ChannelSource { intake, decoder, id_retention: None })
+    (
+        Pusher { intake: Arc::clone(&intake), encoder },
+        ChannelSource { intake, decoder, id_retention: None, key_of: None },
+    )
 }
 
 /// Pushes records into a running pipeline. Can be cloned, and used from any thread and any async runtime.
@@ -332,6 +335,7 @@ pub struct ChannelSource<T> {
     pub(super) intake: Arc<Intake>,
     pub(super) decoder: Decoder<T>,
     pub(super) id_retention: Option<Duration>,
+    pub(super) key_of: Option<super::order::KeyOf<T>>,
 }
 
 impl<T> ChannelSource<T> {

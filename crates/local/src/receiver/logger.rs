@@ -81,7 +81,7 @@ fn rejected(intake: &Intake, block: Block, error: Error, outside: &IntakeContext
     if !intake.block_rejected(block, &error, outside.clock.now_ms()) {
         return;
     }
-    let for_good = matches!(error.kind(), ErrorKind::Restart | ErrorKind::Restore);
+    let for_good = matches!(error.kind(), ErrorKind::Restart | ErrorKind::Restore | ErrorKind::TakenOver);
     let error = error.context(format!("source `{}` cannot log a block", outside.source));
     if for_good { outside.events.fatal(error) } else { outside.events.error(error) }
 }

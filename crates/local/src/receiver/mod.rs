@@ -28,6 +28,7 @@ mod lifecycle;
 mod limits;
 mod logger;
 mod numbers;
+mod order;
 mod partition;
 mod payload;
 mod plan;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
@@ -13,14 +14,19 @@ use super::positions::{self, Positions};
 use super::{ChannelSource, Receiver, ReceiverSource, partition};
 use millpond_connector::clock::SystemClock;
 use millpond_connector::cluster::Task;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
 use millpond_connector::source::{
-    Division, FedRecord, MalformedRecord, NextTime, OwnedRecord, PassedOver, Plan, PlanRequest, Prefetch, RecordId,
-    Relay, RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition, SourceStart, SourceStatus, Use,
+    Division, FedRecord, FormerPositions, MalformedRecord, NextTime, OwnedRecord, PartitionPosition, PassedOver, Plan,
+    PlanRequest, Prefetch, RecordId, Relay, RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition,
+    SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
+
+/// The position that names the task whose receiver this one continues. Like an answer, it belongs to no partition.
+const FORMER: &str = "\0answers//receiver";
 
 /// A source whose records pass through a Kafka topic, so that it can run in a cluster.
 ///
@@ -34,6 +40,8 @@ pub struct Through<T, R = ()> {
     receiver: Mutex<Option<Box<dyn Relayed<Item = T>>>>,
     /// Takes pushes until the last clone is dropped, unless it could not start.
     channel: Option<Arc<Result<ChannelSource<T>>>>,
+    /// Whether pushes without a key go to a partition of their process.
+    spreads: Arc<AtomicBool>,
     kind: PhantomData<fn() -> R>,
 }
 
@@ -44,7 +52,17 @@ trait Relayed: Source {
 
 impl<R: Receiver, T: Send + 'static> Relayed for ReceiverSource<R, T> {
     fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()> {
-        let (writer, stored) = relay.exclusive_writer(&start.application)?;
+        let (mut writer, mut stored) = relay.exclusive_writer(&start.application)?;
+        if let Some(inherited) = start.positions.as_deref().filter(|_| stored.is_empty()) {
+            stored = match inherited {
+                [former] if former.partition == FORMER => {
+                    relay.exclusive_writer(&String::from_utf8_lossy(&former.position))?.1
+                }
+                own => positions::encode(&Vec::from_iter(Positions::of_plan(own).iter())),
+            };
+            // The next plan has only the positions of the topic.
+            writer.write(&[], &stored)?;
+        }
         let mut positions = Positions::default();
         positions.pass(&stored)?;
         forward(&self.intake, &SourceStart { positions: Some(positions.to_plan()), ..start }, writer, Some(positions))?;
@@ -107,10 +125,9 @@ impl<T: Send + 'static> ChannelSource<T> {
             events: SourceEvents::new(drop),
         };
         self.intake.lock().refuse_numbers();
-        // The first task remembers all ids.
-        let writer = if self.id_retention.is_some() { topic.first_task_writer() } else { Ok(topic.shared_writer()) };
-        let started = writer.and_then(|writer| forward(&self.intake, &start, writer, None));
         let through = Through::new(Arc::new(topic), self.decoder.clone());
+        let writer = self.writer_to(&*through.relay, &through.spreads);
+        let started = writer.and_then(|writer| forward(&self.intake, &start, writer, None));
         Through { channel: Some(Arc::new(started.map(|()| self))), ..through }
     }
 }
@@ -160,8 +177,15 @@ impl<T, R> Through<T, R> {
             decoder,
             receiver: Mutex::default(),
             channel: None,
+            spreads: Arc::default(),
             kind: PhantomData,
         }
+    }
+
+    /// Takes the positions out of a start that are meant for the receiver: its own from the time without a topic, or [`FORMER`].
+    fn inherited(&self, start: &mut SourceStart) -> Option<Vec<PartitionPosition>> {
+        let former = start.positions.as_mut()?.pop_if(|last| last.partition == FORMER);
+        former.map(|former| vec![former]).or_else(|| start.positions.take_if(|all| !self.relay.has_positions(all)))
     }
 
     fn reader(&self) -> MutexGuard<'_, Box<dyn Source<Item = OwnedRecord>>> {
@@ -175,7 +199,11 @@ impl<T, R> Through<T, R> {
 
 impl<T> Clone for Through<T> {
     fn clone(&self) -> Self {
-        Through { channel: self.channel.clone(), ..Through::new(Arc::clone(&self.relay), self.decoder.clone()) }
+        Through {
+            channel: self.channel.clone(),
+            spreads: self.spreads.clone(),
+            ..Through::new(Arc::clone(&self.relay), self.decoder.clone())
+        }
     }
 }
 
@@ -215,16 +243,31 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
 
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.receiver().take_if(|_| task.number != 0);
+        let has_no_key =
+            matches!(self.channel.as_deref(), Some(Ok(ChannelSource { key_of: None, id_retention: None, .. })));
+        if has_no_key && !Doubt::UNORDERED_PUSHES.is_prevented() {
+            self.spreads.store(true, Ordering::Relaxed);
+            Doubt::UNORDERED_PUSHES.raise("each process pushes to a partition of its own, so a push can overtake one that another has acknowledged")?;
+        }
         self.reader().divide(task)
     }
 
     fn reads(&self, partition: &str) -> Result<bool> {
         if self.channel.is_none() {
-            let what =
-                "a receiver cannot continue with another number of tasks, because its own positions belong to task 0";
+            let what = "a receiver has positions of its own, so a source that wraps it must pass `inherit` on";
             return Err(Error::configuration(what));
         }
         self.reader().reads(partition)
+    }
+
+    fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
+        let first = former.first().filter(|_| self.receiver().is_some());
+        let first = first.map(|(task, _)| PartitionPosition { partition: FORMER.into(), position: task.id().into() });
+        Ok(self.reader().inherit(former)?.into_iter().chain(first).collect())
+    }
+
+    fn relays_pushes(&self) -> bool {
+        self.channel.is_some()
     }
 
     fn division(&self) -> Division {
@@ -239,18 +282,19 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().can_follow()
     }
 
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
+    fn follow(&mut self, mut start: SourceStart) -> Result<()> {
+        self.inherited(&mut start);
         self.reader().follow(start)
     }
 
-    fn start(&mut self, start: SourceStart) -> Result<()> {
+    fn start(&mut self, mut start: SourceStart) -> Result<()> {
         if let Some(Err(error)) = self.channel.as_deref() {
             return Err(Error::new(error.kind(), error.to_string()));
         }
         let of_receiver = SourceStart {
             name: start.name.clone(),
             application: start.application.clone(),
-            positions: None,
+            positions: self.inherited(&mut start),
             unplanned: Vec::new(),
             blocks: start.blocks.clone(),
             clock: start.clock.clone(),

@@ -102,6 +102,19 @@ impl Commits {
         Err(self.contended())
     }
 
+    /// Only commits move waiting parts on.
+    pub(crate) fn idle_until(&self) -> Option<BatchTime> {
+        let entry = self.newest.as_ref()?;
+        if entry.parts.is_empty() {
+            return Some(BatchTime::NEVER);
+        }
+        let waited = self.since.filter(|_| entry.shipment == 0).map_or(Duration::MAX, |since| since.elapsed());
+        Some(
+            entry.cursor().ok()??.batch
+                + self.schedule.object_interval.saturating_sub(waited).clamp(Duration::from_secs(1), LIMIT),
+        )
+    }
+
     fn contended(&self) -> Error {
         let root = self.target.log.root().display();
         Error::new(

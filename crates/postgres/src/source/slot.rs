@@ -47,7 +47,9 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
     let is_taken = position.lsn == Lsn(0) && server.is_slot_streaming()?;
     if slot.is_some() && (is_taken || position.slot != *name || position.system != system.id) {
         return Err(Error::configuration(format!(
-            "replication slot {name} exists, and this pipeline has not created it. Choose another name with `slot`, or drop it if it \
+            "replication slot {name} exists, and this pipeline has not created it. If a source has read it under another name, give \
+             that name back or say that it was renamed, because a new slot copies all rows again. Otherwise choose another name with \
+             `slot`, or drop it if it \
              is unused: SELECT pg_drop_replication_slot('{name}')"
         )));
     }

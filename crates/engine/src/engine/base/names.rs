@@ -112,6 +112,20 @@ impl Names<'_> {
         let planned = log.plans.iter().flat_map(|plan| &plan.sources).map(|planned| &*planned.source);
         let mut known: BTreeSet<&str> = manifest.sources.iter().map(|source| &*source.name).chain(planned).collect();
         known.extend(log.unplanned.iter().map(|(_, source)| &**source));
+        let has_blocks = |name: &str| {
+            let mut planned = log.plans.iter().flat_map(|plan| &plan.sources);
+            log.unplanned.iter().any(|(_, source)| source == name)
+                || planned.any(|of| of.source == name && !of.plan.blocks.is_empty())
+        };
+        let moves_to_topic = |name: &str| {
+            self.fingerprint.kind_of(name) == Some("kafka")
+                && manifest.fingerprint.kind_of(name).is_some_and(|kind| kind != "kafka")
+        };
+        if let Some(name) = self.sources.iter().find(|name| moves_to_topic(name) && has_blocks(name)) {
+            return Err(Error::configuration(format!(
+                "source `{name}` reads a topic now, but the log still has records that it has received. Start the program that ran before, and stop it gracefully"
+            )));
+        }
         let new: Vec<&str> = self.sources.iter().copied().filter(|name| !known.contains(name)).collect();
         known.retain(|name| !self.sources.contains(name) && !self.is_removed(name) && *name != plan_rules::NAME);
         for name in &known {

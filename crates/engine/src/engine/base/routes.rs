@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::{Manifest, SinkState};
 use super::settings::Settings;
-use crate::stream::{Fingerprint, GraphParts, keys_have_moved};
+use crate::stream::{Fingerprint, GraphParts, Inbox, keys_have_moved};
 use millpond_connector::codec::Shaped;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -31,6 +31,9 @@ pub(crate) struct Routes {
     by_key: Option<BTreeSet<String>>,
     /// The shape of the keys of each shuffle.
     keys: BTreeMap<String, String>,
+    /// The steps around each shuffle, and how many programs have changed them.
+    steps: BTreeMap<String, BTreeMap<String, u64>>,
+    pub(crate) step_changes: u64,
 }
 
 impl Routes {
@@ -40,6 +43,8 @@ impl Routes {
             shuffles: shuffles().cloned().collect(),
             keys: shuffles().filter_map(|name| Some((name.clone(), parts.key_shape(name)?.text().into()))).collect(),
             first_names: parts.first_names.clone(),
+            steps: parts.steps.around.clone(),
+            step_changes: 0,
             by_key: Some(parts.homes.keys().cloned().collect()),
         }
     }
@@ -58,6 +63,14 @@ impl Routes {
                 && manifest.positions_of(name).is_none_or(|all| all.iter().any(|one| one.partition.contains(&topic)))
         };
         Ok(Routes { shuffles: parts.0.keys().filter(is_shuffle).cloned().collect(), ..Routes::default() })
+    }
+
+    /// Returns the shuffles of a program that have other steps before them, or on the way to a part that both programs have.
+    pub(crate) fn with_other_steps<'a>(&self, parts: &'a GraphParts) -> impl Iterator<Item = &'a Inbox> {
+        parts.inboxes.iter().map(|inbox| &**inbox).filter(|inbox| {
+            let both = self.steps.get(self.first_name(&inbox.shuffle)).zip(parts.steps.around.get(&inbox.shuffle));
+            both.is_some_and(|(were, are)| were.iter().any(|(part, was)| are.get(part).is_some_and(|is| is != was)))
+        })
     }
 
     /// Returns the entry for a manifest.

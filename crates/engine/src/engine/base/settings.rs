@@ -51,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) truncate_corrupt_log: bool,
     pub(crate) verify_in_background: bool,
     pub(crate) accept_changed_program: bool,
+    /// Only shuffles are read.
+    pub(crate) drains: bool,
     pub(crate) removed: Vec<String>,
     /// Pairs of old and new name.
     pub(crate) renamed: Vec<(String, String)>,
@@ -89,6 +91,7 @@ impl Settings {
             truncate_corrupt_log: false,
             verify_in_background: true,
             accept_changed_program: false,
+            drains: false,
             removed: Vec::new(),
             renamed: Vec::new(),
             savepoint: None,

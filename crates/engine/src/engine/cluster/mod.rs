@@ -9,15 +9,19 @@
 //! - `report` fills in what a process says of itself, and `roster` is what it knows of all others
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
 //! - `verdict` decides what the error of a task means for the process, and `ready` when the process is ready
+//! - `questions` asks any task, through `peers` if another process has it; `listener` hears all tasks
 //! - `running` is the handle to the process, `state` reads keys, `status` describes the application, `console` shows it
 
 mod check;
 #[cfg(feature = "console")]
 mod console;
 mod futures;
+mod listener;
 mod open;
+mod peers;
 mod placement;
 mod process;
+mod questions;
 mod ready;
 mod report;
 mod roster;

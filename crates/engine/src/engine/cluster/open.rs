@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::listener::Shared;
+use super::peers::Port;
 use super::placement::Policy;
 use super::process::Process;
 use super::running::RunningCluster;
@@ -20,14 +22,14 @@ use crate::engine::stored::directory::{self, RESTORING};
 use crate::engine::stored::rescale::Predecessor;
 use crate::engine::task::join::Joining;
 use crate::engine::task::throttle::Throttle;
-use crate::listen::{BatchInfo, CheckpointInfo, OutputOperationInfo, ReceiverInfo, RecoveryInfo, StreamingListener};
-use crate::stream::{Graph, GraphParts, Home, Readable, Replace};
+
+use crate::stream::{Fingerprint, Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
 use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::error::{Error, Result};
-use millpond_connector::guard::UserCode;
+
 use millpond_connector::remedy::{CALL, setting};
 
 /// Marks a [`Builder`] of an application in a cluster.
@@ -38,6 +40,8 @@ pub struct InCluster {
     predecessor: Option<(String, Result<ClusterStorage>)>,
     /// The doubts about the storage. They wait for `open`, because the edition may be set later.
     raised: Vec<RaisedDoubt>,
+    savepoint: Option<String>,
+    pub(super) port: Option<Port>,
 }
 
 /// Describes the pipeline, once for each task and start.
@@ -71,7 +75,7 @@ impl Builder {
     /// ```
     pub fn cluster(self, cluster: impl IntoClusterStorage) -> Builder<InCluster> {
         let (storage, raised) = Doubts::default().watch(|| cluster.into_storage());
-        let cluster = InCluster { storage, predecessor: None, raised };
+        let cluster = InCluster { storage, predecessor: None, raised, savepoint: None, port: None };
         let Builder { settings, clock, hooks, listeners, runtime, resources, .. } = self;
         #[cfg(feature = "console")]
         let console = self.console;
@@ -122,6 +126,33 @@ impl Builder<InCluster> {
         self
     }
 
+    /// Lets [`rescale_from`](Self::rescale_from) continue a savepoint of that application, in place of its last state. The input
+    /// since then is processed again, and **sinks get its output a second time**. The old application is ended even if it runs.
+    ///
+    /// ```
+    /// # use millpond::{Builder, Cluster, InCluster};
+    /// # fn f(builder: Builder<InCluster>, old: Cluster) {
+    /// let builder = builder.rescale_from("shop", old).repeat_output_since("before-v7");
+    /// # }
+    /// ```
+    pub fn repeat_output_since(mut self, savepoint: impl Into<String>) -> Self {
+        self.cluster.savepoint = Some(savepoint.into());
+        self
+    }
+
+    /// Lets the tasks of this process take no new input, and only finish the records in their shuffles. Deploy it before a program with
+    /// other steps around a shuffle.
+    ///
+    /// ```
+    /// # fn f(builder: millpond::Builder<millpond::InCluster>) {
+    /// let builder = if std::env::var_os("DRAIN").is_some() { builder.draining() } else { builder };
+    /// # }
+    /// ```
+    pub fn draining(mut self) -> Self {
+        self.settings.drains = true;
+        self
+    }
+
     /// Limits the uploads of checkpoints, of all tasks of this process together. An upload that a task waits for, such as the last one
     /// of a graceful stop, is not limited. Default: 64 MiB per second.
     ///
@@ -168,7 +199,7 @@ impl Builder<InCluster> {
             hooks,
             listeners,
             runtime,
-            cluster: InCluster { storage, predecessor, raised },
+            cluster: InCluster { storage, predecessor, raised, savepoint, port },
             ..
         } = self;
         let storage = storage?;
@@ -195,7 +226,17 @@ impl Builder<InCluster> {
         }
         if count > 1 && settings.savepoint.is_some() {
             return Err(Error::configuration(
-                "from_savepoint: a savepoint has the state of one task, and this application has several",
+                "from_savepoint: a savepoint has the state of one task, and this application has several. Use Cluster's savepoint, and repeat_output_since",
+            ));
+        }
+        if self.resources.store.is_some() {
+            return Err(Error::configuration(
+                "a cluster has no `store`. To move in, give it that place for its checkpoints instead",
+            ));
+        }
+        if savepoint.is_some() && predecessor.is_none() {
+            return Err(Error::configuration(
+                "repeat_output_since needs rescale_from, which names the application that has the savepoint",
             ));
         }
         let mut resources = Resources { throttle: self.resources.throttle, ..Resources::shared(&settings)? };
@@ -210,7 +251,7 @@ impl Builder<InCluster> {
                      That one has 1 to {shards}"
                 )));
             }
-            resources.predecessor = Some(Arc::new(Predecessor::new(&application, before)));
+            resources.predecessor = Some(Arc::new(Predecessor::new(&application, before, savepoint)));
         }
         let mut tasks = Tasks {
             process: millpond_wal::Process::this(),
@@ -219,6 +260,9 @@ impl Builder<InCluster> {
             readable: Vec::new(),
             after_commit: Vec::new(),
             homes: BTreeMap::new(),
+            fingerprint: Fingerprint::default(),
+            hops: 0,
+            port,
             resources,
             clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
             listeners: listeners
@@ -250,6 +294,13 @@ impl Builder<InCluster> {
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
         let session_ms = tasks.storage.only.is_none().then(|| tasks.storage.tasks.session_timeout().as_millis() as u64);
         tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), session_ms, retention_ms };
+        if parts.has_answers && tasks.port.is_none() {
+            return Err(Error::configuration(format!(
+                "in a cluster, an answer may arise in another process than its request. {}",
+                Port::ADVICE
+            )));
+        }
+        (tasks.fingerprint, tasks.hops) = (parts.fingerprint, parts.hops);
         (tasks.readable, tasks.homes, tasks.after_commit) = (parts.readable, parts.homes, parts.after_commit);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
@@ -285,14 +336,15 @@ impl ClusterContext {
     /// of this machine differs from that of the brokers by more than 10 seconds.
     pub fn start(self) -> Result<RunningCluster> {
         self.tasks.process.check()?;
-        let process = Process::join(self.tasks)?;
+        let listener = self.tasks.port.as_ref().map(Port::bind).transpose()?;
+        let process = Process::join(self.tasks, listener.as_ref().map(|(_, address)| *address))?;
         let running = RunningCluster(process.shared());
+        let servers = listener.map(|listener| running.serve_peers(listener)).transpose()?;
         #[cfg(feature = "console")]
-        process.start(running.serve_console()?)?;
-        #[cfg(not(feature = "console"))]
-        process.start(())?;
+        let servers = (servers, running.serve_console()?);
+        process.start(servers)?;
         let (name, probing) = (format!("{}-probe", running.0.tasks.settings.application), running.clone());
-        running.0.tasks.runtime.spawn(name, move || probing.probe_store()).inspect_err(|_| drop(running.stop()))?;
+        running.0.tasks.runtime.spawn(name, move || probing.probe()).inspect_err(|_| drop(running.stop()))?;
         Ok(running)
     }
 
@@ -354,6 +406,10 @@ pub(super) struct Tasks {
     pub(super) after_commit: Vec<Arc<dyn crate::stream::AfterCommit>>,
     /// Which task has a key, by operator.
     pub(super) homes: BTreeMap<String, Home>,
+    pub(super) fingerprint: Fingerprint,
+    /// The largest number of shuffles on the way of a record.
+    pub(super) hops: usize,
+    pub(super) port: Option<Port>,
     pub(super) resources: Resources,
     listeners: Vec<(&'static str, Shared)>,
     unsaved_limit: Option<Duration>,
@@ -434,58 +490,4 @@ fn obstacle_to_following(parts: &GraphParts) -> Option<String> {
     source.or_else(|| {
         Some(format!("a follower would repeat the effects of the output of `{}`", parts.with_effects.as_ref()?))
     })
-}
-
-/// A listener that hears all tasks of the process, one event at a time.
-#[derive(Clone)]
-struct Shared(Arc<Mutex<UserCode<Box<dyn StreamingListener>>>>);
-
-impl Shared {
-    fn boxed(&self) -> UserCode<Box<dyn StreamingListener>> {
-        UserCode::new(Box::new(self.clone()))
-    }
-
-    fn tell(&self, event: impl FnOnce(&mut dyn StreamingListener)) {
-        let mut listener = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let told = listener.call(millpond_connector::guard::Place::Listener, |listener| event(&mut **listener));
-        if let Err(error) = told {
-            tracing::warn!(%error, "a listener failed");
-        }
-    }
-}
-
-impl StreamingListener for Shared {
-    fn on_streaming_started(&mut self, time_ms: u64) {
-        self.tell(|listener| listener.on_streaming_started(time_ms));
-    }
-    fn on_receiver_started(&mut self, receiver: &ReceiverInfo) {
-        self.tell(|listener| listener.on_receiver_started(receiver));
-    }
-    fn on_receiver_error(&mut self, receiver: &ReceiverInfo) {
-        self.tell(|listener| listener.on_receiver_error(receiver));
-    }
-    fn on_receiver_stopped(&mut self, receiver: &ReceiverInfo) {
-        self.tell(|listener| listener.on_receiver_stopped(receiver));
-    }
-    fn on_batch_submitted(&mut self, batch: &BatchInfo) {
-        self.tell(|listener| listener.on_batch_submitted(batch));
-    }
-    fn on_batch_started(&mut self, batch: &BatchInfo) {
-        self.tell(|listener| listener.on_batch_started(batch));
-    }
-    fn on_batch_completed(&mut self, batch: &BatchInfo) {
-        self.tell(|listener| listener.on_batch_completed(batch));
-    }
-    fn on_checkpoint_completed(&mut self, checkpoint: &CheckpointInfo) {
-        self.tell(|listener| listener.on_checkpoint_completed(checkpoint));
-    }
-    fn on_recovered(&mut self, recovery: &RecoveryInfo) {
-        self.tell(|listener| listener.on_recovered(recovery));
-    }
-    fn on_output_operation_started(&mut self, operation: &OutputOperationInfo) {
-        self.tell(|listener| listener.on_output_operation_started(operation));
-    }
-    fn on_output_operation_completed(&mut self, operation: &OutputOperationInfo) {
-        self.tell(|listener| listener.on_output_operation_completed(operation));
-    }
 }

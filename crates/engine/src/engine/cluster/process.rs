@@ -65,7 +65,7 @@ pub(super) struct Process {
 
 impl Process {
     /// Connects, and learns what the other processes do.
-    pub(super) fn join(tasks: Arc<Tasks>) -> Result<Process> {
+    pub(super) fn join(tasks: Arc<Tasks>, port: Option<std::net::SocketAddr>) -> Result<Process> {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
         let is_locked = tasks.is_alone_in_directory();
         let lock = if is_locked { Some(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?) } else { None };
@@ -79,6 +79,7 @@ impl Process {
         let me = Heartbeat {
             address: storage.member.address.clone().unwrap_or_else(host_and_process),
             version: version.clone(),
+            port,
             rules: plan_rules::NEWEST,
             timeout_ms: tasks.heartbeat_timeout().as_millis() as u64,
             task_count: storage.count,

@@ -1,11 +1,19 @@
-//! When a process is ready: it has reached the brokers and the store, and all tasks know where their input begins.
+//! When a process is ready: it has reached the brokers and the store, all tasks know where their input begins,
+//! and its program fits their state.
 
 use std::path::Path;
 use std::time::Duration;
 
 use super::running::{RunningCluster, State};
+use super::shuffles::check_steps;
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::routes::Routes;
+use crate::engine::context::described;
 use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::directory::path_of;
+use crate::engine::stored::fit;
 use crate::engine::stored::record::TaskHistory;
+use crate::stream::{Graph, Replace};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Pause between two attempts to reach the store.
@@ -37,6 +45,15 @@ impl RunningCluster {
 
     /// Returns why the process is not ready.
     pub(super) fn missing(&self, state: &State) -> Option<String> {
+        self.missing_of_cluster(state).or_else(|| match &state.fits {
+            Some(Ok(())) => None,
+            _ if runs_task(state) => None,
+            None => Some("the program has not been compared with the stored one yet".into()),
+            Some(Err(why)) => Some(format!("this program cannot continue the application: {why}")),
+        })
+    }
+
+    fn missing_of_cluster(&self, state: &State) -> Option<String> {
         let storage = &self.0.tasks.storage;
         match &state.probe {
             None => return Some("the store for checkpoints has not answered yet".into()),
@@ -56,18 +73,68 @@ impl RunningCluster {
     }
 
     /// Tries the store until it works, or the process has ended.
-    pub(super) fn probe_store(&self) {
+    pub(super) fn probe(&self) {
+        self.repeat("it can use the store for checkpoints", Self::try_store, |state| &mut state.probe);
+        if self
+            .wait(None, |state| state.outcome().is_some() || self.missing_of_cluster(state).is_none())
+            .outcome()
+            .is_none()
+        {
+            self.repeat("its program fits the stored state", Self::try_program, |state| &mut state.fits);
+        }
+    }
+
+    fn repeat(
+        &self,
+        aim: &str,
+        attempt: fn(&Self) -> Result<()>,
+        note: fn(&mut State) -> &mut Option<Result<(), String>>,
+    ) {
         loop {
-            let outcome = self.try_store().map_err(|error| error.to_string());
-            let before = self.0.update(|state| state.probe.replace(outcome.clone()));
+            let outcome = attempt(self).map_err(|error| error.to_string());
+            let before = self.0.update(|state| note(state).replace(outcome.clone()));
             let Err(error) = outcome else { return };
             if before.is_none() {
-                tracing::warn!(error, "the process is not ready before it can use the store for checkpoints");
+                tracing::warn!(error, "the process is not ready before {aim}");
             }
             if self.wait(Some(PROBE_STEP), |state| state.outcome().is_some()).outcome().is_some() {
                 return;
             }
         }
+    }
+
+    /// Compares the program with the checkpoint of a task that runs elsewhere, if possible in the same version.
+    fn try_program(&self) -> Result<()> {
+        let (tasks, state) = (&self.0.tasks, self.0.lock());
+        let is_other = |task: &u32| state.roster.owner(*task).is_none_or(|owner| owner.version != self.0.links.version);
+        let chosen = state.roster.with_offsets.iter().map(|task| (is_other(task), *task)).min();
+        let Some((is_other, task)) = chosen.filter(|_| !runs_task(&state)) else { return Ok(()) };
+        drop(state);
+        let (settings, storage) = tasks.settings_of(task);
+        let not_uploaded = || Error::new(ErrorKind::Retry, "its state is not uploaded yet");
+        let name = TaskHistory::read(&*storage.log)?.newest_checkpoint().ok_or_else(not_uploaded)?;
+        let stored = Checkpoints::new(&storage.checkpoints).find(&name)?.manifest;
+        let manifest = Manifest::decode(&stored.meta)?;
+        if !is_other && manifest.fingerprint == tasks.fingerprint {
+            return Ok(());
+        }
+        let describe = |routes: &Routes| {
+            let (mut settings, doubts) =
+                (settings.clone(), tasks.resources.doubts.clone().unwrap_or_default().of_task());
+            let describe = Box::new(|graph: &Graph<'_>| {
+                graph.set_first_names(&routes.first_names);
+                (tasks.describe)(graph)
+            });
+            described(&mut settings, &doubts, Some(&storage), Replace::default(), describe)
+                .map(|parts| (settings, parts))
+        };
+        let (mut routes, (mut settings, mut parts)) = (Routes::stored(&manifest)?, describe(&Routes::default())?);
+        if routes.name_shuffles(&parts, &manifest, &settings)? {
+            (settings, parts) = describe(&routes)?;
+        }
+        routes.translate(&mut settings, &parts);
+        fit::check_program(&stored, &parts, &settings, &path_of(&tasks.settings)?)?;
+        check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts)
     }
 
     fn try_store(&self) -> Result<()> {
@@ -88,4 +155,8 @@ impl RunningCluster {
             ))
         })
     }
+}
+
+fn runs_task(state: &State) -> bool {
+    state.slots.values().any(|slot| slot.control.lock().has_offsets)
 }

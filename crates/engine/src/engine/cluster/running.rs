@@ -73,6 +73,8 @@ pub(super) struct State {
     pub(super) roster: Roster,
     /// The newest attempt to use the store for checkpoints. The first success stays.
     pub(super) probe: Option<Result<(), String>>,
+    /// Whether the program fits the state that other processes run. `None` until it is compared.
+    pub(super) fits: Option<Result<(), String>>,
     #[cfg(feature = "console")]
     pub(super) console_address: Option<std::net::SocketAddr>,
     pub(super) stop: Option<Stop>,

@@ -9,10 +9,12 @@ use crate::engine::base::routes::Routes;
 use crate::engine::context::StreamingContext;
 use crate::engine::driver::start::Opened;
 use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::names::batch_of;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
-use crate::stream::{Route, route_of_event, unlabelled};
+use crate::stream::{GraphParts, Inbox, Route, route_of_event, unlabelled};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
 use millpond_connector::controls;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::PartitionPosition;
 
@@ -44,6 +46,7 @@ pub(super) fn open_task(
     let Opened { parts, settings, directory, .. } = &mut context.opened;
     parts.first_names.clone_from(&routes.first_names);
     routes.translate(settings, parts);
+    check_steps(cluster, application, &routes, parts)?;
     let is_gone = |name: &&String| parts.sources.iter().all(|source| **source.name() != ***name);
     for name in routes.shuffles.iter().filter(is_gone) {
         if settings.removed.contains(name) {
@@ -92,4 +95,46 @@ fn uploaded(task: &TaskStorage, record: Option<TaskRecord>) -> Result<Option<Man
         Some(Err(error)) if error.kind() == ErrorKind::Restore => manifests.next().unwrap_or(Err(error)).map(Some),
         newest => newest.transpose(),
     }
+}
+
+/// Raises a doubt if a record could get the steps of one program before a shuffle, and those of another after it.
+pub(super) fn check_steps(
+    cluster: &ClusterStorage,
+    application: &str,
+    stored: &Routes,
+    parts: &GraphParts,
+) -> Result<()> {
+    let tasks = || (0..cluster.count).map(|number| cluster.of_task(application, number));
+    for inbox in stored.with_other_steps(parts) {
+        let Some(why) = tasks().find_map(|task| why_not_empty(&task, inbox).transpose()).transpose()? else { continue };
+        // A task that has made the change has found the shuffles empty, and has recorded that with its first records.
+        for task in tasks() {
+            let routes =
+                uploaded(&task, TaskHistory::read(&*task.log)?.newest)?.as_ref().map(Routes::stored).transpose()?;
+            if routes.is_some_and(|routes| {
+                routes.step_changes > stored.step_changes && routes.with_other_steps(parts).next().is_none()
+            }) {
+                return Ok(());
+            }
+        }
+        parts.doubts.at(&*inbox.shuffle).raise(
+            Doubt::CHANGED_STEPS,
+            1,
+            format!("the steps around the shuffle have changed, but {why}"),
+        )?;
+    }
+    Ok(())
+}
+
+fn why_not_empty(task: &TaskStorage, inbox: &Inbox) -> Result<Option<String>> {
+    let history = TaskHistory::read(&*task.log)?;
+    let Some(name) = history.newest_checkpoint() else { return Ok(None) };
+    if history.end().map(|(planned, _)| planned) > batch_of(&name) {
+        return Ok(Some(format!("{} still runs, or was killed", task.task)));
+    }
+    let mut waits = Inbox::holds_records(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest, &inbox.shuffle);
+    let positions = committed_positions(task, &inbox.shuffle)?;
+    task.log
+        .read_shuffled(&inbox.shuffle, &positions, &mut |record| inbox.is_of_program(&record).map(|is| waits |= is))?;
+    Ok(waits.then(|| format!("records wait in it for {}", task.task)))
 }

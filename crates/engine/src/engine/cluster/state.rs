@@ -1,17 +1,23 @@
-//! Reads the state of an application in a cluster: a key is answered by its task, or the error names the process that has it.
+//! Reads the state of an application in a cluster: a key is answered by its task. Without peers, the error names
+//! the process that has it.
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::time::Instant;
 
 use serde::Serialize;
 
+use super::questions::{Answer, Question};
 use super::running::RunningCluster;
-use crate::engine::context::live_state::{LiveState, find_operator};
+use crate::engine::context::live_state::{LiveState, TIMEOUT, find_operator};
+use crate::pending::Pending;
 use crate::rdd::{Key, Value};
 use crate::stream::Home;
 use crate::stream::collections::{Collection, CollectionSize};
 use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};
 use millpond_connector::codec;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{KeyBytes, hash};
 
@@ -70,7 +76,80 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.of_task(self.task_of(key)?)?.get(key)
+        Ok(self.get_from(self.task_of(key)?, vec![self.encode(key)?])?.pop().flatten())
+    }
+
+    /// Returns the states of several keys. Those of one task are from the same batch, and keys of several tasks are a doubt.
+    ///
+    /// ```
+    /// # fn f(balances: millpond::state::ClusterState<String, i64>) -> millpond::Result<()> {
+    /// let total: i64 = balances.get_many(["ada", "bob"])?.into_iter().flatten().sum();
+    /// balances.for_each(100, |account, cents| Ok(println!("{account}: {cents}")))
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get).
+    pub fn get_many<'q, Q: Serialize + ?Sized + 'q>(
+        &self,
+        keys: impl IntoIterator<Item = &'q Q>,
+    ) -> Result<Vec<Option<V>>>
+    where
+        K: Borrow<Q>,
+    {
+        let (mut by_task, mut values) = (BTreeMap::<u32, (Vec<_>, Vec<_>)>::new(), Vec::new());
+        for key in keys {
+            by_task.entry(self.task_of(key)?).or_default().extend([(values.len(), self.encode(key)?)]);
+            values.push(None);
+        }
+        if let Some(doubts) = self.running.0.tasks.resources.doubts.as_ref().filter(|_| by_task.len() > 1) {
+            doubts.at(&*self.operator).note(Doubt::MIXED_READ, 1, "one read has keys of several tasks");
+        }
+        for (task, (places, keys)) in by_task {
+            places.into_iter().zip(self.get_from(task, keys)?).for_each(|(place, value)| values[place] = value);
+        }
+        Ok(values)
+    }
+
+    /// Calls a function for up to `limit` keys, from the newest checkpoint of each task.
+    ///
+    /// # Errors
+    /// Fails if a task of another process cannot be asked, or has more than 32 MiB of these keys and states.
+    pub fn for_each(&self, mut limit: u64, mut each: impl FnMut(K, V) -> Result<()>) -> Result<()> {
+        for task in 0..if self.home == Home::FirstTask { 1 } else { self.running.0.tasks.storage.count } {
+            let left = limit;
+            let mut counted = |key, value| {
+                limit -= 1;
+                each(key, value)
+            };
+            if let Some(running) = self.running.owned(task) {
+                running.state::<K, V>(&self.operator)?.scan().limit(left).for_each(counted)?;
+            } else if left > 0 {
+                let answer = self.ask(task, &Question::Scan { operator: self.operator.clone(), limit: left })?;
+                answer
+                    .keys
+                    .iter()
+                    .zip(values_of(&answer)?.into_iter().flatten())
+                    .try_for_each(|(key, value)| counted(codec::decode(key)?, value))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_forwarded(&self, task: u32) -> bool {
+        self.running.0.tasks.port.is_some() && self.running.owned(task).is_none()
+    }
+
+    fn ask(&self, task: u32, question: &Question) -> Result<Answer> {
+        self.running.insist(task, question, Instant::now(), TIMEOUT)
+    }
+
+    fn get_from(&self, task: u32, keys: Vec<KeyBytes>) -> Result<Vec<Option<V>>> {
+        if !self.is_forwarded(task) {
+            return Ok(self.of_task(task)?.get_encoded(keys)?.into_inner());
+        }
+        let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
+        values_of(&self.ask(task, &Question::Get { operator: self.operator.clone(), keys })?)
     }
 
     /// Like [`get`](Self::get), without blocking the thread.
@@ -88,7 +167,13 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     where
         K: Borrow<Q>,
     {
-        let answer = self.of_task(self.task_of(key)?)?.get_async(key);
+        let task = self.task_of(key)?;
+        if self.is_forwarded(task) {
+            let (state, key) =
+                (Self { running: self.running.clone(), operator: self.operator.clone(), ..*self }, self.encode(key)?);
+            return Pending::of_thread(move || Ok(state.get_from(task, vec![key])?.pop().flatten())).await;
+        }
+        let answer = self.of_task(task)?.get_async(key);
         answer.await
     }
 
@@ -208,4 +293,13 @@ impl<K: Key> ClusterState<K, CollectionSize> {
 enum Found<K, V> {
     Here(LiveState<K, V>),
     At(String),
+}
+
+fn values_of<V: Value>(answer: &Answer) -> Result<Vec<Option<V>>> {
+    let codec = codec::Codec::new();
+    answer
+        .values
+        .iter()
+        .map(|value| value.as_ref().map(|value| codec::Shaped::new(&answer.shape, value).read(&codec)).transpose())
+        .collect()
 }

@@ -10,6 +10,7 @@ mod futures;
 pub(crate) mod live_state;
 pub(crate) mod running;
 pub(crate) mod signals;
+mod store;
 pub(crate) mod supervisor;
 
 use std::sync::Arc;
@@ -25,8 +26,10 @@ use crate::engine::driver::start::Opened;
 use crate::engine::parts::mailbox::{Mailbox, Message};
 use crate::engine::parts::observe::Observer;
 use crate::engine::parts::status::{ContextState, Status};
-use crate::engine::stored::directory::{Directory, path_of};
+use crate::engine::stored::directory::{CACHE, Directory, path_of};
+use crate::engine::stored::in_store::open::{Opening, check_no_cache};
 use crate::engine::stored::refusals;
+use crate::engine::stored::rescale::mark::has_run_alone;
 use crate::listen::Bus;
 use crate::metrics::Metrics;
 use crate::stream::{Graph, GraphParts, Replace};
@@ -36,7 +39,7 @@ use builder::Builder;
 use console::ConsoleSettings;
 use live_state::{Links, Queue};
 use millpond_connector::clock::SystemClock;
-use millpond_connector::cluster::TaskStorage;
+use millpond_connector::cluster::{Task, TaskStorage};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::Place;
@@ -118,7 +121,7 @@ impl Builder {
     fn open_boxed(self, describe: DescribeOnce<'_>) -> Result<StreamingContext> {
         #[cfg(feature = "console")]
         let console = self.console;
-        let Builder { mut settings, clock, mut hooks, listeners, runtime, resources, .. } = self;
+        let Builder { mut settings, clock, mut hooks, listeners, runtime, mut resources, .. } = self;
         let doubts = resources.doubts.as_ref().map_or_else(|| settings.doubts(), Doubts::of_task);
         doubts.run(|| settings.validate())?;
         let replace_log = hooks.log.take();
@@ -126,6 +129,9 @@ impl Builder {
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
         let mut parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
+        if resources.store.is_some() {
+            refusals::join_sinks(&Task::only(&settings.application), &mut parts)?;
+        }
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
@@ -136,11 +142,30 @@ impl Builder {
         let lock = Directory::lock(&path)?;
         let history =
             resources.joining(&settings, &runtime).map(|joining| joining.bring_up_to_date(&path)).transpose()?;
+        let opening = |store| Opening::new(store, &path, &settings, &runtime);
+        let fenced =
+            resources.store.as_ref().map(|store| opening(store).take_over(&parts, clock.wall_ms())).transpose()?;
+        let is_first = history.as_ref().is_some_and(|history| history.newest.is_none());
+        // A plain directory moves in while the store is away.
+        if let Some(storage) = storage.filter(|storage| is_first && storage.task.count == 1)
+            && (path.join(CACHE).exists() || !path.join("log").exists())
+            && has_run_alone(storage)?
+        {
+            opening(&storage.checkpoints).hand_over(&parts)?;
+            resources.is_inherited = true;
+        }
+        if fenced.is_none() {
+            check_no_cache(&path)?;
+        }
         let (mut directory, manifest) = Directory::open(lock, &settings, &parts, &runtime, zero, storage, predecessor)?;
         let task_traces = history.as_ref().map(|history| Traces::of_plans(&history.plans)).unwrap_or_default();
         directory.uploaded = history.map(|history| history.checkpoints_before(manifest.batch)).unwrap_or_default();
         tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");
-        let log: Arc<dyn BatchLog> = Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options()));
+        let store_log = fenced.map(|fenced| fenced.into_log(&manifest).map(Arc::new)).transpose()?;
+        let log: Arc<dyn BatchLog> = match &store_log {
+            Some(log) => log.clone(),
+            None => Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options())),
+        };
         let log = match replace_log {
             Some(replace) => replace(log),
             None => log,
@@ -175,6 +200,7 @@ impl Builder {
             manifest,
             task_traces,
             log,
+            store_log,
             clock,
             status,
             bus,

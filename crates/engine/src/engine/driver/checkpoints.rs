@@ -66,7 +66,9 @@ impl Driver {
                     let took = self.state.writing_for(self.clock.now());
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
                     // The last upload would wait for one with a low priority.
-                    if !self.clock.is_stopping() {
+                    if !self.clock.is_stopping()
+                        && self.alone.as_mut().is_none_or(|alone| alone.wants_upload(self.machine.has_news()))
+                    {
                         self.tell_role(role::Event::Checkpointed);
                     }
                 }
@@ -89,7 +91,8 @@ impl Driver {
             Some(ErrorKind::Program | ErrorKind::Configuration) => self.settings.graceful_stop_timeout(),
             Some(_) => return None,
         };
-        let is_owner = self.member.is_some() && self.resources.control.lock().reached == Some(Goal::Own);
+        let is_owner =
+            (self.member.is_some() || self.alone.is_some()) && self.resources.control.lock().reached == Some(Goal::Own);
         let is_saved = machine.computing.is_none() && [machine.computed, machine.committed] == [machine.snapshot; 2];
         let store = self.state.store().ok().filter(|_| is_owner && is_saved)?;
         let make_full = || {

@@ -44,6 +44,7 @@ use crate::engine::parts::samples::Samples;
 use crate::engine::parts::turns::Turn;
 use crate::engine::stored::checkpoints::Uploaded;
 use crate::engine::stored::journal::Journal;
+use crate::engine::task::alone::Alone;
 use crate::engine::task::control::Goal;
 use crate::engine::task::member::Member;
 use crate::engine::task::role;
@@ -74,6 +75,8 @@ pub(crate) struct Driver {
     journal: Journal,
     /// If plans and checkpoints outlive this machine.
     member: Option<Member>,
+    /// With a store and without a cluster.
+    alone: Option<Alone>,
     reporting: Reporting,
     samples: Samples,
     memory: Memory,
@@ -242,7 +245,9 @@ impl Driver {
 
     /// Passes an event to the role of a task, and returns whether the driver may go on.
     fn ask_role(&mut self, event: role::Event) -> Result<()> {
-        let Some(member) = &mut self.member else { return Ok(()) };
+        let Some(member) = &mut self.member else {
+            return self.alone.as_mut().map_or(Ok(()), |alone| alone.handle(event));
+        };
         let outcome = member.handle(event);
         // No seed determines how far the thread of the log has come.
         self.journal.is_cache = member.can_do_without_log() && self.clock.runtime.has_threads();
@@ -348,7 +353,7 @@ impl Driver {
     }
 
     fn pass_barriers(&mut self) {
-        self.barriers.pass(&self.machine, || self.inputs.oldest_unplanned(), self.clock.now());
+        self.barriers.pass(&self.machine, &self.inputs, self.clock.now());
         self.contacts.each(|part| part.expire(self.clock.now()));
     }
 
@@ -376,7 +381,7 @@ impl Driver {
         self.pass_barriers();
         failure.iter().for_each(|error| self.barriers.fail(error));
         let now_ms = self.clock.now_ms();
-        let last_upload = self.prepare_last_upload(failure.as_ref());
+        let mut last_upload = self.prepare_last_upload(failure.as_ref());
         let Driver { mailbox, mut inputs, outputs, state, journal, member, mut reporting, turn, .. } = self;
         drop(turn);
         reporting.observer.stopped(failure.as_ref(), now_ms);
@@ -388,11 +393,18 @@ impl Driver {
         }
         if let Some(mut member) = member {
             let leave = |limit: Result<Duration>| member.leave(&outputs, self.machine.snapshot, limit?);
-            if let Some(Err(error)) = last_upload.map(leave) {
+            if let Some(Err(error)) = last_upload.take().map(leave) {
                 tracing::warn!(%error, "the next owner has to compute some batches again");
                 failure.get_or_insert(error);
             }
             member.close(failure.as_ref().map(Error::kind));
+        }
+        let finished = || {
+            let is_empty = inputs.oldest_unplanned().is_none() && self.machine.snapshot == self.machine.planned;
+            (is_empty && failure.is_none() && outputs.finish().is_ok()).then_some(self.machine.snapshot)
+        };
+        if let Some(Err(error)) = self.alone.map(|alone| alone.leave(last_upload, finished)) {
+            failure.get_or_insert(error);
         }
         outputs.close();
         journal.close();

@@ -32,6 +32,8 @@ pub(super) struct Contacts {
     pub(super) published: BatchTime,
     /// `for_each_rdd` sees batches before their commit.
     pub(super) has_effects: bool,
+    /// The parts that this start has added, and that its replay has no answers for.
+    pub(super) added: Arc<[String]>,
 }
 
 impl Contacts {
@@ -47,6 +49,7 @@ impl Contacts {
             unlogged: BTreeMap::new(),
             published: BatchTime::default(),
             has_effects: parts.with_effects.is_some(),
+            added: Arc::default(),
         }
     }
 
@@ -118,6 +121,7 @@ impl Driver {
             to_skip: if is_fixed { Vec::new() } else { self.to_skip(batch) },
             lead_ms: self.journal.plans.get(batch).and_then(plan_rules::lead_ms),
             run: self.journal.run,
+            added: self.contacts.added.clone(),
             is_impatient: self.on_call.is_impatient(batch),
             ..Occasion::default()
         }
@@ -180,14 +184,19 @@ impl Driver {
     }
 
     pub(super) fn add_barrier(&mut self, barrier: Barrier) {
-        if barrier.batch.is_none() && self.inputs.sources.iter().all(|source| source.replay() != Replay::FromLog) {
+        let round = if barrier.batch.is_none() { self.inputs.catch_up() } else { 0 };
+        if barrier.batch.is_none()
+            && round == 0
+            && self.inputs.sources.iter().all(|source| source.replay() != Replay::FromLog)
+        {
             return barrier.promise.set(Err(Error::configuration(
-                "processed() follows pushes into the log of this process, and this program has none. For records that go through \
-                 a topic, subscribe to a feed before the push, and wait for the result there",
+                "processed() follows pushes, and this program has none. For other records, subscribe to a feed, and wait for the result there",
             )));
         }
-        barrier.batch.iter().for_each(|_| self.mailbox.alarm.ring());
-        self.barriers.add(barrier, self.journal.log.end(), self.clock.now());
+        if barrier.batch.is_some() || round > 0 {
+            self.mailbox.alarm.ring();
+        }
+        self.barriers.add(barrier, (self.journal.log.end(), round), self.clock.now());
     }
 
     /// Returns when [`finish_calls`](Self::finish_calls) has something to do.

@@ -12,16 +12,18 @@ use crate::engine::base::settings::Settings;
 use crate::engine::parts::inputs::SourceContext;
 use crate::engine::parts::outputs::{Outputs, SinkInfo};
 use crate::engine::stored::directory;
+use crate::engine::stored::fit;
 use crate::engine::stored::history::Entry;
 use crate::engine::stored::journal::Journal;
 use crate::engine::stored::status_file::Noted;
+use crate::engine::task::alone::Alone;
 use crate::engine::task::member::Member;
 use crate::engine::task::role;
-use crate::stream::{GROUPS, is_dispensable};
+
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::LogEntry;
-use millpond_connector::remedy::ON_THE_BUILDER;
+
 use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
@@ -55,12 +57,17 @@ impl Driver {
         self.journal.absent.check(&self.journal.plans, committed, accepted).inspect_err(needs_old)?;
         // The maximum of all sinks, because each sink's output is compared with the replay.
         let replayed = self.outputs.replayed(committed);
-        let fingerprint = &self.journal.fingerprint;
+        // An orchestrator does not start the former version again.
+        let can_move = self.member.is_some() || self.alone.is_some();
+        let fingerprint = &self.journal.replaying_program(can_move);
+        self.contacts.added =
+            self.journal.fingerprint.0.keys().filter(|name| !fingerprint.0.contains_key(*name)).cloned().collect();
         self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted).inspect_err(needs_old)?;
         opened?;
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");
         if self.journal.is_changed(&self.settings)
+            || self.alone.as_ref().is_some_and(Alone::moves_in)
             || self.member.as_ref().is_some_and(|member| member.skips_other_version)
         {
             self.check_removed(committed)?;
@@ -71,7 +78,10 @@ impl Driver {
             self.journal.manifest = manifest;
         }
         // The state of an application that moves into a cluster can be large, so it is uploaded while the application runs.
-        let is_new = snapshot == self.journal.manifest.zero || self.resources.predecessor.is_some();
+        let is_new = snapshot == self.journal.manifest.zero
+            || self.resources.predecessor.is_some()
+            || self.resources.is_inherited
+            || self.alone.is_some();
         self.ask_role(role::Event::Starting { is_new })?;
         self.introduce_sinks(snapshot)?;
         self.create_note(committed);
@@ -192,7 +202,7 @@ impl Driver {
 
     /// Returns the error that stops a running context. A successor's fence, or its cleaning, can look like damage.
     pub(super) fn blame_at_end(&self, error: Error) -> Error {
-        let is_owner = self.member.as_ref().is_some_and(|member| !member.role.is_copy());
+        let is_owner = self.alone.is_some() || self.member.as_ref().is_some_and(|member| !member.role.is_copy());
         if !is_owner || error.kind() != ErrorKind::Restore {
             return error;
         }
@@ -202,6 +212,7 @@ impl Driver {
     }
 
     fn check_owner(&self) -> Result<()> {
+        self.alone.as_ref().map_or(Ok(()), Alone::check_owner)?;
         self.member.as_ref().map_or(Ok(()), Member::check_owner)
     }
 
@@ -233,31 +244,21 @@ impl Driver {
     /// Refuses operators and sinks that are in the checkpoint but not in the program, unless the user confirmed their
     /// removal.
     fn check_removed(&self, committed: BatchTime) -> Result<()> {
-        // A window stores its panes separately, under `name/panes`.
-        let of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
-        let is_removed = |name: &str| self.settings.removed.iter().any(|removed| removed == name);
-        let allowed = |name: &str| is_removed(&of(name)) || of(name).strip_suffix(GROUPS).is_some_and(is_removed);
-        let refuse = |kind: &str, name: &str, what: String| {
-            Err(Error::configuration(format!(
-                "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) {ON_THE_BUILDER}"
-            )))
-        };
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
-            let is_empty_inbox = operator.keys == 0 && operator.name.ends_with(crate::stream::INHERITED);
-            if !allowed(&operator.name) && !is_empty_inbox && !is_dispensable(&operator.name) {
-                let (keys, directory) = (operator.keys, self.state.directory.name());
-                let what = format!("keeps {keys} keys in {directory}, but is not in the program any more");
-                return refuse("operator", &of(&operator.name), what);
-            }
+            fit::check_removable(&operator, &self.settings, &self.state.directory.name())?;
             store.remove_operator(&operator.name)?;
         }
         let manifest = &self.journal.manifest;
         // No confirmation is needed for a sink that an earlier start already lacked.
         let was_there = |sink: &&SinkState| manifest.fingerprint.0.contains_key(&sink.name);
         let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
-        for SinkState { name, .. } in
-            manifest.sinks.iter().filter(was_there).filter(is_gone).filter(|sink| !allowed(&sink.name))
+        for SinkState { name, .. } in manifest
+            .sinks
+            .iter()
+            .filter(was_there)
+            .filter(is_gone)
+            .filter(|sink| !self.settings.removed.contains(&sink.name))
         {
             let loss = if self.state.directory.has_staged_output(name)? {
                 format!("has not uploaded the committed output in {}", self.state.directory.sink_path(name).display())
@@ -266,7 +267,7 @@ impl Driver {
             } else {
                 continue;
             };
-            return refuse("sink", name, format!("is not in the program any more, and {loss}"));
+            return Err(fit::not_removed("sink", name, &format!("is not in the program any more, and {loss}")));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::exec::Pool;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::Result;
+use millpond_connector::files::FileStore;
 
 /// The default is for a context that runs alone.
 #[derive(Clone, Default)]
@@ -37,6 +38,10 @@ pub(crate) struct Resources {
     pub(crate) control: Arc<Control>,
     /// Where the task keeps what outlives this machine.
     pub(crate) storage: Option<TaskStorage>,
+    /// Where a process without a cluster keeps its log and its checkpoints.
+    pub(crate) store: Option<Arc<dyn FileStore>>,
+    /// The directory was made from another log, so no process can start with it later.
+    pub(crate) is_inherited: bool,
 }
 
 impl Resources {

@@ -89,6 +89,7 @@ impl Driver {
             || self.barriers.wait_beyond(self.machine.planned)
             || self.contacts.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
             || self.on_call.has_orders()
+            || self.inputs.catch_up.is_running()
             || self.replay.holds_upkeep();
         if is_needed {
             return Ok(false);

@@ -29,7 +29,9 @@ use crate::engine::parts::status::Status;
 use crate::engine::parts::turns::Turn;
 use crate::engine::parts::workers::BatchRunner;
 use crate::engine::stored::directory::Directory;
+use crate::engine::stored::in_store::log::StoreLog;
 use crate::engine::stored::journal::{Found, Journal};
+use crate::engine::task::alone::Alone;
 use crate::engine::task::control::Goal;
 use crate::engine::task::member::Member;
 use crate::listen::Bus;
@@ -52,6 +54,8 @@ pub(crate) struct Opened {
     /// Of the task log, which goes further back than the log of a fetched directory.
     pub(crate) task_traces: Traces,
     pub(crate) log: Arc<dyn BatchLog>,
+    /// The same, if it is in a store.
+    pub(crate) store_log: Option<Arc<StoreLog>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) status: Arc<Status>,
     pub(crate) bus: Arc<Bus>,
@@ -116,6 +120,10 @@ impl Opened {
             )
         };
         let member = resources.joining(&settings, &runtime).map(member).transpose()?;
+        let alone = |place| {
+            Alone::start(place, &runtime, &directory, &journal, &parts, mailbox.reporter("uploads checkpoints"))
+        };
+        let alone = resources.store.clone().zip(self.store_log).map(alone).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
         let mut inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
         let lookout =
@@ -135,6 +143,7 @@ impl Opened {
             max_attempts: settings.task_attempts,
             max_recoveries: settings.recovery_attempts.unwrap_or(3),
             waits: resources.waits(&settings),
+            pays_per_plan: alone.is_some(),
             shares_commits: outputs.shares_commits,
         };
         let mut driver = Driver {
@@ -154,6 +163,7 @@ impl Opened {
             state,
             journal,
             member,
+            alone,
             resources,
             reporting: Reporting::new(status, observer, bus),
             samples: Samples::default(),

@@ -8,9 +8,13 @@ use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
+use super::inputs::Inputs;
 use crate::engine::base::machine::Machine;
 use crate::pending::Promise;
 use crate::stream::Readable;
+
+/// The end of the log when a barrier came, and its round for the topics.
+type End = (BlockId, u64);
 
 /// A request to be told of a commit.
 pub(crate) struct Barrier {
@@ -24,26 +28,29 @@ pub(crate) struct Barrier {
 #[derive(Default)]
 pub(crate) struct Barriers {
     /// Each with the end of the log at its arrival, and its deadline.
-    waiting: Vec<(Barrier, BlockId, Option<Instant>)>,
+    waiting: Vec<(Barrier, End, Option<Instant>)>,
     /// How many of them were looked at with this P and C.
     checked: (usize, BatchTime, BatchTime),
     pub(crate) due: Option<Instant>,
 }
 
 impl Barriers {
-    pub(crate) fn add(&mut self, barrier: Barrier, log_end: BlockId, now: Instant) {
+    pub(crate) fn add(&mut self, barrier: Barrier, end: End, now: Instant) {
         let deadline = now.checked_add(barrier.timeout);
-        self.waiting.push((barrier, log_end, deadline));
+        self.waiting.push((barrier, end, deadline));
     }
 
     /// Completes the futures whose batch has committed, or whose time is over.
-    pub(crate) fn pass(&mut self, machine: &Machine, oldest_unplanned: impl Fn() -> Option<BlockId>, now: Instant) {
+    pub(crate) fn pass(&mut self, machine: &Machine, inputs: &Inputs, now: Instant) {
         let (mut first, planned, committed) = self.checked;
         if (planned, committed) != (machine.planned, machine.committed) || self.due.is_some_and(|due| due <= now) {
             (first, self.due) = (0, None);
         }
-        let ended = self.waiting.extract_if(first.., |(barrier, log_end, deadline)| {
-            if barrier.batch.is_none() && oldest_unplanned().is_none_or(|oldest| oldest >= *log_end) {
+        let ended = self.waiting.extract_if(first.., |(barrier, (log_end, round), deadline)| {
+            if barrier.batch.is_none()
+                && inputs.catch_up.done >= *round
+                && inputs.oldest_unplanned().is_none_or(|oldest| oldest >= *log_end)
+            {
                 barrier.batch = Some(machine.planned);
             }
             if let Some(batch) = barrier.batch.filter(|batch| *batch <= machine.committed) {

@@ -1,6 +1,7 @@
 //! The inputs of a context: its sources with their positions, and the part of planning that concerns them.
 
 mod align;
+mod catch_up;
 mod extent;
 mod limits;
 mod seek;
@@ -39,6 +40,9 @@ pub(crate) struct Inputs {
     /// Limits the received records that wait for a batch.
     budgets: Budgets,
     holds: Holds,
+    pub(crate) catch_up: catch_up::CatchUp,
+    /// Only shuffles are read.
+    drains: bool,
     /// Blocks in the log that are in no plan.
     pub(crate) unplanned: Arc<Unplanned>,
     /// A plan that could not be completed or logged.
@@ -114,6 +118,7 @@ impl Inputs {
         manifest: &Manifest,
         saved_records: u64,
     ) -> Self {
+        let catch_up = catch_up::CatchUp::of(parts);
         let mut sources = std::mem::take(&mut parts.sources);
         for source in &mut sources {
             settings.align_ms.into_iter().for_each(|limit_ms| source.expect_use(Use::Aligned(limit_ms)));
@@ -126,6 +131,8 @@ impl Inputs {
             budgets: holds.budgets(sources.len(), settings.limits.input),
             holds,
             sources,
+            catch_up,
+            drains: settings.drains,
             unplanned: Arc::default(),
             begun: None,
             batch_interval: settings.batch_interval,
@@ -283,6 +290,7 @@ impl Inputs {
             self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment })?;
         }
         // This plan may have ended a load.
+        self.check_round();
         if !limits.is_stopping {
             self.holds.surveys.ask(&mut self.sources, moment.now_ms);
         }
@@ -303,6 +311,7 @@ impl Inputs {
     /// Continues from the positions of a plan that is in the log.
     pub(crate) fn planned(&mut self, plan: &BatchPlan) {
         self.is_idle = plan.records() == 0;
+        self.continue_rounds();
         for (source, positions) in plan.sources.iter().zip(&mut self.positions) {
             source.plan.blocks.iter().for_each(|block| self.unplanned.remove(*block));
             *positions = Some(source.plan.positions.clone());

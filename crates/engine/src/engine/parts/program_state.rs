@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::engine::stored::fit::open_operators;
 use crate::exec::Trial;
 use crossbeam_channel::{Receiver, Sender};
 use millpond_connector::doubt::Doubts;
@@ -119,21 +120,8 @@ impl ProgramState {
             let what = format!("the newest checkpoint in {directory} is of batch {}, not of {batch}", manifest.batch);
             return Err(Error::new(ErrorKind::Restart, what));
         }
-        for stored in store.unopened_operators() {
-            let renamed = renamed.iter().find_map(|(old, new)| {
-                let rest = stored.name.strip_prefix(old.as_str())?;
-                (rest.is_empty() || rest.starts_with('/')).then(|| format!("{new}{rest}"))
-            });
-            if let Some(new) = renamed {
-                store.rename_operator(&stored.name, &new)?;
-            }
-        }
-        for operator in &self.operators {
-            Doubts::enter(&operator.name().split('/').next().unwrap_or_default().into());
-            // This may migrate stored values.
-            let opened = guard::call(Place::OpenState, || operator.open(&store));
-            opened.map_err(|error| error.context(format!("operator `{}`", operator.name())))??;
-        }
+
+        open_operators(&store, &self.operators, renamed)?;
         self.store = Some(store);
         Ok(())
     }

@@ -31,7 +31,7 @@ use crate::engine::base::aside::{at_low_priority, on_threads};
 pub(crate) const KEPT: usize = 2;
 const VERSION: u32 = 1;
 /// Number of requests at the same time.
-const REQUESTS: usize = 8;
+pub(super) const REQUESTS: usize = 8;
 /// Maximum size of the description of a checkpoint.
 const LARGEST_DESCRIPTION_BYTES: u64 = 1 << 30;
 /// Bytes that are read or written at a time.
@@ -97,6 +97,19 @@ impl Checkpoints {
             })?;
             writer.finish().map(drop)
         })
+    }
+
+    /// Copies a checkpoint within the store, to names with a prefix.
+    pub(crate) fn duplicate(&self, stored: &Stored, prefix: &str) -> Result<String> {
+        self.in_parallel(&Vec::from_iter(stored.files()), &|(object, file)| {
+            let mut content = self.open(object, file)?.unwrap_or_else(|| Box::new(std::io::empty()));
+            let mut writer = self.store.create(Path::new(&format!("{prefix}{object}")))?;
+            copy(&mut content, file, &self.store.root().join(object), &mut |bytes| writer.write(bytes))?;
+            writer.finish().map(drop)
+        })?;
+        let mut copied = stored.clone();
+        copied.objects.values_mut().chain([&mut copied.name]).for_each(|name| name.insert_str(0, prefix));
+        self.describe(&copied).map(|()| copied.name)
     }
 
     /// Writes the description of a checkpoint. One that this run has written before may name objects that are lost.
@@ -215,7 +228,7 @@ impl Checkpoints {
     }
 
     /// Calls a function for all elements, several at a time. Returns the first error.
-    fn in_parallel<T: Sync>(&self, elements: &[T], work: &(dyn Fn(&T) -> Result<()> + Sync)) -> Result<()> {
+    pub(super) fn in_parallel<T: Sync>(&self, elements: &[T], work: &(dyn Fn(&T) -> Result<()> + Sync)) -> Result<()> {
         let failure = Mutex::new(None);
         let get = || failure.lock().unwrap_or_else(PoisonError::into_inner);
         on_threads(if self.runtime.has_threads() { REQUESTS } else { 1 }, elements.len(), &|number| {
@@ -236,6 +249,14 @@ impl Stored {
             |file: &SnapshotFile| (file.name.clone(), known(&file.name).unwrap_or_else(|| prefix(run) + &file.name));
         let name = of_checkpoint(run, manifest.batch);
         Stored { name, manifest: manifest.clone(), objects: manifest.files.iter().map(object).collect() }
+    }
+
+    /// Makes this the only checkpoint of a directory that has its files, with another section of the engine.
+    pub(crate) fn install(&self, snapshots: &LocalSnapshotStore, meta: Vec<u8>) -> Result<()> {
+        snapshots.publish(self.manifest.batch, &Manifest { meta, ..self.manifest.clone() }.encode()?)?;
+        // Later ones are of batches that were planned here and never committed (CL4).
+        let mut others = snapshots.batches()?.into_iter().filter(|batch| *batch != self.manifest.batch);
+        Ok(others.try_for_each(|batch| snapshots.withdraw(batch))?)
     }
 
     /// Returns each file with the name of its object.

@@ -20,7 +20,7 @@ use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore, StateBackend, 
 use millpond_wal::DirectoryLock;
 
 use super::history;
-use super::rescale::{Predecessor, check_no_predecessor};
+use super::rescale::{Predecessor, mark::check_no_predecessor};
 use super::savepoint;
 use super::status_file;
 use crate::engine::base::actor::Runtime;
@@ -39,13 +39,18 @@ use millpond_wal::durable::{PRIVATE, create_private, delete, failed, sync_above}
 const PARTITIONS: usize = 16;
 
 const CHECKPOINTS: &str = "checkpoints";
-const PARTS: [&str; 8] = ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING, CHANGED, crate::orders::FOLDER];
+const PARTS: [&str; 10] =
+    ["log", CHECKPOINTS, "live", "spill", TRANSFER, RESTORING, CACHE, TRIAL, CHANGED, crate::orders::FOLDER];
 /// Files on their way to or from an object store.
 pub(crate) const TRANSFER: &str = "transfer";
 /// Exists while the directory is a copy of a task that this process does not own. A start uses only its files then.
 pub(crate) const RESTORING: &str = "restoring";
 /// Exists from a change of the program until the task log names a checkpoint of the new one.
 pub(crate) const CHANGED: &str = "changed";
+/// Exists if the log is in a store.
+pub(crate) const CACHE: &str = "cache";
+/// Empty state on which a changed program is tried.
+pub(crate) const TRIAL: &str = "trial";
 /// Prefix of the directory of a sink. The sink's name follows, which may be `..`.
 const SINK: &str = "sink-";
 
@@ -107,7 +112,7 @@ impl Directory {
         let manifest = match directory.newest()? {
             Some(snapshot) => {
                 let what = format!("{} was created with", directory.name());
-                check_backend(&snapshot, settings, &what)?;
+                check_backend(snapshot.manifest(), settings, &what)?;
                 directory.options.partitions = partitions_of(snapshot.manifest().partitions as usize, settings, &what)?;
                 // A cluster task falls back to its uploads.
                 directory.snapshots.set_unverified(settings.verify_in_background && storage.is_none());
@@ -262,7 +267,7 @@ impl Directory {
     fn create_from(&mut self, savepoint: &Path, settings: &Settings, runtime: &Runtime) -> Result<Manifest> {
         let snapshot = savepoint::open(savepoint)?;
         let what = format!("the savepoint in {} has", savepoint.display());
-        check_backend(&snapshot, settings, &what)?;
+        check_backend(snapshot.manifest(), settings, &what)?;
         self.options.partitions = partitions_of(snapshot.manifest().partitions as usize, settings, &what)?;
         let manifest = Manifest {
             application: settings.application.clone(),
@@ -338,8 +343,8 @@ pub(crate) fn partitions_of(partitions: usize, settings: &Settings, what: &str) 
 }
 
 /// Refuses state that another backend wrote. `what` starts the error message.
-fn check_backend(snapshot: &Snapshot, settings: &Settings, what: &str) -> Result<()> {
-    let way_out = match snapshot.manifest().backend() {
+pub(super) fn check_backend(stored: &millpond_state::Manifest, settings: &Settings, what: &str) -> Result<()> {
+    let way_out = match stored.backend() {
         None => return Ok(()),
         Some(written) if written == settings.state_backend => return Ok(()),
         Some(StateBackend::RocksDb) if cfg!(not(feature = "rocksdb")) => {

@@ -82,41 +82,18 @@ impl Journal {
         fail::fail_point!("recovery-log-read");
         rules::check_plans(&directory, &manifest, state.plans.iter())?;
         state.plans.iter().try_for_each(|plan| plan_rules::of(plan).map(drop))?;
-        let sources: Vec<&str> = parts.sources.iter().map(|source| &**source.name()).collect();
-        let sinks: Vec<&str> = parts.sinks.iter().map(|sink| &*sink.name).collect();
-        let names = Names {
-            sources: &sources,
-            sinks: &sinks,
-            removed: &settings.removed,
-            renamed: &settings.renamed,
-            fingerprint: &parts.fingerprint,
-        };
-        names.check()?;
-        let mut was_renamed = names.apply(&mut manifest, &mut state);
-        let mut absent = names.absent(&manifest, &state)?;
-        if parts.is_divided {
-            let stored = Routes::stored(&manifest)?;
-            // Before its first run, a task has at most what a rescale has divided for this program.
-            if !manifest.runs.is_empty() {
-                stored.check_keys(&manifest.fingerprint, &|name| names.renamed(name), parts)?;
-            }
-            was_renamed |= stored.first_names != parts.first_names;
-            absent.sinks.retain(|sink| sink.name != routes::NAME);
-            absent.sinks.push(Routes::of(parts).entry());
-        }
+
+        let (absent, was_renamed) = apply_program(&mut manifest, &mut state, parts, settings)?;
         let LogState { plans, runs, introduced, unplanned, saved_records, traces, .. } = state;
         let mut run = [0; 16];
         runtime.random(&mut run)?;
-        let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
-        let stretches = plans.iter().filter(|plan| every_batch && plan.first < plan.last);
-        parts.fingerprint.check_placements(&manifest.fingerprint)?;
-        rules::check_settings(&manifest.fingerprint, &parts.fingerprint)?;
+
         for (table, source) in parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles) {
             let detail = format!("the new table `{table}` lacks the rows that `{source}` has read already");
             parts.doubts.at(table).raise(Doubt::INCOMPLETE_TABLE, 1, detail)?;
         }
         parts.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;
-        rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
+
         let journal = Journal {
             log,
             chain: plans.iter().last().map_or(manifest.plans, |plan| plan.chain),
@@ -256,6 +233,21 @@ impl Journal {
         !is_same || self.was_renamed || self.manifest.interval_ms != settings.interval_ms()
     }
 
+    /// Returns the program as far as a replay can tell it from the stored one. A source without records in any plan has no part in it.
+    pub(crate) fn replaying_program(&self, ignores_additions: bool) -> Fingerprint {
+        let stored = &self.manifest.fingerprint;
+        let mut program = if ignores_additions { self.fingerprint.within(stored) } else { self.fingerprint.clone() };
+        let planned = || self.plans.iter().flat_map(|plan| &plan.sources);
+        for (name, is) in
+            program.0.iter_mut().filter(|(name, _)| self.fingerprint.kind_of(name) == stored.kind_of(name))
+        {
+            if planned().filter(|of| of.source == *name).map(|of| of.plan.records).max() == Some(0) {
+                is.clone_from(&stored.0[name]);
+            }
+        }
+        program
+    }
+
     /// Returns the hash over all plans up to `batch`.
     pub(crate) fn chain_at(&self, batch: BatchTime, otherwise: u64) -> u64 {
         self.plans.get(batch).map_or(otherwise, |plan| plan.chain)
@@ -291,6 +283,47 @@ impl Journal {
             tracing::warn!(%error, "the log could not be closed");
         }
     }
+}
+
+/// Gives stored entries the names of the program, and refuses changes that they do not fit. Returns those of missing parts, and
+/// whether any has changed.
+pub(super) fn apply_program(
+    manifest: &mut Manifest,
+    state: &mut LogState,
+    parts: &GraphParts,
+    settings: &Settings,
+) -> Result<(Absent, bool)> {
+    let sources: Vec<&str> = parts.sources.iter().map(|source| &**source.name()).collect();
+    let sinks: Vec<&str> = parts.sinks.iter().map(|sink| &*sink.name).collect();
+    let names = Names {
+        sources: &sources,
+        sinks: &sinks,
+        removed: &settings.removed,
+        renamed: &settings.renamed,
+        fingerprint: &parts.fingerprint,
+    };
+    names.check()?;
+    let mut was_renamed = names.apply(manifest, state);
+    let mut absent = names.absent(manifest, state)?;
+    if parts.is_divided {
+        let stored = Routes::stored(manifest)?;
+        // Before its first run, a task has at most what a rescale has divided for this program.
+        if !manifest.runs.is_empty() {
+            stored.check_keys(&manifest.fingerprint, &|name| names.renamed(name), parts)?;
+        }
+        was_renamed |= stored.first_names != parts.first_names;
+        absent.sinks.retain(|sink| sink.name != routes::NAME);
+        let mut routes = Routes::of(parts);
+        routes.step_changes = stored.step_changes + u64::from(stored.with_other_steps(parts).next().is_some());
+        was_renamed |= routes.step_changes > stored.step_changes;
+        absent.sinks.push(routes.entry());
+    }
+    let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
+    let stretches = state.plans.iter().filter(|plan| every_batch && plan.first < plan.last);
+    parts.fingerprint.check_placements(&manifest.fingerprint)?;
+    rules::check_settings(&manifest.fingerprint, &parts.fingerprint)?;
+    rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
+    Ok((absent, was_renamed))
 }
 
 /// Appends entries, and waits until all are durable. They share a few syncs.

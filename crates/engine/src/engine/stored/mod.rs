@@ -2,7 +2,9 @@
 
 pub(crate) mod checkpoints;
 pub(crate) mod directory;
+pub(crate) mod fit;
 pub(crate) mod history;
+pub(crate) mod in_store;
 pub(crate) mod journal;
 pub(crate) mod names;
 pub(crate) mod record;

@@ -1,7 +1,7 @@
 //! Adds the sink for plans to a program, and refuses programs that could not continue on another machine.
 
 use crate::stream::{GraphParts, SinkEntry};
-use millpond_connector::cluster::TaskStorage;
+use millpond_connector::cluster::{Task, TaskStorage};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{Place as At, UserCode};
 use millpond_connector::remedy::{KEEP_RECORDS, OBJECT_SINK, Term, setting};
@@ -32,18 +32,25 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<(
              cluster finds it. {advice}"
         )));
     }
+
+    join_sinks(&storage.task, parts)?;
+    let sink = UserCode::new(storage.log.sink());
+    parts.sinks.push(SinkEntry { name: SINK.into(), sink, at_least_once: false });
+    Ok(())
+}
+
+/// Tells the sinks that another machine may continue them, and refuses those that cannot follow.
+pub(crate) fn join_sinks(task: &Task, parts: &mut GraphParts) -> Result<()> {
     for entry in &mut parts.sinks {
-        entry.sink.call(At::SinkDescribe, |sink| sink.join(&storage.task))?;
+        entry.sink.call(At::SinkDescribe, |sink| sink.join(task))?;
         let is_local = entry.sink.ask(At::SinkDescribe, |sink| sink.is_local());
         if is_local.map_err(|error| error.context(format!("sink `{}`", entry.name)))? {
             return Err(Error::configuration(format!(
-                "sink `{}` keeps output on the disk of this machine, where no other machine of a cluster finds it. Write files \
+                "sink `{}` keeps output on the disk of this machine, where no other machine finds it. Write files \
                  with {OBJECT_SINK}(\"s3://bucket/prefix\"), or use a sink for Kafka or PostgreSQL",
                 entry.name
             )));
         }
     }
-    let sink = UserCode::new(storage.log.sink());
-    parts.sinks.push(SinkEntry { name: SINK.into(), sink, at_least_once: false });
     Ok(())
 }

@@ -43,6 +43,9 @@ impl Role {
 #[serde(default)]
 pub(crate) struct Heartbeat {
     pub(crate) address: String,
+    /// Where other processes can ask its tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) port: Option<std::net::SocketAddr>,
     pub(crate) version: String,
     /// The number of the newest rules that its release knows; 0 for the first.
     pub(crate) rules: u8,

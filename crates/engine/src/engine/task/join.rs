@@ -11,7 +11,7 @@ use crate::engine::base::plans::LogState;
 use crate::engine::base::rules::check_plans;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::checkpoints::{Checkpoints, KEPT, Need, Stored};
-use crate::engine::stored::directory::{CHANGED, Directory, RESTORING, TRANSFER, open_checkpoints};
+use crate::engine::stored::directory::{CACHE, CHANGED, Directory, RESTORING, TRANSFER, open_checkpoints};
 use crate::engine::stored::journal::append_all;
 use crate::engine::stored::names::batch_of;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
@@ -49,7 +49,7 @@ impl Local {
 
     /// Like [`read`](Self::read), and `None` also for a copy or a damaged directory. Refuses the state of another deployment.
     fn read_own(path: &Path, log: &dyn BatchLog, storage: &TaskStorage, newest: &TaskRecord) -> Result<Option<Local>> {
-        if path.join(RESTORING).exists() {
+        if path.join(RESTORING).exists() || path.join(CACHE).exists() {
             return Ok(None);
         }
         let local = Local::read(path, log).unwrap_or_else(|error| {
@@ -135,6 +135,7 @@ impl Joining<'_> {
         mark_as_copy(path)?;
         // A copy owes no upload, and its checkpoint may be older than the newest when it takes over.
         delete(&path.join(CHANGED))?;
+        delete(&path.join(CACHE))?;
         let mut fetches = 0;
         // The owner may work on, and replace files or delete plans during a long fetch. Each further one is shorter.
         let stored = loop {
@@ -177,7 +178,7 @@ impl Joining<'_> {
     /// Fails if the task log cannot be read, or if another process uses the directory.
     pub(crate) fn is_continued_here(self, path: &Path) -> Result<bool> {
         let _lock = DirectoryLock::acquire(path)?;
-        if path.join(RESTORING).exists() {
+        if path.join(RESTORING).exists() || path.join(CACHE).exists() {
             return Ok(false);
         }
         let history = TaskHistory::read(&*self.storage.log)?;
@@ -286,11 +287,7 @@ impl Fetching<'_> {
         check_plans(&self.joining.storage.log.describe(), &manifest, plans.iter().copied())?;
         // The log begins anew, so the checkpoint needs nothing of the earlier one.
         let meta = Manifest { log: BlockId([0; 16]), ..manifest }.encode();
-        let snapshots = &self.snapshots;
-        snapshots.publish(snapshot.as_ms(), &millpond_state::Manifest { meta, ..stored.manifest.clone() }.encode()?)?;
-        // Later ones are of batches that were planned here and never committed (CL4).
-        let others = snapshots.batches()?.into_iter().filter(|batch| *batch != snapshot.as_ms());
-        others.into_iter().try_for_each(|batch| snapshots.withdraw(batch))?;
+        stored.install(&self.snapshots, meta)?;
         delete(&self.path.join("log"))?;
         let runs = history.runs.iter().copied().map(LogEntry::Run);
         let answers =

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::Duration;
 
 use super::control::Control;
@@ -11,7 +11,7 @@ use super::probation::Probation;
 use super::role::{CLAIM_LIMIT, Command, Event, Role};
 use super::tail;
 use super::throttle::Throttle;
-use super::uploader::{Job, Speed, Uploader};
+use super::uploader::{Job, Log, Speed, Uploader};
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::plans::Plans;
 use crate::engine::parts::mailbox::Reporter;
@@ -72,7 +72,15 @@ impl Member {
             storage: storage.clone(),
             control: control.clone(),
             runtime: runtime.clone(),
-            uploader: Uploader::start(joining, directory, journal.run, parts, speed.clone(), reporter)?,
+            uploader: Uploader::start(
+                (storage.checkpoints.clone(), Log::OfTask(storage.log.clone())),
+                runtime,
+                directory,
+                journal,
+                parts,
+                speed.clone(),
+                reporter,
+            )?,
             speed,
             reading: None,
             skips_other_version: false,
@@ -104,7 +112,7 @@ impl Member {
                 Command::AwaitSuccessor(limit) => self.await_successor(limit)?,
                 Command::Upload => self.uploader.send(Job::Upload),
                 Command::UploadNow => {
-                    let mut names = self.upload_now(Duration::MAX)?;
+                    let mut names = self.speed.upload_now(&self.uploader, &self.runtime, Duration::MAX)?;
                     self.handle(Event::Uploaded(names.pop()))?;
                 }
                 Command::Retain(names) => self.uploader.send(Job::Retain(names)),
@@ -142,17 +150,6 @@ impl Member {
         records
     }
 
-    /// Uploads the newest full checkpoint at full speed. Returns the names of all that exist.
-    fn upload_now(&self, limit: Duration) -> Result<Vec<String>> {
-        let (done, uploaded) = crossbeam_channel::bounded(1);
-        self.speed.is_urgent.store(true, Ordering::Relaxed);
-        self.uploader.send(Job::UploadNow(done));
-        let uploaded = self.runtime.receive_within(&uploaded, limit);
-        self.speed.is_urgent.store(false, Ordering::Relaxed);
-        uploaded
-            .ok_or_else(|| Error::new(ErrorKind::Retry, "the upload has not ended in time. Raise handover_timeout"))?
-    }
-
     /// Uploads the checkpoint of the last committed batch within `limit`, and names it in a last record, so that the next owner has no
     /// batch to compute again.
     pub(crate) fn leave(&mut self, outputs: &Outputs, batch: BatchTime, limit: Duration) -> Result<()> {
@@ -167,7 +164,7 @@ impl Member {
     }
 
     fn name_last_checkpoint(&self, outputs: &Outputs, cursor: Cursor, limit: Duration) -> Result<()> {
-        let checkpoints = self.upload_now(limit)?;
+        let checkpoints = self.speed.upload_now(&self.uploader, &self.runtime, limit)?;
         let finished = outputs.finish().inspect_err(|error| {
             tracing::warn!(%error, "some committed output is left for the next owner of the task");
         });

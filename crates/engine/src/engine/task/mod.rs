@@ -4,8 +4,10 @@
 //! - `join` decides at a start which state counts, and makes the directory again
 //! - `role` decides when to follow, take over, upload and clean up, and `handover` chooses the moment of a takeover
 //! - `member` carries that out, with `ownership` for the claim, and with the threads in `tail` and `uploader`
+//! - `alone` carries it out for one process whose log is in a store
 //! - `probation` finds the batch that kills every owner
 
+pub(crate) mod alone;
 pub(crate) mod control;
 pub(crate) mod handover;
 pub(crate) mod heartbeat;

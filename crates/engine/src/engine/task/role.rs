@@ -66,6 +66,8 @@ pub(crate) enum Event {
     /// The plans up to the batch of this cursor are handed to the sink for records.
     Recorded(Cursor),
     Committed(BatchTime),
+    /// A record that names the uploaded checkpoints is durable.
+    Named,
     SinkFailed,
     /// The sinks are about to be fenced again.
     Recovering,
@@ -189,8 +191,11 @@ impl Role {
                 commands.extend(is_needed.then_some(Command::UploadNow));
             }
             (Stage::Owner(owner), Event::Committed(batch))
-                if owner.names_newest.is_some_and(|first| first <= batch) && !self.checkpoints.is_empty() =>
+                if owner.names_newest.is_some_and(|first| first <= batch) =>
             {
+                return self.handle(Event::Named);
+            }
+            (Stage::Owner(_), Event::Named) if !self.checkpoints.is_empty() => {
                 let before = std::mem::replace(&mut self.published, Published::OfThisProgram);
                 commands.extend((before != self.published).then_some(Command::Unmark(CHANGED)));
                 if self.checkpoints.len() > KEPT {

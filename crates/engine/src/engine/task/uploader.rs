@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
-use super::join::Joining;
 use super::throttle::Throttle;
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::aside::at_low_priority;
@@ -16,13 +15,15 @@ use crate::engine::base::manifest as engine;
 use crate::engine::parts::mailbox::{Message, Reporter};
 use crate::engine::stored::checkpoints::{Checkpoints, Stored, Uploaded, make_empty};
 use crate::engine::stored::directory::{Directory, TRANSFER};
+use crate::engine::stored::in_store::log::StoreLog;
+use crate::engine::stored::journal::Journal;
 use crate::engine::stored::names::{batch_of, prefix};
 use crate::engine::stored::record::TaskHistory;
 use crate::stream::GraphParts;
-use millpond_connector::cluster::TaskStorage;
+use millpond_connector::cluster::TaskLog;
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::files::FileVersion;
+use millpond_connector::files::{FileStore, FileVersion};
 use millpond_connector::source::PartitionPosition;
 use millpond_connector::time::BatchTime;
 use millpond_state::{LocalSnapshotStore, Manifest, Snapshot, SnapshotStore};
@@ -43,6 +44,23 @@ pub(super) struct Speed {
     pub(super) is_urgent: AtomicBool,
 }
 
+impl Speed {
+    /// Uploads the newest full checkpoint at full speed. Returns the names of all that exist.
+    pub(super) fn upload_now(&self, uploader: &Worker<Job>, runtime: &Runtime, limit: Duration) -> Result<Vec<String>> {
+        let (done, uploaded) = crossbeam_channel::bounded(1);
+        self.is_urgent.store(true, Ordering::Relaxed);
+        uploader.send(Job::UploadNow(done));
+        let uploaded = runtime.receive_within(&uploaded, limit);
+        self.is_urgent.store(false, Ordering::Relaxed);
+        uploaded.ok_or_else(|| {
+            Error::new(
+                ErrorKind::Retry,
+                "the upload has not ended in time. Raise handover_timeout, or without a cluster graceful_stop_timeout",
+            )
+        })?
+    }
+}
+
 /// Messages to the thread.
 pub(super) enum Job {
     /// Upload the newest full checkpoint.
@@ -55,8 +73,15 @@ pub(super) enum Job {
     Inherit { checkpoints: Vec<String>, runs: Vec<[u8; 16]> },
 }
 
+/// The log that follows the checkpoints.
+pub(super) enum Log {
+    OfTask(Arc<dyn TaskLog>),
+    InStore(Arc<StoreLog>),
+}
+
 pub(super) struct Uploader {
-    storage: TaskStorage,
+    store: Arc<dyn FileStore>,
+    log: Log,
     runtime: Runtime,
     snapshots: Arc<LocalSnapshotStore>,
     /// Temporary directory for links to the files that are being uploaded.
@@ -79,15 +104,18 @@ pub(super) struct Uploader {
 
 impl Uploader {
     pub(super) fn start(
-        Joining { storage, runtime, .. }: Joining<'_>,
+        (store, log): (Arc<dyn FileStore>, Log),
+        runtime: &Runtime,
         directory: &Directory,
-        run: [u8; 16],
+        journal: &Journal,
         parts: &GraphParts,
         speed: Arc<Speed>,
         reporter: Reporter,
     ) -> Result<Worker<Job>> {
+        let run = journal.run;
         let mut uploader = Uploader {
-            storage: storage.clone(),
+            store,
+            log,
             runtime: runtime.clone(),
             snapshots: directory.snapshots.clone(),
             // A process that reopens the directory may find a thread that has not ended yet.
@@ -101,7 +129,7 @@ impl Uploader {
             sound: BTreeMap::new(),
             speed,
         };
-        Worker::start(runtime, format!("{}-uploads", storage.task.id()), move |job| {
+        Worker::start(runtime, format!("{}-uploads", journal.manifest.application), move |job| {
             uploader.work(job, &reporter);
             true
         })
@@ -127,7 +155,7 @@ impl Uploader {
     }
 
     fn checkpoints(&self) -> Checkpoints {
-        Checkpoints::new(&self.storage.checkpoints).on(&self.runtime)
+        Checkpoints::new(&self.store).on(&self.runtime)
     }
 
     /// Uploads the newest full checkpoint. Returns `None` if it is uploaded already, and still whole.
@@ -179,13 +207,13 @@ impl Uploader {
             };
             tracing::warn!(
                 objects = lost.len(),
-                first = %self.storage.checkpoints.root().join(first).display(),
+                first = %self.store.root().join(first).display(),
                 "objects of the checkpoints are missing or damaged, and are uploaded again. Remove any rule that deletes there"
             );
             checkpoints.delete(&Vec::from_iter(lost.iter().filter(|object| object.starts_with(&own))))?;
             known = stored.objects.into_iter().filter(|(_, object)| !lost.contains(object)).collect();
         }
-        let root = self.storage.checkpoints.root().display();
+        let root = self.store.root().display();
         Err(Error::new(ErrorKind::Retry, format!("objects vanish from {root} as soon as they are uploaded")))
     }
 
@@ -263,19 +291,23 @@ impl Uploader {
         self.stored.drain(..first.unwrap_or_default());
         let Some(oldest) = self.stored.first() else { return Ok(()) };
         let shuffled = self.shuffled_before(oldest)?;
-        let oldest = BatchTime::from_ms(oldest.manifest.batch);
+        let (meta, oldest) = (&oldest.manifest.meta, BatchTime::from_ms(oldest.manifest.batch));
         let named =
             BTreeSet::from_iter(self.stored.iter().flat_map(|stored| stored.objects.values().chain([&stored.name])));
         let is_ours = self.is_ours();
         let dead: Vec<&String> = self.listed.keys().filter(|name| is_ours(name) && !named.contains(name)).collect();
         self.checkpoints().delete(&dead)?;
-        let history = TaskHistory::read(&*self.storage.log)?;
+        let log = match &self.log {
+            Log::OfTask(log) => log,
+            Log::InStore(log) => return log.delete_before(engine::Manifest::decode(meta)?.log),
+        };
+        let history = TaskHistory::read(&**log)?;
         let needed = history.plans.iter().find(|(_, plan)| plan.last > oldest);
         if let Some((position, _)) = needed {
-            self.storage.log.delete_before(*position)?;
+            log.delete_before(*position)?;
         }
         for (shuffle, positions) in &shuffled {
-            self.storage.log.delete_shuffled(shuffle, positions)?;
+            log.delete_shuffled(shuffle, positions)?;
         }
         tracing::debug!(%oldest, deleted = dead.len(), "old checkpoints deleted");
         Ok(())
@@ -305,7 +337,8 @@ mod tests {
         let snapshots = Arc::new(LocalSnapshotStore::open(&place.path().join("checkpoints")).expect("a store"));
         let store = StateStore::open(&place.path().join("live"), None, StoreOptions::default()).expect("a state");
         let mut uploader = Uploader {
-            storage: ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()).of_task("test", 0),
+            store: Arc::new(MemoryFiles::new()),
+            log: Log::OfTask(ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()).of_task("test", 0).log),
             snapshots: snapshots.clone(),
             scratch: place.path().join("transfer"),
             runtime: Runtime::default(),

@@ -14,7 +14,7 @@ use crate::rdd::{Compute, Feed, Key, Keyed, Out};
 use crate::stream::DStream;
 use crate::stream::map_with_state::{FOREVER_MS, Output};
 use crate::stream::state::{
-    Entries, KeyedBatch, NEVER, Resumed, Row, RowKey, RunHeader, Salts, StagedState, Stateful, Times, for_each_due,
+    Entries, KeyedBatch, NEVER, Resumed, Row, RunHeader, Salts, StagedState, Stateful, Times, for_each_due,
     for_each_looked_up,
 };
 
@@ -39,7 +39,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(BatchTime, &K, V, &mut C) -> I + Send + Sync + 'static,
     ) -> DStream<'g, I::Item> {
-        let expiry = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/expiry").into(), "times");
+        let expiry = Stateful::schedule(format!("{name}/expiry"), "times");
         let (graph, tables) = (self.graph(), Arc::new(Tables::<C> { lock: OnceLock::new(), expiry: expiry.clone() }));
         let shared = Arc::new(Shared { f, tables: tables.clone(), salts: Arc::default(), bucket_ms: self.slide_ms });
         graph.add_operator(expiry.clone());

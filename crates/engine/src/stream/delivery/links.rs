@@ -22,10 +22,14 @@ pub(crate) struct Lineage {
     /// The numbers of the sources that have read the records, and the most shuffles since then.
     pub(crate) sources: BTreeSet<usize>,
     pub(crate) hops: usize,
+    /// A hash of the kinds of the steps since the sources or the nearest shuffles.
+    pub(crate) steps: u64,
+    /// The program has accepted that each task has only its own records.
+    pub(crate) is_per_task: bool,
     /// A source of which every task has the same records, unless the program has accepted that.
     pub(crate) repeats: Option<Arc<str>>,
     /// The last shuffle on each way.
-    pub(super) nearest: BTreeSet<usize>,
+    pub(crate) nearest: BTreeSet<usize>,
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
     pub(crate) is_divisible: bool,
     /// The shuffles on each way from a source, or from an operator that repeats its results in later batches.
@@ -51,6 +55,8 @@ impl Lineage {
         self.sources.extend(other.sources);
         self.repeats = self.repeats.or(other.repeats);
         self.hops = self.hops.max(other.hops);
+        self.steps = self.steps.wrapping_add(other.steps);
+        self.is_per_task &= other.is_per_task;
         self.is_divisible &= other.is_divisible;
         other.ways.into_iter().for_each(|(origin, ways)| self.ways.entry(origin).or_default().extend(ways));
         self

@@ -47,6 +47,8 @@ impl<'g> Graph<'g> {
             let (id, sink) = (hash::key_hash(name.as_bytes()), parts.sinks.len() - 1);
             shuffles.rewire().ends.push(Ends { id, source: received.node(), inbox: inbox.clone(), sink });
             parts.inboxes.push(inbox);
+            parts.hops = parts.hops.max(lineage.hops + 1);
+            parts.steps.around.insert(name.into(), [(String::new(), lineage.steps)].into());
             let output = parts.outputs.pop().expect("the sink of the shuffle was added last");
             parts.outputs.push(Box::new(Outbox { shuffles: shuffles.clone(), shuffle, slide_ms, output }));
         });

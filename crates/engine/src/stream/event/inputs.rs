@@ -104,7 +104,9 @@ impl Inputs {
     ) -> impl Fn(&BatchRun) -> Result<Inputs> + use<> {
         let state = Stateful::<Safeguards>::new::<(u8, u32)>(format!("{name}/safeguards").into(), "watermark");
         // Other tasks have other partitions.
-        state.divide.get_or_init(|| |guards: &mut Safeguards, _, _| guards.sources.clear());
+        state.divide.get_or_init(|| {
+            Box::new(|table, heritage| table.change_inherited(heritage, &|guards| guards.sources.clear()))
+        });
         graph.add_operator(state.clone());
         let salts = Arc::<Salts>::default();
         move |run| {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::agenda::Agenda;
+use super::floors::Floors;
 use super::rules::{Call, CallOf, Holds, Made, Rules};
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
@@ -28,7 +29,8 @@ use super::watermarks::InSilence;
 use crate::exec::{Effect, EventTime, Task, Trial};
 use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, KeyedBatch, PageTable, PartitionKeys, Row, Times, for_each_due, for_each_looked_up,
+    ComputeOnce, Entered, Entries, KeyedBatch, PageTable, PartitionKeys, Row, Share, Times, for_each_due,
+    for_each_looked_up,
 };
 
 /// The state of a key.
@@ -45,7 +47,7 @@ pub(super) struct Noted {
     /// The watermarks of the sources, by name.
     marks: Vec<(String, Mark)>,
     /// The buckets of keys that are due later, each with the first of their times.
-    waiting: BTreeMap<u64, u64>,
+    pub(super) waiting: BTreeMap<u64, u64>,
 }
 
 /// The tables of the timelines that an operator uses.
@@ -65,6 +67,7 @@ pub(super) struct EventRdd<K, V, R: Rules<V>> {
     pub(super) own: Arc<Reading>,
     pub(super) ends: Operator<Row>,
     pub(super) noted: Operator<Noted>,
+    pub(super) floors: Arc<Floors>,
     pub(super) late: Option<KeepLate<(K, V)>>,
     pub(super) lates: Arc<Lates>,
     pub(super) rules: Arc<R>,
@@ -157,13 +160,15 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         &self,
         state: &mut PartitionGuard<OfKey<R::State>>,
         buckets: Vec<Bucket<Keyed<K, (u64, V)>>>,
-        passed_ms: u64,
+        (passed_ms, floors): (u64, &[(Share, u64)]),
         call: &mut CallOf<R, V>,
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<Vec<Late<(K, V)>>> {
         let (mut late, watermark_ms) = (Vec::new(), call.before_ms);
         for_each_looked_up(state, buckets, |state, Keyed { key, value: (time_ms, value), .. }, slot| {
+            let watermark_ms =
+                floors.iter().find(|(share, _)| share.has(state.key(slot))).map_or(watermark_ms, |floor| floor.1);
             if R::can_be_late(&value)
                 && self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms)
             {
@@ -322,7 +327,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         // Before any new entry, which can be in the same bucket but later than the watermark.
         self.take_due(&mut state, &mut ends, &mut agenda)?;
         let passed_ms = noted.watermark_ms.min(self.table_ms).unwrap_or(0);
-        let late = self.add(&mut state, buckets, passed_ms, &mut call, &mut agenda, &mut output)?;
+        let floors = self.floors.above(partition, before_ms)?;
+        let late = self.add(&mut state, buckets, (passed_ms, &floors), &mut call, &mut agenda, &mut output)?;
         let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
         let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
         self.report_dropped(&late, late_by_pacing)?;

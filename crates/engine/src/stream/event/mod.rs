@@ -23,6 +23,7 @@ mod calendar;
 mod collections;
 mod combine;
 mod distinct;
+mod floors;
 mod groups;
 mod inputs;
 mod join;

@@ -65,10 +65,19 @@ impl Progress {
         let state = Stateful::new::<(u8, u32)>(format!("{name}/progress").into(), "watermark");
         // Other tasks have other partitions and writers. The watermark stays until all of them have reported.
         state.divide.get_or_init(|| {
-            |progress: &mut Progress, _, _| {
-                let combined = Combined { watermark_ms: progress.combined.watermark_ms, ..Combined::default() };
-                *progress = Progress { inputs: BTreeMap::new(), combined };
-            }
+            Box::new(|table: &Stateful<Progress>, heritage| {
+                table.rebuild(heritage, &mut |_, parents| {
+                    let rows = parents
+                        .into_iter()
+                        .flat_map(|(_, rows)| rows)
+                        .map(|(key, row)| (key, row.combined.watermark_ms));
+                    let anew = |watermark_ms| Progress {
+                        inputs: BTreeMap::new(),
+                        combined: Combined { watermark_ms, ..Combined::default() },
+                    };
+                    Ok(Vec::from_iter(rows.min().map(|(key, watermark_ms)| (key, anew(watermark_ms)))))
+                })
+            })
         });
         graph.add_operator(state.clone());
         state

@@ -9,13 +9,14 @@ use millpond_connector::error::{Error, Result};
 use millpond_state::Operator;
 
 use super::EventStream;
+use super::floors::Floors;
 use super::inputs::{InputKind, Inputs, Origin};
 use super::keyed::{EventRdd, KeepLate, Noted, Paged};
 use super::late::{Late, Lates};
 use super::progress::Progress;
 use super::rules::{Holds, Rules};
 use crate::rdd::{Key, Rdd};
-use crate::stream::state::{PageTable, Row, RowKey, Stateful};
+use crate::stream::state::{PageTable, Row, Stateful};
 use crate::stream::{Graph, Node};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
@@ -71,6 +72,8 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         let graph = records.graph.clone();
 
         let (ends, noted) = add_tables(&graph, name);
+        let floors = Floors::new(name, &noted);
+        graph.add_operator(floors.clone());
         let (lates, rules) = (Lates::of::<(K, L)>(name), Arc::new(rules));
         let (of_records, settings) = (lates.clone(), rules.settings());
         let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
@@ -139,6 +142,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 own: (own.source.reading)(run)?,
                 ends: ends.operator()?,
                 noted: noted.operator()?,
+                floors: floors.clone(),
                 late,
                 lates: of_records.clone(),
                 rules: rules.clone(),
@@ -173,7 +177,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
 
 /// Adds the tables of an operator that have its due keys and its watermark.
 fn add_tables(graph: &Graph<'_>, name: &str) -> (Arc<Stateful<Row>>, Arc<Stateful<Noted>>) {
-    let ends = Stateful::<Row>::new::<(RowKey, u32)>(format!("{name}/due").into(), "due");
+    let ends = Stateful::schedule(format!("{name}/due"), "due");
     let noted = Stateful::<Noted>::new::<(u8, u32)>(format!("{name}/watermark").into(), "watermark");
     graph.add_operator(ends.clone());
     graph.add_operator(noted.clone());

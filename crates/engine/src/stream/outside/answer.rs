@@ -13,13 +13,14 @@ use millpond_connector::time::BatchTime;
 
 use super::effects::{read_entries, write_entries};
 use super::replies::{Answered, Replies};
-use super::{Outside, each_batch};
+use super::{AfterCommit, Fetch, Outside, each_batch};
 use crate::answers::Kind;
 use crate::calls::changed_type;
 use crate::rdd::{Rdd, Value};
 use crate::stream::repeated::{Repeated, STEP_MS, timer_ms};
 use crate::stream::stand_in::StandIn;
 use crate::stream::{BatchRun, DStream, Graph, State};
+use millpond_state::KeyBytes;
 
 /// Until when an id is remembered, and its answer if it has one.
 type Kept<A> = (u64, Option<A>);
@@ -41,7 +42,9 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
     /// ```
     pub fn answer(self, source: &str, asker: &impl AsRef<Replies<A>>) {
         let (graph, replies) = (self.graph.clone(), asker.as_ref().clone());
-        let is_second = std::mem::replace(&mut replies.lock().is_connected, true);
+        // The function of a cluster runs for each task.
+        let is_shared = graph.storage().is_some();
+        let is_second = !is_shared && std::mem::replace(&mut replies.lock().is_connected, true);
         let ids = match graph.requests_of(source, &self.upstream, is_second) {
             Ok(ids) => ids,
             Err(why) => return graph.fail(format!("answer() for source `{source}`: {why}")),
@@ -49,6 +52,17 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         let (name, node, memo) = (Arc::<str>::from(format!("{source}.answers")), self.node(), graph.next_memo());
         if graph.is_under_test() {
             return self.sink_records(&name, StandIn, |answer, _, out| Json.encode(answer, out));
+        }
+        graph.with_parts(|parts| {
+            parts.has_answers = true;
+            parts.after_commit.push(if is_shared {
+                Arc::new(Fetched(replies.clone(), name.clone()))
+            } else {
+                Arc::new(replies.clone())
+            });
+        });
+        if graph.tasks().is_some() {
+            return self.keep_in_first_task(&name, ids);
         }
         let answers = Answers { name: name.clone(), ids: ids.clone(), outside: graph.outside(), codec: Codec::new() };
         let asked = move |run: &Arc<BatchRun>| {
@@ -64,14 +78,64 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         });
         let node =
             requests.map_with_clock((&name, "answers"), STEP_MS, move |run| ids.clock_ms(run), recall).hidden().node();
-        graph.with_parts(|parts| parts.after_commit.push(Arc::new(replies.clone())));
+
         graph.add_output(each_batch(&name, move |run| {
             // Answers expire in the same batches as their ids.
             if asked(run)?.is_some() {
                 let (answered, occasion) = (node.rdd(run)?.collect()?, outside.occasion());
-                replies.lock().uncommitted.extend(occasion.is_news.then_some((occasion.batch, answered)));
+                replies
+                    .lock()
+                    .uncommitted
+                    .extend((occasion.is_news && !is_shared).then_some((occasion.batch, answered)));
             }
             Ok(())
+        }));
+    }
+}
+
+impl<A: Value + Sync> DStream<'_, (String, A)> {
+    /// Brings the answers of all tasks to the one that has the ids. A request is there some batches before its answer.
+    fn keep_in_first_task(self, name: &Arc<str>, ids: Arc<Repeated>) {
+        self.needs_complete_results();
+        let gathered = self.gather(&format!("{name}.replies"));
+        let (node, of_clock) = (gathered.node(), ids.clone());
+        let both = DStream::new(gathered.graph.clone(), gathered.label.clone(), gathered.as_upstream(), move |run| {
+            let requests = ids.of_batch(run)?.into_iter().filter_map(|(id, until_ms)| Some((id, (until_ms?, None))));
+            let answers = node.rdd(run)?.collect()?.into_iter().map(|(id, answer)| (id, (0, Some(answer))));
+            Ok(Rdd::of_partitions(run.env.clone(), vec![answers.chain(requests).collect()]))
+        });
+        // Answers expire in the same batches as their ids.
+        let clock =
+            move |run: &Arc<BatchRun>| if of_clock.of_batch(run)?.is_empty() { Ok(0) } else { of_clock.clock_ms(run) };
+        let keep = |time, id: &String, new: Option<Kept<A>>, state: &mut State<'_, Kept<A>>| {
+            match (new, state.get()) {
+                (Some((_, Some(answer))), Some(&(until_ms, None))) => state.update((until_ms, Some(answer))),
+                (Some((_, Some(_))), _) => {
+                    Doubts::here().note(Doubt::STRAY_ANSWER, 1, "a record answers no open request")
+                }
+                (request, _) => drop(recall(time, id, request.map(Some), state)),
+            }
+            None::<()>
+        };
+        both.map_with_clock((name, "answers"), STEP_MS, clock, keep).hidden().discard();
+    }
+}
+
+/// In a cluster, handlers read their answers from the state with this name.
+struct Fetched<A>(Replies<A>, Arc<str>);
+
+impl<A: Value> AfterCommit for Fetched<A> {
+    fn committed(&self, _: BatchTime) {}
+
+    fn reset(&self) {}
+
+    fn join(&self, fetch: &Fetch) {
+        let (fetch, name) = (fetch.clone(), self.1.clone());
+        self.0.lock().remote = Some(Arc::new(move |id, timeout| {
+            let Some((shape, kept)) = fetch(&name, KeyBytes::encode(id)?.as_bytes().into(), timeout)? else {
+                return Ok(None);
+            };
+            Ok(Shaped::new(&shape, &kept).read(&Codec::<Kept<A>>::new())?.1)
         }));
     }
 }
@@ -79,14 +143,10 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
 impl Graph<'_> {
     /// Returns the ids of a source, or why a stream cannot answer it.
     fn requests_of(&self, source: &str, upstream: &[Arc<str>], is_second: bool) -> Result<Arc<Repeated>, &'static str> {
-        if self.storage().is_some() {
-            return Err(
-                "in a cluster, the answer may arise in another process than its request. Run one process, or write the results to a topic",
-            );
-        }
         if is_second {
             return Err("these requests are answered already. Bring all answers together with union()");
         }
+        let is_divided = self.tasks().is_some();
         let has_slide = self.slide_ms_of(source, upstream) != self.slide_ms_of(source, &[]);
         self.with_parts(|parts| {
             let ids = parts.ids.get(source).ok_or("no source of requests has this name")?;
@@ -94,6 +154,8 @@ impl Graph<'_> {
             for part in parts.named.iter().filter(|part| !parts.delaying.contains(&part.name)) {
                 if part.upstream.iter().any(|name| prompt.contains(&**name)) {
                     prompt.insert(&part.name);
+// A shuffle is a sink and a source.
+prompt.extend(part.name.strip_suffix(".out").filter(|_| is_divided));
                 }
             }
             if has_slide || !upstream.iter().any(|name| prompt.contains(&**name)) {

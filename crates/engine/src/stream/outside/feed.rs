@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Error;
 use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
@@ -148,6 +149,13 @@ impl<T: Clone + Send + Sync + 'static> DStream<'_, T> {
     /// ```
     pub fn publish(self, feed: &Feed<T>) {
         self.needs_complete_results();
+        if self.graph.storage().is_some() && !self.lineage.is_per_task {
+            Doubts::here().at(self.label.clone()).note(
+                Doubt::PARTIAL_FEED,
+                1,
+                "subscribers miss the results that other processes compute",
+            );
+        }
         lock(&feed.0).has_ended = false;
         let publisher = Arc::new(Publisher { feed: feed.clone(), uncommitted: Mutex::default() });
         self.graph.with_parts(|parts| parts.after_commit.push(publisher.clone()));

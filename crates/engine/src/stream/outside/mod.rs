@@ -30,6 +30,7 @@ use crate::rdd::{Probe, Skipped};
 pub(super) use due::{Due, DueCalls, json, letter};
 pub(crate) use effects::OpenCalls;
 pub use feed::{Feed, Lagged, Subscription};
+pub(crate) use replies::Fetch;
 pub use replies::Replies;
 
 /// What the driver knows about the batch that is being computed.
@@ -45,6 +46,8 @@ pub(crate) struct Occasion {
     pub(crate) is_fixed: bool,
     /// The user has accepted that it may not.
     pub(crate) may_differ: bool,
+    /// The parts that the program lacked when it committed.
+    pub(crate) added: Arc<[String]>,
     /// The operators that have found that it does not.
     pub(crate) differing: Vec<Arc<str>>,
     /// This process will commit it, and no later batch has answers.
@@ -155,7 +158,7 @@ impl Outside {
         if occasion.is_fixed {
             occasion.differing.push(operator.clone());
         }
-        if !occasion.is_fixed || occasion.may_differ {
+        if !occasion.is_fixed || occasion.may_differ || occasion.added.iter().any(|name| **name == **operator) {
             return Ok(());
         }
         let what = format!(
@@ -177,6 +180,9 @@ pub(crate) trait AfterCommit: Send + Sync {
 
     /// Drops the rest, because the context recovers or stops.
     fn reset(&self);
+
+    /// Called when the process has joined a cluster with peers.
+    fn join(&self, _: &Fetch) {}
 
     /// Notes that this process commits nothing more.
     fn end(&self, _failure: Option<&Error>) {}

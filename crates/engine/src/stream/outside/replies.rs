@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 use smallvec::SmallVec;
 
@@ -26,7 +26,14 @@ pub(super) struct Desk<A> {
     deadline: Option<Instant>,
     /// Why the context has stopped.
     end: Option<String>,
+    /// In a cluster: waits until a pushed request is processed, and reads its answer.
+    pub(super) remote: Option<Arc<Remote<A>>>,
 }
+
+type Remote<A> = dyn Fn(&str, Duration) -> Result<Option<A>> + Send + Sync;
+
+/// Waits until all pushes are processed, and reads a key of an operator in the first task. Returns the shape and the value.
+pub(crate) type Fetch = Arc<dyn Fn(&str, Vec<u8>, Duration) -> Result<Option<(String, Vec<u8>)>> + Send + Sync>;
 
 struct Waiter<A> {
     promise: Promise<A>,
@@ -52,6 +59,21 @@ impl<A: Send + 'static> Replies<A> {
         pending
     }
 
+    /// In a cluster, returns the answer to a request, and a sender on which to say that its push is acknowledged.
+    #[doc(hidden)]
+    pub fn fetch(&self, id: &str, timeout: Duration) -> Option<(Pending<A>, mpsc::Sender<()>)> {
+        let remote = self.lock().remote.clone()?;
+        let ((pushed, is_pushed), id, since) = (mpsc::channel(), id.to_owned(), Instant::now());
+        let answer = Pending::of_thread(move || {
+            is_pushed.recv_timeout(timeout).map_err(|_| too_late())?;
+            let found = remote(&id, timeout.saturating_sub(since.elapsed()));
+            found
+                .map_err(|error| if error.kind() == ErrorKind::Retry { too_late().with_source(error) } else { error })?
+                .ok_or_else(|| no_answer(&id))
+        });
+        Some((answer, pushed))
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, Desk<A>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,13 +88,7 @@ impl<A: Clone + Send + 'static> AfterCommit for Replies<A> {
         let awaited = Vec::from_iter(committed.filter_map(|(id, answer)| Some((waiting.remove(&id)?, id, answer))));
         drop(desk);
         for (waiters, id, answer) in awaited {
-            let none = || {
-                let what = format!(
-                    "request {id:?} has no answer: the pipeline has filtered it out, or skipped it because it failed. Asking again with this id gives the same error"
-                );
-                Error::new(ErrorKind::Program, what)
-            };
-            waiters.iter().for_each(|waiter| waiter.promise.set(answer.clone().ok_or_else(none)));
+            waiters.iter().for_each(|waiter| waiter.promise.set(answer.clone().ok_or_else(|| no_answer(&id))));
         }
     }
 
@@ -109,16 +125,21 @@ impl<A: Clone + Send + 'static> AfterCommit for Replies<A> {
         });
         desk.deadline = desk.waiting.values().flatten().filter_map(|waiter| waiter.deadline).min();
         drop(desk);
-        let what =
-            "a request was not answered within its timeout. It may still be processed, so ask again with the same id";
-        late.iter().for_each(|waiter| waiter.promise.set(Err(Error::new(ErrorKind::Retry, what))));
+
+        late.iter().for_each(|waiter| waiter.promise.set(Err(too_late())));
     }
 }
 
 impl<A> Default for Replies<A> {
     fn default() -> Self {
-        let desk =
-            Desk { is_connected: false, uncommitted: Vec::new(), waiting: HashMap::new(), deadline: None, end: None };
+        let desk = Desk {
+            is_connected: false,
+            uncommitted: Vec::new(),
+            waiting: HashMap::new(),
+            deadline: None,
+            end: None,
+            remote: None,
+        };
         Replies(Arc::new(Mutex::new(desk)))
     }
 }
@@ -133,4 +154,17 @@ impl<A> fmt::Debug for Replies<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replies").finish_non_exhaustive()
     }
+}
+
+fn no_answer(id: &str) -> Error {
+    let what = format!(
+        "request {id:?} has no answer: the pipeline has filtered it out, or skipped it because it failed. Asking again with this id gives the same error"
+    );
+    Error::new(ErrorKind::Program, what)
+}
+
+fn too_late() -> Error {
+    let what =
+        "a request was not answered within its timeout. It may still be processed, so ask again with the same id";
+    Error::new(ErrorKind::Retry, what)
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::initial::{GivenStates, Initial};
 use super::salts::Salts;
-use super::times::{Row, RowKey, RunHeader, TimerRow, Times};
+use super::times::{Row, RunHeader, TimerRow, Times};
 use super::{Access, AnyOperator, KeyType, Part, Stateful, States, Types};
 use crate::rdd::{Key, RddEnv, Value, unboxed};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -202,7 +202,7 @@ impl AnyKeyed {
         types: Types,
         timeouts: Option<Timeouts>,
     ) -> Arc<Self> {
-        let times = Stateful::new::<(RowKey, u32)>(format!("{name}{TIMES}").into(), "times");
+        let times = Stateful::schedule(format!("{name}{TIMES}"), "times");
         let timers = Stateful::with_spec(format!("{name}{TIMERS}").into(), "timers", None, set_keys);
         Arc::new(AnyKeyed {
             of,
@@ -332,6 +332,10 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
 
     fn stored_types(&self) -> Option<&Types> {
         Some(&self.types)
+    }
+
+    fn divide(&self, heritage: &super::Heritage<'_>) -> Result<()> {
+        self.times.divide(heritage)
     }
 
     fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {

@@ -2,6 +2,7 @@
 
 mod batch;
 mod forget;
+mod heritage;
 mod initial;
 mod key_types;
 mod keyed;
@@ -32,6 +33,7 @@ use super::DStream;
 
 pub(crate) use batch::KeyedBatch;
 pub(crate) use forget::FORGOTTEN;
+pub(crate) use heritage::{Heritage, Parent, Rows, Share};
 pub(crate) use initial::GivenStates;
 pub(crate) use key_types::KeyType;
 pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed, Timeouts};
@@ -43,7 +45,7 @@ pub(crate) use reads::{Access, ReadState, Readable, ScanStored, Unread, WindowVa
 pub(crate) use salts::{PartitionKeys, Salts};
 pub(crate) use snapshots::{Gathered, Snapshots};
 pub(crate) use timeline::{Overflow, Timeline};
-pub(crate) use times::{Entered, Entries, Row, RowKey, RunHeader, TimerRow, Times, keys, push_key};
+pub(crate) use times::{Entered, Entries, Row, RunHeader, TimerRow, Times, keys, push_key};
 
 /// A type-erased stateful operator, which the engine opens at every recovery.
 pub(crate) trait AnyOperator: Send + Sync {
@@ -55,7 +57,7 @@ pub(crate) trait AnyOperator: Send + Sync {
         None
     }
     /// Adapts the rows that are stored by partition to a task that has inherited them. `is_own` accepts the hashes of its keys.
-    fn divide(&self, _store: &StateStore, _is_own: IsOwn<'_>) -> Result<()> {
+    fn divide(&self, _: &Heritage<'_>) -> Result<()> {
         Ok(())
     }
     /// Sets a timeout. Returns the reason if the operator cannot have one.
@@ -84,9 +86,6 @@ pub(crate) trait AnyOperator: Send + Sync {
         "not one for each key"
     }
 }
-
-/// Returns whether the key with a hash belongs to this task.
-pub(crate) type IsOwn<'a> = &'a dyn Fn(u64) -> bool;
 
 /// Follows the name of an operator in that of the entries of its maps.
 pub(crate) const ENTRIES: &str = "/entries";
@@ -134,8 +133,9 @@ fn change_all<V: Value>(operator: &Operator<V>, store: &StateStore, change: &dyn
 /// A stateful operator's handle to its state, set when the store is opened.
 pub(crate) struct Stateful<V> {
     table: StateTable,
-    /// Adapts a row in [`AnyOperator::divide`].
-    pub(crate) divide: OnceLock<fn(&mut V, &KeyCodec, IsOwn<'_>)>,
+    /// Fits the rows of whole partitions to a task of a rescaled application.
+    pub(crate) divide: OnceLock<heritage::Divide<V>>,
+
     /// Set if rows refer to each other, so that an unreadable one cannot be removed.
     pub(crate) repair: OnceLock<Repair<V>>,
 }
@@ -262,12 +262,8 @@ impl<V: Value> AnyOperator for Stateful<V> {
         self.set(None);
     }
 
-    fn divide(&self, store: &StateStore, is_own: IsOwn<'_>) -> Result<()> {
-        let Some(divide) = self.divide.get() else { return Ok(()) };
-        self.open(store)?;
-        let operator = self.operator()?;
-        self.close();
-        change_all(&operator, store, &|row| divide(row, &self.key_codec(), is_own))
+    fn divide(&self, heritage: &Heritage<'_>) -> Result<()> {
+        self.divide.get().filter(|_| self.is_in(heritage.store)).map_or(Ok(()), |divide| divide(self, heritage))
     }
 
     fn stored_types(&self) -> Option<&Types> {

@@ -4,7 +4,7 @@ use std::any::{Any, TypeId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use millpond_connector::codec::{self, KeyCodec};
+use millpond_connector::codec::{self, Codec, KeyCodec};
 use millpond_state::{AnySpec, KeyBytes, ValueType};
 
 use super::keyed::KeyedState;
@@ -51,6 +51,9 @@ pub(crate) struct Readable {
     key: TypeId,
     /// An `Arc<dyn ReadState<V>>`.
     reads: Arc<dyn Any + Send + Sync>,
+    /// The same for another process: encoded values, and the text of their shape.
+    pub(crate) encoded: Arc<dyn ReadState<Vec<u8>>>,
+    pub(crate) shape: fn() -> &'static str,
     pub(super) access: Arc<Access>,
     /// The newest batch, in ms, that an answer by way of the driver has contained.
     pub(crate) answered: Arc<AtomicU64>,
@@ -97,7 +100,7 @@ impl Access {
 }
 
 impl Readable {
-    pub(crate) fn new<K: 'static, V: 'static>(
+    pub(crate) fn new<K: 'static, V: Value>(
         name: &Arc<str>,
         reads: Arc<dyn ReadState<V>>,
         access: &Arc<Access>,
@@ -106,6 +109,8 @@ impl Readable {
             name: name.clone(),
             types: std::any::type_name::<(K, V)>(),
             key: TypeId::of::<K>(),
+            encoded: Arc::new(Encoded(reads.clone())),
+            shape: || Codec::<V>::new().shape().text(),
             reads: Arc::new(reads),
             access: access.clone(),
             answered: Arc::default(),
@@ -303,5 +308,40 @@ impl<T: Value, K: Key, V: Value> Rows<V> for WindowValues<T, K, V> {
     fn value(&self, key: &[u8], row: Option<&dyn Any>) -> Result<Option<V>> {
         let Some(row) = row.and_then(<dyn Any>::downcast_ref) else { return Ok(None) };
         Ok((self.show)(&codec::decode(key)?, row))
+    }
+}
+
+struct Encoded<V>(Arc<dyn ReadState<V>>);
+
+fn encoded<V: Value>(codec: &Codec<V>, value: &V) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    codec.encode(value, &mut bytes).map(|()| bytes)
+}
+
+fn encoding<V: Value, R>(found: Found<'_, Vec<u8>>, read: impl FnOnce(Found<'_, V>) -> Result<R>) -> Result<R> {
+    let (codec, mut outcome) = (Codec::new(), Ok(()));
+    let read = read(&mut |at, value| match value.map(|value| encoded(&codec, &value)).transpose() {
+        Ok(bytes) => found(at, bytes),
+        Err(error) => outcome = Err(error),
+    });
+    outcome.and(read)
+}
+
+impl<V: Value> ReadState<Vec<u8>> for Encoded<V> {
+    fn key_codec(&self) -> KeyCodec {
+        self.0.key_codec()
+    }
+
+    fn read(&self, keys: &[KeyBytes], found: Found<'_, Vec<u8>>) -> Result<bool> {
+        encoding(found, |found| self.0.read(keys, found))
+    }
+
+    fn read_served(&self, keys: &[KeyBytes], found: Found<'_, Vec<u8>>) -> Result<Option<BatchTime>> {
+        encoding(found, |found| self.0.read_served(keys, found))
+    }
+
+    fn scan(&self, scan: ScanStored<'_>, each: &mut dyn FnMut(&[u8], Vec<u8>) -> Result<bool>) -> Result<()> {
+        let codec = Codec::new();
+        self.0.scan(scan, &mut |key, value| each(key, encoded(&codec, &value)?))
     }
 }

@@ -61,9 +61,8 @@ impl PartitionKeys {
     }
 
     /// Creates the keys of a partition without an engine.
-    #[cfg(test)]
     pub(super) fn of(salts: &Arc<Salts>, partition: usize, partitions: usize) -> Self {
-        PartitionKeys { salts: salts.clone(), partition, partitions, shards: 256 }
+        PartitionKeys { salts: salts.clone(), partition, partitions, shards: millpond_connector::cluster::SHARDS }
     }
 }
 

@@ -127,12 +127,11 @@ impl Times {
 
     /// Removes the buckets with a deadline before `now_ms` and returns them in order, each with its keys.
     pub(crate) fn take_due(&mut self, begun: &RunHeader, now_ms: u64) -> Result<Vec<(u64, Vec<u8>)>> {
-        let RunHeader { timeout_ms: Some(timeout_ms), bucket_ms, generation, checked_ms } = *begun else {
+        let RunHeader { timeout_ms: Some(_), bucket_ms, generation, checked_ms } = *begun else {
             return Ok(Vec::new());
         };
         let first = checked_ms.saturating_sub(1) / bucket_ms;
-        // No key was used after the last checked batch.
-        let last = (now_ms.saturating_sub(1)).min(checked_ms.saturating_add(timeout_ms)) / bucket_ms;
+        let last = now_ms.saturating_sub(1) / bucket_ms;
         let mut due = Vec::new();
         // After a long time, most buckets do not exist.
         let mut buckets: Box<dyn Iterator<Item = u64>> = match last.saturating_sub(first) > self.all_rows {

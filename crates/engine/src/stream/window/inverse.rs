@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::inherit::{KeyOf, key_of};
 use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
 use super::panes::{Pane, Panes, Row};
 use super::rows::List;
@@ -48,9 +49,8 @@ where
         }
     });
 
-    fn hash_of(codec: &KeyCodec, (key, _): &(K, V)) -> Option<u64> {
-        millpond_state::hash::hash_with(codec, key).ok()
-    }
+    const KEY_OF: Option<KeyOf<(K, V)>> = Some(key_of);
+    const HAS_ROWS_OF_KEYS: bool = true;
 
     fn next_change_ms(list: &List, _: usize, _: u32, length_ms: u64) -> u64 {
         if list.turned > 0 { 0 } else { list.oldest.map_or(u64::MAX, |oldest_ms| oldest_ms.saturating_add(length_ms)) }

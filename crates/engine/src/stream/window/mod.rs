@@ -5,10 +5,12 @@
 //! (`panes`): a restart reads no input again.
 //!
 //! - `run`: how any window takes panes in and puts out
+//! - `inherit`: its panes after a rescale
 //! - `records`: the window of any records
 //! - `inverse`, `stacks`: the value of each key over a window, with and without an inverse function; `keys` is what both need
 //! - `relatives`: counts, groups and reductions of windows, made of these
 
+mod inherit;
 mod inverse;
 mod keys;
 mod panes;
@@ -73,6 +75,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let place = self.place::<()>(name, "window", Part::at::<T>(&["Chunk", "*"]), length, slide);
         if self.scope == Scope::Gathered {
             self.graph.set_home(name, super::Home::FirstTask);
+        } else if self.scope == Scope::Any {
+            self.graph.with_parts(|parts| parts.homeless.push(name.into()));
         }
         let scope = self.scope.clone();
         let spread = self.divisible(false).apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));

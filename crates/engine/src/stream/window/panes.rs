@@ -23,7 +23,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 /// Approximate size of an encoded chunk, far below the limit for a state value.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of records per chunk.
-const CHUNK_RECORDS: usize = 2048;
+pub(super) const CHUNK_RECORDS: usize = 2048;
 
 /// A pane that is not empty.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ pub(super) struct Panes<T: Value> {
 /// Group 0 has all records of a window without groups, and those that an earlier version wrote.
 pub(super) const UNGROUPED: u32 = 0;
 /// Place of the group in the number of a row.
-const GROUP_SHIFT: u32 = 24;
+pub(super) const GROUP_SHIFT: u32 = 24;
 
 impl<T: Value> Panes<T> {
     /// Opens the panes of groups 0 to `groups`.

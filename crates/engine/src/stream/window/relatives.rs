@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::inherit::{KeyOf, key_of};
 use super::panes::Panes;
 use super::run::{self, Slide, Times};
 use crate::exec::{Effect, Task};
@@ -139,9 +140,7 @@ struct Groups;
 impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
     type Output = (K, Vec<V>);
 
-    fn hash_of(codec: &KeyCodec, (key, _): &(K, Vec<V>)) -> Option<u64> {
-        millpond_state::hash::hash_with(codec, key).ok()
-    }
+    const KEY_OF: Option<KeyOf<(K, Vec<V>)>> = Some(key_of);
 
     fn admits(due: &mut Due, codec: &KeyCodec, result: &Self::Output, end_ms: u64) -> bool {
         super::run::admits_pair(due, codec, result, end_ms)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use super::inherit::{self, Inherited, KeyOf};
 use super::rows::List;
 use crate::exec::run_stages;
 use crate::stream::outside::{Due, DueCalls, json};
@@ -15,10 +16,11 @@ use millpond_state::{Operator, PartitionGuard};
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Task};
 use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value};
-use crate::stream::state::{ComputeOnce, PartitionKeys, Repair, Salts, Stateful, Types};
+use crate::stream::state::{ComputeOnce, Heritage, PartitionKeys, Repair, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
+use millpond_connector::rules::Rules;
 
 /// Computes the output of a kind of window from its panes.
 pub(super) trait Slide<T: Value>: Send + Sync + 'static {
@@ -27,17 +29,27 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     /// Number of groups into which the records are divided. 0: they are not.
     const GROUPS: u32 = 0;
 
+    /// Returns the key of a record, in a window that has keys.
+    const KEY_OF: Option<KeyOf<T>> = None;
+    /// Whether panes enter rows of keys, as [`List::entering`](super::rows::List) records.
+    const HAS_ROWS_OF_KEYS: bool = false;
+
+    /// Prepares the panes of an old task for their merge with those of others. The last slide is at `slid_ms` now.
+    fn settle(&self, _: &mut Inherited<T>, _slid_ms: u64, _: &KeyCodec) -> Result<()> {
+        Ok(())
+    }
+
+    /// Does the same for the rows of its keys.
+    fn settle_keys(&self, _: &Heritage<'_>) -> Result<()> {
+        Ok(())
+    }
+
     /// See [`Repair::after_lost_keys`].
     const AFTER_LOST_KEYS: Option<fn(&mut Row<T>)> = None;
 
     /// Returns the group of a record, beginning with 1.
     fn group_of(_: &KeyCodec, _: &T) -> Result<u32> {
         Ok(UNGROUPED)
-    }
-
-    /// Returns the hash of a record's key, if it has one.
-    fn hash_of(_: &KeyCodec, _: &T) -> Option<u64> {
-        None
     }
 
     /// Returns whether to pass on a result. Only those that combine records can be left out.
@@ -103,13 +115,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
 ) -> DStream<'g, W::Output> {
     let Place { name, kind, window_ms, types } = place;
     let panes = Stateful::<Row<T>>::with_types::<(u64, u32, u32)>(format!("{name}/panes").into(), kind, Some(types));
-    panes.divide.get_or_init(|| {
-        |row, codec, is_own| {
-            if let Row::Chunk(records) = row {
-                records.retain(|record| W::hash_of(codec, record).is_none_or(is_own));
-            }
-        }
-    });
+
     panes.repair.get_or_init(|| Repair {
         lost: || Box::new(Row::<T>::Pane { chunks: 0, next: None }),
         after_lost_keys: W::AFTER_LOST_KEYS,
@@ -128,6 +134,10 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
         slide_ms,
         work: Arc::new(work),
     });
+    let (work, tumbles) = (window.work.clone(), window_ms <= slide_ms);
+    panes
+        .divide
+        .get_or_init(|| Box::new(move |panes, heritage| inherit::panes(panes, heritage, &*work, slide_ms, tumbles)));
     let (rows, work) = (panes.clone(), window.work.clone());
     parent.graph.schedule(Box::new(move |env| {
         // A window can put out keys whose panes have all left.
@@ -306,7 +316,11 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         panes.select(UNGROUPED);
         let mut start_ms = end_ms.saturating_sub(self.window_ms);
         if self.is_tumbling() {
-            start_ms = start_ms.max(panes.previous_end(&self.parent.env, self.slide_ms, self.work.is_some())?);
+            let previous_ms = panes.previous_end(&self.parent.env, self.slide_ms, self.work.is_some())?;
+            // Where the slides have moved, one window is longer or shorter than the others.
+            let has_moved = previous_ms > 0 && !end_ms.saturating_sub(previous_ms).is_multiple_of(self.slide_ms);
+            let is_longer = has_moved && self.window_ms == self.slide_ms && Rules::of_batch() >= Rules::Third;
+            start_ms = if is_longer { previous_ms } else { start_ms.max(previous_ms) };
         }
         let beside = match &self.work {
             Some(work) => {

@@ -7,9 +7,11 @@
 //! leaves, only this value has to be copied. Each pane is turned once, so there is a turn per window length. Values stay in
 //! order, so the function only needs to be associative.
 
+use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::inherit::{Inherited, KeyOf, key_of};
 use super::panes::UNGROUPED;
 use super::rows::List;
 use millpond_state::{Partition, Slot, hash};
@@ -21,7 +23,7 @@ use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
 use crate::rdd::{CombineTable, Key, Out, Value, combine, encoded};
 use crate::stream::outside::Due;
-use crate::stream::state::Stateful;
+use crate::stream::state::{Heritage, Stateful};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
@@ -64,8 +66,39 @@ where
         Ok(1 + (hash::hash_with(codec, key)? >> 40) as u32 % GROUPS)
     }
 
-    fn hash_of(codec: &KeyCodec, (key, _): &(K, Option<V>)) -> Option<u64> {
-        hash::hash_with(codec, key).ok()
+    const KEY_OF: Option<KeyOf<(K, Option<V>)>> = Some(key_of);
+    const HAS_ROWS_OF_KEYS: bool = true;
+
+    /// Turns all panes of the last window, because tasks have turned at different times.
+    fn settle(&self, old: &mut Inherited<(K, Option<V>)>, slid_ms: u64, codec: &KeyCodec) -> Result<()> {
+        let mut backs = BTreeMap::<Vec<u8>, Option<V>>::new();
+        for (time, (records, _)) in old.panes.iter_mut().rev() {
+            // A pane that has not entered may have been made of several, and must have each key once.
+            let mut entering = BTreeMap::<_, (K, Option<V>)>::new();
+            for record in records.iter_mut() {
+                let key = key_of(codec, record)?.as_bytes().to_vec();
+                if *time > slid_ms {
+                    let (_, value) = entering.entry(key).or_insert_with(|| (record.0.clone(), None));
+                    *value = self.fold(value.take(), record.1.take());
+                } else {
+                    let back = backs.entry(key).or_default();
+                    record.1 = self.fold(record.1.take(), back.clone());
+                    if *time > old.turned {
+                        std::mem::swap(&mut record.1, back);
+                    }
+                }
+            }
+            if *time > slid_ms {
+                *records = entering.into_values().collect();
+            }
+        }
+        old.turned = slid_ms;
+        Ok(())
+    }
+
+    fn settle_keys(&self, heritage: &Heritage<'_>) -> Result<()> {
+        self.keys
+            .change_inherited(heritage, &|stacks| stacks.front = self.fold(stacks.front.take(), stacks.back.take()))
     }
 
     fn next_change_ms(list: &List, partition: usize, group: u32, length_ms: u64) -> u64 {

@@ -76,6 +76,19 @@ doubts! {
     CHANGED_SHUFFLES "changed_shuffles": RefusesStart,
         "The shuffles before a state of the second release have changed, so keys may miss it.",
         both: "If it had `per_task()` before it, go back to that program.";
+    CHANGED_STEPS "changed_steps": RefusesStart,
+        "The steps before or after a shuffle have changed, so a record in it can get a step twice, or not at all.",
+        both: "Deploy the former program with `draining`, stop all its processes gracefully, and then start this one.";
+    UNORDERED_PUSHES "unordered_pushes": SafeDefault("sends all to one partition"),
+        "With several tasks, pushes through different processes can overtake each other.",
+        rust: "Call `order_by` on the channel, or choose the edition.",
+        python: "Pass `order_by_key=True` to the channel, or choose the edition.";
+    PARTIAL_FEED "partial_feed": RefusesStart,
+        "In a cluster, a feed has only the results of the tasks in its process.",
+        both: "Add `.per_task()` before `publish`, or write the results to a topic.";
+    MIXED_READ "mixed_read": Shown,
+        "`get_many` reads keys of several tasks, so its values can be from different batches.",
+        both: "Keep what must agree under one key, or after `gather`.";
     CHANGED_KEY_FUNCTION "changed_key_function": Shown,
         "Another version continues `per_task` state, and may compute other keys for its shuffle.",
         both: "If it does, go back to the former keys.";

@@ -6,6 +6,8 @@ use millpond_connector::time::BatchTime;
 
 /// Maximum time between two commits. They show that the sinks work, and that no other process has fenced them.
 const HEARTBEAT_MS: u64 = 30_000;
+/// The same with a store. The alert for missing results fires after three minutes.
+const PAID_HEARTBEAT_MS: u64 = 150_000;
 /// Number of checkpoint intervals between checkpoints that have only such commits. The alert for old checkpoints allows ten.
 const IDLE_CHECKPOINT_INTERVALS: u64 = 9;
 
@@ -41,7 +43,8 @@ impl Machine {
                 - checkpoint_lead_ms;
         let checkpoint_ms = Some(checkpoint_ms).filter(|ms| *ms > planned_ms && self.has_news()).unwrap_or(u64::MAX);
         let before_ms = checkpoint_ms.min(self.quiet_until_ms).saturating_sub(1);
-        self.grid_after(before_ms.clamp(planned_ms, planned_ms + HEARTBEAT_MS.saturating_sub(interval_ms)))
+        let heartbeat_ms = if self.schedule.pays_per_plan { PAID_HEARTBEAT_MS } else { HEARTBEAT_MS };
+        self.grid_after(before_ms.clamp(planned_ms, planned_ms + heartbeat_ms.saturating_sub(interval_ms)))
     }
 
     /// Returns when to plan, or to ask the sources again.
@@ -50,7 +53,7 @@ impl Machine {
         if self.idle.sleeps { self.alarm() } else { self.alarm().min(after_silence) }
     }
 
-    fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.idle.heartbeats_after.unwrap_or(self.planned) > self.full
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct Schedule {
     pub(crate) max_recoveries: u32,
     /// Whether the recoveries of an outage are exempt from that.
     pub(crate) waits: bool,
+    /// Each plan is a request to a store, so an idle pipeline makes fewer.
+    pub(crate) pays_per_plan: bool,
     /// Whether batches computed during a commit are committed together afterwards.
     pub(crate) shares_commits: bool,
 }

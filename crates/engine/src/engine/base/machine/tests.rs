@@ -21,6 +21,7 @@ fn schedule(checkpoint_every: u64) -> Schedule {
         max_attempts: 4,
         max_recoveries: 3,
         waits: true,
+        pays_per_plan: false,
         shares_commits: false,
     }
 }

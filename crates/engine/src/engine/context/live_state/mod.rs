@@ -35,7 +35,7 @@ use millpond_connector::time::BatchTime;
 use millpond_wal::Process;
 
 /// Default of [`LiveState::timeout`].
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The committed state of an operator in a running context, from [`Running::state`](crate::Running::state).
 ///
@@ -191,7 +191,11 @@ impl<K: Key, V: Value> LiveState<K, V> {
 
     pub(crate) fn find(name: &str, links: Links) -> Result<Self> {
         let (known, reads) = find_operator::<K, V>(name, &links.readable)?;
-        Ok(LiveState {
+        Ok(LiveState::of(known, reads, links.clone()))
+    }
+
+    pub(crate) fn of(known: &Readable, reads: Arc<dyn ReadState<V>>, links: Links) -> Self {
+        LiveState {
             operator: known.name.clone(),
             reads,
             is_served: known.is_served(),
@@ -199,7 +203,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
             timeout: TIMEOUT,
             links,
             key: PhantomData,
-        })
+        }
     }
 
     /// Sets how long a call may wait for an answer. Default: 30 s.
@@ -269,6 +273,10 @@ impl<K: Key, V: Value> LiveState<K, V> {
         K: Borrow<Q>,
     {
         let keys = keys.into_iter().map(|key| self.encode(key)).collect::<millpond_state::Result<Vec<_>>>()?;
+        self.get_encoded(keys)
+    }
+
+    pub(crate) fn get_encoded(&self, keys: Vec<KeyBytes>) -> Result<AsOf<Vec<Option<V>>>> {
         match self.get_served(&keys)? {
             Some(found) => Ok(found),
             None => self.ask(self.reading(keys)),

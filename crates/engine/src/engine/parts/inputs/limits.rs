@@ -11,7 +11,10 @@ impl Inputs {
     /// Returns whether a source waits for a table or for calls. At a stop, its records wait for the next start if it can keep them.
     pub(super) fn is_held(&self, source: usize, is_stopping: bool) -> bool {
         let has_backlog = || backlog_of(&*self.sources[source]) > self.pace.records(0).max(LEAST_RECORDS);
-        let waits = self.holds.is_held(source) || self.is_full || is_stopping && self.has_calls && has_backlog();
+        let waits = self.holds.is_held(source)
+            || self.is_full
+            || self.drains && !self.catch_up.shuffles.contains(&source)
+            || is_stopping && self.has_calls && has_backlog();
         waits && !(is_stopping && self.sources[source].replay() == Replay::None)
     }
 

@@ -1,27 +1,32 @@
 //! Makes the first checkpoint of a task from those of the old tasks, by copying ranges of shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore, StateReader, StateStore, hash};
+use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore, StateReader, StateStore};
 use millpond_wal::durable::delete;
 
-use super::shares::{self, Heirs, Shards, base_of, heirs_of, overlap, shards_of, tasks_with};
+use super::shares::{self, Heirs, Shards, base_of, heirs_of, shards_of, tasks_with};
 use super::{OldTask, Predecessor};
 use crate::engine::base::input_rules;
 use crate::engine::base::manifest::Manifest;
-use crate::engine::base::routes::Routes;
+use crate::engine::base::routes::{self, Routes};
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::checkpoints::{Checkpoints, Need, make_empty};
-use crate::stream::{GraphParts, INHERITED, Inbox, Route, is_by_partition, unlabelled};
+use crate::stream::{
+    ENTRIES, GraphParts, Heritage, INHERITED, Inbox, PAGES, Parent, Route, Share, is_by_partition, unlabelled,
+};
 use millpond_connector::cluster::{Shuffled, Task, TaskStorage};
+use millpond_connector::codec;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::source::BlockId;
+use millpond_connector::time::BatchTime;
 
 /// Maximum size of the records on their way to one old task. A new task processes them in a single batch.
-const IN_FLIGHT_LIMIT_BYTES: usize = 64 << 20;
+pub(super) const IN_FLIGHT_LIMIT_BYTES: usize = 64 << 20;
 
 impl Predecessor {
     /// Returns the state of a new task, and the manifest for its first checkpoint. `open` creates an empty store with the given number of
@@ -40,11 +45,20 @@ impl Predecessor {
         let task = &storage.task;
         let assembled = self.sealed(storage, settings, parts).and_then(|old| {
             let store = open(old[0].checkpoint.manifest.partitions as usize)?;
-            let own = shards_of(task.number, task.count);
-            let parents = tasks_with(&own, self.storage.count);
-            let assembly = Assembly { predecessor: self, old: &old, parts, store: &store, own, parents };
-            assembly.fill(scratch)?;
-            let manifest = assembly.manifest(task)?;
+            let heirs = parts.operators.iter().map(|operator| heirs_of(operator.name(), parts)).chain([Heirs::ByShard]);
+            let parents =
+                BTreeSet::from_iter(heirs.flat_map(|heirs| heirs.parents(task, self.storage.count, &(0..SHARDS))));
+            let assembly = Assembly {
+                predecessor: self,
+                old: &old,
+                parts,
+                store: &store,
+                task,
+                own: shards_of(task.number, task.count),
+                parents,
+            };
+            let manifest = assembly.manifest()?;
+            assembly.fill(scratch, &manifest)?;
             Ok((store, manifest))
         });
         delete(scratch)?;
@@ -57,23 +71,44 @@ struct Assembly<'a> {
     old: &'a [OldTask],
     parts: &'a GraphParts,
     store: &'a StateStore,
-    /// The shards of the new task, and the old tasks that have them.
+    task: &'a Task,
+    /// The shards of the new task.
     own: Shards,
-    parents: std::ops::Range<u32>,
+    /// The old tasks from which it inherits anything.
+    parents: BTreeSet<u32>,
 }
 
 impl Assembly<'_> {
-    fn fill(&self, scratch: &Path) -> Result<()> {
-        let mut held = BTreeMap::new();
-        self.parents.clone().try_for_each(|parent| self.copy(parent, scratch, &mut held))?;
-        let is_own = |hash| self.own.contains(&hash::shard_of(hash, SHARDS));
+    fn fill(&self, scratch: &Path, manifest: &Manifest) -> Result<()> {
+        let (mut held, mut readers, before) = (BTreeMap::new(), BTreeMap::new(), self.predecessor.storage.count);
+        for &parent in &self.parents {
+            let scratch = scratch.join(parent.to_string());
+            match self.copy(parent, &scratch, &mut held)? {
+                Some(reader) => _ = readers.insert(parent, reader),
+                None => delete(&scratch)?,
+            }
+        }
         for operator in &self.parts.operators {
-            let divide = || match heirs_of(operator.name(), self.parts) {
-                Heirs::ByShard => operator.divide(self.store, &is_own),
-                Heirs::First => operator.divide(self.store, &|_| true),
-                Heirs::None => Ok(()),
+            let heirs = heirs_of(operator.name(), self.parts);
+            let parent = |(place, number): (usize, u32)| {
+                let old = &self.old[number as usize].manifest;
+                Parent {
+                    share: heirs.share(number, before),
+                    clock_ms: clock_ms(old, old.sink(routes::NAME).is_some()),
+                    reader: readers.get(&number).filter(|_| place > 0),
+                }
             };
-            guard::call(Place::OpenState, divide)?
+            let partitions = self
+                .partitions(heirs)
+                .map(|(shards, parents)| (shards, parents.into_iter().enumerate().map(parent).collect()))
+                .collect();
+            let heritage = Heritage {
+                store: self.store,
+                share: heirs.share(self.task.number, self.task.count),
+                clock_ms: clock_ms(manifest, true),
+                partitions,
+            };
+            guard::call(Place::OpenState, || operator.divide(&heritage))?
                 .map_err(|error| error.context(format!("operator `{}`", operator.name())))?;
         }
         self.parts.inboxes.iter().try_for_each(|inbox| {
@@ -82,7 +117,13 @@ impl Assembly<'_> {
     }
 
     /// Fetches the checkpoint of an old task, and copies the rows that this one inherits. Adds the records in its inboxes to `held`.
-    fn copy(&self, parent: u32, scratch: &Path, held: &mut BTreeMap<String, Vec<Shuffled>>) -> Result<()> {
+    /// Returns the checkpoint if it has rows to merge.
+    fn copy(
+        &self,
+        parent: u32,
+        scratch: &Path,
+        held: &mut BTreeMap<String, Vec<Shuffled>>,
+    ) -> Result<Option<StateReader>> {
         let checkpoint = &self.old[parent as usize].checkpoint;
         make_empty(scratch)?;
         let fetched = Arc::new(LocalSnapshotStore::open(&scratch.join("checkpoints"))?);
@@ -97,37 +138,54 @@ impl Assembly<'_> {
         let snapshot = Snapshot::newest(fetched)?.snapshot.ok_or_else(incomplete)?;
         let reader = StateReader::open(&snapshot, &scratch.join("state"))?;
         let routes = Routes::stored(&self.old[parent as usize].manifest)?;
+        let (has_shards, mut merges) = (self.with_shards().contains(&parent), false);
         for operator in &checkpoint.manifest.operators {
-            if let Some(shuffle) =
-                operator.name.strip_suffix(INHERITED).and_then(|name| routes.name_in(self.parts, name))
+            if let Some(shuffle) = operator
+                .name
+                .strip_suffix(INHERITED)
+                .filter(|_| has_shards)
+                .and_then(|name| routes.name_in(self.parts, name))
             {
                 held.entry(shuffle).or_default().extend(Inbox::stored(&reader, &operator.name)?);
             }
-            let ranges = self.inherited(&operator.name, parent);
+            let (name, heirs) = (&operator.name, heirs_of(&operator.name, self.parts));
+            let (mut ranges, mut share) = (Vec::new(), Share::All);
+            // Marks are in every shard, whatever the keys.
+            if is_by_partition(name) || heirs != Heirs::ByShard && operator.kind == "marks" {
+                for (shards, parents) in self.partitions(heirs).filter(|(_, parents)| parents.contains(&parent)) {
+                    if parents[0] == parent { ranges.push(shards) } else { merges = true }
+                }
+            } else if heirs == Heirs::ByShard {
+                ranges.extend(has_shards.then(|| self.own.clone()));
+            } else if heirs.parents(self.task, self.predecessor.storage.count, &self.own).contains(&parent) {
+                (ranges, share) = (vec![shards_of(0, 1)], heirs.share(self.task.number, self.task.count));
+            }
+            let has_owner = share != Share::All && (name.ends_with(PAGES) || name.ends_with(ENTRIES));
+            let is_own = |mut key: &[u8]| {
+                if has_owner {
+                    codec::take::<Vec<u8>>(&mut key).is_some_and(|owner| share.has(&owner))
+                } else {
+                    share.has(key)
+                }
+            };
             if !ranges.is_empty() {
-                let imported = self.store.import(&reader, &operator.name, &ranges);
-                imported
-                    .map_err(|error| Error::from(error).context(format!("operator `{}`", base_of(&operator.name))))?;
+                let imported = self.store.import_keys(&reader, name, &ranges, &is_own);
+                imported.map_err(|error| Error::from(error).context(format!("operator `{}`", base_of(name))))?;
             }
         }
-        Ok(())
+        Ok(merges.then_some(reader))
     }
 
-    /// Returns the shards of a stored operator that come from an old task.
-    fn inherited(&self, stored: &str, parent: u32) -> Vec<Shards> {
-        let before = self.predecessor.storage.count;
-        match heirs_of(stored, self.parts) {
-            Heirs::First if (self.own.start, parent) == (0, 0) => vec![shards_of(0, 1)],
-            Heirs::First | Heirs::None => Vec::new(),
-            Heirs::ByShard if !is_by_partition(stored) => vec![self.own.clone()],
-            // A partition without keys of this task still has a watermark. What it says of other keys has no effect.
-            Heirs::ByShard => {
-                let partitions = self.store.options().partitions as u32;
-                let source = |shards: &Shards| tasks_with(&overlap(shards, &self.own), before).next();
-                let all = (0..partitions).map(|partition| shards_of(partition, partitions));
-                all.filter(|shards| source(shards).unwrap_or(self.parents.start) == parent).collect()
-            }
-        }
+    /// Returns the shards of each partition, and the old tasks that have state of it.
+    fn partitions(&self, heirs: Heirs) -> impl Iterator<Item = (Shards, Vec<u32>)> {
+        let count = self.store.options().partitions as u32;
+        let all = (0..count).map(move |partition| shards_of(partition, count));
+        all.map(move |shards| (shards.clone(), heirs.parents(self.task, self.predecessor.storage.count, &shards)))
+    }
+
+    /// Returns the old tasks that have the shards of this one.
+    fn with_shards(&self) -> std::ops::Range<u32> {
+        tasks_with(&self.own, self.predecessor.storage.count)
     }
 
     /// Returns the records of a shuffle that the old tasks have `held` or not read, and that belong to this one.
@@ -143,25 +201,32 @@ impl Assembly<'_> {
             Ok(())
         };
         held.into_iter().try_for_each(&mut keep)?;
-        for parent in self.parents.clone() {
+        for parent in self.with_shards() {
             read_in_flight(&self.predecessor.storage_of(parent), &self.old[parent as usize], inbox, &mut keep)?;
         }
         Ok(records)
     }
 
-    fn manifest(&self, task: &Task) -> Result<Manifest> {
-        let first = &self.old[self.parents.start as usize].manifest;
-        let batches = self.parents.clone().map(|parent| self.old[parent as usize].manifest.batch);
+    fn manifest(&self) -> Result<Manifest> {
+        let first = &self.old[self.with_shards().start as usize].manifest;
+        let batches = self.parents.iter().map(|parent| self.old[*parent as usize].manifest.batch.as_ms());
+        let (task, mut batch_ms) = (self.task, batches.fold(0, u64::max));
+        // Panes that wait for their slide need a time between the last one and the first batch.
+        while first.interval_ms == 1
+            && self.parts.slides_ms.iter().any(|slide_ms| *slide_ms > 1 && batch_ms.is_multiple_of(*slide_ms))
+        {
+            batch_ms += 1;
+        }
         let routes = Routes::stored(first)?;
         let fingerprint = first.fingerprint.renamed(&|stored| routes.name_in(self.parts, stored));
         let mut accumulators = if task.number == 0 { shares::accumulators(self.old) } else { BTreeMap::new() };
         if self.parts.on_input_rules.is_some() || first.accumulators.contains_key(input_rules::NAME) {
-            accumulators.insert(input_rules::NAME.into(), self.old[self.parents.start as usize].input_rules);
+            accumulators.insert(input_rules::NAME.into(), self.old[self.with_shards().start as usize].input_rules);
         }
         Ok(Manifest {
             application: task.id(),
             deployment: self.predecessor.deployment(task, first.deployment),
-            batch: batches.max().unwrap_or(first.batch),
+            batch: BatchTime::from_ms(batch_ms),
             zero: first.zero,
             interval_ms: first.interval_ms,
             fingerprint: fingerprint.placed_like(&self.parts.fingerprint),
@@ -176,8 +241,24 @@ impl Assembly<'_> {
     }
 }
 
-/// Refuses an old task that is far behind its shuffles.
+/// Returns the last batch of a task, and the time from which it counts slides.
+fn clock_ms(manifest: &Manifest, has_common_zero: bool) -> (u64, u64) {
+    let zero_ms = manifest.zero.as_ms();
+    (manifest.batch.as_ms(), if has_common_zero { zero_ms % manifest.interval_ms } else { zero_ms })
+}
+
+/// Refuses an old task that is far behind its shuffles, or whose records would get other steps.
 pub(super) fn check_in_flight(storage: &TaskStorage, old: &OldTask, parts: &GraphParts) -> Result<()> {
+    let routes = Routes::stored(&old.manifest)?;
+    for inbox in routes.with_other_steps(parts) {
+        let mut waits = Inbox::holds_records(&old.checkpoint.manifest, routes.first_name(&inbox.shuffle));
+        read_in_flight(storage, old, inbox, &mut |record| inbox.is_of_program(&record).map(|is| waits |= is))?;
+        parts.doubts.at(&*inbox.shuffle).raise(
+            Doubt::CHANGED_STEPS,
+            waits.into(),
+            "records of the old application wait in the shuffle",
+        )?;
+    }
     let mut bytes = 0;
     parts.inboxes.iter().try_for_each(|inbox| {
         read_in_flight(storage, old, inbox, &mut |record| {
@@ -206,6 +287,5 @@ fn read_in_flight(
     if storage.task.count == 1 || !old.manifest.fingerprint.0.contains_key(shuffle) {
         return Ok(());
     }
-    let positions = old.manifest.positions_of(shuffle).map_or(&[][..], Vec::as_slice);
-    storage.log.read_shuffled(shuffle, positions, visit)
+    old.read_shuffled(storage, shuffle, visit)
 }

@@ -7,14 +7,26 @@ use std::path::PathBuf;
 use crate::engine::stored::checkpoints::Checkpoints;
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::files::FileStore;
 
-fn path_of(storage: &TaskStorage) -> PathBuf {
-    format!("{}.predecessor", storage.task.application).into()
+/// The content if the application has begun as one process with its log in this store. No application has this id.
+const ALONE: &[u8] = b"/log";
+
+fn path_of(application: &str) -> PathBuf {
+    format!("{application}.predecessor").into()
+}
+
+pub(crate) fn write_alone(store: &dyn FileStore, application: &str) -> Result<()> {
+    store.write_once(&path_of(application), ALONE).map(drop)
+}
+
+pub(crate) fn has_run_alone(storage: &TaskStorage) -> Result<bool> {
+    Ok(Checkpoints::new(&storage.checkpoints).read(&path_of(&storage.task.application))?.as_deref() == Some(ALONE))
 }
 
 /// Notes that the application of a task continues `predecessor`.
 pub(super) fn write(storage: &TaskStorage, predecessor: &str) -> Result<()> {
-    storage.checkpoints.write_once(&path_of(storage), predecessor.as_bytes()).map(drop)
+    storage.checkpoints.write_once(&path_of(&storage.task.application), predecessor.as_bytes()).map(drop)
 }
 
 /// Refuses to begin a task without state if other tasks of its application have inherited theirs.
@@ -23,7 +35,15 @@ pub(crate) fn check_no_predecessor(storage: &TaskStorage) -> Result<()> {
     if storage.task.count == 1 {
         return Ok(());
     }
-    let Some(id) = Checkpoints::new(&storage.checkpoints).read(&path_of(storage))? else { return Ok(()) };
+    let Some(id) = Checkpoints::new(&storage.checkpoints).read(&path_of(&storage.task.application))? else {
+        return Ok(());
+    };
+    if id == ALONE {
+        return Err(Error::configuration(format!(
+            "{} has the state of one process. Move it into a cluster with one task, and then rescale that",
+            storage.checkpoints.root().display()
+        )));
+    }
     let (task, id) = (&storage.task, String::from_utf8_lossy(&id));
     Err(Error::configuration(format!(
         "{task} has not inherited its state from application `{id}` yet. Call .rescale_from(\"{id}\", ..) in all processes until \

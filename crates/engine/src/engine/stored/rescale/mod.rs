@@ -6,14 +6,14 @@
 //! - `shares` says which old tasks have the keys of a new one, and refuses what cannot be divided
 //! - `seal` ends the old application for good, so that no record is processed by both
 //! - `mark` keeps the new application from beginning a task without state
+//! - `saved` keeps a copy of the old tasks, to which an application can go back
 //! - `assemble` makes the first checkpoint
 
 mod assemble;
-mod mark;
+pub(crate) mod mark;
+pub(crate) mod saved;
 mod seal;
 mod shares;
-
-pub(crate) use mark::check_no_predecessor;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -30,12 +30,18 @@ use millpond_connector::error::{Error, Result};
 pub(crate) struct Predecessor {
     application: String,
     storage: ClusterStorage,
+    /// The savepoint to continue, in place of its last state.
+    savepoint: Option<String>,
     /// Its tasks, once all are sealed.
     sealed: Mutex<Option<Arc<[OldTask]>>>,
 }
 
 /// A task of the predecessor after its last batch.
+#[derive(Clone)]
 struct OldTask {
+    task: Task,
+    /// The savepoint that it comes from.
+    savepoint: Option<String>,
     checkpoint: Stored,
     manifest: Manifest,
     is_sealed: bool,
@@ -44,8 +50,8 @@ struct OldTask {
 }
 
 impl Predecessor {
-    pub(crate) fn new(application: &str, storage: ClusterStorage) -> Self {
-        Predecessor { application: application.to_owned(), storage, sealed: Mutex::default() }
+    pub(crate) fn new(application: &str, storage: ClusterStorage, savepoint: Option<String>) -> Self {
+        Predecessor { application: application.to_owned(), storage, savepoint, sealed: Mutex::default() }
     }
 
     /// Returns the deployment of a task that continues old ones, of which `first` is the first one's. Its first half says what it
@@ -79,9 +85,12 @@ impl Predecessor {
         if let Some(known) = &*known {
             return Ok(known.clone());
         }
-        let look = |number| seal::look(&self.storage_of(number), &task.application);
+        let look = |number| match &self.savepoint {
+            Some(name) => saved::look(&self.storage_of(number), name, &task.application),
+            None => seal::look(&self.storage_of(number), &task.application),
+        };
         let mut old: Vec<OldTask> = (0..self.storage.count).map(look).collect::<Result<_>>()?;
-        shares::check(&old, task.count, settings, parts)?;
+        shares::check(&old, settings, parts)?;
         if old.iter().any(|old| !old.is_sealed) {
             Checkpoints::new(&self.storage.checkpoints).check_files(old.iter().map(|old| &old.checkpoint))?;
             // A sealed task could not catch up.

@@ -43,8 +43,13 @@ pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Re
     let mut sink = storage.log.sink();
     sink.read_cursor(&start)?;
     let cursor = sink.fence(&start)?.ok_or_else(|| has_not_run(storage))?;
-    let (old, newest) = ended(storage, TaskHistory::read_final(&*storage.log)?, successor)?;
-    if !old.is_sealed {
+    let history = TaskHistory::read_final(&*storage.log)?;
+    // What has followed a savepoint is given up, however it has ended.
+    let (old, newest) = match seen.savepoint {
+        Some(_) => (seen.clone(), newest(storage, &history, successor)?),
+        None => ended(storage, history, successor)?,
+    };
+    if newest.successor.is_none() {
         let record = TaskRecord { run: RUN, successor: Some(successor.to_owned()), ..newest };
         let committed = sink.begin(cursor.batch, &[]).and_then(|()| {
             sink.write(cursor.batch, record.alone(&start.application))?;
@@ -62,14 +67,8 @@ pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Re
 fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result<(OldTask, TaskRecord)> {
     let planned = history.end().map(|(batch, _)| batch);
     let traces = Traces::of_plans(&history.plans);
-    let newest = history.newest.ok_or_else(|| has_not_run(storage))?;
-    if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
-        return Err(Error::configuration(format!(
-            "application `{other}` has continued {} already. Rescale from `{other}` instead; or, if that has never started, \
-             give this application its id",
-            storage.task
-        )));
-    }
+
+    let newest = newest(storage, &history, successor)?;
     let is_last = |batch| batch >= planned && batch == Some(newest.committed);
     let Some(name) = newest.checkpoints.last().filter(|name| is_last(batch_of(name))) else {
         let (first, end) = (storage.task.number, storage.task.number + 1);
@@ -83,10 +82,33 @@ fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result
     let checkpoint = Checkpoints::new(&storage.checkpoints).find(name)?;
     let manifest = Manifest::decode(&checkpoint.manifest.meta)?;
     let input_rules = Traces::of_checkpoint(&manifest, &checkpoint.manifest.operators).then(&traces).entry(&manifest);
-    Ok((OldTask { checkpoint, manifest, input_rules, is_sealed: newest.successor.is_some() }, newest))
+    Ok((
+        OldTask {
+            task: storage.task.clone(),
+            savepoint: None,
+            checkpoint,
+            manifest,
+            input_rules,
+            is_sealed: newest.successor.is_some(),
+        },
+        newest,
+    ))
 }
 
 fn has_not_run(storage: &TaskStorage) -> Error {
     let (task, log) = (&storage.task, storage.log.describe());
     Error::configuration(format!("{task} has never run, says {log}. Is this the id of the application to continue?"))
+}
+
+/// Returns the newest record of a task that no third application has continued.
+pub(super) fn newest(storage: &TaskStorage, history: &TaskHistory, successor: &str) -> Result<TaskRecord> {
+    let newest = history.newest.clone().ok_or_else(|| has_not_run(storage))?;
+    if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
+        return Err(Error::configuration(format!(
+            "application `{other}` has continued {} already. Rescale from `{other}` instead; or, if that has never started, \
+             give this application its id",
+            storage.task
+        )));
+    }
+    Ok(newest)
 }

@@ -1,4 +1,4 @@
-//! Which old tasks have the state of a new one, and which programs can change their number of tasks. Pure functions.
+//! Which old tasks have the state of a new one, and which programs can change their number of tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,9 +10,10 @@ use crate::engine::base::manifest::SourceState;
 use crate::engine::base::routes::Routes;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
-use crate::engine::stored::directory::partitions_of;
-use crate::stream::{GROUPS, GraphParts, Home, is_by_partition, is_dispensable};
-use millpond_connector::cluster::task_of_shard;
+use crate::engine::stored::directory::{partitions_of, path_of};
+use crate::engine::stored::fit;
+use crate::stream::{GROUPS, GraphParts, Home, Share, is_dispensable};
+use millpond_connector::cluster::{Task, task_of_shard};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::remedy::ON_THE_BUILDER;
 
@@ -39,6 +40,10 @@ pub(super) fn tasks_with(shards: &Shards, count: u32) -> Range<u32> {
 pub(super) enum Heirs {
     /// Each key to the task of its shard.
     ByShard,
+    /// Each key to the task that reads its partition.
+    ByRecordKey,
+    /// All of an old task to one new task.
+    Whole,
     First,
     /// No task inherits it.
     None,
@@ -53,7 +58,35 @@ pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
     match parts.homes.get(base_of(stored)) {
         Some(Home::ByShard) => Heirs::ByShard,
         Some(Home::FirstTask) => Heirs::First,
-        Some(Home::ByRecordKey) | None => Heirs::None,
+        Some(Home::ByRecordKey) => Heirs::ByRecordKey,
+        None if parts.homeless.iter().any(|name| name == base_of(stored)) => Heirs::Whole,
+        None => Heirs::None,
+    }
+}
+
+impl Heirs {
+    pub(super) fn share(self, number: u32, count: u32) -> Share {
+        match self {
+            Heirs::ByShard => Share::ByShard(number, count),
+            Heirs::ByRecordKey => Share::ByRecordKey(number, count),
+            _ => Share::All,
+        }
+    }
+
+    /// Returns those of `before` old tasks from which a task inherits in some shards.
+    pub(super) fn parents(self, task: &Task, before: u32, shards: &Shards) -> Vec<u32> {
+        let (number, count, own) = (task.number, task.count, shards_of(task.number, task.count));
+        match self {
+            // A partition without keys of this task still has a watermark.
+            Heirs::ByShard if overlap(shards, &own).is_empty() => vec![tasks_with(&own, before).start],
+            Heirs::ByShard => tasks_with(&overlap(shards, &own), before).collect(),
+            Heirs::ByRecordKey => {
+                BTreeSet::from_iter((0..before).map(|step| (number + step * count) % before)).into_iter().collect()
+            }
+            Heirs::Whole => (number..before).step_by(count as usize).collect(),
+            Heirs::First if number == 0 => vec![0],
+            Heirs::First | Heirs::None => Vec::new(),
+        }
     }
 }
 
@@ -61,8 +94,8 @@ fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
     parts.inboxes.iter().any(|inbox| inbox.shuffle == name)
 }
 
-/// Refuses a program that cannot continue the old tasks with `count` tasks.
-pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &GraphParts) -> Result<()> {
+/// Refuses a program that cannot continue the old tasks.
+pub(super) fn check(old: &[OldTask], settings: &Settings, parts: &GraphParts) -> Result<()> {
     let is_removed =
         |name: &str| settings.removed.iter().any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS)));
     let mut types = BTreeMap::new();
@@ -91,7 +124,7 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
             let is_needless = shuffle_of(name).is_some() || is_dispensable(&operator.name);
             if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
-                    "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle(), or any \
+                    "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle() or co_partitioned(), or any \
                      after gather(), with its old name. To begin it anew, call .removed(\"{name}\") {ON_THE_BUILDER}"
                 )));
             }
@@ -108,38 +141,10 @@ pub(super) fn check(old: &[OldTask], count: u32, settings: &Settings, parts: &Gr
         }
     }
     positions(old, parts)?;
-    check_counts(old, count, parts)
-}
-
-/// Refuses numbers of tasks with which state would have to be merged that is not stored by key.
-fn check_counts(old: &[OldTask], count: u32, parts: &GraphParts) -> Result<()> {
-    let (before, partitions) = (old.len() as u32, old[0].checkpoint.manifest.partitions);
-    let refuse = |name: &str| {
-        Err(Error::configuration(format!(
-            "the state of `{name}` in {before} tasks cannot be merged for {count} tasks. Choose a multiple of {before}, \
-             and another application id, because the topics of this one have {count} partitions"
-        )))
-    };
-    if old.iter().any(|task| task.checkpoint.manifest.partitions != partitions) {
+    if old.iter().any(|task| task.checkpoint.manifest.partitions != old[0].checkpoint.manifest.partitions) {
         return Err(Error::configuration("the old tasks have different numbers of partitions"));
     }
-    // The tasks may have stopped before and after a slide.
-    if let Some(window) = parts.windows.first().filter(|_| is_merged(before, count, 1)) {
-        return refuse(window);
-    }
-    let mut stored = old.iter().flat_map(|task| &task.checkpoint.manifest.operators).map(|operator| &operator.name);
-    match stored.find(|name| is_by_partition(name) && heirs_of(name, parts) == Heirs::ByShard) {
-        Some(name) if is_merged(before, count, partitions) => refuse(base_of(name)),
-        _ => Ok(()),
-    }
-}
-
-/// Returns whether one of the `partitions` of a new task gets keys from several old ones.
-fn is_merged(before: u32, count: u32, partitions: u32) -> bool {
-    let mut pieces = (0..count).flat_map(|task| (0..partitions).map(move |partition| (task, partition)));
-    pieces.any(|(task, partition)| {
-        tasks_with(&overlap(&shards_of(task, count), &shards_of(partition, partitions)), before).len() > 1
-    })
+    fit::check_types(&old[0].checkpoint.manifest, parts, settings, &path_of(settings)?).map(drop)
 }
 
 /// Returns where the sources of this task continue. Shuffles begin anew.
@@ -147,20 +152,16 @@ pub(super) fn positions(old: &[OldTask], parts: &GraphParts) -> Result<Vec<Sourc
     let mut sources = Vec::new();
     for source in parts.sources.iter().filter(|source| !is_shuffle(source.name(), parts)) {
         let name = source.name().to_string();
-        let (mut own, mut seen) = (Vec::new(), BTreeSet::new());
-        let positions = old.iter().filter_map(|task| task.manifest.positions_of(&name)).flatten();
-        for position in positions.filter(|position| !position.is_answer()) {
-            if source.reads(&position.partition).map_err(|error| error.context(format!("source `{name}`")))? {
-                own.push(position.clone());
-            }
-            if !seen.insert(&position.partition) {
-                return Err(Error::configuration(format!(
-                    "each task has its own position in source `{name}`, so their number cannot change"
-                )));
-            }
-        }
+        let former = Vec::from_iter(
+            old.iter().filter_map(|old| Some((old.task.clone(), &old.manifest.positions_of(&name)?[..]))),
+        );
         // Without positions it would be a first start, at which a source may skip to the end of new partitions.
-        sources.push(SourceState { positions: (!seen.is_empty()).then_some(own), name });
+        let has_begun = former.iter().flat_map(|(_, positions)| *positions).any(|position| !position.is_answer());
+        let positions = has_begun
+            .then(|| source.inherit(&former))
+            .transpose()
+            .map_err(|error| error.context(format!("source `{name}`")))?;
+        sources.push(SourceState { positions, name });
     }
     Ok(sources)
 }
@@ -191,13 +192,21 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_merged_for_a_multiple_and_no_partition_if_tasks_end_where_partitions_do() {
-        for before in 1..=32 {
-            assert!((1..=8).all(|factor| !is_merged(before, before * factor, 1)), "{before}");
+    fn the_parents_of_a_task_have_all_its_keys() {
+        for (before, count) in (1..=9).flat_map(|before| (2..=9).map(move |count| (before, count))) {
+            for (heirs, key) in
+                (0..200).flat_map(|key| [Heirs::ByShard, Heirs::ByRecordKey].map(|heirs| (heirs, key.to_string())))
+            {
+                let key = millpond_state::KeyBytes::encode(&key).expect("a key");
+                let owner = |count| {
+                    (0..count).find(|number| heirs.share(*number, count).has(key.as_bytes())).expect("an owner")
+                };
+                let task = Task { application: String::new(), number: owner(count), count };
+                assert!(
+                    heirs.parents(&task, before, &(0..SHARDS)).contains(&owner(before)),
+                    "{heirs:?} {before} {count}"
+                );
+            }
         }
-        for before in [1, 2, 4, 8, 16] {
-            assert!((1..=256).all(|count| !is_merged(before, count, 16)), "{before}");
-        }
-        assert!(is_merged(2, 3, 1) && is_merged(32, 16, 16) && is_merged(3, 4, 16));
     }
 }

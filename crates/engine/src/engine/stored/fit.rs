@@ -1,0 +1,102 @@
+//! Does a program fit stored state? The description of a checkpoint tells most of that, so a process can find out before it takes
+//! anything over.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use millpond_connector::doubt::Doubts;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard::{self, Place};
+use millpond_connector::remedy::ON_THE_BUILDER;
+use millpond_state::{OperatorRecord, StateBackend, StateStore, StoreOptions};
+use millpond_wal::durable::delete;
+
+use super::checkpoints::make_empty;
+use super::directory::{TRIAL, check_backend, partitions_of};
+use super::journal::apply_program;
+use crate::engine::base::manifest::Manifest;
+use crate::engine::base::plans::LogState;
+use crate::engine::base::settings::Settings;
+use crate::stream::{AnyOperator, Fingerprint, GROUPS, GraphParts, INHERITED, is_dispensable};
+
+/// Renames stored operators, and opens those of the program.
+pub(crate) fn open_operators(
+    store: &StateStore,
+    operators: &[Arc<dyn AnyOperator>],
+    renamed: &[(String, String)],
+) -> Result<()> {
+    for stored in store.unopened_operators() {
+        let renamed = renamed.iter().find_map(|(old, new)| {
+            let rest = stored.name.strip_prefix(old.as_str())?;
+            (rest.is_empty() || rest.starts_with('/')).then(|| format!("{new}{rest}"))
+        });
+        if let Some(new) = renamed {
+            store.rename_operator(&stored.name, &new)?;
+        }
+    }
+    for operator in operators {
+        Doubts::enter(&operator.name().split('/').next().unwrap_or_default().into());
+        // This may migrate stored values.
+        let opened = guard::call(Place::OpenState, || operator.open(store));
+        opened.map_err(|error| error.context(format!("operator `{}`", operator.name())))??;
+    }
+    Ok(())
+}
+
+/// Refuses to drop the state of an operator that the program lacks, unless that is meant.
+pub(crate) fn check_removable(operator: &OperatorRecord, settings: &Settings, place: &str) -> Result<()> {
+    let (name, keys) = (operator.name.split('/').next().unwrap_or_default(), operator.keys);
+    let is_removed = settings.removed.iter().any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS)));
+    if is_removed || keys == 0 && operator.name.ends_with(INHERITED) || is_dispensable(&operator.name) {
+        return Ok(());
+    }
+    Err(not_removed("operator", name, &format!("keeps {keys} keys in {place}, but is not in the program any more")))
+}
+
+pub(crate) fn not_removed(kind: &str, name: &str, what: &str) -> Error {
+    Error::configuration(format!(
+        "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) {ON_THE_BUILDER}"
+    ))
+}
+
+/// Refuses what a start from this checkpoint would, as far as that shows without its rows. Returns its program with the new names.
+pub(crate) fn check_program(
+    stored: &millpond_state::Manifest,
+    parts: &GraphParts,
+    settings: &Settings,
+    directory: &Path,
+) -> Result<Fingerprint> {
+    const PLACE: &str = "the uploaded checkpoint";
+    let mut manifest = Manifest::decode(&stored.meta)?;
+    check_backend(stored, settings, &format!("{PLACE} has"))?;
+    partitions_of(stored.partitions as usize, settings, &format!("{PLACE} has"))?;
+    parts.doubts.run(|| apply_program(&mut manifest, &mut LogState::default(), parts, settings))?;
+    check_types(stored, parts, settings, directory)?
+        .iter()
+        .try_for_each(|left| check_removable(left, settings, PLACE))?;
+    Ok(manifest.fingerprint)
+}
+
+/// Opens the operators on a state that has the stored types and no rows. Returns the stored ones that are left.
+pub(crate) fn check_types(
+    stored: &millpond_state::Manifest,
+    parts: &GraphParts,
+    settings: &Settings,
+    directory: &Path,
+) -> Result<Vec<OperatorRecord>> {
+    static TRIALS: AtomicU64 = AtomicU64::new(0);
+    let scratch =
+        directory.join(TRIAL).join(format!("{}-{}", std::process::id(), TRIALS.fetch_add(1, Ordering::Relaxed)));
+    make_empty(&scratch)?;
+    let store =
+        StateStore::open(&scratch, None, StoreOptions { backend: StateBackend::Memory, ..StoreOptions::default() })?;
+    stored.operators.iter().try_for_each(|record| store.declare(record))?;
+    let opened = parts.doubts.run(|| open_operators(&store, &parts.operators, &settings.renamed));
+    let left = opened.map(|()| store.unopened_operators());
+    parts.operators.iter().for_each(|operator| operator.close());
+    drop(store);
+    delete(&scratch)?;
+    // Other errors are about the missing rows.
+    left.or_else(|error| if error.kind() == ErrorKind::Configuration { Err(error) } else { Ok(Vec::new()) })
+}
