@@ -36,6 +36,8 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Option<
     let doubts = Doubts::here().at(&*name);
     let (pusher, source) = source::channel();
     let source = arguments.set_duration(source, "id_retention", ChannelSource::id_retention)?;
+    let key_of = |record: &Datum| crate::keys::split::<Datum>(record).map(|(key, _)| key).unwrap_or_default();
+    let source = arguments.set_flag(source, "order_by_key", |source| source.order_by(key_of))?;
     let Some(topic) = arguments.part("through")? else {
         *lock(&channel.get().0) = Some(Connection { pusher, doubts, through: None });
         return Ok(Some(graph.source(&name, source)));

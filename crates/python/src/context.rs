@@ -36,7 +36,16 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
         let builder = in_cluster(&settings, &cluster).map_err(raise)?;
         return detached(py, || builder.open(describe)?.start()).map(Running::of_cluster);
     }
+    let store = settings
+        .optional::<String>("store")
+        .map_err(raise)?
+        .map(|url| settings.set_each(ObjectFiles::at(url), "store_settings", ObjectFiles::setting));
+    let store = store.transpose().map_err(raise)?;
     let open = |builder: Builder| {
+        let builder = match store.clone().filter(|_| !is_test) {
+            Some(store) => builder.store(store),
+            None => builder,
+        };
         let builder = rig.into_iter().fold(builder, |builder, rig| rig.attach(builder));
         let describe = |graph: &Graph<'_>| {
             rig.inspect(|rig| rig.report_to(Doubts::here()));
@@ -121,6 +130,10 @@ fn builder(settings: &Arguments<'_>) -> Result<Builder> {
 fn in_cluster(settings: &Arguments<'_>, own: &Arguments<'_>) -> Result<Builder<InCluster>> {
     let builder = builder(settings)?.cluster(cluster(own)?);
     let builder = own.set(builder, "upload_bytes_per_second", Builder::upload_bytes_per_second)?;
+    let builder =
+        own.set(builder, "peers", |builder, (address, token): (String, String)| builder.peers(&address, &token))?;
+    let builder = own.set_flag(builder, "draining", Builder::draining)?;
+    let builder = settings.set::<_, String>(builder, "repeat_output_since", Builder::repeat_output_since)?;
     Ok(match settings.part("rescale_from")? {
         Some(old) => builder.rescale_from(old.text("application")?, cluster(&old)?),
         None => builder,
@@ -145,4 +158,10 @@ fn cluster(settings: &Arguments<'_>) -> Result<Cluster> {
     cluster = settings.set_duration(cluster, "directory_retention", Cluster::directory_retention)?;
     cluster = settings.set_duration(cluster, "broker_timeout", Cluster::broker_timeout)?;
     settings.set_settings(cluster, Cluster::setting)
+}
+
+#[pyfunction]
+pub(crate) fn save_cluster(settings: Bound<'_, PyDict>, application: &str, name: &str) -> PyResult<()> {
+    let (py, cluster) = (settings.py(), cluster(&Arguments(settings)));
+    detached(py, || cluster?.savepoint(application, name))
 }

@@ -78,6 +78,7 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
             if let Some(deferred) = node.optional::<Vec<doubts::Deferred>>("doubts")? {
                 doubts::raise_all(&doubts::of_node(&node)?, &deferred)?;
             }
+            graph.next_steps(node.get("kinds")?);
             let stream = match node.text("operator")?.as_str() {
                 "source" => Some(match crate::channel::add(graph, &node)? {
                     Some(pushed) => Stream::Records(pushed),

@@ -77,6 +77,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(changes::postgres_elements, module)?)?;
     module.add_function(wrap_pyfunction!(changes::postgres_interval, module)?)?;
     module.add_function(wrap_pyfunction!(context::check, module)?)?;
+    module.add_function(wrap_pyfunction!(context::save_cluster, module)?)?;
     module.add_function(wrap_pyfunction!(context::start, module)?)?;
     module.add_function(wrap_pyfunction!(convert::decode, module)?)?;
     module.add_function(wrap_pyfunction!(convert::encode, module)?)?;

@@ -16,7 +16,7 @@ use crate::graph::Records;
 
 use crate::state::Get;
 
-type Connection = Option<(Asker<Datum, Datum>, Doubts)>;
+type Connection = Option<(Asker<Datum, Datum>, Doubts, Option<source::Through<(String, Datum)>>)>;
 
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct Requests(DroppedDetached<Mutex<Connection>>);
@@ -24,9 +24,21 @@ pub(crate) struct Requests(DroppedDetached<Mutex<Connection>>);
 /// Returns the pairs of id and request.
 pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, arguments: &Arguments<'_>) -> Result<Records<'g>> {
     let (asker, source) = source::requests(arguments.duration("id_retention")?);
-    *arguments.get::<Bound<'_, Requests>>("channel")?.get().lock() = Some((asker, Doubts::here().at(name)));
+    let (requests, doubts) = (arguments.get::<Bound<'_, Requests>>("channel")?, Doubts::here().at(name));
+    let pairs = match arguments.part("through")? {
+        None => {
+            *requests.get().lock() = Some((asker, doubts, None));
+            graph.source(name, source)
+        }
+        Some(topic) => {
+            let topic = crate::connection::topic(&topic)?;
+            let through =
+                requests.get().lock().get_or_insert_with(|| (asker, doubts, Some(source.through(topic)))).2.clone();
+            graph.source(name, through.ok_or_else(|| unknown("through"))?)
+        }
+    };
     // Unlike `map`, this lets `event_time` follow.
-    Ok(graph.source(name, source).try_map_chunks(|chunk| {
+    Ok(pairs.try_map_chunks(|chunk| {
         Ok::<_, Error>(chunk.iter().map(|(id, request)| Datum::pair(&Datum::from(&**id), request)).collect())
     }))
 }
@@ -34,7 +46,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, arguments: &Arguments<'_>) 
 /// `source` is the node of the requests.
 pub(crate) fn answer(records: Records<'_>, source: &Arguments<'_>) -> Result<()> {
     let requests = source.part("source")?.ok_or_else(|| unknown("source"))?.get::<Bound<'_, Requests>>("channel")?;
-    let (asker, _) = requests.get().lock().clone().ok_or_else(|| unknown("answer"))?;
+    let (asker, ..) = requests.get().lock().clone().ok_or_else(|| unknown("answer"))?;
     let with_id = |record: Datum| {
         record.as_pair().and_then(|(id, answer)| Some((id.as_str()?.to_owned(), answer))).ok_or_else(|| {
             Error::new(
@@ -69,7 +81,7 @@ impl Requests {
         let py = request.py();
         let not_started =
             || Error::configuration("nothing reads these requests: pass them to source(), and call start() first");
-        let connection = self.lock().clone();
+        let connection = self.lock().as_ref().map(|(asker, doubts, _)| (asker.clone(), doubts.clone()));
         let (asker, doubts) = connection.ok_or_else(|| raised(py, &not_started()))?;
         let request = doubts.run(|| Ok(Encoder::default().datum(request))).map_err(|error| raised(py, &error))??;
         Ok(Get::new(Box::pin(asker.ask(id, request, timeout_ms.map_or(Duration::MAX, Duration::from_millis)))))

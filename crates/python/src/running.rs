@@ -109,14 +109,10 @@ impl Running {
             let timeout = Duration::from_millis(timeout_ms);
             let pending = match time_ms {
                 Some(time_ms) => self.one()?.committed(BatchTime::from_ms(time_ms), timeout),
-                None => self
-                    .one()
-                    .map_err(|_| {
-                        Error::configuration(
-                            "in a cluster, subscribe to a Feed before the push, and wait for the result there",
-                        )
-                    })?
-                    .processed(timeout),
+                None => match &*self.0 {
+                    Kind::One(running) => running.processed(timeout),
+                    Kind::Cluster(cluster) => cluster.processed(timeout),
+                },
             };
             Ok(Commit(pending.into()))
         })
@@ -150,6 +146,20 @@ impl Running {
             .into_iter()
             .map(|of| (of.doubt.name(), of.place, of.count, of.detail, of.remedy, of.is_allowed))
             .collect()
+    }
+
+    fn tasks(&self, py: Python<'_>) -> Vec<u32> {
+        py.detach(|| match &*self.0 {
+            Kind::One(_) => vec![0],
+            Kind::Cluster(cluster) => cluster.tasks().into_keys().collect(),
+        })
+    }
+
+    fn status(&self, py: Python<'_>) -> Option<String> {
+        py.detach(|| match &*self.0 {
+            Kind::One(_) => None,
+            Kind::Cluster(cluster) => serde_json::to_string(&cluster.status()).ok(),
+        })
     }
 
     fn prometheus(&self, py: Python<'_>) -> String {

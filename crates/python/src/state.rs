@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use millpond::collections::{Collection, CollectionSize, List};
 use millpond::rdd::Value;
 use millpond::state::{ClusterState, LiveState};
-use millpond::{Datum, Error, Result};
+use millpond::{Datum, Result};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
@@ -48,6 +48,9 @@ trait Read: std::any::Any + Send + Sync {
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>>;
 
     fn ask(&self, key: Datum) -> Answer;
+    fn owner(&self, _key: Datum) -> Result<Option<String>> {
+        Ok(None)
+    }
 
     /// Passes on each key with its state.
     fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()>;
@@ -106,11 +109,19 @@ impl<K: KeyType + Sync, S: StateType> Read for ClusterState<K, S> {
     }
 
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>> {
-        keys.into_iter().map(|key| ClusterState::get(self, &K::of(key)?).map(or_none)).collect()
+        let keys: Vec<K> = keys.into_iter().map(K::of).collect::<Result<_>>()?;
+        Ok(self.get_many(&keys)?.into_iter().map(or_none).collect())
     }
 
-    fn scan(&self, _: u64, _: &mut dyn FnMut(Datum, Datum)) -> Result<()> {
-        Err(Error::configuration("a process of a cluster has only some of the keys, so it answers only get()"))
+    fn owner(&self, key: Datum) -> Result<Option<String>> {
+        self.owner_of(&K::of(key)?)
+    }
+
+    fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()> {
+        self.for_each(limit, |key, state| {
+            each(key.datum(), state.datum());
+            Ok(())
+        })
     }
 }
 
@@ -148,6 +159,11 @@ impl State {
 
 #[pymethods]
 impl State {
+    fn owner_of(&self, key: Bound<'_, PyAny>) -> PyResult<Option<String>> {
+        let datum = Encoder::default().datum(&key)?;
+        detached(key.py(), || self.0.owner(datum))
+    }
+
     fn get_many<'py>(&self, py: Python<'py>, keys: Vec<Bound<'py, PyAny>>) -> PyResult<Bound<'py, PyList>> {
         let mut encoder = Encoder::default();
         let keys = keys.iter().map(|key| encoder.datum(key)).collect::<PyResult<_>>()?;

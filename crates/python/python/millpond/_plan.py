@@ -38,6 +38,10 @@ class Node:
         if self.operator == "split_errors" and self.input is not None and not self.arguments["errors"]:
             self.input.checks.append(_functions.Step("filter", check, can_be_split=True))
 
+    def kind(self) -> str:
+        """Returns what a function counts as among the steps around a shuffle."""
+        return f"{self.step and self.step.kind} {self.arguments.get('revision')}"
+
     def origin(self) -> "Node":
         """Returns the node before the functions of single records that end here."""
         node = self
@@ -53,6 +57,10 @@ class Plan:
         self.nodes: list[Node] = []
         self.is_shared = is_shared
         """Whether the application runs in a cluster."""
+        self.checks_keys = not is_shared
+        """Whether the types of the keys of tables are checked. A cluster needs a further topic for each check."""
+        self.left_out: list[str] = []
+        """The states of the checks that are not made."""
         self.callers: _version.Callers = {}
         """In a cluster, the code that has added nodes."""
         self.loop: asyncio.AbstractEventLoop | None = None
@@ -80,12 +88,13 @@ class Plan:
         for node in nodes:
             if node in fused:
                 continue
-            arguments, first = dict(node.arguments), node
+            arguments, first = node.arguments | {"kinds": [node.operator]}, node
             if node.operator == "functions":
-                steps = [node.step]
+                steps, arguments["kinds"] = [node.step], [node.kind()]
                 while first.input is not None and first.input in fused:
                     first = first.input
                     steps.insert(0, first.step)
+                    arguments["kinds"].insert(0, first.kind())
                 arguments["function"] = _chain(node, [step for step in steps if step is not None])
                 arguments["follows_source"] = node.origin().operator == "source"
             inputs = {"input": first.input, "other": node.other}

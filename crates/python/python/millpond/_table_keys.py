@@ -25,12 +25,28 @@ def add_check(name: str, check: Callable[[Any, Any], object], *inputs: tuple[Any
     found.update_active_by_key(name + ENDING, check).hidden()
 
 
+def _add_type_check(name: str, check: Callable[[Any, Any], object], *inputs: tuple[Any, Callable[[Any], Any]]) -> None:
+    """Like `add_check`, for values that are no sets. The tasks of a cluster send each of them once."""
+
+    def in_sets(find: Callable[[Any], Any], record: object) -> list[tuple[str, set[Any]]]:
+        return [(key, {value}) for key, value in find(record)]
+
+    plan = inputs[0][0]._plan
+    if not plan.checks_keys:
+        plan.left_out += [name + ENDING, f"{name}{ENDING}-keys"]
+    elif plan.is_shared:
+        with_sets = ((one, functools.partial(in_sets, find)) for one, find in inputs)
+        add_check(name, lambda sets, seen: check(sorted(set().union(*sets)), seen), *with_sets)
+    else:
+        add_check(name, check, *inputs)
+
+
 def watch(edits: Any, name: str) -> None:
     """Checks the types of the keys in a table's edits."""
     annotation = edits._node.origin().arguments.get("row_types")
-    if annotation is not None and not edits._plan.is_shared:
+    if annotation is not None :
         check = functools.partial(_checked, name, annotation)
-        add_check(name, check, (edits, lambda edit: [] if edit[2] is None else [("types", (edit[1], _type_of(edit[2])))]))
+        _add_type_check(name, check, (edits, lambda edit: [] if edit[2] is None else [("types", (edit[1], _type_of(edit[2])))]))
 
 
 def _type_of(key: object) -> str:
@@ -75,8 +91,7 @@ def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | N
             )
         return seen
 
-    if not left._plan.is_shared:
-        add_check(name, check, (left.updates(), functools.partial(of_row, 0)), (right.updates(), functools.partial(of_row, 1)))
+    _add_type_check(name, check, (left.updates(), functools.partial(of_row, 0)), (right.updates(), functools.partial(of_row, 1)))
 
 
 def _form(key: Any) -> tuple[str, str]:

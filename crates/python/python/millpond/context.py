@@ -30,7 +30,7 @@ from millpond import (
 )
 from millpond._plan import Node, Plan
 from millpond._types import Duration, milliseconds
-from millpond.connectors import Path, Source, as_list
+from millpond.connectors import Path, Settings, Source, as_list, as_texts
 from millpond.errors import ConfigurationError, DeadLetter
 from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
@@ -63,6 +63,8 @@ class StreamingContext:
         An address such as `127.0.0.1:4040` for the live page, metrics and probes. Other than loopback, it needs `console_token`.
     `console_host`
         One or more names under which the console answers, in addition to `localhost` and IP addresses.
+    `store`, `store_settings`
+        A URL such as `s3://state/shop`, and the settings of its client. Log and checkpoints live there, and the directory is a cache.
     `cluster`
         Shares the application with other processes.
     `memory_bytes`
@@ -93,6 +95,8 @@ class StreamingContext:
         console_token: str | None = None,
         console_host: str | Sequence[str] | None = None,
         cluster: Cluster | None = None,
+        store: str | None = None,
+        store_settings: Settings | None = None,
         memory_bytes: int | None = None,
         threads: int | None = None,
         partitions: int | None = None,
@@ -108,10 +112,13 @@ class StreamingContext:
             raise ValueError(f"state_backend must be 'rocksdb' or 'memory', but it is {state_backend!r}")
         if isinstance(memory_bytes, int) and memory_bytes < 2048:
             raise ConfigurationError(f"memory_bytes is {memory_bytes}, but its unit is bytes: for 512 MiB, write 512 * 2**20")
+        if store is not None and cluster is not None:
+            raise ConfigurationError("a cluster has no `store`. To move in, give it that place for its checkpoints instead")
         interval_ms = milliseconds(batch_interval, "batch_interval")
         if checkpoint_interval is None and interval_ms and _is_notebook():
             checkpoint_interval = math.ceil(1000 / interval_ms) * interval_ms / 1000
         self._plan = Plan(is_shared=cluster is not None)
+        self._plan.checks_keys = cluster is None or edition != 1
         self._settings: dict[str, Any] = {
             "application": application,
             "directory": os.fspath(directory),
@@ -123,6 +130,8 @@ class StreamingContext:
             "console_token": console_token,
             "console_host": as_list(console_host) or [],
             "cluster": cluster and cluster._arguments,
+            "store": store,
+            "store_settings": as_texts(store_settings),
             "memory_bytes": memory_bytes,
             "threads": threads,
             "partitions": partitions,
@@ -284,16 +293,19 @@ class StreamingContext:
         """Starts a new directory with the state and the positions of a savepoint."""
         self._settings["savepoint"] = os.fspath(savepoint)
 
-    def rescale_from(self, application: str, cluster: Cluster) -> None:
+    def rescale_from(self, application: str, cluster: Cluster, *, repeat_output_since: str | None = None) -> None:
         """Continues a stopped application that has another number of tasks, and ends it for good.
 
         `application` and `cluster` are those of the old program. This one needs a new name, directory and place for checkpoints.
+
+        `repeat_output_since` names a savepoint of it. This one then continues from there, and sinks get the output since then again.
         """
         if not self._plan.is_shared or not isinstance(cluster, Cluster):
             raise TypeError(
                 "rescale_from needs the old Cluster as its argument, and the new one as cluster= of the StreamingContext"
             )
         self._settings["rescale_from"] = cluster._arguments | {"application": application}
+        self._settings["repeat_output_since"] = repeat_output_since
 
     def check(self) -> Needs:
         """Returns the Kafka topics and rights that the application needs, as commands, and which of them are missing.
@@ -344,6 +356,7 @@ class StreamingContext:
         _codec.forget_replaced_classes()
         parsers = _releases.for_start(self._plan.nodes, self._settings.get("input_rules"))
         settings, cluster = self._settings | {"parsers": parsers}, self._settings["cluster"]
+        settings["removed"] = settings["removed"] + self._plan.left_out
         if cluster and cluster["program_version"] is None:
             settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
         starting = _process.in_background(lambda: Running(_millpond.start(settings, nodes, rig), self._plan, place))

@@ -17,14 +17,18 @@ class Channel(Source, Generic[T]):
 
     Pushes that wait together share one write to the disk. In a cluster they go `through` a Kafka topic instead.
     `id_retention` is how long the `id` of a push is remembered at least.
+
+    With `order_by_key`, records are pairs, and are spread over the partitions of the topic by their keys. The pushes of a key keep their
+    order, through whichever process they come.
     """
 
-    def __init__(self, *, through: KafkaTopic | None = None, id_retention: Duration | None = None) -> None:
+    def __init__(self, *, through: KafkaTopic | None = None, id_retention: Duration | None = None, order_by_key: bool = False) -> None:
         self._native = _millpond.Channel()
         self._arguments = {
             "kind": "channel",
             "channel": self._native,
             "through": through and through._arguments,
+            "order_by_key": order_by_key,
             "id_retention": milliseconds(id_retention),
         }
 
@@ -58,14 +62,16 @@ class Requests(Source, Generic[T, A]):
     """Requests that the service asks, from any thread or task. Their stream has pairs of id and request, and ends with `DStream.answer`.
 
     For at least `id_retention`, only the first request with an id counts. All others get its answer, also after a crash.
+    In a cluster they go `through` a Kafka topic, and the cluster needs `peers`.
     """
 
-    def __init__(self, *, id_retention: Duration) -> None:
+    def __init__(self, *, id_retention: Duration, through: KafkaTopic | None = None) -> None:
         self._native = _millpond.Requests()
         self._arguments = {
             "kind": "channel",
             "channel": self._native,
             "is_answered": True,
+            "through": through and through._arguments,
             "id_retention": milliseconds(id_retention),
         }
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
+from millpond import _millpond, _process
 from millpond._types import Duration, epoch_ms, milliseconds
 from millpond.connection import KafkaConnection
 from millpond.connectors import Format, Settings, Sink, Source, as_list, as_texts, checked_format, one_of, positive
@@ -224,6 +225,9 @@ class Cluster:
 
     Only processes of the same `program_version` follow each other, and a parked task waits for another one. By default it is a hash of
     your modules that build the pipeline, and of those that they import. Set it if results depend on anything else, such as a file.
+
+    `peers` is an address at which the other processes reach this one, and a token of at least 16 bytes that all share. Reads of state,
+    `processed` and answers then work from any process. With `draining`, tasks take no new input, and only empty their shuffles.
     """
 
     def __init__(
@@ -245,6 +249,8 @@ class Cluster:
         heartbeat_timeout: Duration | None = None,
         directory_retention: Duration | None = None,
         broker_timeout: Duration | None = None,
+        peers: tuple[str, str] | None = None,
+        draining: bool = False,
     ) -> None:
         if only is not None and only.step != 1:
             raise ValueError("only must be a range of neighbouring tasks")
@@ -255,6 +261,8 @@ class Cluster:
             "only": None if only is None else (only.start, only.stop),
             "followers": followers,
             "standbys": standbys,
+            "peers": peers,
+            "draining": draining,
             "member_address": member_address,
             "program_version": program_version,
             "session_timeout": milliseconds(session_timeout, "session_timeout"),
@@ -266,3 +274,11 @@ class Cluster:
             "directory_retention": milliseconds(directory_retention, "directory_retention"),
             "broker_timeout": milliseconds(broker_timeout, "broker_timeout"),
         }
+
+    def savepoint(self, application: str, name: str) -> None:
+        """Saves an application in its place for checkpoints. All its processes must have stopped gracefully.
+
+        `StreamingContext.rescale_from` goes back to it, with `repeat_output_since`.
+        """
+        _process.prepare()
+        _process.interruptibly(lambda: _millpond.save_cluster(self._arguments, application, name))

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import wait
 from dataclasses import dataclass
@@ -118,7 +119,7 @@ class Running:
     async def processed(self, timeout: Duration = 60) -> int:
         """Waits until all pushes that have returned so far are committed, and returns their batch time. Reads of state then include them.
 
-        Raises a `RetryError` after `timeout`. Pushes that go `through` a topic are not covered: wait for their results in a `Feed`.
+        Raises a `RetryError` after `timeout`. A `Cluster` needs `peers` for it.
         """
         _process.enter()
         return await _loops.awaited(self._native.commit(None, milliseconds(timeout, "timeout") or 0).poll)
@@ -157,6 +158,17 @@ class Running:
     def await_ready(self, timeout: Duration = 60) -> None:
         """Waits until the application runs and its starting offsets are fixed. Raises an `Error` after `timeout`."""
         _process.interruptibly(lambda: self._native.await_ready(milliseconds(timeout, "timeout") or 0))
+
+    def tasks(self) -> list[int]:
+        """Returns the numbers of the cluster tasks that this process runs. Without a cluster, that is `[0]`."""
+        _process.enter()
+        return self._native.tasks()
+
+    def status(self) -> dict[str, Any] | None:
+        """Returns the `members`, `tasks` and `moves` of a cluster, as its console shows them. Without a cluster, returns None."""
+        _process.enter()
+        status: dict[str, Any] | None = json.loads(self._native.status() or "null")
+        return status
 
     def unpark(self, task: int) -> None:
         """Lets the processes of a `Cluster` try a parked task again. Waits up to 5 seconds for the broker."""

@@ -25,8 +25,8 @@ class LiveState(Generic[K, S]):
     `get` sees the newest committed batch. Methods that read all keys see the newest checkpoint, which is at most
     `checkpoint_interval` older.
 
-    A read waits while a batch is computed, unless the operator is `served`. In a cluster, a key of another process raises an error
-    that names its owner, and only `get` and `get_many` work.
+    A read waits while a batch is computed, unless the operator is `served`. In a cluster without `peers`, a key of another process
+    raises an error that names its owner. `read` always needs the key in this process.
     """
 
     def __init__(self, native: _millpond.State, running: Running, kind: str | None = None) -> None:
@@ -37,9 +37,14 @@ class LiveState(Generic[K, S]):
         return self.get_many([key])[0]
 
     def get_many(self, keys: Iterable[K]) -> list[S | None]:
-        """Returns the states of several keys after the same batch."""
+        """Returns the states of several keys after the same batch. In a cluster, that holds for the keys of each task."""
         _process.enter()
         return self._native.get_many(list(keys))
+
+    def owner_of(self, key: K) -> str | None:
+        """Returns the `member_address` of the process that has a key, or None if this one has it."""
+        _process.enter()
+        return self._native.owner_of(key)
 
     async def get_async(self, key: K) -> S | None:
         """Like `get`, without blocking a thread."""

@@ -494,6 +494,16 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """In a `Cluster`, accepts that the next operator or output sees only the records of its task."""
         return self._then("per_task")
 
+    def revision(self, number: int) -> DStream[T]:
+        """Numbers the function before it. In a `Cluster`, another number counts like another step before or after a shuffle.
+
+        Raise it when the function gives its records another meaning.
+        """
+        if self._node.step is None:
+            raise TypeError("revision() must follow a function of records, such as map or filter")
+        self._node.arguments["revision"] = number
+        return self
+
     # Output.
 
     def sink(
