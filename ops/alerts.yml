@@ -115,3 +115,21 @@ groups:
         annotations:
           summary: "The batch time of {{ $labels.application }} is {{ $value | humanizeDuration }} ahead of the clock"
           description: "The clock was set back, or was wrong before. Batch time runs a tenth slower until they meet."
+  - name: millpond-cluster
+    rules:
+      - alert: MillpondTaskStandsStill
+        expr: max by (application, state) (millpond_cluster_tasks{state=~"waiting|parked"}) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.application }} has {{ $value }} {{ $labels.state }} tasks, whose keys get no results"
+          description: "The console of any process names them, with the reason."
+      - alert: MillpondOldUpload
+        expr: |
+          time() - millpond_uploaded_checkpoint_timestamp_seconds > 600 + 2 * millpond_checkpoint_interval_seconds
+            and on (instance) millpond_cluster_members
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.application }} has uploaded no checkpoint for {{ $value | humanizeDuration }}"
+          description: "Another machine would compute all batches since then again. The log has the error of the store."

@@ -146,3 +146,27 @@ tests:
       - expr: 'count(ALERTS{application="a",alertname=~"Millpond(Outage|CallFails|AheadOfClock|NoResults)",alertstate="firing"})'
         eval_time: 12m
         exp_samples: [{ value: 4 }]
+  - name: one task is parked while the others run
+    interval: 1m
+    input_series:
+      - { series: 'millpond_cluster_tasks{application="a",instance="1",state="running"}', values: "4 4 3x10" }
+      - { series: 'millpond_cluster_tasks{application="a",instance="1",state="parked"}', values: "0 0 1x10" }
+      - { series: 'millpond_cluster_tasks{application="a",instance="2",state="parked"}', values: "0 0 1x10" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MillpondTaskStandsStill",alertstate="firing"}', eval_time: 6m }
+      - expr: 'count(ALERTS{alertname="MillpondTaskStandsStill",alertstate="firing"})'
+        eval_time: 8m
+        exp_samples: [{ value: 1 }]
+  - name: a task uploads nothing, and neither does a process outside of a cluster
+    interval: 1m
+    input_series:
+      - { series: 'millpond_cluster_members{application="a",instance="1"}', values: "2x30" }
+      - { series: 'millpond_uploaded_checkpoint_timestamp_seconds{application="a-3",instance="1"}', values: "0 60x30" }
+      - { series: 'millpond_checkpoint_interval_seconds{application="a-3",instance="1"}', values: "10x30" }
+      - { series: 'millpond_uploaded_checkpoint_timestamp_seconds{application="b",instance="2"}', values: "0x30" }
+      - { series: 'millpond_checkpoint_interval_seconds{application="b",instance="2"}', values: "10x30" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MillpondOldUpload",alertstate="firing"}', eval_time: 20m }
+      - expr: 'count(ALERTS{alertname="MillpondOldUpload",alertstate="firing"})'
+        eval_time: 24m
+        exp_samples: [{ value: 1 }]

@@ -31,13 +31,25 @@ spec:
             - name: MILLPOND_CONSOLE_TOKEN
               valueFrom:
                 secretKeyRef: { name: word-count, key: console-token }
+            # The program passes these to `peers` and `member_address`.
+            - name: POD_IP
+              valueFrom:
+                fieldRef: { fieldPath: status.podIP }
+            - name: PEERS_TOKEN
+              valueFrom:
+                secretKeyRef: { name: word-count, key: peers-token, optional: true }
           ports:
             - { name: console, containerPort: 4040 }
-          # A rolling update continues only when the new process has joined. That waits up to 5 minutes for a broker.
+            - { name: peers, containerPort: 4041 }
+          # A rolling update continues only when the new process has joined, and its program fits the state. That waits up to 5 minutes for a broker.
           startupProbe:
             httpGet: { path: /readyz, port: console }
             periodSeconds: 5
             failureThreshold: 72
+          # A process that leaves gets no more requests.
+          readinessProbe:
+            httpGet: { path: /readyz, port: console }
+            periodSeconds: 5
           # A process that hangs as a whole loses its tasks. If only a task hangs, the heartbeats continue, and this probe fails.
           livenessProbe:
             httpGet: { path: /livez, port: console }
@@ -51,3 +63,13 @@ spec:
         # Survives a crash of the process, which then continues at once.
         - name: cache
           emptyDir: { sizeLimit: 20Gi }
+---
+# A drain of nodes takes one pod at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: word-count
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: word-count }

@@ -105,7 +105,10 @@ fn prometheus_scrapes_every_metric_that_alerts_and_dashboard_name_and_no_alert_i
     let alerts = std::fs::read_to_string(ops("alerts.yml")).unwrap();
     let dashboard = std::fs::read_to_string(ops("grafana.json")).unwrap();
     let since = Instant::now();
-    for metric in metrics_in(&(alerts + &dashboard)) {
+    let (of_cluster, own): (Vec<_>, Vec<_>) =
+        metrics_in(&(alerts + &dashboard)).into_iter().partition(|name| name.starts_with("millpond_cluster_"));
+    assert_eq!(of_cluster, ["millpond_cluster_members", "millpond_cluster_tasks"], "a cluster has only these");
+    for metric in own {
         while prometheus.query(&metric).is_none_or(|series| series.is_empty()) {
             assert!(since.elapsed() < LIMIT, "Prometheus has no series of {metric}");
             std::thread::sleep(Duration::from_millis(200));
@@ -127,8 +130,9 @@ fn prometheus_scrapes_every_metric_that_alerts_and_dashboard_name_and_no_alert_i
     let until = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < until {
         let rules = prometheus.get("/api/v1/rules").unwrap();
-        let rules = rules["data"]["groups"][0]["rules"].as_array().unwrap().clone();
-        assert_eq!(rules.len(), 14);
+        let groups = rules["data"]["groups"].as_array().unwrap();
+        let rules = Vec::from_iter(groups.iter().flat_map(|group| group["rules"].as_array().unwrap()));
+        assert_eq!(rules.len(), 16);
         // `pending` means that the expression is true, but not for long enough.
         let pending = rules.iter().filter(|rule| rule["state"] != "inactive");
         assert_eq!(pending.map(|rule| rule["name"].clone()).collect::<Vec<_>>(), Vec::<Value>::new());
