@@ -69,6 +69,9 @@ struct Calls;
 #[doc = include_str!("../docs/operators/requests.md")]
 struct Requests;
 
+#[doc = include_str!("../docs/store.md")]
+struct Store;
+
 #[doc = include_str!("../docs/how-to/get-past-a-record.md")]
 struct GetPastARecord;
 
