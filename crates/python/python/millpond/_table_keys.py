@@ -44,7 +44,7 @@ def _add_type_check(name: str, check: Callable[[Any, Any], object], *inputs: tup
 def watch(edits: Any, name: str) -> None:
     """Checks the types of the keys in a table's edits."""
     annotation = edits._node.origin().arguments.get("row_types")
-    if annotation is not None :
+    if annotation is not None:
         check = functools.partial(_checked, name, annotation)
         _add_type_check(name, check, (edits, lambda edit: [] if edit[2] is None else [("types", (edit[1], _type_of(edit[2])))]))
 

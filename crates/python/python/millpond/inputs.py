@@ -22,7 +22,9 @@ class Channel(Source, Generic[T]):
     order, through whichever process they come.
     """
 
-    def __init__(self, *, through: KafkaTopic | None = None, id_retention: Duration | None = None, order_by_key: bool = False) -> None:
+    def __init__(
+        self, *, through: KafkaTopic | None = None, id_retention: Duration | None = None, order_by_key: bool = False
+    ) -> None:
         self._native = _millpond.Channel()
         self._arguments = {
             "kind": "channel",
