@@ -169,7 +169,7 @@ chaos: setup-prebuilt+postgres+objects+mqtt ## faults at random; KILLS=100, MINU
 		$(if $(KILLS),--kills $(KILLS)) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SECONDS),--seconds $(SECONDS)) \
 		$(if $(SEED),--seed $(SEED)) $(if $(FAULT),--fault $(FAULT)) $(if $(VICTIM),--victim $(VICTIM)) $(ARGS)
 
-chaos-cluster: setup-prebuilt+postgres+objects ## processes that share an application are killed, paused and replaced; ARGS="--events 100 --seed 1"
+chaos-cluster: setup-prebuilt+postgres+objects ## processes that share an application are killed, paused and replaced; ARGS="--events 100 --seed 1 --three-brokers"
 	$(LINT) $(CARGO) build --workspace --all-features --bin shared_processes
 	scripts/without-clouds "$${CARGO_TARGET_DIR:-target}/debug/shared_processes" $(ARGS)
 
@@ -201,6 +201,11 @@ simulate: setup-prebuilt ## simulated lives with faults from seeds; SECONDS=600,
 simulate-cluster: setup-prebuilt ## simulated clusters with faults from seeds; RUNS=10000, FROM=1 (the first seed), SEED=1 (that one alone)
 	$(LINT) $(CARGO) build --workspace --all-features --bin simulate
 	"$${CARGO_TARGET_DIR:-target}/debug/simulate" --cluster \
+		--runs $(or $(RUNS),10000) --from $(or $(FROM),1) $(if $(SEED),--seed $(SEED)) $(ARGS)
+
+simulate-store: setup-prebuilt ## a simulated process with a store loses its disks; RUNS=10000, FROM=1 (the first seed), SEED=1 (that one alone)
+	$(LINT) $(CARGO) build --workspace --all-features --bin simulate
+	"$${CARGO_TARGET_DIR:-target}/debug/simulate" --store \
 		--runs $(or $(RUNS),10000) --from $(or $(FROM),1) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 fuzz: setup-build ## coverage-guided fuzzing of a decoder; TARGET=cursors (or all), SECONDS=60

@@ -57,6 +57,7 @@ fn every_negative_control_is_caught_by_some_scenario() {
         "break-objects-trusted",
         "break-last-upload-ignored",
         "break-task-ends-process",
+        "break-acknowledged-before-upload",
     ];
     let broken: BTreeSet<&str> = RULES.iter().map(|rule| rule.name).chain(of_simulation).collect();
     let names = millpond::failpoints::NAMES.iter().map(|(name, _)| *name);

@@ -57,6 +57,29 @@ fn simulated_clusters_come_through_every_episode_and_replay_exactly() {
 }
 
 #[test]
+fn a_simulated_process_with_a_store_survives_lost_disks_outages_and_zombies() {
+    in_own_process(|| {
+        (0..4).for_each(|seed| replay(Subject::Store, seed));
+        for seed in (4..).take(crate::repetitions(20) as usize) {
+            Subject::Store.run(seed).unwrap_or_else(|broken| panic!("{broken}"));
+        }
+    });
+}
+
+#[test]
+fn control_the_simulation_finds_a_push_that_is_acknowledged_before_its_upload() {
+    in_own_process(|| {
+        let control = "break-acknowledged-before-upload";
+        fail::cfg(control, "return").unwrap();
+        let mut findings = (0..200).filter_map(|seed| Subject::Store.run(seed).err());
+        let found = findings.find(|found| found.what.contains("was acknowledged")).expect("a push is lost");
+        println!("{control}: {found}");
+        fail::remove(control);
+        Subject::Store.run(found.seed).unwrap_or_else(|broken| panic!("without {control}: {broken}"));
+    });
+}
+
+#[test]
 fn a_stop_fails_if_a_task_has_failed_before_its_last_checkpoint() {
     in_own_process(|| cases::stop_after_failed_handover().unwrap());
 }

@@ -13,6 +13,9 @@ struct Arguments {
     /// Simulate several processes that share an application.
     #[arg(long)]
     cluster: bool,
+    /// Simulate one process with its log in a store.
+    #[arg(long, conflicts_with = "cluster")]
+    store: bool,
     /// Only count the requests per second of a cluster of this size.
     #[arg(long, num_args = 2, value_names = ["PROCESSES", "TASKS"], value_parser = clap::value_parser!(u32).range(1..=256))]
     requests: Vec<u32>,
@@ -47,7 +50,13 @@ fn main() -> ExitCode {
         counted.iter().flatten().for_each(|(what, rate)| println!("{rate:>10.1}  {what}"));
         return ExitCode::from(u8::from(counted.is_err()));
     }
-    let subject = if arguments.cluster { Subject::Cluster } else { Subject::Application };
+    let subject = if arguments.cluster {
+        Subject::Cluster
+    } else if arguments.store {
+        Subject::Store
+    } else {
+        Subject::Application
+    };
     if let Some(seed) = arguments.seed {
         let (outcome, log) = subject.replay(seed);
         log.iter().for_each(|line| println!("{line}"));

@@ -109,7 +109,11 @@ pub struct Broken {
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Broken { subject, seed, what } = self;
-        let goal = if *subject == Subject::Cluster { "simulate-cluster" } else { "simulate" };
+        let goal = match subject {
+            Subject::Application => "simulate",
+            Subject::Cluster => "simulate-cluster",
+            Subject::Store => "simulate-store",
+        };
         write!(f, "SEED={seed}: {what} (make {goal} SEED={seed} shows how)")
     }
 }
@@ -121,6 +125,8 @@ pub enum Subject {
     Application,
     /// Several processes that share an application.
     Cluster,
+    /// One process at a time, with its log in a store.
+    Store,
 }
 
 /// The result of many runs.
@@ -152,7 +158,7 @@ impl Subject {
         arm();
         let run = || match self {
             Subject::Application => world::run(seed, logs),
-            Subject::Cluster => cluster::run(seed, logs),
+            Subject::Cluster | Subject::Store => cluster::run(self, seed, logs),
         };
         let (outcome, events) = watched(RUN_LIMIT, run, || {
             let broken = Broken { subject: self, seed, what: format!("the run has not ended after {RUN_LIMIT:?}") };

@@ -4,13 +4,16 @@
 //! - `broker` and `store` are models of the servers; `client`, `sink` and `source` connect a process to them
 //! - `program` is the pipeline and its expected output, and `process` runs it
 //! - `world` checks safety and progress, and `episodes` injects the faults; `cases` are fixed sequences of them
+//! - `alone` runs one process with a store on the same parts, and `pushes` is its client
 
+mod alone;
 mod broker;
 pub mod cases;
 mod client;
 mod episodes;
 mod process;
 mod program;
+mod pushes;
 mod sink;
 mod source;
 mod stack;
@@ -25,7 +28,7 @@ use std::sync::atomic::Ordering;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::Outcome;
+use super::{Outcome, Subject};
 pub(super) use threads::point;
 use threads::{Timeline, lock};
 use world::World;
@@ -70,24 +73,28 @@ impl Shape {
     }
 }
 
-/// Runs the cluster of a seed, and returns its events too. With `logs`, they include what `RUST_LOG` selects of the engine's log.
-pub(super) fn run(seed: u64, logs: bool) -> (Result<Outcome, String>, Vec<String>) {
+/// Runs the processes of a seed, and returns its events too. With `logs`, they include what `RUST_LOG` selects of the engine's log.
+pub(super) fn run(subject: Subject, seed: u64, logs: bool) -> (Result<Outcome, String>, Vec<String>) {
     let time = Timeline::new(seed);
     let _logging = logs.then(|| {
         let (time, format) = (time.clone(), tracing_subscriber::fmt().without_time().with_target(false));
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("off"));
         format.with_env_filter(filter).with_writer(move || Remarks(time.clone())).finish().set_default()
     });
-    let mut world = World::new(&time, Shape::random(&time));
-    let outcome = world.play(seed).map(|()| Outcome {
+    let outcome = if subject == Subject::Store { alone::play(&time) } else { play(&time, seed) };
+    (outcome, std::mem::take(&mut lock(&time.events)))
+}
+
+fn play(time: &Arc<Timeline>, seed: u64) -> Result<Outcome, String> {
+    let mut world = World::new(time, Shape::random(time));
+    world.play(seed).map(|()| Outcome {
         steps: time.steps.load(Ordering::Relaxed),
         starts: world.processes.len() as u64,
         deaths: world.processes.iter().filter(|one| !one.is_alive() && one.exit.get().is_none()).count() as u64,
         batches: world.take_requests().remove("broker: commit").unwrap_or(0),
         faults: world.faults,
         trace: time.trace(),
-    });
-    (outcome, std::mem::take(&mut lock(&time.events)))
+    })
 }
 
 struct Remarks(Arc<Timeline>);

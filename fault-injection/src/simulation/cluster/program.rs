@@ -76,7 +76,7 @@ impl Program {
     }
 }
 
-fn field(record: &Shuffled, index: usize) -> u64 {
+pub(super) fn field(record: &Shuffled, index: usize) -> u64 {
     u64::from_le_bytes(record.value.as_chunks().0[index])
 }
 

@@ -112,7 +112,7 @@ impl Source for TopicSource {
     }
 }
 
-struct Fetched(Vec<Shuffled>);
+pub(super) struct Fetched(pub(super) Vec<Shuffled>);
 
 impl SourcePartition<Shuffled> for Fetched {
     fn compute(&self, out: &mut dyn SourceOutput<Shuffled>) -> Result<()> {
