@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use millpond::{Cluster, ClusterStatus};
-use millpond_chaos::broker::{KafkaBroker, unique_name};
+use millpond_chaos::broker::{KafkaBroker, KafkaCluster, unique_name};
 use millpond_chaos::{Dice, Ended, Finding, Outgoing, Process, Producer, Result, S3Server, read_committed, wait_until};
 
-pub use self::broker::BrokerFault;
+pub use self::broker::{BrokerFault, BrokerRole};
 use self::events::OUTAGE;
 pub use self::events::{Event, Report};
 pub use self::machine::MachineFault;
@@ -57,6 +57,8 @@ impl Member {
 /// The processes of an application, with its input and output.
 pub struct Processes {
     broker: &'static KafkaBroker,
+    /// If `broker` is the first of three.
+    brokers: Option<&'static KafkaCluster>,
     store: Option<&'static S3Server>,
     place: tempfile::TempDir,
     setup: Setup,
@@ -102,26 +104,42 @@ impl Processes {
         copies: (usize, usize),
         seed: u64,
     ) -> Result<Processes> {
+        Processes::start_on((broker, None), store, processes, tasks, copies, seed)
+    }
+
+    fn start_on(
+        (broker, brokers): (&'static KafkaBroker, Option<&'static KafkaCluster>),
+        store: Option<&'static S3Server>,
+        processes: usize,
+        tasks: u32,
+        copies: (usize, usize),
+        seed: u64,
+    ) -> Result<Processes> {
         // A seed does not fix the timing, so a failure may never come again.
         let place = tempfile::Builder::new().prefix("millpond-processes-").disable_cleanup(true).tempdir()?;
         println!("logs and directories stay in {} if the run fails", place.path().display());
         let mut setup = Setup::new(Pipeline::KafkaTasks, unique_name("shared"), place.path());
-        setup.brokers =
-            broker.proxy().map_or_else(|| broker.bootstrap_servers().to_owned(), |_| broker.proxied_servers());
+        let servers = brokers.map_or_else(|| broker.bootstrap_servers().to_owned(), KafkaCluster::bootstrap_servers);
+        setup.brokers = broker.proxy().map_or_else(|| servers.clone(), |_| broker.proxied_servers());
         (setup.input, setup.output) = (unique_name("in"), unique_name("out"));
         setup.second_output = place.path().join("checkpoints").display().to_string();
         (setup.tasks, setup.batch_ms, setup.checkpoint_every) = (tasks, 200, 10);
         (setup.copies, setup.poison) = (copies, Poison::Abort);
-        broker.create_topic(&setup.input, 6, &[])?;
-        broker.create_topic(&setup.output, 3, &[])?;
+        for (topic, partitions) in [(&setup.input, 6), (&setup.output, 3)] {
+            match brokers {
+                Some(brokers) => brokers.create_topic(topic, partitions, 3, &[])?,
+                None => broker.create_topic(topic, partitions, &[])?,
+            }
+        }
         if let Some(store) = store {
             setup.second_output = format!("s3://{}/checkpoints", store.create_bucket()?);
             setup.client = store.settings().map(|(key, value)| (key.to_owned(), value)).into();
         }
-        let producer = Producer::new(broker.bootstrap_servers())?;
+        let producer = Producer::new(&servers)?;
         let (dice, report) = (Dice::new(seed), Report::default());
         let mut all = Processes {
             broker,
+            brokers,
             store,
             place,
             setup,
@@ -333,6 +351,8 @@ impl Processes {
                 return Ok(());
             }
             Event::Broker(fault) => return self.disturb_broker(fault),
+            Event::BrokerKilled(role) => return self.take_away(role, KafkaBroker::kill, KafkaBroker::restart),
+            Event::BrokerFrozen(role) => return self.take_away(role, KafkaBroker::pause, KafkaBroker::resume),
         }
         self.launch(at)
     }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use millpond_chaos::S3Server;
-use millpond_chaos::broker::KafkaBroker;
+use millpond_chaos::broker::{KafkaBroker, KafkaCluster};
 use millpond_fault_injection::Dice;
 use millpond_fault_injection::processes::Processes;
 use millpond_fault_injection::victim::run_if_asked;
@@ -31,6 +31,9 @@ struct Arguments {
     /// Also change the graph of the program, and add and remove members.
     #[arg(long)]
     all_faults: bool,
+    /// Run three brokers, and also kill and freeze their coordinator and their controller.
+    #[arg(long, conflicts_with_all = ["network", "all_faults"])]
+    three_brokers: bool,
     /// Delete the directory at every kill, except after a loss of power.
     #[arg(long)]
     lose_directories: bool,
@@ -54,6 +57,7 @@ fn main() -> ExitCode {
         standbys,
         network,
         all_faults,
+        three_brokers,
         lose_directories,
         pauses,
         events,
@@ -64,11 +68,16 @@ fn main() -> ExitCode {
     let mut broker_log = None;
     let mut run = || {
         let store = network.then(S3Server::shared);
-        let broker = match all_faults {
-            true => Box::leak(Box::new(KafkaBroker::builder().with_proxy().start()?)),
-            false => KafkaBroker::shared(),
+        let brokers = three_brokers.then(KafkaCluster::start).transpose()?.map(|three| &*Box::leak(Box::new(three)));
+        let broker = match brokers {
+            Some(three) => three.broker(1),
+            None if all_faults => Box::leak(Box::new(KafkaBroker::builder().with_proxy().start()?)),
+            None => KafkaBroker::shared(),
         };
-        let mut processes = Processes::start_with(broker, store, processes, tasks, (followers, standbys), seed)?;
+        let mut processes = match brokers {
+            Some(three) => Processes::start_on_three(three, processes, tasks, (followers, standbys), seed)?,
+            None => Processes::start_with(broker, store, processes, tasks, (followers, standbys), seed)?,
+        };
         if lose_directories {
             processes.lose_directories();
         }

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use millpond_chaos::broker::{self, KafkaBroker, KafkaCluster};
 use millpond_chaos::{Finding, Request, Result};
 
 use super::Processes;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// Longer than the controller waits for a broker, so that the others take over its partitions.
+const ABSENCE: Duration = Duration::from_secs(15);
 
 /// A fault of the broker, or of the proxy in front of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +39,45 @@ impl BrokerFault {
     };
 }
 
+/// One of three brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BrokerRole {
+    /// It has all transactions and groups at the moment.
+    Coordinator,
+    /// There is only one, so no leader is elected while it is away.
+    Controller,
+}
+
+type Action = fn(&KafkaBroker) -> std::result::Result<(), broker::Error>;
+
 impl Processes {
+    /// Like [`start`](Self::start), with three replicas of input and output. Further events kill and freeze a [`BrokerRole`].
+    ///
+    /// # Errors
+    /// If a process cannot be started.
+    pub fn start_on_three(
+        brokers: &'static KafkaCluster,
+        processes: usize,
+        tasks: u32,
+        copies: (usize, usize),
+        seed: u64,
+    ) -> Result<Processes> {
+        Processes::start_on((brokers.broker(1), Some(brokers)), None, processes, tasks, copies, seed)
+    }
+
+    /// Returns when the broker is back, and has caught up.
+    pub(super) fn take_away(&mut self, role: BrokerRole, begin: Action, end: Action) -> Result<()> {
+        let brokers = self.brokers.ok_or_else(|| Finding::new("there is only one broker"))?;
+        let number = if role == BrokerRole::Controller { Some(1) } else { brokers.leader("__transaction_state", 0) };
+        let broker = brokers.broker(number.ok_or_else(|| Finding::new("transactions have no coordinator"))?);
+        // The fault meets open transactions. No input follows, because its producer would wait for the broker too.
+        self.write(200)?;
+        begin(broker)?;
+        std::thread::sleep(ABSENCE);
+        end(broker)?;
+        Ok(brokers.wait_in_sync()?)
+    }
+
     /// Returns when the fault is over.
     pub(super) fn disturb_broker(&mut self, fault: BrokerFault) -> Result<()> {
         let broker = self.broker;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::{BrokerFault, MachineFault, StoreFault};
+use super::{BrokerFault, BrokerRole, MachineFault, StoreFault};
 
 /// What happens to one of the processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +48,10 @@ pub enum Event {
     Machine(MachineFault),
     /// All processes meet this fault.
     Broker(BrokerFault),
+    /// SIGKILL for one of three brokers, and a later restart.
+    BrokerKilled(BrokerRole),
+    /// SIGSTOP for one of three brokers, for longer than its session.
+    BrokerFrozen(BrokerRole),
 }
 
 const EVENTS: [Event; 8] = [
@@ -78,9 +82,14 @@ pub(super) const OUTAGE: Duration = Duration::from_secs(120);
 /// Maximum number of kinds of events that last at the same time.
 pub(super) const KINDS: usize = 3;
 
-/// Returns the events of a round. `has_network` allows those that cut links, `has_long` the long ones, and `has_all` all others.
-pub(super) fn round(has_network: bool, has_all: bool, has_long: bool) -> Vec<Event> {
+/// Returns the events of a round. `has_network` allows those that cut links, `has_long` the long ones, `has_three` those of three
+/// brokers, and `has_all` all others.
+pub(super) fn round(has_network: bool, has_all: bool, has_long: bool, has_three: bool) -> Vec<Event> {
     let mut events = [&EVENTS[..], if has_network { &NETWORK_EVENTS } else { &[] }].concat();
+    if has_three {
+        let roles = [BrokerRole::Coordinator, BrokerRole::Controller];
+        events.extend(roles.map(Event::BrokerKilled).into_iter().chain(roles.map(Event::BrokerFrozen)));
+    }
     if has_all {
         events.extend([
             Event::KilledWhileStopping,

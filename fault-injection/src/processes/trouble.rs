@@ -35,7 +35,7 @@ impl Processes {
     }
 
     fn round(&self) -> Vec<Event> {
-        events::round(self.store.is_some(), self.broker.proxy().is_some(), self.has_long_events)
+        events::round(self.store.is_some(), self.broker.proxy().is_some(), self.has_long_events, self.brokers.is_some())
     }
 
     /// Waits until an event of the round is possible, and returns it with its member.
