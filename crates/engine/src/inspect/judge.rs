@@ -9,6 +9,7 @@ use super::checkpoints::Checkpoints;
 use super::log::FoundLog;
 use super::positions::{self, hex};
 use super::report::{Committed, CommittedFrom, InspectedOperator, InspectedSink, InspectedSource, Inspection, Process};
+use crate::engine::base::additions;
 use crate::engine::base::manifest::{Manifest, SinkState};
 use crate::engine::base::plan_rules;
 use crate::engine::base::routes;
@@ -136,7 +137,8 @@ fn sinks(
         let explained = connectors.iter().find_map(|connector| connector.sink(&description, &sink.remembered));
         explained.unwrap_or(description)
     };
-    let of_manifest = manifest.sinks.iter().zip(cursors).filter(|(sink, _)| sink.name != routes::NAME);
+    let of_manifest =
+        manifest.sinks.iter().zip(cursors).filter(|(sink, _)| ![routes::NAME, additions::NAME].contains(&&*sink.name));
     let of_manifest = of_manifest.map(|(sink, cursor)| InspectedSink {
         name: sink.name.clone(),
         description: explained(sink),

@@ -2,6 +2,7 @@
 //! finds. Neither uses a clock, a file or a thread.
 
 pub(crate) mod actor;
+pub(crate) mod additions;
 pub(crate) mod aside;
 pub(crate) mod batch_clock;
 pub(crate) mod capacity;

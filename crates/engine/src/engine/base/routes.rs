@@ -18,7 +18,8 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 pub(crate) const NAME: &str = "cluster/routes";
 
 /// What follows a name in that of the shuffle that belongs to it: nothing, or the ending for an operator that adds shuffles itself.
-const ENDINGS: [&str; 8] = ["", "-keys", ".edits", ".table.edits", ".references", ".replies", ".pairs", ".windows"];
+const ENDINGS: [&str; 9] =
+    ["", "-keys", ".edits", ".table.edits", ".references", ".replies", ".pairs", ".windows", ".weights"];
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -245,9 +245,12 @@ impl Builder<InCluster> {
         resources.handover_timeout = storage.member.handover_timeout;
         if let Some((application, before)) = predecessor {
             let before = before?;
-            if count == 1 || application == settings.application || !(1..=shards).contains(&before.count) {
+            if count == 1 && before.count > 1
+                || application == settings.application
+                || !(1..=shards).contains(&before.count)
+            {
                 return Err(Error::configuration(format!(
-                    "rescale_from(\"{application}\", ..): this application needs another id than that one, and 2 to {shards} tasks. \
+                    "rescale_from(\"{application}\", ..): this application needs another id than that one, and 2 to {shards} tasks, unless both have one. \
                      That one has 1 to {shards}"
                 )));
             }

@@ -65,9 +65,14 @@ impl Driver {
                 if !written.incremental && !self.is_following() {
                     let took = self.state.writing_for(self.clock.now());
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
+                    // In the middle of a replay, the state may be that of a program which will be refused.
+                    let is_compared = self.outputs.replayed(batch) == batch;
                     // The last upload would wait for one with a low priority.
                     if !self.clock.is_stopping()
-                        && self.alone.as_mut().is_none_or(|alone| alone.wants_upload(self.machine.has_news()))
+                        && self
+                            .alone
+                            .as_mut()
+                            .is_none_or(|alone| is_compared && alone.wants_upload(self.machine.has_news()))
                     {
                         self.tell_role(role::Event::Checkpointed);
                     }

@@ -26,7 +26,9 @@ impl Driver {
         } else {
             tracing::error!(error = %printable::lines(&error), hopeless, "a batch or a part of the context failed");
         }
-        self.resources.control.lock().cannot_replay = self.machine.computed < self.machine.committed;
+        // An added sink commits during the replay.
+        self.resources.control.lock().cannot_replay =
+            self.machine.computed < self.outputs.replayed(self.machine.committed);
         self.reporting.failed(error);
         Event::Failed(Failure { batch, attempts, hopeless, is_outage, is_limited })
     }

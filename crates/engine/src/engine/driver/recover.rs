@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
+use crate::engine::base::additions;
 use crate::engine::base::aside::beside;
 use crate::engine::base::machine::{Event, Machine, Schedule};
 use crate::engine::base::manifest::{Manifest, SinkState};
@@ -59,6 +60,7 @@ impl Driver {
         let replayed = self.outputs.replayed(committed);
         // An orchestrator does not start the former version again.
         let can_move = self.member.is_some() || self.alone.is_some();
+        let undone = additions::undo(&mut self.journal.manifest, replayed);
         let fingerprint = &self.journal.replaying_program(can_move);
         self.contacts.added =
             self.journal.fingerprint.0.keys().filter(|name| !fingerprint.0.contains_key(*name)).cloned().collect();
@@ -67,12 +69,16 @@ impl Driver {
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");
         if self.journal.is_changed(&self.settings)
+            || !undone.is_empty()
             || self.alone.as_ref().is_some_and(Alone::moves_in)
             || self.member.as_ref().is_some_and(|member| member.skips_other_version)
         {
-            self.check_removed(committed)?;
+            self.check_removed(committed, &undone)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
-            let manifest = self.manifest_for_new_program();
+            let mut manifest = self.manifest_for_new_program();
+            if replayed > snapshot && !self.contacts.added.is_empty() {
+                manifest.sinks.push(additions::entry(&self.contacts.added, replayed));
+            }
             self.ask_role(role::Event::Changing)?;
             directory::publish(&self.state.store()?, &*self.state.directory.snapshots, &manifest)?;
             self.journal.manifest = manifest;
@@ -88,6 +94,10 @@ impl Driver {
         self.inputs.pause_polling(self.has_records_to_replay());
         self.start_sources(unplanned)?;
         self.machine = Machine::new(schedule, snapshot, committed, self.journal.plans.planned());
+        if !self.contacts.added.is_empty() {
+            // An added sink begins at the checkpoint, but readers have seen later state.
+            self.machine.reached = replayed;
+        }
         self.begin_replay();
         tracing::info!(
             directory = %self.state.directory.name(), %snapshot, %committed, planned = %self.machine.planned, "recovered"
@@ -243,10 +253,10 @@ impl Driver {
 
     /// Refuses operators and sinks that are in the checkpoint but not in the program, unless the user confirmed their
     /// removal.
-    fn check_removed(&self, committed: BatchTime) -> Result<()> {
+    fn check_removed(&self, committed: BatchTime, undone: &[String]) -> Result<()> {
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
-            fit::check_removable(&operator, &self.settings, &self.state.directory.name())?;
+            fit::check_removable(&operator, &self.settings, undone, &self.state.directory.name())?;
             store.remove_operator(&operator.name)?;
         }
         let manifest = &self.journal.manifest;

@@ -9,12 +9,14 @@ use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::remedy::ON_THE_BUILDER;
+use millpond_connector::time::BatchTime;
 use millpond_state::{OperatorRecord, StateBackend, StateStore, StoreOptions};
 use millpond_wal::durable::delete;
 
 use super::checkpoints::make_empty;
 use super::directory::{TRIAL, check_backend, partitions_of};
 use super::journal::apply_program;
+use crate::engine::base::additions;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::plans::LogState;
 use crate::engine::base::settings::Settings;
@@ -44,11 +46,27 @@ pub(crate) fn open_operators(
     Ok(())
 }
 
-/// Refuses to drop the state of an operator that the program lacks, unless that is meant.
-pub(crate) fn check_removable(operator: &OperatorRecord, settings: &Settings, place: &str) -> Result<()> {
+/// Returns whether the program has removed an operator, or the one for which Millpond has added it.
+pub(crate) fn is_removed(name: &str, settings: &Settings) -> bool {
+    settings
+        .removed
+        .iter()
+        .any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts")))
+}
+
+/// Refuses to drop the state of an operator that the program lacks, unless that is meant, or its addition is `undone`.
+pub(crate) fn check_removable(
+    operator: &OperatorRecord,
+    settings: &Settings,
+    undone: &[String],
+    place: &str,
+) -> Result<()> {
     let (name, keys) = (operator.name.split('/').next().unwrap_or_default(), operator.keys);
-    let is_removed = settings.removed.iter().any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS)));
-    if is_removed || keys == 0 && operator.name.ends_with(INHERITED) || is_dispensable(&operator.name) {
+    if is_removed(name, settings)
+        || undone.iter().any(|added| added == name)
+        || keys == 0 && operator.name.ends_with(INHERITED)
+        || is_dispensable(&operator.name)
+    {
         return Ok(());
     }
     Err(not_removed("operator", name, &format!("keeps {keys} keys in {place}, but is not in the program any more")))
@@ -69,12 +87,14 @@ pub(crate) fn check_program(
 ) -> Result<Fingerprint> {
     const PLACE: &str = "the uploaded checkpoint";
     let mut manifest = Manifest::decode(&stored.meta)?;
+    // Only a start learns what is committed.
+    let undone = additions::undo(&mut manifest, BatchTime::default());
     check_backend(stored, settings, &format!("{PLACE} has"))?;
     partitions_of(stored.partitions as usize, settings, &format!("{PLACE} has"))?;
     parts.doubts.run(|| apply_program(&mut manifest, &mut LogState::default(), parts, settings))?;
     check_types(stored, parts, settings, directory)?
         .iter()
-        .try_for_each(|left| check_removable(left, settings, PLACE))?;
+        .try_for_each(|left| check_removable(left, settings, &undone, PLACE))?;
     Ok(manifest.fingerprint)
 }
 

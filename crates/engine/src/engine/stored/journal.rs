@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::answers::Answers;
 use crate::engine::base::actor::Runtime;
+use crate::engine::base::additions;
 use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
@@ -305,6 +306,7 @@ pub(super) fn apply_program(
     names.check()?;
     let mut was_renamed = names.apply(manifest, state);
     let mut absent = names.absent(manifest, state)?;
+    absent.sinks.retain(|sink| sink.name != additions::NAME);
     if parts.is_divided {
         let stored = Routes::stored(manifest)?;
         // Before its first run, a task has at most what a rescale has divided for this program.

@@ -188,6 +188,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
                 foreign_key,
             );
         }
+        self.place.graph.with_parts(|parts| parts.companions.push((name.to_owned(), ".index")));
         // Either can have been dropped without the other.
         let [of_rows, of_index] = [name, &format!("{name}.index")].map(|name| first_batch(&self.place, name));
         let is_first: IsFirst = Arc::new(move |run| Ok(of_rows(run)? || of_index(run)?));

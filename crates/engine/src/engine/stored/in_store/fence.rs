@@ -65,7 +65,10 @@ impl Objects {
     }
 
     pub(super) fn newest(&self, listed: &Listed) -> Result<Head> {
-        without_fences(listed).next_back().map_or_else(|| Ok(Head::default()), |number| Ok(self.get(number)?.1))
+        without_fences(listed)
+            .next_back()
+            .map_or_else(|| Ok(Head::default()), |number| Ok(self.get(number)?.1))
+            .map_err(|error| self.blame(listed, error))
     }
 
     /// Returns false if another process has taken the number.
@@ -106,6 +109,18 @@ impl Objects {
              conditional writes (If-None-Match)",
             self.root()
         )))
+    }
+
+    /// Returns the error of a start that has seen `listed`. The cleaning of another process can look like damage.
+    pub(super) fn blame(&self, listed: &Listed, error: Error) -> Error {
+        if error.kind() != ErrorKind::Restore {
+            return error;
+        }
+        match self.list() {
+            Ok(now) if last(&now) > last(listed) => self.taken_over(),
+            Ok(_) => error,
+            Err(away) => away,
+        }
     }
 
     pub(super) fn taken_over(&self) -> Error {

@@ -63,7 +63,7 @@ impl<'a> Opening<'a> {
         match record.checkpoints.last().and_then(|name| batch_of(name)) {
             Some(uploaded) if is_last_user && local.as_ref().is_some_and(|local| local.batch >= uploaded) => {}
             Some(_) => {
-                self.fetch(record, KEPT, |manifest| manifest)?;
+                self.fetch(record, KEPT, |manifest| manifest).map_err(|error| self.objects.blame(&listed, error))?;
                 self.objects.runtime.random(&mut record.run)?;
                 mark_as_cache(self.path, &record.run)?;
             }
@@ -200,11 +200,11 @@ impl Fenced<'_> {
     pub(crate) fn into_log(self, manifest: &Manifest) -> Result<StoreLog> {
         let Fenced(Opening { objects, path, settings }, listed, Head { record, span, .. }) = self;
         let (moves_in, cache) = (record.checkpoints.is_empty(), path.join(TRANSFER).join(prefix(&record.run) + "log"));
-        let log = StoreLog::open(objects, listed, record, span.end, cache)?;
+        let log = StoreLog::open(objects.clone(), listed.clone(), record, span.end, cache)?;
         if moves_in {
             log.import(&LocalBatchLog::new(&path.join("log"), settings.log_options()), manifest.log)?;
         } else {
-            log.load(manifest.log)?;
+            log.load(manifest.log).map_err(|error| objects.blame(&listed, error))?;
             delete(&path.join("log"))?;
         }
         Ok(log)

@@ -105,7 +105,7 @@ impl Assembly<'_> {
             let heritage = Heritage {
                 store: self.store,
                 share: heirs.share(self.task.number, self.task.count),
-                clock_ms: clock_ms(manifest, true),
+                clock_ms: clock_ms(manifest, self.parts.is_divided),
                 partitions,
             };
             guard::call(Place::OpenState, || operator.divide(&heritage))?
@@ -213,6 +213,7 @@ impl Assembly<'_> {
         let (task, mut batch_ms) = (self.task, batches.fold(0, u64::max));
         // Panes that wait for their slide need a time between the last one and the first batch.
         while first.interval_ms == 1
+            && self.parts.is_divided
             && self.parts.slides_ms.iter().any(|slide_ms| *slide_ms > 1 && batch_ms.is_multiple_of(*slide_ms))
         {
             batch_ms += 1;

@@ -31,17 +31,18 @@ pub(super) fn write(storage: &TaskStorage, predecessor: &str) -> Result<()> {
 
 /// Refuses to begin a task without state if other tasks of its application have inherited theirs.
 pub(crate) fn check_no_predecessor(storage: &TaskStorage) -> Result<()> {
-    // A single task cannot continue another application.
-    if storage.task.count == 1 {
-        return Ok(());
-    }
     let Some(id) = Checkpoints::new(&storage.checkpoints).read(&path_of(&storage.task.application))? else {
         return Ok(());
     };
+    if id == ALONE && storage.task.count == 1 {
+        return Ok(());
+    }
     if id == ALONE {
         return Err(Error::configuration(format!(
-            "{} has the state of one process. Move it into a cluster with one task, and then rescale that",
-            storage.checkpoints.root().display()
+            "{} has the state of one process. Move it into a cluster with one task, and then rescale that. First delete the topics \
+             that begin with `{}.millpond-` and that this start has created for several tasks",
+            storage.checkpoints.root().display(),
+            storage.task.application
         )));
     }
     let (task, id) = (&storage.task, String::from_utf8_lossy(&id));

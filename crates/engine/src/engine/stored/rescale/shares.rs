@@ -12,7 +12,7 @@ use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::{partitions_of, path_of};
 use crate::engine::stored::fit;
-use crate::stream::{GROUPS, GraphParts, Home, Share, is_dispensable};
+use crate::stream::{GraphParts, Home, Share, is_dispensable};
 use millpond_connector::cluster::{Task, task_of_shard};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::remedy::ON_THE_BUILDER;
@@ -56,6 +56,7 @@ pub(super) fn base_of(stored: &str) -> &str {
 
 pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
     match parts.homes.get(base_of(stored)) {
+        _ if !parts.is_divided => Heirs::Whole,
         Some(Home::ByShard) => Heirs::ByShard,
         Some(Home::FirstTask) => Heirs::First,
         Some(Home::ByRecordKey) => Heirs::ByRecordKey,
@@ -96,8 +97,7 @@ fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
 
 /// Refuses a program that cannot continue the old tasks.
 pub(super) fn check(old: &[OldTask], settings: &Settings, parts: &GraphParts) -> Result<()> {
-    let is_removed =
-        |name: &str| settings.removed.iter().any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS)));
+    let is_removed = |name: &str| fit::is_removed(name, settings);
     let mut types = BTreeMap::new();
     for task in old {
         // The start would refuse these too, but only after the old application is sealed.
