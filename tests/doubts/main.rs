@@ -8,3 +8,5 @@ mod models;
 mod operators;
 mod support;
 mod table;
+#[path = "../lives/growth/topic.rs"]
+mod topic;

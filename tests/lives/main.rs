@@ -1,6 +1,8 @@
 //! Tables and event time under several schedules. The tests of the Python package compare more chains with DuckDB, on real servers too.
+//! `growth` follows an application from one disk to many machines.
 
 mod groups;
+mod growth;
 mod times;
 
 use millpond::prelude::*;

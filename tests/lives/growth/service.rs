@@ -1,0 +1,262 @@
+//! A service with two tasks in two processes: pushes, reads and answers from either, and the ways to another version.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use millpond::source::{Pusher, channel, requests};
+use millpond::{Builder, ErrorKind, InCluster, Result, RunningCluster, StateBackend};
+use millpond_connector::block_on;
+use millpond_engine::engine::save_cluster;
+use tempfile::TempDir;
+
+use super::topic::Topic;
+use super::*;
+
+const TOKEN: &str = "a token for the tests";
+const ANY_PORT: &str = "127.0.0.1:0";
+
+#[track_caller]
+fn until(what: &str, holds: impl Fn() -> bool) {
+    let since = std::time::Instant::now();
+    while !holds() {
+        assert!(since.elapsed() < LIMIT, "waited for {what}");
+        std::thread::sleep(milliseconds(5));
+    }
+}
+
+fn keys() -> Vec<String> {
+    (10..40).map(|number| format!("k{number}")).collect()
+}
+
+/// Dropping it is like the loss of its machine.
+#[derive(Debug)]
+struct Process {
+    running: RunningCluster,
+    _disk: TempDir,
+}
+
+impl Deref for Process {
+    type Target = RunningCluster;
+
+    fn deref(&self) -> &RunningCluster {
+        &self.running
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.stop();
+    }
+}
+
+struct Shop {
+    id: &'static str,
+    storage: ClusterStorage,
+    topic: Topic,
+    out: Collection,
+}
+
+trait Settings: FnOnce(Builder<InCluster>) -> Builder<InCluster> {}
+
+impl<F: FnOnce(Builder<InCluster>) -> Builder<InCluster>> Settings for F {}
+
+impl Shop {
+    fn new(id: &'static str) -> Self {
+        Shop { id, storage: storage(2, MemoryFiles::new()), topic: Topic::default(), out: Collection::new() }
+    }
+
+    fn start(
+        &self,
+        task: u32,
+        settings: impl Settings,
+        describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
+    ) -> Result<Process> {
+        let disk = TempDir::new().unwrap();
+        let builder =
+            StreamingContext::builder(self.id).edition(2).directory(disk.path()).batch_interval(milliseconds(50));
+        let builder = builder.state_backend(StateBackend::Memory).threads(1).partitions(2);
+        let builder = builder.cluster(ClusterStorage { only: Some(task..task + 1), ..self.storage.clone() });
+        let context = settings(builder).open(move |graph| {
+            describe(graph);
+            Ok(())
+        });
+        let process = Process { running: context?.start()?, _disk: disk };
+        process.await_tasks(1, LIMIT).map(|()| process)
+    }
+
+    /// Sums the topic. Each version has another unit in its shuffle.
+    fn summing(&self, task: u32, unit: u32, settings: impl Settings) -> Result<Process> {
+        let (topic, out, factor) = (self.topic.clone(), self.out.clone(), u64::from(unit));
+        self.start(task, settings, move |graph| {
+            let pairs: Pairs<'_> = graph.source("in", topic.reader().json());
+            pairs.clone().sink("read", out.sink());
+            let scaled = pairs.map_values(move |amount| amount * factor).revision(unit).shuffle("keys");
+            scaled.map_values(move |amount| amount / factor).fold_state("sums", 0, add).sink("out", out.sink());
+        })
+    }
+
+    /// Appends each pushed digit to the number of its key.
+    fn appending(&self, task: u32, settings: impl Settings) -> Result<(Process, Pusher<Pair>)> {
+        let ((pusher, source), out) = (channel::<Pair>(), self.out.clone());
+        let source = source.order_by(|pair| pair.0.clone()).through(self.topic.clone());
+        let process = self.start(task, settings, move |graph| {
+            let digits = graph.source("in", source.clone()).shuffle("keys");
+            digits.fold_state("numbers", 0_u64, |number, digit| number * 10 + digit).sink("out", out.sink());
+        });
+        Ok((process?, pusher))
+    }
+
+    fn write(&self, amount: u64) {
+        keys().iter().for_each(|key| self.topic.add(key.as_bytes(), serde_json::to_vec(&(key, amount)).unwrap()));
+    }
+
+    fn newest(&self) -> Vec<u64> {
+        BTreeMap::from_iter(output(&self.out, "out")).into_values().collect()
+    }
+
+    fn await_all(&self, value: u64) {
+        until(&format!("{value} for all keys"), || self.newest() == vec![value; keys().len()]);
+    }
+
+    /// Sums 1 for each key, and stops when task 1 has read its share of a 2 for each. Returns the size of that share.
+    fn stop_with_records_in_the_shuffle(&self) -> usize {
+        let [first, second] = [0, 1].map(|task| self.summing(task, 1, |builder| builder).unwrap());
+        self.write(1);
+        self.await_all(1);
+        first.stop_gracefully().unwrap();
+        let is_read = |key: &&String| millpond_connector::cluster::task_of_record_key(key.as_bytes(), 2) == 1;
+        let share = keys().iter().filter(is_read).count();
+        self.write(2);
+        until("the share", || output(&self.out, "read").len() == keys().len() + share);
+        second.stop_gracefully().unwrap();
+        share
+    }
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(outcome: Result<T>, text: &str) {
+    let error = outcome.unwrap_err();
+    assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains(text), "{error:?}");
+}
+
+#[test]
+fn another_revision_starts_only_when_the_former_has_drained_its_shuffle() {
+    let shop = Shop::new("shop");
+    let share = shop.stop_with_records_in_the_shuffle();
+    assert_refused(shop.summing(1, 100, |builder| builder), "records wait in it for task 0");
+
+    let draining = [0, 1].map(|task| shop.summing(task, 1, Builder::draining).unwrap());
+    until("the drain", || shop.newest().iter().filter(|sum| **sum == 3).count() == share);
+    draining.iter().for_each(|process| process.stop_gracefully().unwrap());
+    assert_eq!(output(&shop.out, "read").len(), keys().len() + share);
+
+    // The second task finds records of the new revision in its shuffle.
+    let _first = shop.summing(0, 100, |builder| builder).unwrap();
+    until("the rest", || output(&shop.out, "read").len() == 2 * keys().len());
+    let _second = shop.summing(1, 100, |builder| builder).unwrap();
+    shop.write(4);
+    shop.await_all(7);
+}
+
+#[test]
+fn a_program_that_only_adds_an_operator_continues_one_that_was_killed() {
+    let shop = Shop::new("shop");
+    for life in 1..=3 {
+        let (topic, out) = (shop.topic.clone(), shop.out.clone());
+        let describe = move |graph: &Graph<'_>| {
+            let pairs = graph.source("in", topic.reader().json::<Pair>()).shuffle("keys");
+            if life > 1 {
+                pairs.clone().fold_state("added", 0, add).sink("more", out.sink());
+            }
+            pairs.fold_state("sums", 0, add).sink("out", out.sink());
+        };
+        let _both = [0, 1].map(|task| shop.start(task, |builder| builder, describe.clone()).unwrap());
+        shop.write(1);
+        shop.await_all(life);
+    }
+    assert_eq!(output(&shop.out, "out").len(), 3 * keys().len());
+}
+
+#[test]
+fn a_savepoint_has_the_state_and_the_shuffled_records_and_going_back_repeats_the_output() {
+    let shop = Shop::new("shop");
+    let save = |name| save_cluster(&shop.storage, shop.id, name);
+    shop.stop_with_records_in_the_shuffle();
+    save("good").unwrap();
+    assert_refused(save("good"), "exists");
+    assert_refused(save("a/b"), "letters, digits");
+    let later = [0, 1].map(|task| shop.summing(task, 1, |builder| builder).unwrap());
+    shop.write(4);
+    shop.await_all(7);
+    assert_refused(save("running"), "still runs");
+    drop(later);
+
+    let back = Shop { topic: shop.topic.clone(), ..Shop::new("shop-again") };
+    let start = |task, name: &str| {
+        back.summing(task, 1, |builder| builder.rescale_from(shop.id, shop.storage.clone()).repeat_output_since(name))
+    };
+    assert_refused(back.summing(0, 1, |builder| builder.repeat_output_since("good")), "needs rescale_from");
+    assert_refused(start(0, "running"), "no whole savepoint `running`");
+    let _both = [0, 1].map(|task| start(task, "good").unwrap());
+    back.await_all(7);
+    assert!(output(&back.out, "read").iter().all(|(_, amount)| *amount > 1));
+    assert_refused(shop.summing(0, 1, |builder| builder), "`shop-again` has continued");
+}
+
+#[test]
+fn pushes_through_both_processes_keep_their_order_by_key_and_either_reads_them_once_they_are_processed() {
+    let (shop, keys) = (Shop::new("shop"), keys());
+    let both = [0, 1].map(|task| shop.appending(task, |builder| builder.peers(ANY_PORT, TOKEN)).unwrap());
+    for ((process, _), (digits, number)) in both.iter().zip([(1..5, 1234), (5..9, 12_345_678)]) {
+        for key in &keys {
+            digits.clone().for_each(|digit| both[digit as usize % 2].1.push_blocking((key.clone(), digit)).unwrap());
+        }
+        block_on(process.processed(LIMIT)).unwrap();
+        let numbers = process.state::<String, u64>("numbers").unwrap();
+        assert_eq!(numbers.get_many(&keys).unwrap(), vec![Some(number); keys.len()]);
+        assert!(keys.iter().all(|key| block_on(Box::pin(numbers.get_async(key))).unwrap() == Some(number)));
+        assert_eq!(numbers.get("unknown").unwrap(), None);
+    }
+    assert!(shop.topic.used() > 2);
+}
+
+#[test]
+fn peers_need_the_same_token() {
+    let shop = Shop::new("shop");
+    let start = |task, token| shop.appending(task, |builder| builder.peers(ANY_PORT, token)).map(|both| both.0);
+    assert_refused(start(0, "short"), "16 to 256 bytes");
+    assert_refused(block_on(shop.appending(0, |builder| builder).unwrap().0.processed(LIMIT)), ".peers(");
+    let (first, stranger) = (start(0, TOKEN).unwrap(), start(1, "a token for the tasks").unwrap());
+    // The other error is that of a task whose owner is not known yet.
+    until("the advice", || block_on(stranger.processed(seconds(1))).unwrap_err().to_string().contains("same token"));
+    stranger.stop_gracefully().unwrap();
+    let _second = start(1, TOKEN).unwrap();
+    block_on(first.processed(LIMIT)).unwrap();
+}
+
+#[test]
+fn an_id_has_one_answer_in_both_processes_and_after_the_loss_of_their_machines() {
+    let shop = Shop::new("shop");
+    let start = |task, has_peers: bool| {
+        let (asker, source) = requests::<u64, u64>(minutes(60));
+        let (source, own) = (source.through(shop.topic.clone()), asker.clone());
+        let settings = |builder: Builder<InCluster>| if has_peers { builder.peers(ANY_PORT, TOKEN) } else { builder };
+        let process = shop.start(task, settings, move |graph| {
+            let by_amount = graph.source("in", source.clone()).map(|(id, amount)| (amount, id)).shuffle("amounts");
+            let totals = by_amount.map_with_state("totals", |_, amount: &u64, id, total: &mut State<'_, u64>| {
+                total.update(total.get().unwrap_or(&0) + amount);
+                Some((id?, *total.get()?))
+            });
+            totals.answer("in", &own);
+        });
+        process.map(|process| (process, asker))
+    };
+    assert_refused(start(0, false).map(drop), ".peers(");
+    for life in 1..=2 {
+        let both = [0, 1].map(|task| start(task, true).unwrap());
+        for ((_, asker), amount) in both.iter().cycle().zip([1, 1, 2, 3]) {
+            assert_eq!(asker.ask(&format!("{life}-{amount}"), amount, LIMIT).wait().unwrap(), life * amount);
+        }
+        assert_eq!(block_on(both[1].1.ask("1-2", 99, LIMIT)).unwrap(), 2);
+    }
+}
