@@ -221,6 +221,13 @@ fn tasks_are_divided_inside_of_their_partitions_and_the_old_ones_cannot_run_agai
 }
 
 #[test]
+fn windows_are_merged_for_a_number_of_tasks_that_is_no_multiple() {
+    let new = continued(&stopped(3, with_window), 2);
+    new.start_all("three");
+    until("a slide", || BTreeMap::from_iter(new.output("recent-out")) == (0..KEYS).map(|key| (key, 4_u64)).collect());
+}
+
+#[test]
 fn a_refusal_leaves_the_old_application_as_it_was() {
     let old = Application::new(2, with_window);
     assert!(old.successor(4).refusal().contains("has never run"));
@@ -231,8 +238,6 @@ fn a_refusal_leaves_the_old_application_as_it_was() {
     assert!(error.contains("still runs, or was not stopped gracefully"), "{error}");
     running.stop_gracefully().unwrap();
 
-    let error = old.successor(3).refusal();
-    assert!(error.contains("`recent`") && error.contains("Choose a multiple of 2"), "{error}");
     let error = Application { pipeline: mergeable, ..old.successor(4) }.refusal();
     assert!(
         error.contains("the state of `recent` cannot be divided") && error.contains(".removed(\"recent\")"),

@@ -7,7 +7,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, ConfigSource, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
+};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -77,6 +79,13 @@ pub(crate) fn leader(brokers: &str, topic: &str, partition: i32) -> i32 {
     let metadata = consumer.fetch_metadata(Some(topic), LIMIT).expect("metadata");
     let found = metadata.topics()[0].partitions().iter().find(|found| found.id() == partition);
     found.map_or(-1, |found| found.leader())
+}
+
+/// Returns a setting that a topic does not take from the brokers.
+pub(crate) fn own_setting(brokers: &str, topic: &str, key: &str) -> Option<String> {
+    let all = wait(client(brokers).describe_configs(&[ResourceSpecifier::Topic(topic)], &AdminOptions::new()));
+    let settings = all.expect("an answer").remove(0).expect("settings");
+    settings.get(key).filter(|entry| entry.source == ConfigSource::DynamicTopic)?.value.clone()
 }
 
 /// Returns the number of replicas of a topic's first partition.

@@ -91,7 +91,7 @@ fn a_slow_broker_makes_results_late_and_none_wrong() {
 }
 
 #[test]
-fn the_topics_of_an_application_in_a_cluster_get_as_many_replicas_as_its_output() {
+fn the_topics_of_an_application_in_a_cluster_get_three_replicas_although_input_and_output_have_fewer() {
     let (cluster, place) = (cluster(), tempfile::tempdir().unwrap());
     let [application, input, output] = ["copies", "in", "out"].map(unique_name);
     cluster.create_topic(&input, 2, 1, &[]).unwrap();
@@ -109,8 +109,10 @@ fn the_topics_of_an_application_in_a_cluster_get_as_many_replicas_as_its_output(
     let running = opened.unwrap().start().unwrap();
     running.await_tasks(1, LIMIT).unwrap();
     running.stop().unwrap();
-    for topic in ["millpond-tasks", "millpond-members", "all"] {
-        assert_eq!(admin::replicas(&cluster.bootstrap_servers(), &format!("{application}.{topic}")), 2, "{topic}");
+    for topic in ["millpond-tasks", "millpond-members", "millpond-cursor", "all"] {
+        let (brokers, topic) = (cluster.bootstrap_servers(), format!("{application}.{topic}"));
+        assert_eq!(admin::replicas(&brokers, &topic), 3, "{topic}");
+        assert_eq!(admin::own_setting(&brokers, &topic, "min.insync.replicas").as_deref(), Some("2"), "{topic}");
     }
 }
 

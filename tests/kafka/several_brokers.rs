@@ -144,11 +144,11 @@ fn sources_and_sinks_start_right_after_a_broker_has_died() {
 }
 
 #[test]
-fn the_cursor_topic_has_as_many_replicas_as_the_output() {
+fn the_cursor_topic_has_three_replicas_although_the_output_has_fewer() {
     let cluster = cluster();
     let brokers = cluster.broker(1).bootstrap_servers();
     admin::create_on(brokers, "out", &[&[1, 2]]);
     let mut output = Output::new("app", "out", KafkaSink::to(brokers, "out"));
     output.open().expect("a start");
-    assert_eq!(admin::replicas(brokers, "app.millpond-cursor"), 2);
+    assert_eq!(admin::replicas(brokers, "app.millpond-cursor"), 3);
 }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use millpond::cluster_storage::{ClusterStorage, MemoryTasks};
 use millpond::event::Watermarks;
-use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{Asker, channel, requests};
 use millpond::{ErrorKind, Result};
@@ -166,17 +164,6 @@ fn answers_that_arise_in_another_batch_are_refused() {
         let error = serve(&App::new(), pipeline).expect_err(&format!("pipeline {number}"));
         assert_has(&error.to_string(), &["in the batch of its request"]);
     }
-}
-
-#[test]
-fn a_cluster_refuses_answers() {
-    let (app, storage) = (App::new(), ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()));
-    let opened = app.builder().cluster(storage).open(|graph| {
-        let (asker, source) = requests::<u64, u64>(minutes(1));
-        graph.source("in", source).answer("in", &asker);
-        Ok(())
-    });
-    assert_has(&opened.unwrap_err().to_string(), &["in a cluster, the answer"]);
 }
 
 #[test]
