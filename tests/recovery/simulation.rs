@@ -60,7 +60,8 @@ fn simulated_clusters_come_through_every_episode_and_replay_exactly() {
 fn a_simulated_process_with_a_store_survives_lost_disks_outages_and_zombies() {
     in_own_process(|| {
         (0..4).for_each(|seed| replay(Subject::Store, seed));
-        for seed in (4..).take(crate::repetitions(20) as usize) {
+        // In the first two, a process is paused while it opens, and its successor deletes what it was about to fetch.
+        for seed in [89, 178].into_iter().chain((4..).take(crate::repetitions(20) as usize)) {
             Subject::Store.run(seed).unwrap_or_else(|broken| panic!("{broken}"));
         }
     });
