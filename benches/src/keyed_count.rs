@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::mpsc;
 
+use millpond::files::LocalFiles;
 use millpond::{StreamingContext, milliseconds, seconds, sink::at_least_once};
 use millpond_state::OperatorSpec;
 
@@ -37,13 +38,22 @@ pub(crate) struct Options {
     /// Keep each count in a struct of ten fields, whose last one has this type.
     #[arg(long, conflicts_with = "text_keys")]
     ten_fields: Option<LastField>,
+    /// Keep the log and the checkpoints in a store, which is another directory on the same disk.
+    #[arg(long)]
+    store: bool,
 }
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
     let (keys, place) = (options.keys, directory.join("keyed-count"));
     let meter = Meter::start()?;
     let (planned_up_to, planned) = mpsc::channel();
-    let context = StreamingContext::builder("keyed-count")
+    let mut builder = StreamingContext::builder("keyed-count");
+    if options.store {
+        let store = directory.join("store");
+        std::fs::create_dir(&store)?;
+        builder = builder.store(LocalFiles::directory(&store).uncached());
+    }
+    let context = builder
         .directory(&place)
         .batch_interval(milliseconds(50))
         .checkpoint_interval(seconds(1))
