@@ -107,3 +107,13 @@ def test_calendar_windows_follow_the_clocks_of_their_zone(period, hours):
     records = [("a", 1, start + hour * 3600) for hour in range(240)]
     [counts] = outputs(lambda records: timed(records).calendar(period, zone).count("hours"), records)
     assert [count for _, count in sorted(counts)][:3] == hours
+
+
+def test_a_session_that_has_grown_ends_although_others_end_just_before_it():
+    def count(records):
+        return records.event_time("time", lambda record: record[1], out_of_orderness=2).session(3).reduce("w", mp.count)
+
+    others = [(f"other {number}", 2000) for number in range(200)]
+    sessions = outputs(count, [("a", 1000), *others], [("a", 2060)], [("z", 7030)], [("z", 60_000)])
+    assert len(sessions[2]) == 200
+    assert {key: count for (key, _), count in sessions[3]} == {"a": 2, "z": 1}

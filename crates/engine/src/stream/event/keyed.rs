@@ -223,8 +223,12 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     ) -> Result<()> {
         let is_due = |(_, first_ms): &(&u64, &u64)| **first_ms <= agenda.watermark_ms;
         let buckets: Vec<u64> = agenda.waiting.iter().filter(is_due).map(|(bucket, _)| *bucket).collect();
+        // A key can move to a later one of these buckets, which must then be awaited again.
+        buckets.iter().for_each(|bucket| _ = agenda.waiting.remove(bucket));
         for bucket in buckets {
-            agenda.waiting.remove(&bucket);
+            if Release::of_batch() < Release::Third {
+                agenda.waiting.remove(&bucket);
+            }
             let encoded = ends.take(0, bucket)?;
             let last_ms = Agenda::last_ms(bucket);
             for_each_due(state, &encoded, |state, key, slot| {
