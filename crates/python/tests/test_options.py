@@ -25,6 +25,7 @@ IN_OTHER_CLASSES = {
 SPELLED = {
     "setting": "settings",
     "header": "headers",
+    "ChannelSource.order_by": "order_by_key",
     "Cluster.checkpoints_in": "checkpoint_settings",
     "FileSource.csv": "format",
     "FileSource.csv_with": "format",

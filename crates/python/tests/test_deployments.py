@@ -1,0 +1,139 @@
+"""New versions of a cluster, savepoints, and the names of neighbours."""
+
+import signal
+
+import millpond as mp
+import pytest
+from clusters import Site
+from conftest import until
+from test_connectors import produce
+
+KEYS = "abcdefgh"
+
+
+@pytest.fixture
+def site(brokers, tmp_path):
+    return Site(brokers, tmp_path)
+
+
+def counting(site, app, name="counts"):
+    site.write(app.source("in", site.source()).running_count(name))
+    return app
+
+
+def test_only_a_version_that_fits_the_state_gets_ready(site):
+    def version(disk, name):
+        return counting(site, site.app(1, disk, only=None, program_version=disk), name)
+
+    def why_not_ready(running):
+        with pytest.raises(mp.RetryError) as raised:
+            running.await_ready(0.2)
+        return str(raised.value)
+
+    produce(site.brokers, site.input, "a")
+    with version("old", "counts").start() as old:
+        site.results(old, 1)
+        with version("unfit", "totals").start() as unfit:
+            until("the reason", lambda: "`counts`" in why_not_ready(unfit))
+        app = version("fit", "totals")
+        app.renamed("counts", "totals")
+        with app.start() as fit:
+            fit.await_ready()
+            old.stop_gracefully()
+            produce(site.brokers, site.input, "a")
+            assert site.results(fit, 2) == [["a", 1], ["a", 2]]
+
+
+ADDING = """
+import json, sys
+import millpond as mp
+brokers, name, version = sys.argv[1:]
+cluster = mp.Cluster(brokers, checkpoints="store", tasks=2, only=range(2), program_version=version)
+app = mp.StreamingContext(name, directory=version, edition=2, batch_interval=0.2, checkpoint_interval=600, cluster=cluster)
+words = app.source("in", mp.KafkaSource(brokers, f"{name}-in"))
+for state in ["counts", "added"][: int(version)]:
+    counts = words.running_count(state).map(lambda pair, state=state: (state, json.dumps(pair)))
+    counts.sink(f"{state}-out", mp.KafkaSink(brokers, f"{name}-out"))
+app.run()
+"""
+
+
+def test_a_version_with_more_operators_continues_one_that_was_killed(site, start):
+    for version in 1, 2:
+        produce(site.brokers, site.input, KEYS)
+        program = start(ADDING, site.brokers, site.name, str(version))
+        program.until("the counts", lambda due=8 * version: len(site.read("counts")) >= due)
+        if version == 2:
+            program.until("the added counts", lambda: len(dict(site.read("added"))) == 8)
+        program.end(signal.SIGKILL)
+    assert sorted(site.read("counts")) == [[key, count] for key in KEYS for count in (1, 2)]
+    assert len(set(dict(site.read("added")).values())) == 1
+
+
+def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(site):
+    def version(steps, **options):
+        app = site.app(2, **options)
+        euros = app.source("in", site.source()).map(lambda key: (key, 1))
+        site.write(euros, "read")
+        site.write(steps(euros))
+        return app
+
+    def old(euros):
+        return euros.map_values(int).shuffle("by-key").map_values(lambda euros: 100 * euros)
+
+    def moved(euros):
+        return euros.map_values(int).map_values(lambda euros: 100 * euros).shuffle("by-key")
+
+    def revised(euros):
+        return euros.map_values(lambda euros: 100 * euros).revision(2).shuffle("by-key").map_values(int)
+
+    with version(old).start() as running:
+        running.await_ready()
+    produce(site.brokers, site.input, KEYS, partition=1)
+    with version(old, only=range(1, 2)).start() as running:
+        site.results(running, 8, "read")
+    for new in moved, revised:
+        with pytest.raises(mp.ConfigurationError, match="changed_steps"), version(new).start() as running:
+            site.results(running, 8)
+    produce(site.brokers, site.input, KEYS)
+    with version(old, draining=True).start() as running:
+        site.results(running, 8)
+    assert len(site.read("read")) == 8
+    with version(moved).start() as running:
+        assert sorted(site.results(running, 16)) == [[key, 100] for key in sorted(2 * KEYS)]
+
+
+def test_going_back_to_a_savepoint_repeats_the_output_since_then(site):
+    def back_to(name):
+        app = counting(site, site.app(2, suffix="-back"))
+        app.rescale_from(site.name, site.cluster(2), repeat_output_since=name)
+        return app
+
+    produce(site.brokers, site.input, KEYS)
+    with counting(site, site.app(2)).start() as running:
+        site.results(running, 8)
+    site.cluster(2).savepoint(site.name, "good")
+    for name, why in ("good", "exists"), ("a/b", "letters"):
+        with pytest.raises(mp.ConfigurationError, match=why):
+            site.cluster(2).savepoint(site.name, name)
+    produce(site.brokers, site.input, KEYS)
+    with counting(site, site.app(2)).start() as running:
+        site.results(running, 16)
+        running.stop()
+    with pytest.raises(mp.ConfigurationError, match="no whole savepoint `god`"), back_to("god").start() as running:
+        running.await_ready()
+    with back_to("good").start() as running:
+        assert sorted(site.results(running, 24)) == [[key, count] for key in KEYS for count in (1, 2, 2)]
+
+
+@pytest.mark.parametrize("neighbour", ["directory", 1])
+@pytest.mark.parametrize("order", [1, -1], ids=["cluster-first", "neighbour-first"])
+def test_an_application_with_the_transactional_id_of_another_is_refused(site, neighbour, order):
+    first, second = [counting(site, site.app(2)), counting(site, site.app(neighbour, suffix="-1"))][::order]
+    with first.start() as running:
+        running.await_ready()
+        with pytest.raises(mp.ConfigurationError, match="would fence each other"), second.start() as refused:
+            refused.await_ready()
+        produce(site.brokers, site.input, KEYS)
+        assert sorted(site.results(running, 8)) == [[key, 1] for key in KEYS]
+        assert running.progress().recoveries == 0
