@@ -103,21 +103,22 @@ def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(sit
         assert sorted(site.results(running, 16)) == [[key, 100] for key in sorted(2 * KEYS)]
 
 
-def test_going_back_to_a_savepoint_repeats_the_output_since_then(site):
+@pytest.mark.parametrize("tasks", [1, 2])
+def test_going_back_to_a_savepoint_repeats_the_output_since_then(site, tasks):
     def back_to(name):
-        app = counting(site, site.app(2, suffix="-back"))
-        app.rescale_from(site.name, site.cluster(2), repeat_output_since=name)
+        app = counting(site, site.app(tasks, suffix="-back"))
+        app.rescale_from(site.name, site.cluster(tasks), repeat_output_since=name)
         return app
 
     produce(site.brokers, site.input, KEYS)
-    with counting(site, site.app(2)).start() as running:
+    with counting(site, site.app(tasks)).start() as running:
         site.results(running, 8)
-    site.cluster(2).savepoint(site.name, "good")
+    site.cluster(tasks).savepoint(site.name, "good")
     for name, why in ("good", "exists"), ("a/b", "letters"):
         with pytest.raises(mp.ConfigurationError, match=why):
-            site.cluster(2).savepoint(site.name, name)
+            site.cluster(tasks).savepoint(site.name, name)
     produce(site.brokers, site.input, KEYS)
-    with counting(site, site.app(2)).start() as running:
+    with counting(site, site.app(tasks)).start() as running:
         site.results(running, 16)
         running.stop()
     with pytest.raises(mp.ConfigurationError, match="no whole savepoint `god`"), back_to("god").start() as running:

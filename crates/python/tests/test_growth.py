@@ -82,10 +82,15 @@ def test_a_join_of_tables_grows_without_a_word_about_its_own_parts(site, edition
             site.until(running, lambda rows, expected=expected: dict(rows) == expected)
     app = joining(site, site.app(stages[-1], suffix="-r3" if edition == 2 else "", edition=edition), name="sales")
     app.renamed("join", "sales")
-    app.renamed("join.index", "sales.index")
     produce(site.brokers, site.input, ["shops 0 renamed"])
     with app.start() as running:
         site.until(running, lambda rows: dict(rows)[0] == ["0", "renamed"])
+    if edition == 1:
+        app = joining(site, site.app(1, edition=1), name="anew")
+        app.removed("sales")
+        produce(site.brokers, site.input, ["shops 0 anew"])
+        with app.start() as running:
+            site.until(running, lambda rows: dict(rows)[0] == ["0", "anew"])
 
 
 def test_a_cluster_notices_keys_of_a_join_that_never_match(site):

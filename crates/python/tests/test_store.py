@@ -20,6 +20,7 @@ import pytest
 from conftest import PACKAGE, until
 from test_changes import psql
 from test_lake import database
+from test_own_connectors import Memory
 
 KILLS = int(os.environ.get("MILLPOND_KILLS", 4))
 
@@ -230,6 +231,31 @@ def test_a_start_that_is_refused_leaves_the_running_process_alone(tmp_path, stor
     app.renamed("counts", "totals")
     with app.start() as running:
         assert count_of(running, "a", "totals") == 5
+
+
+def test_a_version_that_adds_an_operator_and_fails_its_replay_leaves_the_way_back_open(tmp_path, store):
+    def version(disk, function, adds):
+        app = mp.StreamingContext("words", directory=tmp_path / disk, store=store, batch_interval=0.05, checkpoint_interval=600)
+        stream = app.source("in", words)
+        stream.map(function).running_count("counts").sink("out", mp.TransactionalSink(lambda: out))
+        if adds:
+            stream.running_count("added")
+        return app.start()
+
+    def count_and_crash(running, expected):
+        with running:
+            words.push_blocking("a")
+            assert count_of(running, "a") == expected
+            running.stop()
+
+    words, out = mp.Channel(), Memory()
+    count_and_crash(version("old", str, adds=False), 1)
+    with pytest.raises(mp.Error, match="sink `out`"), version("wrong", str.upper, adds=True) as running:
+        running.await_termination(40)
+    count_and_crash(version("back", str, adds=False), 2)
+    count_and_crash(version("right", str, adds=True), 3)
+    count_and_crash(version("again", str, adds=True), 4)
+    assert out.records == [("a", count) for count in (1, 2, 3, 4)]
 
 
 def test_a_store_that_ignores_conditions_is_refused(tmp_path, gateway):
