@@ -203,6 +203,9 @@ simulate-cluster: setup-prebuilt ## simulated clusters with faults from seeds; R
 	"$${CARGO_TARGET_DIR:-target}/debug/simulate" --cluster \
 		--runs $(or $(RUNS),10000) --from $(or $(FROM),1) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
+lost-disks: ## a process with a store loses its disk again and again; KILLS=100
+	MILLPOND_KILLS=$(or $(KILLS),100) $(MAKE) python ARGS="tests/test_store.py -k lost_disks --timeout=3600"
+
 simulate-store: setup-prebuilt ## a simulated process with a store loses its disks; RUNS=10000, FROM=1 (the first seed), SEED=1 (that one alone)
 	$(LINT) $(CARGO) build --workspace --all-features --bin simulate
 	"$${CARGO_TARGET_DIR:-target}/debug/simulate" --store \
