@@ -18,7 +18,7 @@ __all__ = [
     "encode",
     "json",
 ]
-__all__ += ["has_first_rules", "note_excluded_field", "note_malformed", "note_new_type", "rules_of_batch"]
+__all__ += ["has_first_rules", "note_excluded_field", "note_malformed", "note_new_type", "rules_of_batch", "save_cluster"]
 __all__ += ["next_log_record", "set_log_level", "skip_destructors_at_exit", "start", "wake_log_reader"]
 __all__ += ["Attempt", "Commit", "Connection", "Feed", "Lent", "Subscription", "check", "command", "note_fork", "park_at_exit"]
 __all__ += ["defer_doubts", "doubt_remedies", "is_prevented", "postgres_elements", "postgres_interval", "raise_doubt"]

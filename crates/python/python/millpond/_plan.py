@@ -100,7 +100,7 @@ class Plan:
             inputs = {"input": first.input, "other": node.other}
             arguments |= {name: numbers[read] for name, read in inputs.items() if read is not None}
             if node.operator == "answer":
-                arguments["requests"] = numbers[arguments["requests"]]
+                arguments["requests"] = numbers[node.arguments["requests"]]
             numbers[node] = len(compiled)
             compiled.append(arguments | {"operator": node.operator, "readers": readers[node]})
         return compiled

@@ -9,6 +9,7 @@ import json
 import sys
 import threading
 import time
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import millpond as mp
@@ -22,12 +23,13 @@ class Row(NamedTuple):
     number: int
 
 
-def numbered(origin, id, count):
-    count.update((count.get() or 0) + 1)
-    return Row(origin, id, count.get())
+def numbered(origin: str, id: int | None, count: mp.State[int]) -> Row:
+    assert id is not None
+    count.update(number := (count.get() or 0) + 1)
+    return Row(origin, id, number)
 
 
-def push(ids):
+def push(ids: Iterable[int]) -> None:
     # `run` raises the error that ends the pushes.
     with open(f"acknowledged-{first[0]}", "ab", buffering=0) as notes, contextlib.suppress(mp.Error):
         for id in ids:
@@ -36,7 +38,7 @@ def push(ids):
             time.sleep(0.005)
 
 
-def ready(_):
+def ready(_: object) -> None:
     print("is ready", flush=True)
     for thread in range(3 if first else 0):
         threading.Thread(target=push, args=[itertools.count(int(first[0]) + thread, 3)], daemon=True).start()
@@ -52,9 +54,9 @@ app = mp.StreamingContext(
     partitions=2,
     graceful_stop_timeout=100,
 )
-pushes = mp.Channel()
+pushes: mp.Channel[tuple[str, int]] = mp.Channel()
 changes = app.source("orders", mp.PostgresSource(postgres, "orders")).filter(lambda change: change.kind in ("copied", "insert"))
-both = app.source("pushes", pushes).union(changes.map(lambda change: ("order", change.row["id"])))
+both = app.source("pushes", pushes).union(changes.map(lambda change: ("order", (change.row or {})["id"])))
 rows = both.map_with_state("numbers", numbered)
 rows.sink("postgres", mp.PostgresSink(postgres, "numbered"))
 rows.sink("delta", mp.DeltaSink(f"s3://{s3['bucket']}/delta", Row, commit_interval=0.7, settings=s3["settings"]))
