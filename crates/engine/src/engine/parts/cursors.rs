@@ -64,8 +64,10 @@ impl Outputs {
         };
         let own = |(sink, cursor): (&SinkInfo, Option<Cursor>)| {
             let is_own = |cursor: &Cursor| cursor.deployment == manifest.deployment;
-            // A sink that returns after an absence starts again at the checkpoint.
-            let is_past = |cursor: &Cursor| sink.has_returned && is_own(cursor) && cursor.batch < manifest.batch;
+            // A sink that returns after an absence starts again at the checkpoint. So does one whose addition has failed before.
+            let is_past = |cursor: &Cursor| {
+                (sink.has_returned || !sink.introduced) && is_own(cursor) && cursor.batch < manifest.batch
+            };
             cursor.filter(|cursor| (is_own(cursor) || !may_take(sink)) && !is_past(cursor))
         };
         self.sinks.iter().zip(cursors).map(own).collect()
