@@ -306,6 +306,7 @@ impl Driver {
     pub(super) fn committed(&mut self, batch: BatchTime, busy: Duration) -> Event {
         tracing::debug!(%batch, "committed");
         self.state.totals.committed(batch);
+        self.note_offsets(batch);
         let Done { plans, batches, .. } = self.inputs.pace.committed(
             batch,
             self.journal.plans.after(self.machine.committed),
@@ -354,7 +355,11 @@ impl Driver {
     /// Reports whether a source still has records that are in no plan.
     fn waiting(&self) -> Event {
         // Only full checkpoints are uploaded, and the next owner needs one of the last batch (CL14).
-        Event::Waiting(self.inputs.have_unlogged() || self.member.is_some() && self.machine.ends_with_changes())
+        Event::Waiting(
+            self.inputs.have_unlogged()
+                || self.rhythm.owes_offsets
+                || self.member.is_some() && self.machine.ends_with_changes(),
+        )
     }
 }
 

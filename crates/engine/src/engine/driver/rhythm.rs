@@ -28,6 +28,8 @@ pub(super) struct Rhythm {
     pub(super) due_ms: u64,
     /// When to look for a backlog.
     look_at: Option<Instant>,
+    /// A shared commit shows Kafka the offsets of its first batch, so another commit must follow.
+    pub(super) owes_offsets: bool,
 }
 
 impl Rhythm {
@@ -41,7 +43,7 @@ impl Rhythm {
     }
 
     pub(super) fn planned(&mut self, plan: &BatchPlan, now: Instant) {
-        self.look_at = Some(now + BACKLOG_GAP);
+        (self.look_at, self.owes_offsets) = (Some(now + BACKLOG_GAP), false);
         if self.has_schedules && plan.records() > 0 {
             self.due_ms = 0;
         }
@@ -71,8 +73,17 @@ impl Wake for Silence {
 
 impl Driver {
     pub(super) fn quiet_until_ms(&self) -> u64 {
-        let of_sinks = self.outputs.committer.idle_until().filter(|_| self.rhythm.may_sleep);
+        let of_sinks =
+            self.outputs.committer.idle_until().filter(|_| self.rhythm.may_sleep && !self.rhythm.owes_offsets);
         of_sinks.map_or(0, |time| time.as_ms().min(self.rhythm.due_ms))
+    }
+
+    /// Notes a commit up to `batch`, before the machine does.
+    pub(super) fn note_offsets(&mut self, batch: BatchTime) {
+        let mut later = self.journal.plans.after(self.machine.committed).skip(1).flat_map(|plan| &plan.sources);
+        self.rhythm.owes_offsets = self.rhythm.may_sleep
+            && batch == self.machine.planned
+            && later.any(|of| of.plan.records > 0 && self.journal.fingerprint.kind_of(&of.source) == Some("kafka"));
     }
 
     /// Notes when the operators are due. A replay does not count, because they resume their calls only after it.
