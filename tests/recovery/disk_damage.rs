@@ -28,24 +28,27 @@ struct Killed {
 }
 
 impl Killed {
+    /// An early checkpoint has no table file. A compaction replaces all of them, and short lives then keep the checkpoint before it.
     fn new(seed: u64) -> Self {
+        (0..5).find_map(|_| Self::with_shared_table(seed)).expect("checkpoints that share their oldest table file")
+    }
+
+    fn with_shared_table(seed: u64) -> Option<Self> {
         let mut world = Files::new(Pipeline::Files, seed).unwrap();
         let mut lineage = Lineage::new(world.setup());
         let mut disk = Disk::under(world.place(), &["pond", "out"]).unwrap();
         kill_at(&mut lineage, &mut world, Point { name: "checkpoint-deleted", hit: 1 }, "").unwrap();
-        // An early checkpoint has no table file, and a compaction replaces all of them.
-        let is_as_in_the_table = (0..10).any(|_| {
+        (0..5).find(|_| {
             for (name, hit) in [("after-commit", 9), ("recovery-state-opened", 1)] {
                 kill_at(&mut lineage, &mut world, Point { name, hit }, "").unwrap();
             }
             all_checkpoints_have_the_oldest_table(world.place())
-        });
-        assert!(is_as_in_the_table, "the checkpoints never shared their oldest table file");
+        })?;
         disk.record(&mut lineage).unwrap();
         Disk::detach(&mut lineage);
         world.feed().unwrap();
         let then = disk.moment().unwrap();
-        Killed { world, lineage, disk, then }
+        Some(Killed { world, lineage, disk, then })
     }
 
     /// Restores the disk.
