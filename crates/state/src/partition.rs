@@ -27,7 +27,7 @@ impl<V: StateValue> AnyPartition for Partition<V> {
 }
 
 impl<V: StateValue> Partition<V> {
-    /// Returns the slot of a key, creating it if necessary. `hash` is the [`hash::key_hash`] of the encoded `key`.
+    /// Returns the slot of a key, creating it if necessary. `hash` is the [`key_hash`](crate::hash::key_hash) of the encoded `key`.
     ///
     /// A key that may be in the database and is not in memory becomes a miss. Call [`load_misses`](Self::load_misses) before using its value.
     #[inline]

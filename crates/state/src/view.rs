@@ -41,8 +41,8 @@ pub(crate) struct Change {
 #[derive(Default)]
 pub(crate) struct Collected {
     changes: Vec<Change>,
-    /// The new value of each change.
-    values: Option<Box<dyn Places>>,
+    /// The new value of each change. The lock is never taken; it keeps a partition `Sync`.
+    values: Mutex<Option<Box<dyn Places>>>,
     /// Number and size of the changes made by finished tasks.
     finished: (usize, usize),
     bytes: usize,
@@ -61,7 +61,7 @@ impl Collected {
             *self = Collected { are_lost: true, ..Collected::default() };
             return;
         }
-        value.copy_to(self.values.get_or_insert_with(|| value.list()).at(self.changes.len()));
+        value.copy_to(self.values.get_mut().get_or_insert_with(|| value.list()).at(self.changes.len()));
         self.changes.push(Change { key: key.clone(), heap_bytes });
     }
 
@@ -198,7 +198,7 @@ impl View {
         let (mut replaced, shown) = (Vec::new(), self.shown.load(Ordering::Acquire));
         while let Some(changes) = self.next(batch) {
             for Collected { changes: keys, values, .. } in changes.partitions {
-                let Some(mut values) = values else { continue };
+                let Some(mut values) = values.into_inner() else { continue };
                 for (number, change) in keys.into_iter().enumerate() {
                     let hash = hash::key_hash(change.key.as_bytes());
                     self.keys(hash).lock().put(hash, changes.batch, change, values.at(number), shown);

@@ -5,7 +5,7 @@
 pub struct SourceStatus {
     /// The partitions that it reads.
     pub partitions: Vec<PartitionStatus>,
-    /// Number of records lost since the source was started, with [`DataLoss::Skip`].
+    /// Number of records lost since the source was started, with [`DataLoss::Skip`](super::DataLoss::Skip).
     pub lost_records: u64,
     /// Number of partitions whose next records are held back by an open transaction of another producer.
     pub held_back_partitions: u64,
