@@ -41,7 +41,8 @@ def job_name(directory: Path, target: dict[str, Any]) -> str:
 def program(directory: Path, target: dict[str, Any]) -> Program:
     kind, source = target["kind"][0], Path(target["src_path"]).resolve()
     own_sources = None if kind != "test" else source.parent if source.name == "main.rs" else source
-    return Program(job_name(directory, target), "--lib" if kind == "lib" else f"--{kind}={target['name']}", own_sources)
+    # `--lib` would also build the tests of libraries that have turned them off.
+    return Program(job_name(directory, target), "--tests" if kind == "lib" else f"--{kind}={target['name']}", own_sources)
 
 
 @cache

@@ -42,7 +42,7 @@ def test_the_programs_that_the_tables_name_exist():
 
 
 def test_only_the_selected_programs_are_built():
-    assert suites.options(("tests/kafka", "wal/lib", "sql/")) == ["--lib", "--test=kafka"]
+    assert suites.options(("tests/kafka", "wal/lib", "sql/")) == ["--test=kafka", "--tests"]
 
 
 def test_committed_moved_and_new_files_have_changed(tmp_path):
