@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::{Error, ErrorKind, Result};
+use postgres_protocol::escape::escape_literal;
 use tokio_postgres::error::SqlState;
 
 use crate::session::Session;
@@ -19,6 +20,9 @@ const CREATED_TWICE: [SqlState; 3] =
 
 /// Name of the row with the epoch of the task. No sink can have it, because it contains a slash.
 const OWNER: &str = "cluster/owner";
+
+/// Time in which an earlier process can end its transaction behind a pool.
+const LAST_CHANCE: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Where the cursors of one application are.
 pub(crate) struct Cursors {
@@ -56,7 +60,10 @@ impl Cursors {
         }
         self.claim(session, start)?;
         let is_owner = self.is_owner(start.epoch);
-        self.end_sessions(session, &is_owner)?;
+        if !session.is_pooled() {
+            self.end_sessions(session, &is_owner)?;
+        }
+        self.end_marked(session, &is_owner)?;
         let names: Vec<&String> = sinks.iter().collect();
         // An earlier program may have had other sinks.
         let sql = format!(
@@ -69,12 +76,13 @@ impl Cursors {
         })?;
         // Waits until an open transaction of an earlier session has ended.
         let sql = format!(
-            "INSERT INTO {table} AS old (application, sink, epoch, pid, backend_start) SELECT $1, sink, 1, a.pid, \
+            "INSERT INTO {table} AS old (application, sink, epoch, pid, backend_start) SELECT $1, sink, 1, {pid}, \
              a.backend_start FROM unnest($2::text[]) AS sink, pg_stat_activity a WHERE a.pid = pg_backend_pid() \
              AND {is_owner} ORDER BY sink \
              ON CONFLICT (application, sink) DO UPDATE SET epoch = old.epoch + 1, pid = excluded.pid, backend_start = \
              excluded.backend_start RETURNING sink, epoch, cursor",
-            table = self.table
+            table = self.table,
+            pid = if session.is_pooled() { "NULL::int" } else { "a.pid" }
         );
         let rows = session.run(&self.cannot("fence earlier processes with"), async {
             session.client().query(&sql, &[&self.application, &names]).await
@@ -191,6 +199,33 @@ impl Cursors {
         session.run(&self.cannot("end the sessions of earlier processes in"), async {
             session.client().query_one(&sql, &[&self.application]).await.map(|_| ())
         })
+    }
+
+    /// Returns the statement by which a transaction behind a pool shows that it is of this application.
+    pub(crate) fn mark(&self) -> String {
+        format!("SELECT pg_advisory_xact_lock_shared({})", self.lock_keys().join(", "))
+    }
+
+    fn lock_keys(&self) -> [String; 2] {
+        [&self.table, &self.application].map(|name| format!("hashtext({})", escape_literal(name)))
+    }
+
+    /// Ends the marked transactions that do not end by themselves. After each, its session may work for another client.
+    fn end_marked(&self, session: &Session, is_owner: &str) -> Result<()> {
+        let (what, [table, application]) =
+            (self.cannot("end the transactions of earlier processes in"), self.lock_keys());
+        let marked = format!(
+            "pg_locks JOIN pg_stat_activity a USING (pid) WHERE locktype = 'advisory' AND objsubid = 2 AND \
+             classid = {table}::oid AND objid = {application}::oid AND datname = current_database() AND usename = session_user"
+        );
+        let Some(open) = session.value(&what, &format!("SELECT array_agg(virtualtransaction) FROM {marked}"))? else {
+            return Ok(());
+        };
+        std::thread::sleep(LAST_CHANCE);
+        let sql = format!(
+            "SELECT pg_terminate_backend(pid) FROM {marked} AND virtualtransaction = ANY ($2::text::text[]) AND $1::text <> '' AND {is_owner}"
+        );
+        session.run(&what, session.client().execute(&sql, &[&self.application, &open])).map(drop)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Cursor> {

@@ -64,8 +64,8 @@ impl Groups {
             Some(group) => group,
             None => {
                 let options = &Options { given_up: start.shared.get(), ..options.clone() };
-                let session = Session::open(options, &start.application)?;
-                let database = identify(&session)?;
+                let session = Session::open_or_borrow(options, &start.application)?;
+                let database = session.on_one_server(|| identify(&session))?;
                 match groups.iter().find(|group| group.database == database) {
                     Some(group) => Arc::clone(group),
                     None => {
@@ -108,12 +108,17 @@ impl Group {
         let mut state = self.state();
         if state.session.as_ref().is_none_or(Session::is_closed) {
             state.session = None;
-            state.session = Some(Session::open(&self.options, &self.cursors.application)?);
+            state.session = Some(Session::open_or_borrow(&self.options, &self.cursors.application)?);
+        }
+        if state.session.as_ref().is_some_and(Session::is_pooled) {
+            state.roll_back();
         }
         state.attempt(|state| {
-            let table = Table::find(state.session()?, options, name)?;
+            let session = state.session()?;
+            let (table, mut cursors) =
+                session.on_one_server(|| Ok((Table::find(session, options, name)?, self.cursors.peek(session)?)))?;
             state.tables.insert(name.to_owned(), table);
-            Ok(self.cursors.peek(state.session()?)?.remove(name))
+            Ok(cursors.remove(name))
         })
     }
 
@@ -128,10 +133,13 @@ impl Group {
             state.roll_back();
             if state.session.is_none() {
                 // A follower may have connected long ago.
-                state.session = Some(Session::open(&self.options, &self.cursors.application)?);
+                state.session = Some(Session::open_or_borrow(&self.options, &self.cursors.application)?);
             }
             let sinks = state.tables.keys().cloned().collect();
-            let fenced = state.attempt(|state| self.cursors.fence(state.session()?, &sinks, start))?;
+            let fenced = state.attempt(|state| {
+                let session = state.session()?;
+                session.on_one_server(|| self.cursors.fence(session, &sinks, start))
+            })?;
             fail::fail_point!(crate::failpoint::SINK_FENCED);
             state.generation += 1;
             state.transaction = Transaction::None;
@@ -151,7 +159,7 @@ impl Group {
             }
             Transaction::None | Transaction::Committed(_) => {}
         }
-        state.attempt(|state| state.session()?.execute("cannot begin a transaction", "BEGIN"))?;
+        state.attempt(|state| state.session()?.begin(&self.cursors.mark()))?;
         state.transaction = Transaction::Open(BTreeMap::from([(sink.to_owned(), None)]));
         fail::fail_point!(crate::failpoint::TRANSACTION_BEGUN);
         Ok(())
@@ -178,6 +186,9 @@ impl Group {
         let prepared = state.attempt(|State { session, tables, transaction, epochs, .. }| {
             let (Some(session), Transaction::Open(sinks)) = (session, transaction) else { return Err(undecided()) };
             tables.values_mut().try_for_each(|table| table.send(session))?;
+            if session.is_pooled() {
+                tables.values_mut().for_each(Table::reset);
+            }
             // What a commit would refuse is refused now, with the name of the constraint.
             session.execute("a deferred constraint is violated", "SET CONSTRAINTS ALL IMMEDIATE")?;
             fail::fail_point!(crate::failpoint::OUTPUT_WRITTEN);
@@ -262,7 +273,8 @@ impl State {
         if is_open {
             self.transaction = Transaction::None;
         }
-        self.reset(if is_open { "ROLLBACK; DISCARD TEMP" } else { "DISCARD TEMP" });
+        let discard = if self.session.as_ref().is_some_and(Session::is_pooled) { "" } else { "DISCARD TEMP" };
+        self.reset(&[if is_open { "ROLLBACK; " } else { "" }, discard].concat());
     }
 
     /// Forgets all rows that wait and all statements. If the server does not answer, the connection is replaced.

@@ -11,7 +11,7 @@ use futures_util::SinkExt;
 use millpond_connector::{Error, ErrorKind, Result};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use tokio_postgres::{Client, Statement};
+use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 
 use crate::connection::Connection;
 use crate::error::{failed, kind_of};
@@ -30,11 +30,22 @@ pub(crate) struct Session {
     runtime: Runtime,
     limit: Duration,
     numbers: Cell<u64>,
+    /// A pool may give the server's session to other clients, so nothing in it may outlast a transaction.
+    is_pooled: bool,
 }
 
 impl Session {
     /// Connects. Waits for a server that is unavailable or cannot write yet.
     pub(crate) fn open(options: &Options, application: &str) -> Result<Session> {
+        Session::connect(options, application, false)
+    }
+
+    /// Like [`open`](Self::open), for a caller that makes all its requests in transactions.
+    pub(crate) fn open_or_borrow(options: &Options, application: &str) -> Result<Session> {
+        Session::connect(options, application, true)
+    }
+
+    fn connect(options: &Options, application: &str, may_be_pooled: bool) -> Result<Session> {
         let connection = options.resolve(application)?;
         let config = &connection.config;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -52,10 +63,14 @@ impl Session {
                 let hosts = config.get_hosts().len().max(config.get_hostaddrs().len()) as u32;
                 let limit = config.get_connect_timeout().copied().unwrap_or_default().saturating_mul(hosts) + GRACE;
                 let silent = |_| Error::new(ErrorKind::Retry, format!("the server has not answered for {limit:?}"));
-                timeout(limit, connect(&connection, statement_timeout)).await.unwrap_or_else(|late| Err(silent(late)))
+                timeout(limit, connect(&connection, statement_timeout, may_be_pooled))
+                    .await
+                    .unwrap_or_else(|late| Err(silent(late)))
             };
             let error = match runtime.block_on(attempt) {
-                Ok(client) => return Ok(Session { client, runtime, limit: statement_timeout, numbers: Cell::new(0) }),
+                Ok((client, is_pooled)) => {
+                    return Ok(Session { client, is_pooled, runtime, limit: statement_timeout, numbers: Cell::new(0) });
+                }
                 Err(error) if options.root_certificate.is_some() && error.to_string().contains(NO_TLS) => {
                     Error::configuration(format!(
                         "{error}, which `root_certificate` requires. Turn TLS on in the server. To connect without encryption, \
@@ -91,6 +106,37 @@ impl Session {
         self.run(what, self.client.batch_execute(sql))
     }
 
+    /// Runs statements, and returns the first value of their last row.
+    pub(crate) fn value(&self, what: &str, sql: &str) -> Result<Option<String>> {
+        self.run(what, last_value(&self.client, sql))
+    }
+
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.is_pooled
+    }
+
+    /// Begins a transaction. Behind a pool, that includes the settings, and `mark`.
+    pub(crate) fn begin(&self, mark: &str) -> Result<()> {
+        let sql = if self.is_pooled {
+            format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}; {mark}", settings(self.limit, true))
+        } else {
+            "BEGIN".into()
+        };
+        self.execute("cannot begin a transaction", &sql)
+    }
+
+    /// Makes requests outside of a batch. Behind a pool, they need a transaction, and `work` must drop its rows, which hold statements.
+    pub(crate) fn on_one_server<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
+        if !self.is_pooled {
+            return work();
+        }
+        // A process that pauses here must not keep the locks that its successor needs.
+        self.begin("SET LOCAL idle_in_transaction_session_timeout = '10s'")?;
+        let outcome = work();
+        let ended = self.execute("cannot end a transaction", if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" });
+        outcome.and_then(|result| ended.map(|()| result))
+    }
+
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
@@ -115,8 +161,24 @@ impl Session {
     }
 }
 
-/// Connects, and sets what the transactions need.
-async fn connect(Connection { config, tls }: &Connection, statement_timeout: Duration) -> Result<Client> {
+async fn last_value(client: &Client, sql: &str) -> Result<Option<String>, tokio_postgres::Error> {
+    let messages = client.simple_query(sql).await?;
+    let row =
+        messages.iter().rev().find_map(|one| if let SimpleQueryMessage::Row(row) = one { Some(row) } else { None });
+    Ok(row.and_then(|row| row.get(0)).map(str::to_owned))
+}
+
+fn settings(statement_timeout: Duration, are_local: bool) -> String {
+    let sql = SETTINGS.replace("LIMIT", &statement_timeout.as_millis().to_string());
+    if are_local { sql.replace("SET ", "SET LOCAL ").replace("false", "true") } else { sql }
+}
+
+/// Connects, and returns whether a pool answers. Otherwise it sets what the transactions need.
+async fn connect(
+    Connection { config, tls }: &Connection,
+    statement_timeout: Duration,
+    may_be_pooled: bool,
+) -> Result<(Client, bool)> {
     #[cfg(feature = "tls")]
     let (client, connection) = config.connect(crate::tls::connector(tls)?).await.map_err(no_connection)?;
     #[cfg(not(feature = "tls"))]
@@ -132,11 +194,14 @@ async fn connect(Connection { config, tls }: &Connection, statement_timeout: Dur
             tracing::debug!(%error, "the connection to Postgres has ended");
         }
     });
-    client
-        .batch_execute(&SETTINGS.replace("LIMIT", &statement_timeout.as_millis().to_string()))
-        .await
-        .map_err(no_connection)?;
-    Ok(client)
+    // The server itself has our name from the login. A pool has logged in before, and sets it afterwards.
+    let origin = "SELECT source FROM pg_settings WHERE name = 'application_name'";
+    let is_pooled =
+        may_be_pooled && last_value(&client, origin).await.map_err(no_connection)?.as_deref() != Some("client");
+    if !is_pooled {
+        client.batch_execute(&settings(statement_timeout, false)).await.map_err(no_connection)?;
+    }
+    Ok((client, is_pooled))
 }
 
 /// - A host that vanishes would hold its locks for hours without keepalives.

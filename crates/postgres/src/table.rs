@@ -3,6 +3,7 @@
 use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::Records;
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Statement;
 
 use crate::options::Options;
@@ -47,12 +48,25 @@ const TABLE: &str = "SELECT format('%I.%I', nspname, relname), row_security_acti
 const PRIMARY_KEY: &str = "SELECT array_agg(attname::text ORDER BY array_position(conkey, attnum)) FROM pg_constraint JOIN pg_attribute \
                            ON attrelid = conrelid AND attnum = ANY (conkey) WHERE conrelid = to_regclass($1) AND contype = 'p'";
 
+/// Returns a query whose result changes with the columns of a table, and with its indexes and triggers.
+fn version_of(table: &str) -> String {
+    format!(
+        "SELECT concat(oid, relrowsecurity, relhastriggers, ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = c.oid ORDER BY 1), \
+         ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum)) FROM pg_class c WHERE oid = to_regclass({})",
+        escape_literal(table)
+    )
+}
+
 pub(crate) struct Table {
     /// The name of its sink. The last sink that prepares sends the rows of all.
     sink: String,
     options: Options,
     /// Schema and name, quoted.
     sql_name: String,
+    /// The result of [`version_of`] from before the columns were read.
+    version: Option<String>,
+    /// The transaction has a lock that keeps the definition as it is.
+    is_locked: bool,
     is_staged: bool,
     /// Rows of an upsert can be in each other's way, because the table has a second unique index.
     has_rivals: bool,
@@ -100,6 +114,7 @@ impl Table {
     pub(crate) fn find(session: &Session, options: &Options, sink: &str) -> Result<Table> {
         let name = &options.table;
         let what = format!("cannot look up table {name}");
+        let version = session.value(&what, &version_of(name))?;
         let mut options = options.clone();
         if options.is_mirror && options.upsert.is_none() {
             options.upsert = session.run(&what, session.client().query_one(PRIMARY_KEY, &[name]))?.get(0);
@@ -130,6 +145,8 @@ impl Table {
             sink: sink.into(),
             options: options.clone(),
             sql_name: found.get(0),
+            version,
+            is_locked: false,
             is_staged: options.upsert.is_some() || found.get("refuses_copy"),
             has_rivals: options.upsert.is_some() && found.get("has_rivals"),
             notices_deletion: found.get("notices_deletion"),
@@ -218,8 +235,30 @@ impl Table {
         Ok(())
     }
 
+    /// Locks the table, and looks it up again if it was altered.
+    fn follow_changes(&mut self, session: &Session, unnamed_values: usize) -> Result<()> {
+        let what = format!("cannot write to table {}", self.options.table);
+        // Unlike `LOCK`, this needs no right on the whole table.
+        let sql = format!("EXPLAIN INSERT INTO {} DEFAULT VALUES; {}", self.sql_name, version_of(&self.sql_name));
+        if session.value(&what, &sql)? != self.version {
+            let now = Table::find(session, &self.options, &self.sink)?;
+            let moved = now.columns.iter().take(unnamed_values).enumerate().find(|(at, column)| {
+                self.columns.iter().position(|old| old.name == column.name).is_some_and(|old| old != *at)
+            });
+            if let Some((_, column)) = moved.filter(|_| self.options.columns.is_empty()) {
+                return Err(self.refuse(format!("{what}: it was altered, so column `{}` would get another value of a tuple. Name their columns with `columns`", column.name)));
+            }
+            *self = Table { waiting: std::mem::take(&mut self.waiting), ..now };
+        }
+        self.is_locked = true;
+        Ok(())
+    }
+
     /// Sends all rows that wait.
     pub(crate) fn send(&mut self, session: &Session) -> Result<()> {
+        if let Some(unnamed_values) = self.waiting.unnamed_values().filter(|_| !self.is_locked) {
+            self.follow_changes(session, unnamed_values)?;
+        }
         let doubts = Doubts::here().at(&*self.sink);
         for (target, rows) in self.waiting.take(&self.columns, &self.options, &doubts)? {
             let at = match self.inserts.iter().position(|insert| insert.target == target) {
@@ -262,6 +301,7 @@ impl Table {
 
     /// The transaction was committed.
     pub(crate) fn committed(&mut self) {
+        self.is_locked = false;
         self.inserts.iter_mut().filter_map(|insert| insert.staged.as_mut()).for_each(|staged| staged.is_used = false);
     }
 
@@ -272,6 +312,7 @@ impl Table {
 
     /// Forgets the rows that wait, and the statements, whose temporary tables are dropped.
     pub(crate) fn reset(&mut self) {
+        self.is_locked = false;
         self.waiting.clear();
         self.inserts.clear();
     }
@@ -286,11 +327,12 @@ impl Table {
         if !self.is_staged {
             return Ok(Insert { target, copy: prepare(format!("COPY {table} ({all}) FROM STDIN"))?, staged: None });
         }
-        let staging = format!("pg_temp.millpond_{}", session.next_number());
+        let (kind, end) = if session.is_pooled() { ("pooled_", "DROP") } else { ("", "DELETE ROWS") };
+        let staging = format!("pg_temp.millpond_{kind}{}", session.next_number());
         // Without the constraints of the target, which are checked when the rows are moved. The number keeps the order:
         // Postgres may put a later row into a gap before earlier ones.
         let create = format!(
-            "CREATE TEMPORARY TABLE {staging} ON COMMIT DELETE ROWS AS SELECT {all} FROM {table} WITH NO DATA; \
+            "CREATE TEMPORARY TABLE {staging} ON COMMIT {end} AS SELECT {all} FROM {table} WITH NO DATA; \
              ALTER TABLE {staging} ADD COLUMN {NUMBER} bigint GENERATED ALWAYS AS IDENTITY"
         );
         session.execute(&what, &create)?;

@@ -61,6 +61,14 @@ impl Waiting {
         self.bytes
     }
 
+    /// Returns the highest number of values without a name in a row, if there are rows.
+    pub(crate) fn unnamed_values(&self) -> Option<usize> {
+        self.runs
+            .iter()
+            .map(|run| run.names.split_inclusive(|byte| *byte == 0).filter(|name| name.len() == 1).count())
+            .max()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.runs.clear();
         self.bytes = 0;

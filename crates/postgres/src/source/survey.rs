@@ -37,6 +37,8 @@ struct Fact {
     /// The id of the label, or zero.
     label: u32,
     hash: i64,
+    /// The type is one that can replace another without a new file, although its texts differ. Older digests lack these facts.
+    is_type: bool,
 }
 
 pub(super) enum Verdict {
@@ -53,8 +55,11 @@ fn is_not_after(xid: u32, other: u32) -> bool {
 }
 
 /// Returns a digest of the facts about the columns and labels that `values` has seen.
-fn digest(facts: &[Fact], values: &Values) -> i64 {
-    let known = facts.iter().filter(|fact| fact.column <= values.last_column && fact.label <= values.last_label);
+fn digest(facts: &[Fact], values: &Values, with_types: bool) -> i64 {
+    let known = facts
+        .iter()
+        .filter(|fact| with_types || !fact.is_type)
+        .filter(|fact| fact.column <= values.last_column && fact.label <= values.last_label);
     known.fold(0, |sum, fact| sum.wrapping_add(fact.hash))
 }
 
@@ -76,7 +81,8 @@ impl Findings {
 
     fn has_other_values(&self, seen: &Survey) -> bool {
         let Some(old) = &seen.values else { return false };
-        digest(&self.facts, old) != old.facts || self.last_filled > old.last_column
+        [true, false].into_iter().all(|with_types| digest(&self.facts, old, with_types) != old.facts)
+            || self.last_filled > old.last_column
     }
 }
 
@@ -107,12 +113,16 @@ impl Server<'_> {
              SELECT number, inner_id, concat_ws(' ', path, field) FROM types JOIN pg_type t ON t.oid = id, LATERAL (VALUES \
              (typbasetype, 0), (typelem, 0) UNION SELECT rngsubtype, 0 FROM pg_range WHERE id IN (rngtypid, rngmultitypid) UNION \
              SELECT atttypid, attnum FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0) i (inner_id, field) \
-             WHERE inner_id <> 0) SELECT number, 0::oid, hashtextextended(path, number) FROM types UNION \
-             SELECT number, e.oid, hashtextextended(enumlabel::text, e.oid::int8) FROM types JOIN pg_enum e ON enumtypid = id"
+             WHERE inner_id <> 0) SELECT number, 0::oid, hashtextextended(path, number), false FROM types UNION \
+             SELECT number, 0::oid, hashtextextended(path, id::int8), true FROM types WHERE id::regtype = ANY \
+             ('{{timestamp, timestamptz, cidr, inet}}'::regtype[]) UNION \
+             SELECT number, e.oid, hashtextextended(enumlabel::text, e.oid::int8), false FROM types JOIN pg_enum e ON enumtypid = id"
         );
         let rows = self.query(WHAT, &sql)?;
-        let facts: Vec<Fact> =
-            rows.iter().map(|row| Fact { column: row.get(0), label: row.get(1), hash: row.get(2) }).collect();
+        let facts: Vec<Fact> = rows
+            .iter()
+            .map(|row| Fact { column: row.get(0), label: row.get(1), hash: row.get(2), is_type: row.get(3) })
+            .collect();
         let sql = format!(
             "{tree} SELECT coalesce(sum(hashtext(c.xmin::text)), 0), \
              coalesce(hashtext(string_agg(concat_ws(' ', attname, atttypid, atttypmod), ',' ORDER BY attnum)), 0), \
@@ -131,7 +141,7 @@ impl Server<'_> {
             versions: row.get(0),
             columns: row.get(1),
         };
-        values.facts = digest(&facts, &values);
+        values.facts = digest(&facts, &values, true);
         let survey = Survey { entries, xid: row.get(3), parts, values: Some(values) };
         Ok(Findings { survey, origins, facts, last_filled: row.get(2) })
     }
