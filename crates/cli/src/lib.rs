@@ -8,6 +8,7 @@ mod human;
 mod inspect;
 mod orders;
 mod output;
+mod peek;
 mod savepoint;
 mod state;
 mod top;
@@ -79,6 +80,8 @@ enum Command {
                       cannot be read."
     )]
     State(state::Options),
+    /// Show how a file of CSV or JSON is read, with its settings and a matching struct and dataclass
+    Peek(peek::Options),
     /// Show in the terminal what a running application does, and whether it keeps up
     Top(top::Options),
     /// Let the processes of a cluster try a parked task again
@@ -111,6 +114,7 @@ pub fn run(launcher: Vec<OsString>, arguments: impl IntoIterator<Item = OsString
         Command::Verify { directory } => verify::run(&directory),
         Command::Savepoint { directory, target } => savepoint::run(&directory, &target),
         Command::State(options) => state::run(&options),
+        Command::Peek(options) => peek::run(&options),
         Command::Top(options) => top::run(options),
         Command::Unpark { cluster, task, setting } => cluster::unpark(&cluster, task, &setting),
         Command::Order(command) => orders::run(command),

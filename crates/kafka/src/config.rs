@@ -45,9 +45,15 @@ impl Config {
             java::translate_stores(&mut config)?;
             trust_environment(&mut config);
         }
-        for key in self.properties.config_map().keys().filter(|key| java::is_unused(key)) {
+        for key in self
+            .properties
+            .config_map()
+            .keys()
+            .filter(|key| java::is_unused(key) || !cfg!(feature = "tls") && key.starts_with("ssl."))
+        {
             config.remove(key);
         }
+        fit_dependent_values(&mut config);
         // Never less than this: the sink learns of lost connections from the log.
         config.set_log_level(config.get("debug").map_or(RDKafkaLogLevel::Info, |_| RDKafkaLogLevel::Debug));
         Ok((config, login))
@@ -68,6 +74,18 @@ fn trust_environment(config: &mut ClientConfig) {
         if let Some(others) = others.find(|path| std::path::Path::new(path).exists()) {
             config.set("ssl.ca.location", others);
         }
+    }
+}
+
+/// Adjusts the values that Java accepts together, and librdkafka does not.
+fn fit_dependent_values(config: &mut ClientConfig) {
+    let ms = |config: &ClientConfig, key| config.get(key).and_then(|ms| ms.parse::<u64>().ok());
+    if let Some(longest) = ms(config, "reconnect.backoff.ms").max(ms(config, "reconnect.backoff.max.ms")) {
+        config.set("reconnect.backoff.max.ms", longest.to_string());
+    }
+    if let Some(delivery) = ms(config, "message.timeout.ms").filter(|_| config.get("transactional.id").is_some()) {
+        let transaction = ms(config, "transaction.timeout.ms").unwrap_or(60_000);
+        config.set("message.timeout.ms", delivery.min(transaction).to_string());
     }
 }
 

@@ -40,6 +40,9 @@ impl KafkaConnection {
     pub fn from_properties(path: impl AsRef<Path>) -> Result<Self> {
         let (path, mut connection) = (path.as_ref(), KafkaConnection::to(""));
         for (key, value) in java::read_properties(path)? {
+            if java::is_only_java(&key) {
+                tracing::warn!("{}: `{key}` is ignored: only Java has it", path.display());
+            }
             connection = connection.setting(key, value);
         }
         for (key, why) in connection.settings.remove_refused() {

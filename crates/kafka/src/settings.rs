@@ -158,10 +158,23 @@ impl Settings {
 
     /// Names all properties that are wrong.
     fn check(&self, refused: &[(&str, &'static str)]) -> Result<()> {
-        let wrong = Vec::from_iter(self.properties.iter().filter_map(|(key, value)| {
-            let why = refusal(refused, key, value).map(str::to_owned).or_else(|| obstacle(key, value))?;
-            Some(format!("the Kafka setting `{key}` cannot be set: {why}"))
-        }));
+        // Java has defaults for the logins and the encryption that a client does not use.
+        let protocol = self.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        let is_idle = |key: &str, value: &str| match key {
+            "sasl.mechanism" => value == "GSSAPI" && !protocol.starts_with("SASL"),
+            _ => {
+                key.starts_with("ssl.")
+                    && !key.ends_with(".location")
+                    && (java::is_unused(key) || value == "https")
+                    && !protocol.ends_with("SSL")
+            }
+        };
+        let wrong = Vec::from_iter(self.properties.iter().filter(|(key, value)| !is_idle(key, value)).filter_map(
+            |(key, value)| {
+                let why = refusal(refused, key, value).map(str::to_owned).or_else(|| obstacle(key, value))?;
+                Some(format!("the Kafka setting `{key}` cannot be set: {why}"))
+            },
+        ));
         if wrong.is_empty() { Ok(()) } else { Err(Error::configuration(wrong.join("\n"))) }
     }
 

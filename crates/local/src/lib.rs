@@ -25,7 +25,7 @@ pub use file_sink::{CsvOptions, FileFormat, csv_header};
 pub use file_source::{FileSource, TextFiles};
 #[doc(hidden)]
 pub use formats::{Cell, Column, DecodeRow, Row};
-pub use formats::{Csv, DateOrder, DecimalMark, Encoding};
+pub use formats::{Csv, DateOrder, DecimalMark, Encoding, Quotes};
 pub use inspect::InspectFiles;
 pub use local_files::LocalFiles;
 pub use queue::{Queue, QueueSource};

@@ -78,7 +78,7 @@ pub mod source {
     pub use millpond_connector::source::*;
     pub use millpond_local::{
         ChannelSource, Csv, DateOrder, DecimalMark, Encoding, FileSource, Push, PushAll, Pusher, Queue, QueueSource,
-        Receiver, ReceiverHandle, ReceiverSource, SocketReceiver, SocketSource, TextFiles, Through, channel,
+        Quotes, Receiver, ReceiverHandle, ReceiverSource, SocketReceiver, SocketSource, TextFiles, Through, channel,
     };
 }
 

@@ -68,10 +68,11 @@ pub(crate) fn with_origin(value: &Datum, record: &RecordRef<'_>) -> Datum {
     Datum::pair(value, &origin.as_str().into())
 }
 
-/// Counts a record that the parser in Python has refused.
+/// Counts a record that the parser in Python has refused. It has a reason if it is skipped.
 #[pyfunction]
-pub(crate) fn note_malformed(origin: &str) {
-    parsed_later::note_malformed(origin);
+pub(crate) fn note_malformed(origin: &str, reason: Option<&str>) {
+    parsed_later::note_malformed(origin, 1);
+    reason.into_iter().for_each(|reason| parsed_later::note_skipped(origin, reason, 1));
 }
 
 fn with_short_numbers(json: &[u8]) -> Vec<u8> {

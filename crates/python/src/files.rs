@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use millpond::datum::Token;
-use millpond::source::{Csv, DataLoss, DateOrder, DecimalMark, FileSource, RecordRef};
+use millpond::source::{Csv, DataLoss, DateOrder, DecimalMark, FileSource, Quotes, RecordRef};
 use millpond::{Datum, Result};
 use millpond_local::{Cell, DecodeRow, Row};
 use pyo3::prelude::*;
@@ -14,6 +14,7 @@ use crate::documents::{self, Decode};
 use crate::function::{Function, or_fail};
 use crate::graph::{compose, list};
 use crate::sources::object_files;
+use millpond_connector::rules::Rules;
 use millpond_connector::texts::check_rounding;
 
 pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
@@ -79,6 +80,18 @@ fn csv(source: &Arguments<'_>) -> Result<Csv> {
     csv = source.set(csv, "date_order", |csv, order: String| {
         csv.date_order(if order == "day_first" { DateOrder::DayFirst } else { DateOrder::MonthFirst })
     })?;
+    csv = source
+        .set(csv, "date_format", |csv, patterns: Vec<String>| patterns.into_iter().fold(csv, Csv::date_format))?;
+    csv = source.set::<_, Vec<String>>(csv, "missing_values", Csv::missing_values)?;
+    csv = source.set(csv, "short_rows", Csv::short_rows)?;
+    csv = source.set(csv, "header", Csv::header)?;
+    csv = source.set(csv, "quotes", |csv, quotes: String| {
+        csv.quotes(match &*quotes {
+            "none" => Quotes::None,
+            "backslash" => Quotes::Backslash,
+            _ => Quotes::Doubled,
+        })
+    })?;
     csv = source.set(csv, "header_line", Csv::header_line)?;
     source.set(csv, "columns", |csv, names: Vec<String>| csv.columns(names))
 }
@@ -90,11 +103,23 @@ struct Field {
     kind: String,
     takes_none: bool,
     has_default: bool,
+    owner: u64,
+    is_derived: bool,
+    has_hook: bool,
 }
 
 impl Field {
-    /// Returns `None` for the field's default.
+    /// A validator of the class gets what has no reading here, unless the parser after it could take that for a number.
     fn read(&self, cell: Cell<'_>) -> Result<Option<Datum>, &'static str> {
+        self.convert(cell).or_else(|why| {
+            let is_left =
+                self.has_hook && Rules::of_batch() >= Rules::Third && cell.text.trim().parse::<f64>().is_err();
+            if is_left { Ok(Some(cell.text.into())) } else { Err(why) }
+        })
+    }
+
+    /// Returns `None` for the field's default.
+    fn convert(&self, cell: Cell<'_>) -> Result<Option<Datum>, &'static str> {
         Ok(Some(match self.kind.as_str() {
             _ if self.takes_none && cell.is_blank() => Token::Null.into(),
             "text" => cell.text.into(),
@@ -111,9 +136,24 @@ impl Field {
             "bool" => Token::Bool(cell.boolean()?).into(),
             "number" => Datum::from(&*cell.number()?),
             "date" => Datum::from(&*cell.date()?),
-            _ => cell.text.into(),
+            "day" => Datum::from(&*cell.day()?),
+            _ if Rules::of_batch() < Rules::Third => cell.text.into(),
+            _ => with_readings(cell),
         }))
     }
+}
+
+/// Returns the text of a cell. If it is written differently as a number or a date, these follow, each as a text or an error.
+fn with_readings(cell: Cell<'_>) -> Datum {
+    let readings = [cell.number(), cell.date()];
+    if readings.iter().all(|reading| reading.as_deref() == Ok(cell.text)) {
+        return cell.text.into();
+    }
+    let [number, date] = readings.map(|reading| match reading {
+        Ok(text) => Datum::pair(&Datum::from(&*text), &Datum::default()),
+        Err(why) => Datum::pair(&Datum::default(), &cell.refuse(why).as_str().into()),
+    });
+    compose(Token::Tuple(3), &[cell.text.into(), number, date])
 }
 
 struct Rows {
@@ -153,6 +193,14 @@ impl DecodeRow for Rows {
 
     fn fields(&self) -> Vec<String> {
         self.fields.iter().map(|field| field.name.clone()).collect()
+    }
+
+    fn owners(&self) -> Vec<u64> {
+        self.fields.iter().map(|field| field.owner).collect()
+    }
+
+    fn may_default(&self, field: usize) -> bool {
+        self.fields[field].has_default && !self.fields[field].is_derived
     }
 
     fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Datum, String> {

@@ -3,7 +3,7 @@
 use millpond::datum::Token;
 use millpond::kafka::KafkaSource;
 use millpond::schemas::value::datum::datum;
-use millpond::schemas::{Debezium, Decoded, SchemaDecoder};
+use millpond::schemas::{Debezium, Decoded, SchemaDecoder, is_unavailable};
 use millpond::source::lookup::Lookups;
 use millpond::source::{Decode, RecordRef};
 use millpond::{BoxError, Datum, Graph, Result};
@@ -66,7 +66,7 @@ enum Shape {
     Plain(documents::Decode, bool),
     Values(Part),
     Whole(Part, Part),
-    Changes(Debezium<Datum, Datum>),
+    Changes(Debezium<Datum, (Datum, Vec<Datum>)>),
 }
 
 /// Reads keys or values.
@@ -83,7 +83,7 @@ impl Part {
             _ if record.value().is_none() => Ok(Datum::default()),
             (Some(schemas), _) => schemas.read(record, |decoded| match decoded {
                 Decoded::Value(value) => Ok(datum(&value, with_names)),
-                Decoded::Json(json) => documents::parse::<true>(&RecordRef::new("", 0, 0, Some(json))),
+                Decoded::Json(json, _) => documents::parse::<true>(&RecordRef::new("", 0, 0, Some(json))),
             }),
             (None, "bytes") => Ok(bytes(record.value())),
             (None, "text") => Ok(record.text()?.into()),
@@ -117,9 +117,17 @@ impl Decoder {
                             datum(key, false)
                         })
                     },
-                    |row| Ok(datum(row, false)),
+                    |row| {
+                        let omitted = row.fields().into_iter().flatten().filter(|(_, column)| is_unavailable(column));
+                        Ok((datum(row, false), omitted.map(|(name, _)| Datum::from(&**name)).collect()))
+                    },
                 )?;
-                Datum::pair(&change.key, &change.row.unwrap_or_default())
+                let (row, omitted) = change.row.unwrap_or_default();
+                if omitted.is_empty() || Rules::of_batch() < Rules::Third {
+                    Datum::pair(&change.key, &row)
+                } else {
+                    compose(Token::Tuple(3), &[change.key, row, crate::graph::list(&omitted)])
+                }
             }
         })
     }

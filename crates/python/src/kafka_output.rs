@@ -83,6 +83,10 @@ fn output(fields: &[Datum]) -> Option<KafkaOutput<Datum, Datum>> {
 }
 
 impl Format<Datum> for Part {
+    fn encodes(&self, value: &Datum) -> bool {
+        self.schema.is_some() || self.is_json || !matches!(value.reader().token(), Ok(Token::Bytes(_)))
+    }
+
     fn write(&self, value: &Datum) -> Result<Option<Vec<u8>>> {
         Ok(Some(match &self.schema {
             _ if value.is_null() => return Ok(None),

@@ -7,6 +7,7 @@ use millpond::datum::Token;
 use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
 use millpond::source::{KeyedChange, RowEdit, Stamp};
 use millpond::{BoxError, Datum, MaterializedTable, Result};
+use millpond_connector::rules::Rules;
 
 use crate::arguments::{Arguments, unknown};
 use crate::graph::{Stream, Streams, compose, parts};
@@ -123,29 +124,59 @@ impl KeyedChange for Change {
     fn into_edit(self) -> Result<(Datum, RowEdit<Datum>), BoxError> {
         let edit = match self.row {
             row if row.is_null() => RowEdit::Remove,
-            row if self.may_be_partial && completed(&row, None).is_none() => RowEdit::Patch(row.as_bytes().to_vec()),
+            row if self.may_be_partial && (is_partial(&row) || completed(&row, None).is_none()) => {
+                RowEdit::Patch(row.as_bytes().to_vec())
+            }
             row => RowEdit::Put(row),
         };
         Ok((self.key, edit))
     }
 
     fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Datum, BoxError> {
-        Ok(completed(&Datum::from_bytes(patch), row).ok_or(LACKS_EARLIER_ROW)?)
+        let (new, old) = (Datum::from_bytes(patch), row.ok_or(LACKS_EARLIER_ROW)?);
+        let made = if is_partial(&new) { changes::patch(row, patch)? } else { completed(&new, Some(old)) };
+        Ok(made.ok_or(NOT_IN_STORED_ROW)?)
     }
 }
 
-/// Returns a row with the columns of `old` in place of its placeholders.
+const NOT_IN_STORED_ROW: &str = "Debezium has left out a large value, and the stored row has none in the place of its placeholder. \
+    Make the table directly from the source, and map the table";
+
+/// Recognizes the columns of a row that can only be made together with the stored one.
+fn is_partial(row: &Datum) -> bool {
+    matches!(row.reader().token(), Ok(Token::Record(names)) if names.starts_with("millpond.errors:_Partial\0"))
+}
+
+/// Returns a value with the parts of `old` in place of its placeholders.
 fn completed(new: &Datum, old: Option<&Datum>) -> Option<Datum> {
-    let (first, mut all) = (new.reader().token().ok()?, parts(new));
+    let (first, places) = (new.reader().token().ok()?, columns(new));
+    let is_marker =
+        || millpond::schemas::value::datum::value(&mut new.reader(), 0).is_ok_and(|value| is_unavailable(&value));
+    if matches!(
+        first,
+        Token::Text(_) | Token::Bytes(_) | Token::List(_) | Token::Tuple(_) | Token::Set(_) | Token::Map(1)
+    ) && is_marker()
+    {
+        return old.cloned();
+    }
+    if places.is_empty() {
+        return Some(new.clone());
+    }
+    let mut all = parts(new);
     if matches!(first, Token::Record(names) if names.starts_with("detailed\0")) {
         all[1] = completed(&all[1], old)?;
+        return Some(compose(first, &all));
     }
-    for (name, at) in columns(new) {
-        if millpond::schemas::value::datum::value(&mut all[at].reader(), 0).is_ok_and(|column| is_unavailable(&column))
-        {
-            let old = crate::details::without(old?);
-            all[at] = parts(&old).swap_remove(columns(&old).into_iter().find(|(other, _)| *other == name)?.1);
-        }
+    let old = old.map(crate::details::without);
+    let before = old
+        .as_ref()
+        .map(|old| (columns(old), old))
+        .filter(|(places, _)| !places.is_empty())
+        .map(|(places, old)| (places, parts(old)));
+    for (name, at) in places {
+        let stored =
+            before.as_ref().and_then(|(places, parts)| parts.get(places.iter().find(|(other, _)| *other == name)?.1));
+        all[at] = completed(&all[at], stored)?;
     }
     Some(compose(first, &all))
 }
@@ -155,6 +186,9 @@ fn columns(row: &Datum) -> Vec<(Datum, usize)> {
     match row.reader().token() {
         Ok(Token::Record(names)) => names.split('\0').skip(1).map(Datum::from).zip(0..).collect(),
         Ok(Token::Map(_)) => parts(row).into_iter().zip(1..).step_by(2).collect(),
+        Ok(Token::Tuple(count)) if Rules::of_batch() >= Rules::Third => {
+            (0..count).map(|at| (Datum::from(at as i64), at)).collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -315,7 +315,7 @@ fn a_reader_schema_keeps_the_branch_of_a_union() {
         let shown =
             decoder.read(&RecordRef::new("t", 0, 0, Some(&bytes)).with_answers(&answers), |decoded| match decoded {
                 millpond_schemas::Decoded::Value(value) => Ok(format!("{value:?}")),
-                millpond_schemas::Decoded::Json(_) => Err("it is Avro".into()),
+                millpond_schemas::Decoded::Json(..) => Err("it is Avro".into()),
             });
         shown.unwrap()
     };

@@ -24,6 +24,12 @@ pub trait Format<T>: Send + Sync + 'static {
     /// The value has no form in this format.
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>>;
 
+    /// Returns whether the bytes of a value are new ones, which no header of its input describes.
+    #[doc(hidden)]
+    fn encodes(&self, _value: &T) -> bool {
+        false
+    }
+
     /// Fills in what only a server knows, such as the id of a schema. A replay of committed output does not call it.
     #[doc(hidden)]
     fn complete(&self, topic: &str, is_key: bool, written: &mut [u8]) -> Result<()> {
@@ -43,12 +49,20 @@ impl<T: AsRef<[u8]>> Format<T> for Binary {
 }
 
 impl<T: Display> Format<T> for Text {
+    fn encodes(&self, _: &T) -> bool {
+        true
+    }
+
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
         Ok(Some(value.to_string().into_bytes()))
     }
 }
 
 impl<T: Serialize> Format<T> for Json {
+    fn encodes(&self, _: &T) -> bool {
+        true
+    }
+
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
         Ok(Some(crate::json::Written::for_sink(value)?.into_sorted()).filter(|json| !is_none::<T>(json)))
     }

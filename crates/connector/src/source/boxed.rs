@@ -107,6 +107,14 @@ impl<S: Source + ?Sized> Source for Box<S> {
         (**self).is_behind()
     }
 
+    fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
+        (**self).can_plan_again(plan, is_first)
+    }
+
+    fn awaits_correction(&self) -> bool {
+        (**self).awaits_correction()
+    }
+
     fn has_pending(&self) -> bool {
         (**self).has_pending()
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Decode, MalformedRecord, RecordRef, SourceOutput};
+use super::{Decode, MalformedRecord, RecordRef, SourceOutput, parsed_later};
 use crate::chunk::{chunk, chunk_len};
 use crate::doubt::Doubt;
 use crate::error::{BoxError, Error, ErrorKind, Result};
@@ -225,16 +225,18 @@ impl<'a, T> Chunks<'a, T> {
         if self.wants_malformed {
             return self.out.malformed(record());
         }
+        let MalformedRecord { origin, reason, .. } = record();
         if self.on_malformed == OnMalformed::Skip {
             self.doubt
                 .map_or(Ok(()), |doubt| doubt.raise("a line is too long or cannot be decoded, and is skipped"))?;
+            parsed_later::note_skipped(&origin, &reason, 1);
             if self.skipped == 0 {
-                self.first_skipped = record().origin;
+                self.first_skipped = origin;
             }
             self.skipped += 1;
             return Ok(());
         }
-        let MalformedRecord { origin, reason, .. } = record();
+        parsed_later::note_malformed(&origin, 1);
         Err(Error::new(ErrorKind::Program, format!("{origin}: {MALFORMED}{reason}{WAY_OUT}")))
     }
 

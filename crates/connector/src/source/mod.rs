@@ -339,6 +339,19 @@ pub trait Source: Send + 'static {
         false
     }
 
+    /// Returns whether a start without this plan would still find its records. A first plan may also fix where the source begins.
+    #[doc(hidden)]
+    fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
+        let _ = plan;
+        !is_first
+    }
+
+    /// Returns whether a batch has failed for input that a person can correct where it is.
+    #[doc(hidden)]
+    fn awaits_correction(&self) -> bool {
+        false
+    }
+
     /// Returns whether received records are waiting to be planned. A graceful stop plans batches until there are none.
     fn has_pending(&self) -> bool {
         #[allow(deprecated)]

@@ -1,19 +1,55 @@
-//! Counts the malformed records of a source whose parser is the next operator, as in Python. That operator runs on the
-//! thread that computes the source's partition.
+//! Collects what the partition of a source finds malformed. That includes a parser in the next operator, as in Python, which runs
+//! on the same thread.
 
 use std::cell::RefCell;
 
+/// Maximum number of files or partitions that are reported one by one.
+const LISTED: usize = 20;
+
 thread_local! {
-    static FOUND: RefCell<Option<(u64, String)>> = const { RefCell::new(None) };
+    static FOUND: RefCell<Found> = RefCell::default();
 }
 
-/// Counts a record that was read at `origin`.
-pub fn note_malformed(origin: &str) {
-    FOUND.with_borrow_mut(|found| found.get_or_insert_with(|| (0, origin.to_owned())).0 += 1);
+#[derive(Default)]
+pub struct Found {
+    /// The number of records that the output of the source has not counted, and the origin of the first one.
+    pub uncounted: Option<(u64, String)>,
+    pub skipped: Vec<Skipped>,
 }
 
-/// Runs `compute`. Returns its result, the number of records that it has noted, and the origin of the first one.
-pub fn counting<R>(compute: impl FnOnce() -> R) -> (R, Option<(u64, String)>) {
+/// The records that were left out of one file or partition. The last entry also counts those of all further ones.
+pub struct Skipped {
+    pub count: u64,
+    /// Of the first record.
+    pub origin: String,
+    pub reason: String,
+}
+
+/// Counts records that were read from `origin` on.
+pub fn note_malformed(origin: &str, count: u64) {
+    FOUND.with_borrow_mut(|found| found.uncounted.get_or_insert_with(|| (0, origin.to_owned())).0 += count);
+}
+
+pub fn has_malformed() -> bool {
+    FOUND.with_borrow(|found| found.uncounted.is_some())
+}
+
+/// Keeps what the log should say about records that are left out.
+pub fn note_skipped(origin: &str, reason: &str, count: u64) {
+    fn place(origin: &str) -> &str {
+        [", line ", ", byte ", ", offset "].iter().find_map(|mark| origin.rsplit_once(mark)).unwrap_or_default().0
+    }
+    FOUND.with_borrow_mut(|Found { skipped, .. }| {
+        let is_full = skipped.len() == LISTED;
+        match skipped.iter_mut().rfind(|known| is_full || place(&known.origin) == place(origin)) {
+            Some(known) => known.count += count,
+            None => skipped.push(Skipped { count, origin: origin.to_owned(), reason: format!("{reason:.500}") }),
+        }
+    });
+}
+
+/// Runs `compute`, and returns its result with what it has noted.
+pub fn counting<R>(compute: impl FnOnce() -> R) -> (R, Found) {
     let outer = FOUND.take();
     (compute(), FOUND.replace(outer))
 }

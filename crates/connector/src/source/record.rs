@@ -115,8 +115,19 @@ impl<'a> RecordRef<'a> {
     #[doc(hidden)]
     #[inline]
     pub fn answer(&self, question: &[u8]) -> Option<&'a Answer> {
-        let at = self.answers.binary_search_by(|one| one.order().cmp(&(self.is_key, question))).ok()?;
+        let find = |topic: &[u8]| {
+            self.answers.binary_search_by(|one| {
+                (one.is_for_key, one.question.split_at(question.len().min(one.question.len())))
+                    .cmp(&(self.is_key, (question, topic)))
+            })
+        };
+        let at = find(self.topic.as_bytes()).or_else(|_| find(b"")).ok()?;
         Some(&self.answers[at].answer)
+    }
+
+    #[doc(hidden)]
+    pub fn with_value(&self, value: &'a [u8]) -> Self {
+        RecordRef { value: Some(value), ..*self }
     }
 
     /// Returns the record for the decoder of its key.

@@ -113,14 +113,18 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
             .into_iter()
             .flat_map(Screening::finish)
             .try_for_each(|record| output.malformed(record))?;
-        if let Some((count, first)) = noted {
+        if let Some((count, first)) = noted.uncounted {
             task.malformed(&self.label, count, &first);
         }
         if let Some([first, ..]) = output.refused.as_deref() {
             let count = output.refused.as_ref().map_or(0, Vec::len);
             task.malformed(&self.label, count as u64, &first.origin);
         }
-        if output.skipped > 0 {
+        for parsed_later::Skipped { count, origin, reason } in &noted.skipped {
+            let first = millpond_connector::printable::lines(&format!("{origin}: {reason}"));
+            tracing::warn!(source = %self.label, batch = %task.batch, count, "records were refused and skipped, first at {first}");
+        }
+        if output.skipped > 0 && noted.skipped.is_empty() {
             tracing::warn!(source = %self.label, batch = %task.batch, count = output.skipped, "records were refused and skipped");
         }
         if let (Some(kept), Some(refused)) = (&self.refused, output.refused) {

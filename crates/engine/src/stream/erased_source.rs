@@ -53,6 +53,8 @@ erased! {
     is_fetching(&Self, request: &PlanRequest) -> bool;
     has_pending(&Self) -> bool;
     is_behind(&Self) -> bool;
+    can_plan_again(&Self, plan: &Plan, is_first: bool) -> bool;
+    awaits_correction(&Self) -> bool;
     is_idle(&mut Self, request: &PlanRequest, waker: &Waker) -> Result<bool>;
     status(&Self) -> SourceStatus;
     passed_over(&Self) -> PassedOver;

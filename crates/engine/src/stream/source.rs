@@ -101,6 +101,12 @@ pub(crate) trait AnySource: Send {
     fn is_behind(&self) -> bool {
         false
     }
+    fn can_plan_again(&self, _: &Plan, is_first: bool) -> bool {
+        !is_first
+    }
+    fn awaits_correction(&self) -> bool {
+        false
+    }
     fn status(&self) -> SourceStatus {
         SourceStatus::default()
     }
@@ -259,6 +265,14 @@ impl AnySource for Guarded {
 
     fn is_behind(&self) -> bool {
         self.report(self.source.ask(Place::SourceHasPending, |source| source.is_behind()))
+    }
+
+    fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
+        self.report(self.source.ask(Place::SourcePlan, |source| source.can_plan_again(plan, is_first)))
+    }
+
+    fn awaits_correction(&self) -> bool {
+        self.report(self.source.ask(Place::SourcePlan, |source| source.awaits_correction()))
     }
 
     fn has_pending(&self) -> bool {

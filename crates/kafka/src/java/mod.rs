@@ -16,7 +16,7 @@ use std::path::Path;
 
 use millpond_connector::{Error, Result};
 
-pub(crate) use self::names::{is_for_members, is_unused, translate, untranslatable};
+pub(crate) use self::names::{is_for_members, is_only_java, is_unused, translate, untranslatable};
 #[cfg(feature = "tls")]
 pub(crate) use self::stores::translate_stores;
 

@@ -17,6 +17,7 @@ const LOGIN_BYTES: usize = 4 << 20;
 
 /// Names in Java, and aliases in librdkafka, with the name that we use.
 const RENAMED: &[(&str, &str)] = &[
+    ("delivery.timeout.ms", "message.timeout.ms"),
     ("fetch.max.wait.ms", "fetch.wait.max.ms"),
     ("max.request.size", "message.max.bytes"),
     ("metadata.broker.list", "bootstrap.servers"),
@@ -49,8 +50,37 @@ const UNUSED: &str = "auto.register.schemas aws_ basic.auth. bearer.auth. buffer
     socket.connection.setup.timeout.max.ms specific.avro.reader ssl.enabled.protocols ssl.keystore.type ssl.protocol \
     ssl.truststore.location ssl.truststore.password ssl.truststore.type use.latest.version value.deserializer value.serializer";
 
+/// Beginnings of the further names of Java's clients, Kafka Streams and Confluent's serializers. A file that has one gets a warning.
+const ONLY_JAVA: &str = "acceptable.recovery.lag allow.os. application. auto.include.jmx. avro. bootstrap.controllers buffered.records. \
+    built.in. cache.max. commit.interval.ms composite. compression.gzip. compression.lz4. compression.zstd. \
+    context.name. default. derive.type deserialization. dsl. ensure.explicit. errors. exclude.internal. \
+    execution.environment http. id.compatibility. internal.leave. internal.throw. json. key.schema. key.subject. \
+    latest. log.summary. max.retries max.schemas. max.task. max.warmup. missing. normalize.schemas num. \
+    partitioner.adaptive. partitioner.availability. poll.ms probing. processing. processor. production. \
+    propagate.schema. proxy. rack.aware. reference. repartition. replication.factor retries. rocksdb. rule. \
+    sasl.kerberos. schema. security.providers share. skip.known. specific. ssl.engine.factory. ssl.keymanager. \
+    ssl.secure.random. ssl.trustmanager. state. statestore. task. topology. transaction.two.phase. type.property \
+    upgrade.from url.randomize use. validation. value.schema. value.subject. window. windowed. windowstore. \
+    wrapped.";
+
+/// Values that ask for nothing.
+const NOTHING: [(&str, &str); 6] = [
+    ("client.id", ""),
+    ("config.providers", ""),
+    ("interceptor.classes", ""),
+    ("partitioner.class", ""),
+    ("partitioner.ignore.keys", "false"),
+    ("ssl.cipher.suites", ""),
+];
+
+pub(crate) fn is_only_java(key: &str) -> bool {
+    key == "ssl.provider"
+        || ONLY_JAVA.split(' ').any(|start| key.starts_with(start))
+            && !UNUSED.split(' ').any(|start| key.starts_with(start))
+}
+
 pub(crate) fn is_unused(key: &str) -> bool {
-    UNUSED.split(' ').any(|start| key.starts_with(start))
+    is_only_java(key) || UNUSED.split(' ').any(|start| key.starts_with(start))
 }
 
 /// Returns whether a property is about membership in a group. Only a cluster joins one, with values of its own.
@@ -62,6 +92,7 @@ pub(crate) fn is_for_members(key: &str) -> bool {
 pub(crate) fn translate(key: String, value: String) -> Vec<(String, String)> {
     let key = RENAMED.iter().find(|(name, _)| *name == key).map_or(key, |(_, ours)| (*ours).to_owned());
     match &*key {
+        _ if NOTHING.contains(&(&key, &value)) => Vec::new(),
         "sasl.jaas.config" => login(&value).unwrap_or_else(|_| vec![(key, value)]),
         "ssl.endpoint.identification.algorithm" if value.is_empty() => vec![(key, "none".into())],
         // Continued lines of a file have lost their ends, which OpenSSL needs.
@@ -77,7 +108,9 @@ pub(crate) fn translate(key: String, value: String) -> Vec<(String, String)> {
 pub(crate) fn untranslatable(key: &str, value: &str) -> Option<String> {
     match key {
         "sasl.jaas.config" => login(value).err(),
-        "partitioner.class" => Some("use `partitioner` on the sink; the default is that of the Java client".into()),
+        "partitioner.class" | "partitioner.ignore.keys" => {
+            Some("use `partitioner` on the sink; the default is that of the Java client".into())
+        }
         "interceptor.classes" | "config.providers" => Some("Java's classes cannot run here. Remove it".into()),
         _ => None,
     }

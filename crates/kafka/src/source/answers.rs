@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millpond_connector::bytes::{Reader, Writer};
-use millpond_connector::source::lookup::{Answer, Answered, Lookup, Lookups};
+use millpond_connector::guard::{self, Place};
+use millpond_connector::source::lookup::{Answer, Answered, Lookup, Lookups, Scan, question_of};
 use millpond_connector::source::{PartitionPosition, RecordRef};
 use millpond_connector::{ErrorKind, Result};
 
@@ -19,6 +20,9 @@ const POSITION_BYTES: usize = 60 << 10;
 const SPARE_BYTES: usize = 16 << 10;
 /// Pause between two attempts while the server is away.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Maximum wait for a record that another partition should get at the same time.
+const SIBLING_LIMIT: Duration = Duration::from_secs(10);
 
 /// Whether it is about a key, and the question.
 type Question = (bool, Vec<u8>);
@@ -55,7 +59,7 @@ impl Answers {
     }
 
     pub(super) fn are_needed(&self) -> bool {
-        self.lookups.key.is_some() || self.lookups.value.is_some()
+        self.lookups.key.is_some() || self.lookups.value.is_some() || self.lookups.earlier.is_some()
     }
 
     /// Returns the positions for the next plan, which must not have taken its records yet.
@@ -104,21 +108,47 @@ impl Answers {
 
     /// Makes sure that the plans of these records will have their answers.
     fn learn(&self, key: &Key, messages: &Messages) -> Result<()> {
-        let Lookups { key: of_keys, value: of_values } = &self.lookups;
+        let Lookups { key: of_keys, value: of_values, .. } = &self.lookups;
         for (is_for_key, lookup) in [(true, of_keys), (false, of_values)] {
             let Some((lookup, last)) = lookup.as_deref().zip(messages.last_offset()) else { continue };
-            for question in questions(lookup, is_for_key, messages) {
-                let question = (is_for_key, question);
+            for asked in questions(lookup, is_for_key, messages) {
+                let question = (is_for_key, [&asked, key.0.as_bytes()].concat());
                 let known = lock(&self.known).get(&question).map(|known| known.answer.clone());
-                let answer =
-                    known.filter(|known| !known.bytes.is_empty()).map_or_else(|| lookup.ask(&question.1), Ok)?;
-                let mut known = lock(&self.known);
-                let known = known.entry(question).or_default();
-                known.answer = answer;
-                known.ends.insert(key.clone(), last + 1);
+                let answer = known
+                    .filter(|known| !known.bytes.is_empty())
+                    .map_or_else(|| lookup.ask(&asked, &key.0, is_for_key), Ok)?;
+                self.keep(question, answer, key, last);
             }
         }
         Ok(())
+    }
+
+    /// The same for the records that need earlier ones.
+    fn recall(&self, key: &Key, messages: &Messages, scan: Scan<'_>, may_wait: bool) -> Result<()> {
+        let Some(earlier) = &self.lookups.earlier else { return Ok(()) };
+        let messages = Vec::from_iter(messages.iter());
+        let records = messages
+            .iter()
+            .map(|one| RecordRef::new(&key.0, key.1, one.offset(), one.value()).with_key(one.key()).with_details(one));
+        guard::call(Place::Task, || {
+            let records = Vec::from_iter(records.filter(|record| earlier.is_needed(record)));
+            for (record, answer) in records.iter().zip(earlier.recall(&records, scan, may_wait)?) {
+                self.keep(
+                    (false, [&question_of(record), key.0.as_bytes()].concat()),
+                    Answer::of(answer),
+                    key,
+                    record.offset(),
+                );
+            }
+            Ok(())
+        })?
+    }
+
+    fn keep(&self, question: Question, answer: Arc<Answer>, key: &Key, last_offset: i64) {
+        let mut known = lock(&self.known);
+        let known = known.entry(question).or_default();
+        known.answer = answer;
+        known.ends.insert(key.clone(), last_offset + 1);
     }
 }
 
@@ -156,7 +186,12 @@ impl Fetcher {
         if let Some(queue) = self.task.shared.queues().partitions.get_mut(key) {
             queue.high = queue.high.max(messages.last_offset().map_or(0, |last| last + 1));
         }
-        while let Err(error) = self.task.answers.learn(key, messages) {
+        let began = Instant::now();
+        let learn = |task: &super::fetcher::Task| {
+            task.answers.learn(key, messages)?;
+            task.answers.recall(key, messages, &|visit| task.scan(&key.0, visit), began.elapsed() < SIBLING_LIMIT)
+        };
+        while let Err(error) = learn(&self.task) {
             if error.kind() != ErrorKind::Retry {
                 return Err(error);
             }

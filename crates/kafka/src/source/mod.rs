@@ -22,6 +22,7 @@ mod queues;
 mod refusal;
 mod replay;
 mod running;
+mod scan;
 mod starting;
 mod survey;
 mod topics;

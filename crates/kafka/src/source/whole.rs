@@ -77,7 +77,7 @@ impl<K: Decode, V: Decode> Decode for Whole<K, V> {
     }
 
     fn lookups(&self) -> Lookups {
-        Lookups { key: self.0.lookups().value, value: self.1.lookups().value }
+        Lookups { key: self.0.lookups().value, ..self.1.lookups() }
     }
 }
 

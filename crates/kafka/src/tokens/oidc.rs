@@ -19,6 +19,11 @@ const DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 
 pub(super) fn fetch(login: &Login, now: Duration) -> Result<Token> {
     let needed = |key| login.get(key).ok_or_else(|| Error::configuration(format!("OIDC needs the setting `{key}`")));
+    if let Some(path) = needed(URL)?.strip_prefix("file:") {
+        let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+        let token = String::from_utf8_lossy(&read_file("the token in", (*path).as_ref())?).trim().to_owned();
+        return token_in(200, &serde_json::json!({"access_token": token}), now);
+    }
     let mut client =
         [needed("sasl.oauthbearer.client.id")?, needed("sasl.oauthbearer.client.secret")?].map(String::from);
     // Like the Java client, because providers differ in whether they decode them.

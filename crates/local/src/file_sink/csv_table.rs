@@ -1,12 +1,10 @@
 //! Puts the cells of records below their column's name, and writes the rows.
 
-use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, BufRead};
 
-use csv_core::{Writer, WriterBuilder};
-
 use super::csv_cells::{MARK, MISSING, NAMED, UNNAMED, frames};
+use super::csv_row::write_row;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::sink::{RecordView, Records};
 
@@ -53,7 +51,6 @@ impl CsvOptions {
 #[derive(Debug)]
 pub struct CsvTable {
     pub(super) options: CsvOptions,
-    writer: Writer,
     columns: HashMap<Vec<u8>, usize>,
     /// The labels of the last record, and the column of each of its cells.
     last: Option<(Vec<u8>, Vec<Option<usize>>)>,
@@ -62,7 +59,7 @@ pub struct CsvTable {
 impl CsvTable {
     pub(super) fn new(options: CsvOptions) -> Self {
         let columns = options.columns.iter().map(|name| name.clone().into_bytes()).zip(0..).collect();
-        CsvTable { writer: WriterBuilder::new().delimiter(options.separator).build(), columns, options, last: None }
+        CsvTable { columns, options, last: None }
     }
 
     /// Returns whether the records have added columns.
@@ -77,12 +74,12 @@ impl CsvTable {
         if is_first {
             let mut header = cells.clone();
             self.columns.iter().for_each(|(name, column)| header[*column] = name);
-            write_row(&mut self.writer, &header, self.options.is_exact, out);
+            write_row(&header, &self.options, out);
         }
         for (place, text) in self.places(record)?.iter().zip(frames(record.value().unwrap_or_default())) {
             place.iter().for_each(|column| cells[*column] = text);
         }
-        write_row(&mut self.writer, &cells, self.options.is_exact, out);
+        write_row(&cells, &self.options, out);
         Ok(())
     }
 
@@ -146,31 +143,6 @@ impl CsvTable {
             ))),
             None => Ok(*self.columns.entry(name.to_vec()).or_insert(next)),
         }
-    }
-}
-
-fn write_row(writer: &mut Writer, cells: &[&[u8]], is_exact: bool, out: &mut Vec<u8>) {
-    let mut end = out.len();
-    // At worst, each byte is doubled, and each cell has a guard, two quotes and a separator.
-    out.resize(end + cells.iter().map(|cell| 2 * cell.len() + 4).sum::<usize>(), 0);
-    for (column, cell) in cells.iter().enumerate() {
-        if column > 0 {
-            end += writer.delimiter(&mut out[end..]).1;
-        }
-        let cell =
-            if !is_exact && is_formula(cell) { Cow::Owned([b"'", *cell].concat()) } else { Cow::Borrowed(*cell) };
-        end += writer.field(&cell, &mut out[end..]).2;
-    }
-    end += writer.terminator(&mut out[end..]).1;
-    out.truncate(end);
-}
-
-/// Returns whether a spreadsheet may evaluate a cell. The text decides what a number is, because decimals are serialized as texts.
-fn is_formula(cell: &[u8]) -> bool {
-    match cell.trim_ascii_start().first() {
-        Some(b'=' | b'+' | b'@') => true,
-        Some(b'-') => !str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok()),
-        _ => matches!(cell.first(), Some(b'\t' | b'\r')),
     }
 }
 

@@ -17,6 +17,7 @@
 //! ```
 
 mod csv_cells;
+mod csv_row;
 mod csv_table;
 #[cfg(test)]
 mod csv_tests;

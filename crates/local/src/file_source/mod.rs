@@ -45,6 +45,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -365,9 +366,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let (place, on_malformed) = (self.place.clone(), *on_malformed);
         if version >= plan::VERSION {
             let parked = running.map(|running| running.parked.clone()).unwrap_or_default();
+            let has_refused = running.map(|running| running.has_refused.clone()).unwrap_or_default();
             let (format, decoder) = (self.format.clone(), self.decoder.clone());
-            let partitions =
-                Reading { place, format, decoder, on_malformed, losses, parked }.partitions(plan::decode(&plan.read)?);
+            let partitions = Reading { place, format, decoder, on_malformed, losses, parked, has_refused }
+                .partitions(plan::decode(&plan.read)?);
             return Ok(partitions.into_iter().map(|partition| marked::wrap(partition, self.marker)).collect());
         }
         let decoder = self.record_decoder.as_ref().ok_or_else(|| {
@@ -407,6 +409,17 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     fn is_behind(&self) -> bool {
         self.running.as_ref().is_some_and(Running::is_behind)
+    }
+
+    fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
+        let takes_existing =
+            self.running.as_ref().map(Running::takes_existing).or(self.settings.existing) == Some(true);
+        let is_in_files = |parts: Vec<Vec<plan::Part>>| parts.iter().flatten().all(|part| part.is_in_file(&self.place));
+        (takes_existing || !is_first) && (plan.read.is_empty() || plan::decode(&plan.read).is_ok_and(is_in_files))
+    }
+
+    fn awaits_correction(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.has_refused.load(Ordering::Relaxed))
     }
 
     fn has_pending(&self) -> bool {

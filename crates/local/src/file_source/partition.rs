@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,7 +17,7 @@ use super::rotation;
 use super::text::{Open, Parked, Text, in_memory, unreadable};
 use crate::formats::{self, Compression, DecodePiece, Format};
 use millpond_connector::error::Result;
-use millpond_connector::source::{Chunks, OnMalformed, SourceOutput, SourcePartition};
+use millpond_connector::source::{Chunks, OnMalformed, SourceOutput, SourcePartition, parsed_later};
 
 /// Number of recently changed files in which a text is sought if neither inode nor name leads to it.
 const NEWEST_TRIED: usize = 100;
@@ -32,6 +33,8 @@ pub(super) struct Reading<T> {
     /// Receives reports of lost files, if the program accepts losses.
     pub(super) losses: Option<Losses>,
     pub(super) parked: Parked,
+    /// A malformed record or a doubt has failed a partition.
+    pub(super) has_refused: Arc<AtomicBool>,
 }
 
 impl<T: Send + 'static> Reading<T> {
@@ -52,8 +55,10 @@ struct FilePartition<T> {
 impl<T: Send> SourcePartition<T> for FilePartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
         let mut chunks = Chunks::new(out, self.reading.on_malformed);
-        self.parts.iter().try_for_each(|part| self.read(part, &mut chunks))?;
-        chunks.finish().map(drop)
+        let read = self.parts.iter().try_for_each(|part| self.read(part, &mut chunks));
+        read.and_then(|()| chunks.finish().map(drop)).inspect_err(|_| {
+            self.reading.has_refused.fetch_or(parsed_later::has_malformed(), Ordering::Relaxed);
+        })
     }
 
     fn records(&self) -> u64 {
@@ -127,6 +132,17 @@ impl<T: Send> FilePartition<T> {
             *pieces = others;
         }
         Ok(())
+    }
+}
+
+impl Part {
+    /// Returns whether its file still has the content that the plan stores.
+    pub(super) fn is_in_file(&self, place: &Place) -> bool {
+        let Some(content) = &self.content else { return true };
+        let from = self.pieces.first().filter(|_| !self.is_compressed).map_or(0, |piece| piece.from.offset);
+        let Ok(Some(mut file)) = place.store.open(&self.path, from..from + content.len() as u64) else { return false };
+        let mut found = vec![0; content.len()];
+        file.read_exact(&mut found).is_ok() && found == **content
     }
 }
 

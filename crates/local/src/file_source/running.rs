@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::absent::{self, Forgotten};
 use super::baseline::{Age, Baseline, just_after};
@@ -64,6 +65,7 @@ pub(super) struct Running {
     /// The last batch has left records to a later one.
     has_backlog: bool,
     pub(super) parked: Parked,
+    pub(super) has_refused: Arc<AtomicBool>,
     pub(super) planned: PlannedBatches,
     pub(super) report: Report,
     is_receiving: bool,
@@ -112,6 +114,7 @@ impl Running {
             load_ms: None,
             awaits_listing: true,
             parked: Parked::default(),
+            has_refused: Arc::default(),
             planned: PlannedBatches::default(),
             is_receiving: true,
         })
@@ -248,8 +251,12 @@ impl Running {
         Ok(true)
     }
 
+    pub(super) fn takes_existing(&self) -> bool {
+        self.settings.existing.unwrap_or_else(|| self.report.doubts.prevents(Doubt::EXISTING_FILES))
+    }
+
     fn first_baseline(&self, request: &PlanRequest) -> Baseline {
-        if self.settings.existing.unwrap_or_else(|| self.report.doubts.prevents(Doubt::EXISTING_FILES)) {
+        if self.takes_existing() {
             return Baseline::default();
         }
         let low = just_after(self.first_start.max(request.time - self.settings.remember));

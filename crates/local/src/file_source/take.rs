@@ -39,6 +39,9 @@ impl Taking<'_> {
     /// its beginning was taken for a whole one.
     pub(super) fn take(&mut self, entry: &mut Entry) -> Result<bool, Obstacle> {
         let (Probe { place, format }, file) = (self.probe, entry.file.clone());
+        if !format.fits(&entry.cursor) {
+            entry.cursor = crate::formats::Cursor::default();
+        }
         let (path, was_skipped) = (place.full(&file.path), entry.cursor.offset < entry.mark.len);
         let failed = |error| unreadable(&path, error);
         let is_plain = entry.cursor.offset > 0 && !entry.is_compressed;

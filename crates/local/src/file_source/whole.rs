@@ -92,8 +92,15 @@ pub(super) fn whole_files<T: Send + 'static>(
         partitions.extend(split(part, 0, PARTITION_BYTES).into_iter().map(|part| vec![part]));
     }
     let paths = files.iter().map(|file| place.full(&file.path)).collect();
-    let reading =
-        Reading { place, format, decoder, on_malformed: OnMalformed::Stop, losses: None, parked: Parked::default() };
+    let reading = Reading {
+        place,
+        format,
+        decoder,
+        on_malformed: OnMalformed::Stop,
+        losses: None,
+        parked: Parked::default(),
+        has_refused: Arc::default(),
+    };
     Ok((reading.partitions(partitions), paths))
 }
 

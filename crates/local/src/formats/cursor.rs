@@ -57,6 +57,12 @@ impl Cursor {
         self.stage == Stage::InArray && self.rest.is_none()
     }
 
+    /// Returns the start of a file that continues this one, if this one has a header.
+    pub(crate) fn for_successor(&self) -> Option<Cursor> {
+        let header = self.header.clone().filter(|header| !header.row.is_empty())?;
+        Some(Cursor { header: Some(header), ..Cursor::default() })
+    }
+
     pub(super) fn dialect(&self) -> Option<Dialect> {
         self.header.as_ref().map(|header| header.dialect)
     }
@@ -70,6 +76,7 @@ impl Cursor {
             Some(Search::Line) => out.u8(1),
             Some(Search::BinaryLine) => out.u8(2),
             Some(Search::Row(quoting)) => out.fixed(&[3, quoting as u8]),
+            Some(Search::EscapedRow(quoting)) => out.fixed(&[5, quoting as u8]),
             Some(Search::Value(Nesting { after, depth })) => {
                 out.fixed(&[4, after as u8]);
                 out.u32(depth);
@@ -97,6 +104,7 @@ impl Cursor {
                 2 => Some(Search::BinaryLine),
                 3 => Some(Search::Row(one_of(from, "quoting", &Quoting::ALL)?)),
                 4 => Some(Search::Value(Nesting { after: one_of(from, "token", &After::ALL)?, depth: from.u32()? })),
+                5 => Some(Search::EscapedRow(one_of(from, "quoting", &Quoting::ALL)?)),
                 other => return Err(from.unknown("kind of record", other)),
             },
             header: match flag(from)? {

@@ -20,6 +20,8 @@ pub(super) enum Search {
     /// A line that only `\n` ends.
     BinaryLine,
     Row(Quoting),
+    /// A row in whose quoted cells a backslash escapes a quote.
+    EscapedRow(Quoting),
     Value(Nesting),
 }
 
@@ -34,7 +36,8 @@ impl Search {
         match self {
             Search::Line => memchr2(b'\n', b'\r', text),
             Search::BinaryLine => memchr(b'\n', text),
-            Search::Row(quoting) => quoting.end(text, dialect),
+            Search::Row(quoting) => quoting.end(text, dialect, b'"'),
+            Search::EscapedRow(quoting) => quoting.end(text, dialect, b'\\'),
             Search::Value(nesting) => nesting.end(text),
         }
     }
@@ -67,18 +70,23 @@ pub(super) enum Quoting {
     CanOpen = 0,
     Literal = 1,
     Closes = 2,
+    /// After a backslash in a quoted cell.
+    Escaped = 3,
 }
 
 impl Quoting {
-    pub(super) const ALL: [Quoting; 3] = [Quoting::CanOpen, Quoting::Literal, Quoting::Closes];
+    pub(super) const ALL: [Quoting; 4] = [Quoting::CanOpen, Quoting::Literal, Quoting::Closes, Quoting::Escaped];
 
     #[inline]
-    fn end(&mut self, text: &[u8], dialect: Option<Dialect>) -> Option<usize> {
+    fn end(&mut self, text: &[u8], dialect: Option<Dialect>, escape: u8) -> Option<usize> {
         let mut at = 0;
         loop {
-            if *self == Quoting::Closes {
-                at += memchr(b'"', &text[at..])? + 1;
-                *self = Quoting::CanOpen;
+            while let Quoting::Closes | Quoting::Escaped = *self {
+                if *self == Quoting::Escaped {
+                    (at, *self) = (text.get(at).map(|_| at + 1)?, Quoting::Closes);
+                }
+                at += memchr2(b'"', escape, &text[at..])? + 1;
+                *self = if text[at - 1] == b'"' { Quoting::CanOpen } else { Quoting::Escaped };
             }
             let found = memchr3(b'"', b'\n', b'\r', &text[at..]).map(|found| at + found);
             if found.is_some_and(|found| text[found] != b'"') {

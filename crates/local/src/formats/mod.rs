@@ -21,7 +21,7 @@ mod tests;
 mod walk;
 
 pub(crate) use self::compression::Compression;
-pub use self::csv::{Cell, Column, Csv, DateOrder, DecimalMark, DecodeRow, Row};
+pub use self::csv::{Cell, Column, Csv, DateOrder, DecimalMark, DecodeRow, Quotes, Row};
 pub(crate) use self::csv::{Layout, Typed};
 pub(crate) use self::cursor::Cursor;
 pub use self::encoding::Encoding;
@@ -96,9 +96,18 @@ impl Format {
     /// Splits text into rows, and returns their decoder.
     pub(crate) fn expect_csv<D: DecodeRow>(&mut self, csv: Csv, decoder: D) -> Rows<D> {
         self.encoding = csv.encoding.unwrap_or(self.encoding);
-        let layout = Arc::new(Layout::new(csv, decoder.fields()));
+        let layout = Arc::new(Layout::new(csv, decoder.fields(), decoder.owners()));
         self.framing = Framing::Csv { limit_bytes: self.limit_bytes(), layout: layout.clone() };
         Rows { layout, decoder }
+    }
+
+    /// Returns false for a place that was reached with another format or separator, and so lacks the right header.
+    pub(crate) fn fits(&self, cursor: &Cursor) -> bool {
+        let Framing::Csv { layout, .. } = &self.framing else { return true };
+        match cursor.dialect() {
+            Some(dialect) => layout.csv.separator.is_none_or(|separator| separator == dialect.separator),
+            None => cursor.lines == 0,
+        }
     }
 
     /// Returns the columns of the header that `cursor` has passed.

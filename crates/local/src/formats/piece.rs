@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
-use millpond_connector::source::{Chunks, Decode, MalformedRecord, RecordDetails, RecordRef};
+use millpond_connector::source::{Chunks, Decode, MalformedRecord, RecordDetails, RecordRef, parsed_later};
 
 use super::csv::{DecodeRow, Layout, Table};
 use super::encoding::{ADVICE, Units};
@@ -68,26 +68,69 @@ pub(crate) struct Rows<D> {
 
 impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
     fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
-        let (path, mut table) = (piece.path.to_string_lossy(), None);
-        piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
+        let (path, mut table, mut is_checked) = (piece.path.to_string_lossy(), None, false);
+        let passed = piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
+            let further_lines = cursor.lines.saturating_sub(record.line.unwrap_or_default());
             let text = match piece.text(&record, cursor) {
                 Ok(text) => text,
-                Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
+                Err(reason) => {
+                    piece.lose(record.line, &reason, further_lines);
+                    return out.reject(|| piece.malformed(&record, record.bytes, reason));
+                }
             };
             if !out.admits(|| piece.malformed(&record, &text, String::new())) {
                 return Ok(());
             }
             let new = || Table::new(&self.layout, cursor.header.as_deref(), piece.format.encoding, cursor.units);
-            let row = table.get_or_insert_with(new).as_mut().map_err(|why| why.clone()).and_then(|it| it.row(&text));
+            let table = table.get_or_insert_with(new);
+            if let Some((doubt, what)) =
+                table.as_ref().ok().and_then(|table| table.doubt(&text, further_lines > 0 || cursor.is_cut))
+            {
+                piece.raise(Doubts::here(), doubt, &format!("line {} {what}", record.line.unwrap_or_default()))?;
+            }
+            let row = table.as_mut().map_err(|why| why.clone()).and_then(|it| it.row(&text));
+            if let Err(reason) = &row {
+                piece.lose(record.line, reason, further_lines);
+            }
             match self.decoder.decode_row(row, &record.for_decoder(&path, &text)) {
-                Ok(item) => out.push(item),
+                Ok(item) => {
+                    if let Ok(table) = table
+                        && !std::mem::replace(&mut is_checked, true)
+                    {
+                        for (field, what) in table.unfilled(|field| self.decoder.may_default(field)) {
+                            piece.raise(Doubts::here().part(field), Doubt::UNFILLED_FIELD, &what)?;
+                        }
+                    }
+                    out.push(item)
+                }
                 Err(reason) => out.reject(|| piece.malformed(&record, &text, reason)),
             }
-        })
+        })?;
+        piece.lose(Some(piece.from.lines + 1), "a closing quote is missing further up", passed.lines);
+        Doubts::here().note(Doubt::REPEATED_HEADER, passed.repeated_headers, format_args!("{path} repeats its header"));
+        passed.doubt.map_or(Ok(()), |what| piece.raise(Doubts::here(), Doubt::DOUBTFUL_HEADER, &what))
     }
 }
 
 impl Piece<'_> {
+    /// A refusal counts as malformed input, which a correction of the file or of a setting can mend.
+    #[cold]
+    fn raise(&self, doubts: Doubts, doubt: Doubt, what: &str) -> Result<()> {
+        let path = self.path.to_string_lossy();
+        doubts
+            .raise(doubt, 1, format_args!("in {path}, {what}"))
+            .inspect_err(|_| parsed_later::note_malformed(&path, 1))
+    }
+
+    /// Reports the lines that a malformed row has after its first one. Each of them may have been a row.
+    fn lose(&self, line: Option<u64>, reason: &str, lines: u64) {
+        if lines > 0 {
+            let origin = format!("{}, line {}", self.path.display(), line.unwrap_or_default());
+            parsed_later::note_malformed(&origin, lines);
+            parsed_later::note_skipped(&origin, reason, lines);
+        }
+    }
+
     #[inline]
     fn text<'r>(&self, record: &Record<'r>, cursor: &Cursor) -> Result<Cow<'r, [u8]>, String> {
         match (&record.fault, record.line) {

@@ -27,6 +27,16 @@ pub(super) struct Record<'a> {
     pub(super) fault: Option<String>,
 }
 
+/// What a walk through CSV has left out or guessed.
+#[derive(Default)]
+pub(super) struct Passed {
+    /// Why the header is doubtful.
+    pub(super) doubt: Option<String>,
+    pub(super) repeated_headers: u64,
+    /// The lines of rows beyond their limit.
+    pub(super) lines: u64,
+}
+
 impl Format {
     /// Advances `cursor`, at which `bytes` begin, over at most `max_records` records. Returns their number, including
     /// malformed ones.
@@ -61,12 +71,12 @@ impl Format {
         from: &Cursor,
         bytes: &[u8],
         mut visit: impl FnMut(Record<'_>, &Cursor) -> Result<()>,
-    ) -> Result<()> {
+    ) -> Result<Passed> {
         self.walk(&mut from.clone(), bytes, true, |walk| {
             while let Some(record) = walk.next() {
                 visit(record, walk.cursor)?;
             }
-            Ok(())
+            Ok(std::mem::take(&mut walk.passed))
         })
     }
 
@@ -98,7 +108,17 @@ impl Format {
         let (bytes, width) = (&bytes[skipped..], cursor.units.width());
         let text = &cursor.units.narrowed(bytes, is_complete);
         let limit = self.limit_bytes() / width;
-        run(&mut Walk { format: self, cursor, bytes, text, width, limit, is_complete, fault })
+        run(&mut Walk {
+            format: self,
+            cursor,
+            bytes,
+            text,
+            width,
+            limit,
+            is_complete,
+            fault,
+            passed: Passed::default(),
+        })
     }
 }
 
@@ -113,6 +133,7 @@ struct Walk<'a> {
     limit: usize,
     is_complete: bool,
     fault: Option<FaultAtStart>,
+    passed: Passed,
 }
 
 #[derive(Clone, Copy)]
@@ -200,6 +221,9 @@ impl<'a> Walk<'a> {
     fn row(&mut self, layout: &Layout) -> Option<Record<'a>> {
         loop {
             self.reach_record()?;
+            if self.cursor.lines == 0 {
+                self.judge_inherited(layout)?;
+            }
             let Some(dialect) = self.cursor.dialect() else {
                 match self.header(layout)? {
                     Ok(()) => continue,
@@ -210,28 +234,57 @@ impl<'a> Walk<'a> {
             let record = match memchr3(b'"', b'\n', b'\r', self.window()) {
                 // A row without quotes has no line ends to count.
                 Some(end) if text[end] != b'"' => self.take_until(Some(end), Search::Line)?,
-                _ => self.take(Search::ROW)?,
+                _ => self.take(layout.search())?,
             };
+            if self.cursor.header.as_ref().is_some_and(|header| header.is_repeated_by(record.bytes))
+                && record.fault.is_none()
+            {
+                self.passed.repeated_headers += 1;
+                continue;
+            }
             if record.fault.is_some() || !is_blank(&text[..record.bytes.len().div_ceil(self.width)], Some(dialect)) {
                 return Some(record);
             }
         }
     }
 
+    fn top(&self) -> Top<'a> {
+        let Walk { bytes, text, limit, is_complete, .. } = *self;
+        Top {
+            bytes,
+            text,
+            units: self.cursor.units,
+            encoding: self.format.encoding,
+            lines: self.cursor.lines,
+            limit,
+            is_complete,
+        }
+    }
+
+    /// Drops the header of a rotated log if the new file has its own. `None`: more text is needed.
+    #[cold]
+    fn judge_inherited(&mut self, layout: &Layout) -> Option<()> {
+        if let Some(header) = self.cursor.header.as_ref().filter(|header| !header.row.is_empty())
+            && !layout.continues(header, &self.top())?
+        {
+            self.cursor.header = None;
+        }
+        Some(())
+    }
+
     /// Passes the header and what precedes it. `None`: more text is needed.
     #[cold]
     fn header(&mut self, layout: &Layout) -> Option<Result<(), Record<'a>>> {
-        let Walk { bytes, text, limit, is_complete, .. } = *self;
-        let (units, lines, encoding) = (self.cursor.units, self.cursor.lines, self.format.encoding);
-        let found = match layout.find_header(&Top { bytes, text, units, encoding, lines, limit, is_complete })? {
+        let found = match layout.find_header(&self.top())? {
             Ok(found) => found,
             Err(reason) => return Some(Err(self.refuse(reason))),
         };
         self.pass(found.place.start);
         let fault = found.fault.map(|fault| Record { fault: Some(fault), ..self.record(found.place.len()) });
         if !found.place.is_empty() {
-            self.take(Search::ROW);
+            self.take(layout.search());
         }
+        self.passed.doubt = found.doubt;
         self.cursor.header = found.header.map(Arc::new);
         Some(fault.map_or(Ok(()), Err))
     }
@@ -241,7 +294,10 @@ impl<'a> Walk<'a> {
     fn reach_record(&mut self) -> Option<()> {
         if let Some(mut rest) = self.cursor.rest {
             let end = rest.end(self.text, self.cursor.dialect());
+            let (before, is_long) = (self.cursor.lines, self.cursor.is_in_long_record());
             self.pass_record(end, self.text.len(), rest);
+            self.passed.lines +=
+                if is_long { (self.cursor.lines - before).saturating_sub(end.is_some().into()) } else { 0 };
         }
         if self.cursor.is_after_cr && self.text.first() == Some(&b'\n') {
             self.advance(1);
@@ -306,7 +362,7 @@ impl<'a> Walk<'a> {
     fn pass_record(&mut self, end: Option<usize>, searched: usize, search: Search) {
         match search {
             Search::Line | Search::BinaryLine => self.advance(end.unwrap_or(searched)),
-            Search::Row(_) | Search::Value(_) => self.pass(end.unwrap_or(searched)),
+            Search::Row(_) | Search::EscapedRow(_) | Search::Value(_) => self.pass(end.unwrap_or(searched)),
         }
         self.cursor.rest = end.is_none().then_some(search);
         if end.is_some()
@@ -357,7 +413,7 @@ impl<'a> Walk<'a> {
 fn too_long(search: Search, limit_bytes: usize) -> String {
     let what = match search {
         Search::Line | Search::BinaryLine => "the line",
-        Search::Row(_) => "a closing quote is missing, or the row",
+        Search::Row(_) | Search::EscapedRow(_) => "a closing quote is missing, or the row",
         Search::Value(_) => "a closing bracket is missing, or the value",
     };
     format!("{what} is longer than the limit of {limit_bytes} bytes")

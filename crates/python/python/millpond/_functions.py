@@ -88,6 +88,13 @@ def _flat_pieces(function: Function, records: list[Any]) -> Iterator[list[Any]]:
     yield results
 
 
+def _reason(error: Exception) -> str:
+    """The text of an error of pydantic quotes the whole input, whose other fields may be secret."""
+    if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
+        return "; ".join(f"{'.'.join(map(str, one['loc']))}: {one['msg']}" for one in error.errors())
+    return str(error).encode(errors="replace").decode()
+
+
 def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
     """A source sends each value with the place where it was read."""
     results = []
@@ -95,7 +102,7 @@ def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
         try:
             results.append(function(value))
         except Exception as error:
-            _millpond.note_malformed(origin)
+            _millpond.note_malformed(origin, _reason(error) if skips else None)
             if not skips or isinstance(error, MemoryError) or _says_later(error):
                 raise _RecordFailed(value, origin) from error
     return results

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from millpond import _functions, _version
+from millpond import _functions, _omitted, _version
 from millpond.aggregations import Aggregation
 from millpond.errors import ConfigurationError
 
@@ -32,6 +32,8 @@ class Node:
     """The function of the operator `functions`. Without one, the node catches the errors of the functions before it."""
     checks: list[_functions.Step] = field(default_factory=list)
     """What such a node also tries on each result."""
+    routes: tuple[_omitted.Route, ...] = ()
+    """Set if its records can have Debezium's placeholders."""
 
     def split_unless(self, check: _functions.Function) -> None:
         """If this is the first stream of `split_errors`, sends the records for which `check` raises to the second one."""
@@ -73,10 +75,22 @@ class Plan:
             raise ValueError(
                 f"the pipeline has a part named {name!r} already. Sources, operators and sinks each need their own name"
             )
+        self._follow_placeholders(node)
         self.nodes.append(node)
         if self.is_shared:
             self.callers |= _version.callers()
         return node
+
+    def _follow_placeholders(self, node: Node) -> None:
+        routes = tuple(dict.fromkeys(route for read in (node.input, node.other) if read is not None for route in read.routes))
+        for route in routes:
+            is_split = node.operator == "split_errors" or (node.operator == "functions" and node.step is None)
+            route.is_direct &= is_split or node.operator in ("key", "shuffle", "to_table")
+            if node.operator in ("sink", "for_each_batch") and node.input is not None:
+                step, is_timed = _functions.Step("filter", route.check_output, can_be_split=False), node.input.has_event_time
+                node.input = Node("functions", {"by_key": False}, node.input, has_event_time=is_timed, step=step)
+                self.nodes.append(node.input)
+        node.routes = () if node.has_state or node.arguments.get("errors") else routes
 
     def compile(self) -> list[dict[str, Any]]:
         """Returns the nodes that lead to an output or to state, with their functions fused."""

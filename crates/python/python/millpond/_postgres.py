@@ -221,11 +221,11 @@ def patched(old: Any, columns: Mapping[str, Any], omitted: list[str]) -> Any:
     except (AttributeError, KeyError) as error:
         advice = "Set REPLICA IDENTITY FULL, and copy the table again"
         raise ValueError(f"Postgres has omitted {', '.join(omitted)}, but the stored row lacks a value. {advice}") from error
-    row = _maker(cls)({**columns, **kept})
+    row = _maker(cls)({**columns, **_as_input(cls, kept)})
     # A validator must not change a value twice.
     twice = {column: getattr(row, name) for column, name in names.items()}
     if any(map(_may_differ, twice.values(), kept.values())):
-        again, from_columns = _maker(cls)({**columns, **twice}), set(map(_fields(cls).get, columns))
+        again, from_columns = _maker(cls)({**columns, **_as_input(cls, twice)}), set(map(_fields(cls).get, columns))
         for name in _codec.fields_of(cls) or ():
             other = again if name in from_columns else old
             if name not in names.values() and _may_differ(getattr(row, name, None), getattr(other, name, None)):
@@ -239,6 +239,19 @@ def patched(old: Any, columns: Mapping[str, Any], omitted: list[str]) -> Any:
         if name in (_codec.fields_of(cls) or ()) and getattr(row, name) is not kept[column]:
             force(row, name, kept[column])
     return row
+
+
+def parses_json(cls: Any, column: str) -> bool:
+    field = _codec.pydantic_fields(cls).get(_fields(cls).get(column, column))
+    return field is not None and re.search(r"\bJson\b", repr(field.rebuild_annotation())) is not None
+
+
+def _as_input(cls: Any, values: dict[str, Any]) -> dict[str, Any]:
+    """A field of pydantic's type `Json` takes only text."""
+    return {
+        column: importlib.import_module("pydantic_core").to_json(one) if parses_json(cls, column) else one
+        for column, one in values.items()
+    }
 
 
 def _may_differ(one: Any, other: Any) -> bool:

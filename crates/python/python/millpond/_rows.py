@@ -2,12 +2,13 @@
 
 import contextlib
 import dataclasses
+import re
 import typing
-from datetime import date, datetime
+from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Annotated, Any, NamedTuple
 
-from millpond import _codec, _parse, _types
+from millpond import _codec, _libraries, _millpond, _parse, _releases, _types
 from millpond.errors import _Malformed
 
 _KINDS: dict[Any, str] = {
@@ -15,6 +16,13 @@ _KINDS: dict[Any, str] = {
     **dict.fromkeys([date, datetime], "date"),
     **{int: "int", float: "float", bool: "bool", Decimal: "number"},
 }
+_CLOCK = r"\d\d(:?\d\d(:?\d\d([.,]\d+)?)?)? ?([Zz]|[+-]\d\d(:?\d\d){0,2})?(\[.+\])?"
+_ISO_TIME = re.compile(f"T?{_CLOCK}")
+_ISO_DATE = re.compile(rf"\d{{4}}-?(\d\d-?\d\d|W\d\d(-?\d)?)([Tt _]{_CLOCK})?")
+# pydantic reads seconds and milliseconds since 1970. Other lengths are more likely digits of a date.
+_EPOCH = re.compile(r"(\d{9,10}|\d{13})(\.\d+)?")
+# For the readings of a cell as a number and as a date: what they become, and texts that such a field takes.
+_READINGS: list[tuple[Any, list[str]]] = [((int, float, Decimal), ["1"]), (date, ["2000-01-01", "2000-01-01T00:00:00"])]
 
 
 class Field(NamedTuple):
@@ -26,6 +34,11 @@ class Field(NamedTuple):
     has_default: bool
     check: _parse.Parse | None
     """Set if a cell may hold JSON, such as a list or the number of an enum. Raises an exception for a text that does not fit."""
+    owner: int = 0
+    """The same for all names of one field."""
+    is_derived: bool = False
+    has_hook: bool = False
+    """Whether a validator gets the cell before its type does."""
 
 
 def options_of(annotation: Any) -> list[Any]:
@@ -41,7 +54,7 @@ def _field(name: str, annotation: Any, has_default: bool = False) -> Field:
     kinds = {_KINDS.get(typing.get_origin(one) or one, "other") for one in options if one is not type(None)}
     kind = min(kinds) if len(kinds) == 1 else "number" if kinds <= {"int", "float", "number"} else "other"
     check = _parse.Parser(annotation).parse if kind == "other" or len(kinds) > 1 else None
-    return Field(name, kind, type(None) in options, has_default, check)
+    return Field(name, "day" if kind == "date" and datetime not in options else kind, type(None) in options, has_default, check)
 
 
 def columns_of(cls: Any) -> dict[str, str]:
@@ -57,10 +70,37 @@ def columns_of(cls: Any) -> dict[str, str]:
 def _fields(annotation: Any) -> list[Field]:
     cls, hints = typing.get_origin(annotation) or annotation, _types.field_hints(annotation)
     if _types.is_typed_dict(cls):
-        return [_field(name, hint, name not in _types.required_keys(cls)) for name, hint in hints.items()]
+        required = _types.required_keys(cls)
+        return [_field(name, hints[name], name not in required)._replace(owner=owner) for owner, name in enumerate(hints)]
     derived = [field.name for field in dataclasses.fields(cls) if not field.init] if dataclasses.is_dataclass(cls) else []
     optional = {*_codec.defaults_of(cls), *derived}
-    return [_field(column, hints.get(name, Any), name in optional) for name, column in columns_of(cls).items()]
+    fields = []
+    for owner, (name, column) in enumerate(columns_of(cls).items()):
+        names = _accepted_names(cls, name) or [column]
+        field = _field(column, hints.get(name, Any), name in optional or len(names) > 1)
+        fields += [
+            field._replace(name=one, owner=owner, is_derived=name in derived, has_hook=_has_hook(cls, name)) for one in names
+        ]
+    return fields
+
+
+def _accepted_names(cls: Any, name: str) -> list[str]:
+    """Returns all names under which pydantic takes a field that has aliases."""
+    if (alias := getattr(_codec.pydantic_fields(cls).get(name), "validation_alias", None)) is None:
+        return []
+    paths = [getattr(one, "path", [one]) for one in getattr(alias, "choices", [alias])]
+    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
+    own = [name] if config.get("populate_by_name") or config.get("validate_by_name") else []
+    return list(dict.fromkeys([path[0] for path in paths if len(path) == 1] + own))
+
+
+def _has_hook(cls: Any, name: str) -> bool:
+    if (decorators := getattr(cls, "__pydantic_decorators__", None)) is None:
+        return False
+    hooks = [one.info for one in (*decorators.field_validators.values(), *decorators.model_validators.values())]
+    marks = {type(one).__name__ for one in getattr(_codec.pydantic_fields(cls).get(name), "metadata", ())}
+    is_decorated = any(one.mode != "after" and {name, "*"} & {*getattr(one, "fields", "*")} for one in hooks)
+    return is_decorated or bool(marks & {"BeforeValidator", "WrapValidator", "PlainValidator"})
 
 
 class Parser(_parse.Parser):
@@ -71,6 +111,7 @@ class Parser(_parse.Parser):
         self._named: dict[str, Field] = {}
         self._parts: list[Field] = []
         self._is_list = cls in (list, tuple)
+        self._takes_epoch = _libraries.library_of(cls) == "pydantic"
         if _types.is_record(cls) or _types.is_typed_dict(cls):
             self._named = {field.name: field for field in _fields(annotation)}
         elif self._is_list or cls in _parse.MAPS:
@@ -90,12 +131,43 @@ class Parser(_parse.Parser):
         return self._of_value({name: self._cell(self._named.get(name) or self._parts[0], cell) for name, cell in value.items()})
 
     def _cell(self, field: Field, cell: Any) -> Any:
-        if type(cell) is not str:
+        if type(cell) is tuple:
+            cell = self._reading(field, *cell)
+        if type(cell) is not str or field.kind == "text":
             return cell
         if field.check is not None:
-            try:
-                field.check(cell)
-            except Exception:
-                with contextlib.suppress(ValueError):
-                    return self._loads(cell)
-        return int(cell) if field.kind == "int" else cell
+            cell, made = self._tried(field, cell)
+            return self._strict(field, cell, isinstance(made, time)) if isinstance(made, date | time) else cell
+        if field.kind in ("date", "day"):
+            return self._strict(field, cell, False)
+        return int(cell) if field.kind == "int" and cell.lstrip("+-").isdecimal() else cell
+
+    def _tried(self, field: Field, text: str) -> tuple[Any, Any]:
+        """Returns a text, or else its JSON, with what the field makes of that. This is None if it fits neither."""
+        value: Any = text
+        if isinstance(result := _parse.attempt(field.check or str, text), Exception):
+            with contextlib.suppress(ValueError):
+                result = _parse.attempt(field.check or str, value := self._loads(text))
+        return value, None if isinstance(result, Exception) else result[0]
+
+    def _reading(self, field: Field, text: str, *readings: tuple[str | None, str | None]) -> str:
+        """Returns a cell as the settings read it, if its field makes a number or a date of it."""
+        for (read, error), (classes, samples) in zip(readings, _READINGS, strict=True):
+            tries = samples if read is None else [] if read == text else [read]
+            if any(isinstance(self._tried(field, one)[1], classes) for one in tries):
+                if read is None:
+                    raise ValueError(error)
+                return read
+        return text
+
+    def _strict(self, field: Field, text: Any, is_time: bool) -> Any:
+        """`fromisoformat` takes any character for the T, and a fraction of any unit for one of seconds."""
+        is_iso = type(text) is str and (_ISO_TIME if is_time else _ISO_DATE).fullmatch(text)
+        if (is_iso and (is_time or not text.isdecimal())) or field.has_hook or _millpond.rules_of_batch() < _releases.THIRD:
+            return text
+        if is_iso:
+            return f"{text[:4]}-{text[4:6]}-{text[6:]}"
+        if self._takes_epoch and not is_time and _EPOCH.fullmatch(str(text)):
+            return text
+        advice = "Read it as str" if is_time else "Set `date_format`"
+        raise ValueError(f"column `{field.name}` has `{text!s:.100}`: it is no date or time of a known form. {advice}")

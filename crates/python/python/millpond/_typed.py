@@ -13,9 +13,9 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _doubts, _libraries, _parse, _types
+from millpond import _doubts, _libraries, _millpond, _omitted, _parse, _releases, _rows, _types
 from millpond._parse import Parse
-from millpond.errors import _Document, _Malformed, _Twofold
+from millpond.errors import _Document, _Malformed, _Partial, _Twofold
 from millpond.records import KafkaInput
 
 # The key under which the native module adds the name of a record.
@@ -61,10 +61,21 @@ def _chosen(plain: Any, meant: Any, annotations: list[Any], parses: bool) -> Any
     return meant if parses and wanted and not any(one in (type(plain), Any, object) for one in wanted) else plain
 
 
+def _takes_any_name(option: Any) -> bool:
+    """A class with a `Literal` is chosen by that field."""
+    cls = typing.get_origin(option) or option
+    if _types.is_record(cls):
+        return any(
+            typing.get_origin(hint) is typing.Literal and len(typing.get_args(hint)) == 1 for hint in _types.hints(cls).values()
+        )
+    return cls in (*_parse.MAPS, Any, object) or _types.is_typed_dict(cls)
+
+
 class Values(_parse.Parser):
     def __init__(self, annotation: Any) -> None:
         self.needs_names = False
         self._current = threading.local()
+        self._members: dict[Any, Parse] = {}
         super().__init__(annotation)
         plain = _types.without_none(annotation) if typing.get_origin(annotation) in _types.UNIONS else [annotation]
         self.format = "text" if list(plain) == [str] else "bytes" if list(plain) == [bytes] else "json"
@@ -79,6 +90,46 @@ class Values(_parse.Parser):
 
     def _of_forms(self, parses: bool, value: _Twofold) -> Any:
         return self.parse(_chosen(*value, [self._annotation], parses))
+
+    def _named(self, value: dict[str, Any], options: list[Any]) -> Any:
+        """Returns the class of a union that has the name of a record, or else those that may take any name."""
+        name, classes = self._current.names.get(id(value)), [one for one in options if _types.is_record(one)]
+        if found := [one for one in classes if one.__name__ == name]:
+            return found[-1:]
+        if name is None or len(classes) < 2 or _millpond.rules_of_batch() < _releases.THIRD:
+            return options
+        if not (others := [one for one in options if _takes_any_name(one)]):
+            raise TypeError(
+                f"the record is a {name}, and no class of {' | '.join(one.__name__ for one in classes)} has this name"
+            )
+        return others
+
+    def partial(self, value: Any, omitted: list[str]) -> Any:
+        """Returns a row whose placeholders a table can replace. A class that would look at them gets its columns only there."""
+        cls = typing.get_origin(self._annotation) or self._annotation
+        decorators = getattr(cls, "__pydantic_decorators__", None)
+        has_hooks = (
+            hasattr(cls, "__post_init__")
+            or getattr(cls, "__pydantic_post_init__", None)
+            or (decorators and decorators.model_validators)
+        )
+        plain = value.plain if type(value) is _Twofold else value
+        if not has_hooks and not isinstance(result := _parse.attempt(self.parse, value), Exception):
+            fields = {column: name for name, column in _rows.columns_of(cls).items()} if _types.is_record(cls) else {}
+            if all(getattr(result[0], fields[column]) == plain[column] for column in omitted if column in fields):
+                return _parse.kept(*result)
+        if not (_types.is_record(cls) or _types.is_typed_dict(cls)):
+            return self.parse(value)
+        row = _chosen(*value, [self._annotation], True) if type(value) is _Twofold else value
+        columns = {name: one for name, one in row.items() if name not in omitted}
+        if _libraries.library_of(cls):
+            return _Partial(columns, omitted)
+        parsers, self._current.names = self._fields(self._annotation), {}
+        return _Partial({name: parsers[name](one) for name, one in columns.items() if name in parsers}, omitted)
+
+    def takes(self, column: str) -> bool:
+        cls = typing.get_origin(self._annotation) or self._annotation
+        return not _types.is_record(cls) or bool(_libraries._parts(self._annotation, column))
 
     def _take_names(self, value: Any) -> None:
         if type(value) is dict:
@@ -97,15 +148,17 @@ class Values(_parse.Parser):
         parse, options = super()._union(annotation, where), _types.without_none(annotation)
         if len(options) == 1:
             return parse
-        by_name = {one.__name__: self._parser(one, where) for one in options if _types.is_record(one)}
-        self.needs_names |= bool(by_name)
+        named = list(_libraries._alternatives(options))
+        by_class = {id(one): self._parser(one, where) for one in named} if any(map(_types.is_record, named)) else {}
+        self.needs_names |= bool(by_class)
         self.warnings[known:] = [
-            one.replace(" is read as ", " without the name of a record is read as ") for one in self.warnings[known:]
+            one.replace(" is read as ", " without the name of a record is read as ")
+            for one in dict.fromkeys(self.warnings[known:])
         ]
 
         def choose(value: Any) -> Any:
-            if type(value) is dict and by_name:
-                return by_name.get(self._current.names.get(id(value)), parse)(value)
+            if type(value) is dict and by_class and len(chosen := self._named(value, named)) < len(named):
+                return _parse.either(*(by_class[id(one)] for one in chosen))(value)
             return value if type(value) in options and type(value) in _CONVERSIONS[str] else parse(value)
 
         return choose
@@ -124,7 +177,23 @@ class Values(_parse.Parser):
             else functools.partial(library.convert, type=annotation, str_keys=True)
         )
 
+        parts = (part for one in _libraries.reachable(annotation, []) for part in _libraries._parts(one, None))
+        has_unions = name == "pydantic" and any(
+            sum(map(_types.is_record, _libraries._alternatives([part]))) > 1 for part in (annotation, *parts)
+        )
+        self.needs_names |= has_unions
+
+        def by_name(value: Any, wanted: list[Any]) -> Any:
+            """Pydantic would choose by the fields, but it keeps an object of a class."""
+            if type(value) is not dict or sum(map(_types.is_record, wanted)) < 2 or len(chosen := self._named(value, wanted)) > 1:
+                return value
+            if chosen[0] not in self._members:
+                self._members[chosen[0]] = self._parser(chosen[0], where)
+            return self._members[chosen[0]](value)
+
         def parse(value: Any) -> Any:
+            if has_unions and _millpond.rules_of_batch() >= _releases.THIRD:
+                value = _libraries.with_changes(value, [annotation], by_name)
             try:
                 is_long = _LONG.search(_libraries.dumps(value))
             except TypeError:
@@ -146,6 +215,7 @@ class Parser:
     """The function that makes the records of such a source."""
 
     def __init__(self, source: dict[str, Any], annotation: Any) -> None:
+        self.route: _omitted.Route | None = None
         self._values = Values(annotation)
         self._keys = Values(source["key_type"]) if "key_type" in source else None
         both = [one for one in (self._values, self._keys) if one is not None]
@@ -169,5 +239,11 @@ class Parser:
             return self._values.parse(record) if record is not None else _advised(self._values, None, _FOR_TOMBSTONES)
         key, value, *details = record
         key = None if key is None else _advised(self._keys, key, _FOR_KEYS)
-        value = None if value is None else self._values.parse(value)
+        omitted = list(filter(self._values.takes, details.pop())) if self.route and details else []
+        if omitted and self.route and self.route.is_direct:
+            value = self._values.partial(value, omitted)
+        elif value is not None:
+            for column in omitted:
+                _doubts.raise_("omitted_value", f"column `{column}` has Debezium's placeholder")
+            value = self._values.parse(value)
         return KafkaInput(key, value, *details) if details else (tuple(key) if type(key) is list else key, value)

@@ -76,7 +76,9 @@ class FileSource(Source):
 
     With `format="csv"`, columns fill the fields of their names, in any order and case. The `separator` and the `header_line` are
     recognized unless you set them. `columns` names the columns of files without a header. `decimal_mark` and `date_order` say how to
-    read `1,250` and `03/04/2026`. The book's page of settings explains the limits.
+    read `1,250` and `03/04/2026`, and `date_format` has patterns of `strftime`. The texts in `missing_values` count as empty cells, as do
+    the last cells that `short_rows` lack. With `header=False`, cells fill the fields in their order. `quotes` says how a text has a
+    quote. `python -m millpond peek FILE` prints the settings for a file. The book's page of settings explains the limits.
     """
 
     @_unset_unless_given("existing_files", "encoding")
@@ -94,6 +96,11 @@ class FileSource(Source):
         columns: Sequence[str] | None = None,
         decimal_mark: Literal["point", "comma"] | None = None,
         date_order: Literal["day_first", "month_first"] | None = None,
+        date_format: str | Sequence[str] | None = None,
+        missing_values: str | Sequence[str] | None = None,
+        short_rows: bool = False,
+        header: bool = True,
+        quotes: Literal["doubled", "backslash", "none"] | None = None,
         filter: Callable[[str], object] | None = None,
         future_files: bool = False,
         quiet_time: Duration | None = None,
@@ -116,7 +123,14 @@ class FileSource(Source):
             "columns": as_list(columns),
             "decimal_mark": one_of("decimal_mark", decimal_mark, "point", "comma", None),
             "date_order": one_of("date_order", date_order, "day_first", "month_first", None),
+            "date_format": as_list(date_format),
+            "missing_values": as_list(missing_values),
+            "short_rows": short_rows or None,
+            "header": None if header else False,
+            "quotes": one_of("quotes", quotes, "doubled", "backslash", "none", None),
         }
+        if type(header) is not bool:
+            raise TypeError(f"header must be True or False, but it is {header!r}. The number of its line is header_line")
         if format and fixed_length:
             raise ValueError("fixed_length does not apply to format='csv'")
         if format is None and (given := [name for name, value in of_csv.items() if value is not None]):

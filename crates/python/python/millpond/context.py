@@ -19,6 +19,7 @@ from millpond import (
     _excluded,
     _millpond,
     _objects,
+    _omitted,
     _parse,
     _process,
     _releases,
@@ -207,7 +208,11 @@ class StreamingContext:
         node.arguments |= parser.arguments()
         skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
-        return DStream(self._plan, stream._step(kind, parser.parse))
+        parsed = stream._step(kind, parser.parse)
+        if isinstance(parser, _typed.Parser) and "debezium" in source._arguments:
+            parser.route = _omitted.Route(name, self._settings["allowed"])
+            parsed.routes = (parser.route,)
+        return DStream(self._plan, parsed)
 
     def table(
         self, name: str, source: KafkaSource | Keyed | PostgresSource | Channel[Any] | Queue[Any], row_type: type[T]

@@ -109,6 +109,13 @@ class _Twofold(NamedTuple):
     meant: Any
 
 
+class _Partial(NamedTuple):
+    """The columns of a row, and the names of those that a table must take from the stored one."""
+
+    columns: dict[str, Any]
+    omitted: list[str]
+
+
 def _plain(value: Any) -> Any:
     return value.plain if type(value) is _Twofold else tuple(map(_plain, value)) if type(value) is tuple else value
 

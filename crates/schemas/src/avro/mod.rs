@@ -1,6 +1,7 @@
 //! Avro. `apache-avro` parses the schemas. Values are read and written here, because its reader demands that types have the names
 //! of the schema, and its writer puts maps in a random order, which a replay could not repeat.
 
+mod names;
 mod read;
 mod write;
 
@@ -20,6 +21,7 @@ pub(crate) struct Avro {
     root: Type,
     named: HashMap<Name, Type>,
     has_meanings: bool,
+    names: names::Names,
 }
 
 impl Avro {
@@ -31,13 +33,15 @@ impl Avro {
         }
         let mut all = json!({"type": "record", "name": "millpond_schemas", "fields": fields});
         prepare(&mut all);
+        let mut names = names::Names::default();
+        names.replace(&mut all, true);
         let all = Type::parse(&all)?;
         let resolved = ResolvedSchema::new(&all)?;
         let named: HashMap<_, _> =
             resolved.get_names().iter().map(|(name, one)| (name.clone(), (*one).clone())).collect();
         let Type::Record(record) = &all else { unreachable!("it was made as a record") };
         let has_meanings = named.values().any(|of| matches!(of, Type::Record(record) if record.fields.iter().any(|field| field.custom_attributes.contains_key(MEANING))));
-        Ok(Avro { has_meanings, root: record.fields[record.fields.len() - 1].schema.clone(), named })
+        Ok(Avro { has_meanings, names, root: record.fields[record.fields.len() - 1].schema.clone(), named })
     }
 
     #[inline]

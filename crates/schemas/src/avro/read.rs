@@ -94,8 +94,9 @@ impl<'a> Reader<'a> {
             Type::Record(record) => {
                 let mut fields = Vec::with_capacity(self.count(record.fields.len())?);
                 for field in &record.fields {
-                    let value = self.value(&field.schema, depth).map_err(|error| error.within(&field.name))?;
-                    fields.push((field.name.as_str().into(), value));
+                    let name = self.avro.names.real(&field.name);
+                    let value = self.value(&field.schema, depth).map_err(|error| error.within(name))?;
+                    fields.push((name.into(), value));
                 }
                 for ((_, value), field) in fields.iter_mut().zip(&record.fields).take_while(|_| self.avro.has_meanings)
                 {
@@ -103,7 +104,7 @@ impl<'a> Reader<'a> {
                         *value = with_meaning(name, std::mem::replace(value, Value::Null));
                     }
                 }
-                Value::Record(record.name.name(), fields)
+                Value::Record(self.avro.names.real(record.name.name()), fields)
             }
             Type::Array(array) => Value::List(self.blocks(|reader| reader.value(&array.items, depth))?),
             Type::Map(map) => {
@@ -117,7 +118,7 @@ impl<'a> Reader<'a> {
         Ok(match of {
             Type::Float => Value::Float(f32::from_le_bytes(self.array()?).into()),
             Type::Bytes | Type::Fixed(_) => Value::Bytes(self.bytes(size_of(of))?.into()),
-            Type::Enum(symbols) => Value::Text(self.one_of(&symbols.symbols)?.into()),
+            Type::Enum(symbols) => Value::Text(self.avro.names.real(self.one_of::<String>(&symbols.symbols)?).into()),
             Type::Decimal(digits) => decimal::read(self.bytes(size_of(of))?, digits.scale as i64)?,
             Type::BigDecimal => {
                 let mut inner = Reader { bytes: self.bytes(None)?, ..*self };

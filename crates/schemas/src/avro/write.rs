@@ -2,16 +2,20 @@
 
 use apache_avro::schema::{RecordSchema, Schema as Type, UuidSchema};
 use millpond_connector::BoxError;
+use millpond_connector::rules::Rules;
 use serde_json::Value as Json;
 use uuid::Uuid;
 
+use super::names::substitute;
 use super::{Avro, DEFAULT, DURATION, size_of, time_of};
 use crate::value::{Mismatch, Outcome, Time, Value, decimal, deeper};
 use crate::zigzag;
 
 impl crate::schema::Writer for Avro {
     fn name(&self) -> Option<String> {
-        self.root.name().map(|name| name.fullname(None))
+        self.root
+            .name()
+            .map(|name| Vec::from_iter(name.fullname(None).split('.').map(|word| self.names.real(word))).join("."))
     }
 
     fn append(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), BoxError> {
@@ -42,7 +46,9 @@ impl Avro {
             (of, Json::Object(parts)) => {
                 let type_of = |name: &String| match of {
                     Type::Map(map) => &*map.types,
-                    Type::Record(record) => record.lookup.get(name).map_or(of, |at| &record.fields[*at].schema),
+                    Type::Record(record) => {
+                        record.lookup.get(&*substitute(name)).map_or(of, |at| &record.fields[*at].schema)
+                    }
                     _ => of,
                 };
                 let parts =
@@ -104,6 +110,14 @@ impl Writer<'_> {
                 self.value(of, &forms[usize::from(time_of(of).is_some() || matches!(of, Type::Duration(_)))], depth)
             }
             (_, Value::Variant(name, inner)) if is_named(of, name) => self.value(of, inner, depth),
+            (Type::Record(_), Value::Record(name, _))
+                if self.evolves && !is_named(of, name) && Rules::of_batch() >= Rules::Third =>
+            {
+                Err(value.is_no(format!(
+                    "the record {} of the reader's schema. If it was renamed, add its name to the `aliases` there",
+                    name_of(of)
+                )))
+            }
             (Type::Record(record), Value::Map(_) | Value::Record(..)) => self.record(record, value, deeper(depth)?),
             (Type::Array(array), Value::List(parts)) => {
                 self.block(parts, |writer, part| writer.value(&array.items, part, depth))
@@ -138,7 +152,7 @@ impl Writer<'_> {
             (Type::Enum(symbols), Value::Text(text)) => {
                 let index = |wanted: &str| symbols.symbols.iter().position(|symbol| symbol == wanted);
                 let default = symbols.default.as_deref().filter(|_| self.evolves);
-                index(text).or_else(|| index(default?)).map(|index| self.long(index as i64))
+                index(&substitute(text)).or_else(|| index(default?)).map(|index| self.long(index as i64))
             }
             (Type::Decimal(digits), _) => {
                 decimal::check_limit(size_of(of).unwrap_or(0), digits.scale as u64)?;
@@ -175,11 +189,16 @@ impl Writer<'_> {
 
     fn record(&mut self, record: &RecordSchema, value: &Value<'_>, depth: usize) -> Outcome<()> {
         let mut names = value.fields().into_iter().flatten().map(|(name, _)| name).filter(|_| !self.evolves);
-        if let Some(name) = names.find(|name| !record.lookup.contains_key(&***name)) {
+        if let Some(name) =
+            names.find(|name| !record.lookup.contains_key(&***name) && !record.lookup.contains_key(&*substitute(name)))
+        {
             return Err(Mismatch::new(format!("{} has no such field", record.name)).within(name));
         }
         record.fields.iter().try_for_each(|field| {
-            let found = [&field.name].into_iter().chain(&field.aliases).find_map(|name| value.field(name));
+            let found = [&field.name]
+                .into_iter()
+                .chain(&field.aliases)
+                .find_map(|name| value.field(self.avro.names.real(name)));
             let written = match (found, field.custom_attributes.get(DEFAULT)) {
                 (Some(part), _) => self.value(&field.schema, part, depth),
                 (None, Some(default)) => {
@@ -187,7 +206,7 @@ impl Writer<'_> {
                 }
                 (None, None) => self.value(&field.schema, &Value::Null, depth),
             };
-            written.map_err(|error| error.within(&field.name))
+            written.map_err(|error| error.within(self.avro.names.real(&field.name)))
         })
     }
 
@@ -231,6 +250,7 @@ impl Writer<'_> {
 }
 
 fn is_named(of: &Type, name: &str) -> bool {
+    let name = &*substitute(name);
     of.name().is_some_and(|own| own.name() == name)
         || of.aliases().into_iter().flatten().any(|alias| alias.name() == name)
 }

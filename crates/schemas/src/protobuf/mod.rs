@@ -1,10 +1,12 @@
 //! Protobuf, by the descriptors that `protox` makes of a schema.
 
+mod editions;
 mod files;
 mod read;
 mod write;
 
 use millpond_connector::BoxError;
+use millpond_connector::rules::Rules;
 use prost_reflect::prost_types::DescriptorProto;
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
@@ -25,6 +27,8 @@ pub(crate) struct Protobuf {
     written: MessageDescriptor,
     /// The names of all messages, which values borrow.
     names: std::collections::HashSet<String>,
+    /// The schema is a text that does not show the entries of its maps as messages, so paths do not count them.
+    hides_entries: bool,
 }
 
 impl Protobuf {
@@ -43,7 +47,12 @@ impl Protobuf {
                 .ok_or_else(|| format!("it has no message {name}"))?,
         };
         let names = pool.all_messages().map(|message| message.name().to_owned()).collect();
-        Ok(Protobuf { file: file_in(&pool)?, written, names })
+        Ok(Protobuf {
+            file: file_in(&pool)?,
+            written,
+            names,
+            hides_entries: schema.text.contains('{') && !schema.text.contains("map_entry"),
+        })
     }
 
     /// Reads the path that precedes a message: its length, and an index for each level. A single 0 is the first message.
@@ -52,14 +61,27 @@ impl Protobuf {
         let mut found = self.file.messages().nth(if levels == 0 { 0 } else { zigzag::read(bytes)? as usize });
         for _ in 1..levels {
             let index = zigzag::read(bytes)? as usize;
-            found = found.and_then(|outer| outer.child_messages().nth(index));
+            // Clients in other languages than Java count all.
+            found =
+                found.and_then(|outer| self.counted(&outer).nth(index).or_else(|| outer.child_messages().nth(index)));
         }
         found.filter(|_| levels >= 0).ok_or_else(|| Mismatch::new("its schema has no such message"))
+    }
+
+    fn counted(&self, outer: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
+        let hides_entries = self.hides_entries && Rules::of_batch() >= Rules::Third;
+        outer.child_messages().filter(move |inner| !(hides_entries && inner.is_map_entry()))
     }
 
     fn write_path(&self, out: &mut Vec<u8>) {
         // The path of a descriptor has the number of a field before each index.
         let mut path = Vec::from_iter(self.written.path().iter().skip(1).step_by(2).copied().map(i64::from));
+        let mut outer = self.file.messages().nth(path[0] as usize);
+        for index in &mut path[1..] {
+            let Some(parent) = outer else { break };
+            outer = parent.child_messages().nth(*index as usize);
+            *index = self.counted(&parent).take_while(|inner| Some(inner) != outer.as_ref()).count() as i64;
+        }
         if path != [0] {
             path.insert(0, path.len() as i64);
         }

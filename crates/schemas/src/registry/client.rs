@@ -22,9 +22,14 @@ const NOT_FOUND: [u64; 3] = [40401, 40402, 40403];
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 impl SchemaRegistry {
-    /// Returns the schema at a path, with all that it refers to.
-    pub(super) fn fetch(&self, path: &str) -> Result<Option<Schema>> {
-        self.fetch_with_references(path, &mut BTreeSet::new(), 0)
+    /// Returns the schema at a path, with all that it refers to. Ids count per context, which the registry finds by the subject.
+    pub(super) fn fetch(&self, path: &str, subject: &str) -> Result<Option<Schema>> {
+        let fetch = |path: &str| self.fetch_with_references(path, &mut BTreeSet::new(), 0);
+        // Some registries know an id only under the subject that has it.
+        fetch(&format!("{path}?subject={}", utf8_percent_encode(subject, IN_PATH)))
+            .transpose()
+            .or_else(|| fetch(path).transpose())
+            .transpose()
     }
 
     fn fetch_with_references(&self, path: &str, seen: &mut BTreeSet<String>, depth: usize) -> Result<Option<Schema>> {
@@ -42,6 +47,11 @@ impl SchemaRegistry {
                     REFERENCES.0, REFERENCES.1
                 )));
             }
+            let context = answer["subject"]
+                .as_str()
+                .and_then(|own| own.strip_prefix(":.")?.split_once(':'))
+                .filter(|_| !subject.starts_with(":."));
+            let subject = context.map_or(subject.clone(), |(context, _)| format!(":.{context}:{subject}"));
             let version = reference["version"].as_i64().unwrap_or(-1);
             let path = format!("subjects/{}/versions/{version}?deleted=true", utf8_percent_encode(&subject, IN_PATH));
             let lacks = || {

@@ -27,7 +27,8 @@ pub struct SchemaDecoder<T> {
 #[doc(hidden)]
 pub enum Decoded<'a> {
     Value(Value<'a>),
-    Json(&'a [u8]),
+    /// With its schema, or null.
+    Json(&'a [u8], &'a serde_json::Value),
 }
 
 enum Parsed {
@@ -35,7 +36,7 @@ enum Parsed {
     Avro(Box<crate::avro::Avro>),
     #[cfg(feature = "protobuf")]
     Protobuf(crate::protobuf::Protobuf),
-    Json,
+    Json(serde_json::Value),
 }
 
 impl Parsed {
@@ -45,7 +46,7 @@ impl Parsed {
             schema::AVRO => crate::avro::Avro::parse(schema).map(|avro| Parsed::Avro(avro.into())),
             #[cfg(feature = "protobuf")]
             schema::PROTOBUF => crate::protobuf::Protobuf::parse(schema).map(Parsed::Protobuf),
-            schema::JSON => Ok(Parsed::Json),
+            schema::JSON => Ok(Parsed::Json(serde_json::from_str(&schema.text).unwrap_or_default())),
             kind => Err(lacks_feature(kind)),
         };
         parsed.map_err(|why| unusable(schema, why))
@@ -101,19 +102,26 @@ impl<T> SchemaDecoder<T> {
     ) -> Result<R, BoxError> {
         let value = record.value().ok_or("it has no value")?;
         let Some([id, _path, body]) = parts(record) else {
-            return if record.is_fed() { then(Decoded::Json(value)) } else { Err("it has no id of a schema".into()) };
+            return if record.is_fed() {
+                then(Decoded::Json(value, &serde_json::Value::Null))
+            } else {
+                Err("it has no id of a schema".into())
+            };
         };
         let asked;
         let answer = match record.answer(id) {
             Some(answer) => answer,
             None => {
-                asked = self.schemas.ask(id).unwrap_or_else(|error| guard::fail(error.or_later()));
+                asked = self
+                    .schemas
+                    .ask(id, record.topic(), record.is_key())
+                    .unwrap_or_else(|error| guard::fail(error.or_later()));
                 &asked
             }
         };
         let writer = Parsed::in_answer(answer).ok_or_else(|| format!("the schema registry has no {}", path_of(id)))?;
         match (writer, &self.reader) {
-            (Parsed::Json, _) => then(Decoded::Json(body)),
+            (Parsed::Json(schema), _) => then(Decoded::Json(body, schema)),
             #[cfg(feature = "avro")]
             (Parsed::Avro(writer), Some(Parsed::Avro(reader))) => {
                 then(Decoded::Value(reader.read(&reader.evolve(&writer.read(body)?)?)?))
@@ -138,12 +146,12 @@ impl<T: DeserializeOwned + Send + 'static> Decode for SchemaDecoder<T> {
         }
         self.read(record, |decoded| match decoded {
             Decoded::Value(value) => Ok(T::deserialize(&value)?),
-            Decoded::Json(json) => millpond_connector::json::from_slice(json),
+            Decoded::Json(json, _) => millpond_connector::json::from_slice(json),
         })
     }
 
     fn lookups(&self) -> Lookups {
-        Lookups { key: None, value: Some(self.schemas.clone()) }
+        Lookups { value: Some(self.schemas.clone()), ..Lookups::default() }
     }
 }
 
@@ -158,9 +166,12 @@ fn parts<'a>(record: &RecordRef<'a>) -> Option<[&'a [u8]; 3]> {
     split(record.value()?, record.header(if record.is_key() { "__key_schema_id" } else { "__value_schema_id" }))
 }
 
+/// An id, and the subject of its topic.
+type Asked = (Vec<u8>, String);
+
 struct Schemas {
     registry: SchemaRegistry,
-    cache: Mutex<HashMap<Vec<u8>, Arc<Answer>>>,
+    cache: Mutex<HashMap<Asked, Arc<Answer>>>,
 }
 
 impl Lookup for Schemas {
@@ -168,17 +179,18 @@ impl Lookup for Schemas {
         parts(record).map(|[id, ..]| id)
     }
 
-    fn ask(&self, id: &[u8]) -> Result<Arc<Answer>> {
+    fn ask(&self, id: &[u8], topic: &str, is_for_key: bool) -> Result<Arc<Answer>> {
+        let asked = (id.to_vec(), format!("{topic}-{}", if is_for_key { "key" } else { "value" }));
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = cache().get(id) {
+        if let Some(known) = cache().get(&asked) {
             return Ok(known.clone());
         }
-        let Some(schema) = self.registry.fetch(&path_of(id))? else { return Ok(Arc::default()) };
+        let Some(schema) = self.registry.fetch(&path_of(id), &asked.1)? else { return Ok(Arc::default()) };
         let answer = Answer::of(millpond_connector::json::to_vec(&schema)?);
         let mut cache = cache();
         if cache.len() == CACHED {
             cache.clear();
         }
-        Ok(cache.entry(id.to_vec()).or_insert(answer).clone())
+        Ok(cache.entry(asked).or_insert(answer).clone())
     }
 }

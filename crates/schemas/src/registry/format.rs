@@ -129,6 +129,10 @@ fn does_not_fit(why: impl Into<BoxError>) -> Error {
 }
 
 impl<T: Serialize> Format<T> for SchemaFormat {
+    fn encodes(&self, _: &T) -> bool {
+        true
+    }
+
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
         let value = match self.takes_json() {
             true => millpond_connector::sink::Json.write(value)?.map(|json| Value::Bytes(json.into())),

@@ -73,7 +73,7 @@ impl Kind {
 fn judge<'a>(cell: Cell<'a>, record: &RecordRef<'_>) -> (Kind, Cow<'a, str>) {
     let text = Cow::Borrowed(cell.text);
     match if cell.has_local_numbers() { cell.number() } else { Ok(text.clone()) } {
-        _ if text.is_empty() => (Kind::Empty, text),
+        _ if cell.is_missing() => (Kind::Empty, text),
         _ if ["true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word)) => (Kind::Boolean, text),
         Err(why) => (Kind::Ambiguous(format!("{}: {} (`csv_with`)", place(record), cell.refuse(why)).into()), text),
         Ok(number) if number.parse::<f64>().is_ok() => (kind_of_number(&number), number),
@@ -152,7 +152,7 @@ struct Value {
 fn value(cell: Cell<'_>, record: &RecordRef<'_>) -> Option<Value> {
     let plain = (cell.has_local_numbers() || cell.has_local_dates()).then(|| judge(cell, record).1);
     let plain = plain.filter(|plain| plain != cell.text).map(Cow::into_owned);
-    (!cell.text.is_empty()).then(|| Value { text: cell.text.to_owned(), plain })
+    (!cell.is_missing()).then(|| Value { text: cell.text.to_owned(), plain })
 }
 
 fn position<'a>(mut names: impl Iterator<Item = &'a String> + Clone, name: &str) -> Option<usize> {

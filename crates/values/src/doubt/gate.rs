@@ -36,6 +36,8 @@ pub struct Doubts {
 struct Program {
     edition: Edition,
     ledger: Mutex<Ledger>,
+    /// The doubts that the shape of the pipeline rules out, each with its place.
+    ruled_out: Mutex<Vec<(Doubt, Arc<str>)>>,
     /// For a task of a cluster, the process. It counts for all its tasks, and logs in their place.
     process: Option<Doubts>,
     process_id: u32,
@@ -43,7 +45,13 @@ struct Program {
 
 impl Default for Program {
     fn default() -> Self {
-        Program { edition: Edition::default(), ledger: Mutex::default(), process: None, process_id: std::process::id() }
+        Program {
+            edition: Edition::default(),
+            ledger: Mutex::default(),
+            ruled_out: Mutex::default(),
+            process: None,
+            process_id: std::process::id(),
+        }
     }
 }
 
@@ -132,8 +140,16 @@ impl Doubts {
         }
     }
 
+    /// Says that a later operator settles a doubt of this place, which is then neither counted nor refused.
+    pub fn rule_out(&self, doubt: Doubt) {
+        lock(&self.program.ruled_out).push((doubt, self.place.clone()));
+    }
+
     #[cold]
     fn decide(&self, doubt: Doubt, count: u64, detail: &dyn Display) -> Result<()> {
+        if lock(&self.program.ruled_out).iter().any(|(known, place)| *known == doubt && *place == self.place) {
+            return Ok(());
+        }
         let refusal = match doubt.row().treatment {
             Treatment::SafeDefault(_) | Treatment::Shown => None,
             // Only after this kind does the engine search for the failing record.

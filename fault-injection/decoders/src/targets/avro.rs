@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use millpond_connector::source::{Decode, KeyedChange, RecordRef};
+use millpond_connector::source::{Decode, KeyedChange, RecordDetails, RecordRef};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -41,6 +41,21 @@ pub(super) fn run(input: &[u8]) {
         _ => {
             let record = RecordRef::new("a", 0, 0, Some(rest)).with_key(Some(first));
             within(limit, bytes, |_| Debezium::<Json, Json>::json().decode(&record)?.into_edit());
+            let header = OldKey(first);
+            let (moved, earlier) = (
+                record.with_details(&header),
+                Debezium::<Json, Json>::json().lookups().earlier.expect("it follows keys"),
+            );
+            within(limit, bytes, |_| {
+                earlier.recall(
+                    &[moved],
+                    &|visit| {
+                        [record, moved].iter().for_each(visit);
+                        Ok(())
+                    },
+                    false,
+                )
+            });
         }
     }
 }
@@ -51,4 +66,12 @@ fn datum(avro: &Avro, bytes: &[u8]) {
     let Some(value) = within(limit, bytes, |_| avro.read(bytes)) else { return };
     within(limit, bytes, |_| avro.read(&avro.evolve(&value)?).map(drop));
     drop(Json::deserialize(&value));
+}
+
+struct OldKey<'a>(&'a [u8]);
+
+impl RecordDetails for OldKey<'_> {
+    fn header(&self, index: usize) -> Option<(&str, Option<&[u8]>)> {
+        (index == 0).then_some(("__debezium.oldkey", Some(self.0)))
+    }
 }

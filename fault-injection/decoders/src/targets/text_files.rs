@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::check::within;
-use crate::formats::{Csv, Cursor, DecodePiece, Format, Piece, Typed};
+use crate::formats::{Csv, Cursor, DecodePiece, Format, Piece, Quotes, Typed};
 
 #[derive(Deserialize)]
 struct Row {
@@ -25,10 +25,18 @@ pub(super) fn run(input: &[u8]) {
     let Some((&[kind, limit, step], file)) = input.split_first_chunk() else { return };
     let (mut format, step) = (Format::lines(), 1 + usize::from(step) + file.len() / 16);
     format.set_limit_bytes(8 + 4 * usize::from(limit));
+    let is_set = |bit: u8| (kind / 5) >> bit & 1 == 1;
+    let mut csv = Csv::new().header(!is_set(0)).short_rows(is_set(1));
+    if is_set(2) {
+        csv = csv.quotes(if is_set(3) { Quotes::None } else { Quotes::Backslash });
+    }
+    if is_set(4) {
+        csv = csv.missing_values(["NA"]).date_format("%d.%m.%y").date_format("%m/%d/%Y %H:%M %z").date_format("%s");
+    }
     match kind % 5 {
         0 => read(&Utf8, &format, file, step),
-        1 => read(&format.expect_csv(Csv::new(), Typed::<Row>(PhantomData)), &format, file, step),
-        2 => read(&format.expect_csv(Csv::new(), Typed::<Value>(PhantomData)), &format, file, step),
+        1 => read(&format.expect_csv(csv, Typed::<Row>(PhantomData)), &format, file, step),
+        2 => read(&format.expect_csv(csv, Typed::<Value>(PhantomData)), &format, file, step),
         3 => {
             format.expect_json::<Row>();
             read::<Row>(&Json::default(), &format, file, step);

@@ -30,6 +30,7 @@ impl Driver {
         self.resources.control.lock().cannot_replay =
             self.machine.computed < self.outputs.replayed(self.machine.committed);
         self.reporting.failed(error);
+        self.on_call.failed = batch;
         Event::Failed(Failure { batch, attempts, hopeless, is_outage, is_limited })
     }
 
@@ -63,10 +64,10 @@ impl Driver {
     /// Returns the error to report when the machine has finished; `None` after a stop without problems.
     pub(super) fn reason_to_stop(&mut self, failed: bool) -> Option<Error> {
         let failure = self.reporting.take_failure().filter(|_| failed);
-        let failure = failure.map(|error| match self.on_call.advice.take() {
-            Some(advice) => Error::new(error.kind(), format!("{error}.\n{advice}")),
-            None => error,
-        });
+        let correction = self.on_call.failed.filter(|_| failed).and_then(|batch| self.withdraw_for_correction(batch));
+        let advice = correction.into_iter().chain(self.on_call.advice.take());
+        let failure = failure
+            .map(|error| advice.fold(error, |error, advice| Error::new(error.kind(), format!("{error}.\n{advice}"))));
         let failure = failure.or_else(|| self.reporting.take_stop_failure());
         failure.or_else(|| self.mailbox.source_failure())
     }

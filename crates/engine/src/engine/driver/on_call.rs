@@ -28,6 +28,8 @@ pub(super) struct OnCall {
     open: Vec<GivenOrder>,
     /// The way out of the newest failure.
     pub(super) advice: Option<String>,
+    /// The batch whose computation has caused it.
+    pub(super) failed: Option<BatchTime>,
     /// The batch whose failing records the next recovery looks for.
     pub(super) suspect: Option<Suspect>,
     /// The newest batch that was searched, and why that has not helped.
@@ -261,7 +263,7 @@ impl Driver {
     }
 
     /// Returns what the `millpond` command needs to find this context.
-    fn place(&self) -> String {
+    pub(super) fn place(&self) -> String {
         let (directory, is_plain) = (self.state.directory.name(), |c: char| c.is_alphanumeric() || "/._-".contains(c));
         match &self.resources.storage {
             Some(storage) => format!("HOST:PORT/{} --task {}", storage.task.application, storage.task.number),

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
-use millpond_connector::log::BatchPlan;
+use millpond_connector::log::{BatchPlan, SourcePlan};
+use millpond_connector::remedy::COMMAND;
 use millpond_connector::sink::Guarantee;
-use millpond_connector::source::{BlockId, Replay};
+use millpond_connector::source::{BlockId, Plan, Replay};
 use millpond_connector::time::BatchTime;
 
 use super::{Driver, Flow};
@@ -27,17 +28,31 @@ impl Driver {
         let is_seen_early = self.outputs.sinks.iter().any(|sink| shows_early(sink.guarantee))
             || self.contacts.has_effects && !is_ordered && self.settings.edition.number < 2;
         // The first plan of a source fixes where it begins, which may be the end that its input had then (H5).
-        let new =
-            self.inputs.sources.iter().filter(|source| {
-                source.replay() == Replay::ByPosition && manifest.positions_of(source.name()).is_none()
-            });
+        let new = self.inputs.sources.iter().filter(|source| {
+            source.replay() == Replay::ByPosition
+                && manifest.positions_of(source.name()).is_none()
+                && !source.can_plan_again(&Plan::default(), true)
+        });
         let first_plans =
             new.filter_map(|new| plans.iter().find(|plan| plan.sources.iter().any(|of| *of.source == **new.name())));
         let kept = first_plans
             .map(|plan| plan.last)
             .chain(self.on_call.sought_after())
             .chain(is_seen_early.then_some(self.begun));
-        kept.fold(self.fixed_until().max(self.contacts.published), BatchTime::max).min(self.journal.planned())
+        let kept =
+            kept.fold(self.fixed_until().max(self.contacts.published), BatchTime::max).min(self.journal.planned());
+        // Only the log may have the content of a file by now.
+        let is_lost = |of: &SourcePlan| {
+            self.inputs
+                .sources
+                .iter()
+                .any(|source| **source.name() == *of.source && !source.can_plan_again(&of.plan, false))
+        };
+        plans
+            .after(kept)
+            .filter(|plan| !is_ordered && plan.sources.iter().any(is_lost))
+            .last()
+            .map_or(kept, |plan| plan.last)
     }
 
     /// Tells the machine when a graceful stop has no time for further batches.
@@ -64,6 +79,21 @@ impl Driver {
             self.reporting.observer.metrics().doubts.note(Doubt::UNFINISHED_STOP, 1, detail);
         }
         Ok(Event::Withdrawn { after })
+    }
+
+    /// Withdraws a batch that has stopped the context, if its input can be corrected. Returns what its error should advise.
+    pub(super) fn withdraw_for_correction(&mut self, failed: BatchTime) -> Option<String> {
+        if failed <= self.fixed_until() || !self.inputs.sources.iter().any(|source| source.awaits_correction()) {
+            return None;
+        }
+        let earlier = self.journal.plans.iter().map(|plan| plan.last).filter(|last| *last < failed);
+        let after = earlier.last().unwrap_or(self.journal.manifest.batch);
+        if self.kept_until(false) <= after && self.journal.withdraw(after).is_ok() {
+            return Some("Nothing of this batch is committed. If you correct the file or the settings, the next start reads it anew".into());
+        }
+        (self.kept_until(true) <= after).then(|| {
+            format!("After you correct the file, run `{COMMAND} replan {}`, so that it is read anew", self.place())
+        })
     }
 
     /// Withdraws plans before the sources start, and adds their blocks to `unplanned`. Returns the outcome of the order.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use super::{Candidate, Recognition, State};
-use crate::file_source::entry::{Cause, Entry};
+use crate::file_source::entry::{Cause, Entry, Rest};
 use crate::file_source::mark::Sums;
 use crate::file_source::probe::{Likeness, Obstacle, Opening};
 use crate::file_source::report::Concern;
@@ -69,7 +69,7 @@ impl Recognition<'_> {
                 return Ok(false);
             }
             match file.size == entry.file.size {
-                _ if entry.mark.sums == Sums::None => {}
+                _ if entry.mark.sums == Sums::None || entry.rest == Rest::Backlog => {}
                 true if has_moved => report.notice(&file.path, SAME),
                 true => report.incident(&file.path, SAME),
                 false if entry.is_whole => report.notice(&file.path, LONGER),

@@ -1,6 +1,6 @@
 //! Admits the files that continue no entry.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use super::{Candidate, Recognition, State};
@@ -15,6 +15,7 @@ impl Recognition<'_> {
     pub(super) fn admit(&mut self, candidates: Vec<Candidate>) {
         let unread = self.missing_by(|entry| self.identity(&entry.file).filter(|_| !entry.is_begun()));
         let (mut paths, mut truncated) = (HashSet::new(), Vec::new());
+        let known = self.entries.len();
         for candidate in candidates {
             let file = &candidate.file;
             if self.is_link(&candidate) {
@@ -48,6 +49,7 @@ impl Recognition<'_> {
                 self.add(candidate);
             }
         }
+        self.pass_on_headers(known);
         for path in truncated.iter().filter(|path| !paths.contains(*path)) {
             self.around.report.incident(path, "was truncated before it was read: lines that are in no copy are lost");
         }
@@ -61,6 +63,25 @@ impl Recognition<'_> {
             };
             if self.cause(number).is_some() && !entry.is_begun() && lives_on() {
                 self.states[number] = State::Needless;
+            }
+        }
+    }
+
+    /// Gives each new log the header of its rotated predecessor, because its writer may not repeat it.
+    fn pass_on_headers(&mut self, known: usize) {
+        let (former, new) = self.entries.split_at_mut(known);
+        let mut new: HashMap<_, _> =
+            new.iter_mut().map(|entry| (entry.file.path.clone(), (0, &mut entry.cursor))).collect();
+        if new.is_empty() {
+            return;
+        }
+        for (file, start) in former.iter().filter_map(|entry| Some((&entry.file, entry.cursor.for_successor()?))) {
+            for path in rotation::originals(&file.path) {
+                if let Some((newest_ns, cursor)) =
+                    new.get_mut(&path).filter(|(newest_ns, _)| *newest_ns <= file.mtime_ns)
+                {
+                    (*newest_ns, **cursor) = (file.mtime_ns, start.clone());
+                }
             }
         }
     }

@@ -1,19 +1,19 @@
-//! Reads numbers, dates and truth values as spreadsheets write them. What has two readings needs a setting.
+//! Reads numbers and truth values as spreadsheets write them. What has two readings needs a setting.
 
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use super::settings::{DateOrder, DecimalMark};
+use millpond_connector::rules::Rules;
+
+use super::settings::{Csv, DecimalMark};
 use super::table::Column;
 
-const MONTHS: &str = "january february march april may june july august september october november december";
 const SET_MARK: &str = "its mark may precede a fraction or separate thousands. Set `decimal_mark` to comma or point";
 
 /// How a file writes its values.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Notation {
-    pub(super) mark: Option<DecimalMark>,
-    pub(super) order: Option<DateOrder>,
+pub(super) struct Notation<'a> {
+    pub(super) csv: &'a Csv,
     pub(super) separator: u8,
 }
 
@@ -25,6 +25,8 @@ pub(super) enum Wanted {
     /// A decimal that would round what exceeds 96 bits or 28 places.
     FixedPoint,
     Date,
+    /// A date without a time.
+    Day,
     /// Serde keeps the value for a flattened field or an untagged enum.
     Unknown,
 }
@@ -35,25 +37,36 @@ pub(super) enum Wanted {
 pub struct Cell<'a> {
     pub column: &'a Column,
     pub text: &'a str,
-    pub(super) notation: Notation,
+    pub(super) notation: &'a Notation<'a>,
 }
 
 impl<'a> Cell<'a> {
     #[doc(hidden)]
     #[inline]
     pub fn is_blank(self) -> bool {
-        self.text.trim_start().is_empty()
+        self.text.trim_start().is_empty() || self.is_missing()
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_missing(self) -> bool {
+        self.text.is_empty() || self.notation.csv.missing_values.iter().any(|text| text == self.text.trim())
+    }
+
+    #[doc(hidden)]
+    pub fn separator(self) -> u8 {
+        self.notation.separator
     }
 
     /// Whether a setting or the separator suggests that numbers may have commas.
     #[doc(hidden)]
     pub fn has_local_numbers(self) -> bool {
-        self.notation.mark.is_some() || self.notation.separator != b','
+        self.notation.csv.decimal_mark.is_some() || self.notation.separator != b','
     }
 
     #[doc(hidden)]
     pub fn has_local_dates(self) -> bool {
-        self.notation.order.is_some()
+        self.notation.csv.date_order.is_some() || !self.notation.csv.date_formats.is_empty()
     }
 
     /// Returns the reason why the row is malformed.
@@ -62,22 +75,27 @@ impl<'a> Cell<'a> {
     pub fn refuse(self, why: impl Display) -> String {
         match self.is_blank() {
             true => format!("column `{}` is empty. Make its field optional", self.column.name),
+            false if ["NA", "N/A", "#N/A", "NULL", "null", r"\N"].contains(&self.text) => format!(
+                "column `{}` has `{}`: {why}. If that stands for no value, list it in `missing_values`",
+                self.column.name, self.text
+            ),
             false => format!("column `{}` has `{:.100}`: {why}", self.column.name, self.text),
         }
     }
 
     #[doc(hidden)]
     pub fn boolean(self) -> Result<bool, &'static str> {
-        let is_any = |words: [&str; 3]| words.iter().any(|word| self.text.trim().eq_ignore_ascii_case(word));
-        let is_true = is_any(["true", "yes", "1"]);
-        (is_true || is_any(["false", "no", "0"])).then_some(is_true).ok_or("it is neither true nor false")
+        let known = if Rules::of_batch() < Rules::Third { 3 } else { 5 };
+        let is_any = |words: [&str; 5]| words[..known].iter().any(|word| self.text.trim().eq_ignore_ascii_case(word));
+        let is_true = is_any(["true", "yes", "1", "t", "y"]);
+        (is_true || is_any(["false", "no", "0", "f", "n"])).then_some(is_true).ok_or("it is neither true nor false")
     }
 
     /// Returns a number with a decimal point and without thousands marks. Other text is left for its parser to refuse.
     #[doc(hidden)]
     #[inline]
     pub fn number(self) -> Result<Cow<'a, str>, &'static str> {
-        let Notation { mark, separator, .. } = self.notation;
+        let (mark, separator) = (self.notation.csv.decimal_mark, self.notation.separator);
         let has_point = mark.map_or(separator != b';', |mark| mark == DecimalMark::Point);
         if self.text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-' || (has_point && byte == b'.')) {
             return Ok(Cow::Borrowed(self.text));
@@ -90,7 +108,7 @@ impl<'a> Cell<'a> {
         let text = self.text.trim();
         // A source with a decimal comma may also get files from programs, which separate cells with commas.
         let may_have_point = self.notation.separator == b',';
-        let number = match (self.notation.mark, plain(text, '.', ','), plain(text, ',', '.')) {
+        let number = match (self.notation.csv.decimal_mark, plain(text, '.', ','), plain(text, ',', '.')) {
             (_, None, None) => return Ok(Cow::Borrowed(text)),
             (_, Some(point), Some(comma)) if point == comma => point,
             (Some(DecimalMark::Point), Some(point), _) | (None, Some(point), None) => point,
@@ -115,40 +133,9 @@ impl<'a> Cell<'a> {
         let is_whole = !digits.is_empty() && is_digits(digits) && fraction.bytes().all(|digit| digit == b'0');
         is_whole.then(|| whole.to_owned()).ok_or("it is no whole number")
     }
-
-    /// Returns a date, and the time after it, in the form of ISO 8601. Other text is left for its parser to refuse.
-    #[doc(hidden)]
-    pub fn date(self) -> Result<Cow<'a, str>, &'static str> {
-        let text = self.text.trim();
-        if let [_, _, _, _, b'-', _, _, b'-', _, _] | [_, _, _, _, b'-', _, _, b'-', _, _, b'T', ..] = text.as_bytes() {
-            return Ok(Cow::Borrowed(text));
-        }
-        let (marks, mut rest) = (['-', '/', '.', ',', ' '], text);
-        let [first, second, third] = [(); 3].map(|()| {
-            let (part, after) = rest.split_once(marks).unwrap_or((rest, ""));
-            rest = after.trim_start_matches(marks);
-            part
-        });
-        let small = |part: &str| part.parse::<u8>().ok().filter(|_| part.len() <= 2);
-        let is_year = |part: &str| part.len() == 4 && is_digits(part);
-        let (year, month, day) = match (small(first), small(second), self.notation.order) {
-            (_, month, _) if is_year(first) => (first, month, small(third)),
-            (Some(_), Some(_), _) if small(third).is_some() => return Err("a year must have four digits"),
-            _ if !is_year(third) => return Ok(Cow::Borrowed(text)),
-            (day, None, _) => (third, month_of(second), day),
-            (None, day, _) => (third, month_of(first), day),
-            (month, day, Some(DateOrder::MonthFirst)) | (day, month, Some(DateOrder::DayFirst)) => (third, month, day),
-            (day, month, None) if text[first.len()..].starts_with('.') => (third, month, day),
-            _ => return Err("a date may begin with its day or its month. Set `date_order`"),
-        };
-        let (Some(month), Some(day)) = (month, day) else { return Ok(Cow::Borrowed(text)) };
-        let time =
-            if rest.is_empty() { String::new() } else { format!("T{}", time_of(rest).as_deref().unwrap_or(rest)) };
-        Ok(Cow::Owned(format!("{year}-{month:02}-{day:02}{time}")))
-    }
 }
 
-fn is_digits(text: &str) -> bool {
+pub(super) fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
@@ -165,25 +152,4 @@ fn plain(text: &str, decimal: char, thousands: char) -> Option<String> {
         && groups.clone().skip(1).all(|group| can_group && group.len() == 3);
     let point = if fraction.is_empty() { "" } else { "." };
     is_valid.then(|| [sign].into_iter().chain(groups).chain([point, fraction, exponent]).collect())
-}
-
-fn month_of(name: &str) -> Option<u8> {
-    let name = name.to_lowercase();
-    MONTHS
-        .split(' ')
-        .zip(1..)
-        .find_map(|(month, number)| (name.len() >= 3 && month.starts_with(&name)).then_some(number))
-}
-
-/// Returns `15:05:00` for `3:05 PM` or `15:05`.
-fn time_of(text: &str) -> Option<String> {
-    let (clock, half) = text.split_once(' ').unwrap_or((text, ""));
-    let (hour, rest) = clock.split_once(':')?;
-    let hour = match (hour.parse::<u8>().ok()?, &*half.to_lowercase()) {
-        (hour, "") => hour,
-        (hour @ 1..=12, "am") => hour % 12,
-        (hour @ 1..=12, "pm") => hour % 12 + 12,
-        _ => return None,
-    };
-    Some(format!("{hour:02}:{rest}{}", if rest.len() == 2 { ":00" } else { "" }))
 }

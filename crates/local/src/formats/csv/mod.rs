@@ -2,10 +2,11 @@
 //!
 //! - `settings` has what a file cannot show
 //! - `split` divides a row into cells, and `header` finds the header and the separator
-//! - `table` assigns columns to fields, and `cell` reads numbers and dates
+//! - `table` assigns columns to fields, and `cell` and `dates` read the values
 //! - `typed` fills a type through serde
 
 mod cell;
+mod dates;
 mod header;
 mod settings;
 mod split;
@@ -15,7 +16,7 @@ mod typed;
 pub use cell::Cell;
 pub(crate) use header::Layout;
 pub(super) use header::{Header, Top};
-pub use settings::{Csv, DateOrder, DecimalMark};
+pub use settings::{Csv, DateOrder, DecimalMark, Quotes};
 pub(super) use table::Table;
 pub use table::{Column, DecodeRow, Row};
 pub(crate) use typed::Typed;

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::HashSet;
 use std::ops::Range;
 
+use millpond_connector::Doubt;
 use millpond_connector::source::RecordRef;
 
 use super::cell::{Cell, Notation, Wanted};
@@ -18,6 +19,16 @@ pub trait DecodeRow: Send + Sync + 'static {
 
     /// Returns the names of the fields, or none if a record takes all columns.
     fn fields(&self) -> Vec<String>;
+
+    /// Returns a number for each of these names, which is the same for the aliases of one field.
+    fn owners(&self) -> Vec<u64> {
+        (0..self.fields().len() as u64).collect()
+    }
+
+    /// Returns whether a field keeps a default if a row is decoded without its column.
+    fn may_default(&self, _field: usize) -> bool {
+        true
+    }
 
     /// Each error is the reason why the record is malformed.
     fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Self::Item, String>;
@@ -40,7 +51,7 @@ pub struct Row<'a> {
     pub columns: &'a [Column],
     text: &'a str,
     cells: &'a [Range<usize>],
-    notation: Notation,
+    notation: &'a Notation<'a>,
 }
 
 impl<'a> Row<'a> {
@@ -62,35 +73,43 @@ impl<'a> Row<'a> {
     #[doc(hidden)]
     pub fn lacks(self, field: &str) -> String {
         let names = self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", ");
-        format!("the header ({names:.300}) has no column `{field}`. Rename the field, or give it a default")
+        format!(
+            "the header ({names:.300}) has no column `{field}`. Rename the field, or give it a default if the file lacks it"
+        )
     }
 }
 
 /// Reads the rows of one file.
-pub(in crate::formats) struct Table {
+pub(in crate::formats) struct Table<'l> {
+    layout: &'l Layout,
+    /// The header as the file has it.
+    header: Vec<u8>,
     pub(crate) columns: Vec<Column>,
     /// Number of columns up to the last one with a name.
     width: usize,
     splitter: Splitter,
-    notation: Notation,
+    notation: Notation<'l>,
 }
 
-impl Table {
+impl<'l> Table<'l> {
     pub(crate) fn new(
-        layout: &Layout,
+        layout: &'l Layout,
         header: Option<&Header>,
         encoding: Encoding,
         units: Units,
     ) -> Result<Self, String> {
         let Header { dialect, row } = header.ok_or("the batch was planned before the source read CSV")?;
-        let read = || Ok(Splitter::new(*dialect).names(utf8(&encoding.convert(units, row)?)?)?);
+        let read = || Ok(Splitter::new(*dialect, layout.csv.quotes).names(utf8(&encoding.convert(units, row)?)?)?);
         let names =
             layout.csv.columns.clone().map_or_else(read, Ok).map_err(|why: String| format!("the header: {why}"))?;
         let column = |(index, name): (usize, &String)| {
             let (key, fields) = (key(name), &layout.fields);
-            let is_similar = |field: &usize| layout.keys[*field] == key && !names.contains(&fields[*field]);
-            let field = fields.iter().position(|field| field == name).or_else(|| (0..fields.len()).find(is_similar));
             let own = || if name.is_empty() { format!("column_{}", index + 1) } else { name.clone() };
+            let is_similar = |field: &usize| layout.keys[*field] == key && !names.contains(&fields[*field]);
+            let field = fields
+                .iter()
+                .position(|field| field == name || *field == own())
+                .or_else(|| (0..fields.len()).find(is_similar));
             let is_named = field.is_some() || !name.is_empty();
             Column {
                 name: field.map_or_else(own, |field| fields[field].clone()),
@@ -106,26 +125,70 @@ impl Table {
                 return Err(format!("the header has two columns `{name}`. Name them with `columns` and `header_line`"));
             }
         }
-        if used.is_empty() {
+        if used.is_empty() && !layout.csv.lacks_header {
             return Err(layout.no_field_in(&names));
         }
         let width = columns.iter().rposition(|column| column.is_named).map_or(0, |last| last + 1);
-        let notation =
-            Notation { mark: layout.csv.decimal_mark, order: layout.csv.date_order, separator: dialect.separator };
-        Ok(Table { columns, width, splitter: Splitter::new(*dialect), notation })
+        let notation = Notation { csv: &layout.csv, separator: dialect.separator };
+        let mut splitter = Splitter::new(*dialect, layout.csv.quotes);
+        splitter.min_cells = if layout.csv.has_short_rows { width } else { 0 };
+        let header = encoding.convert(units, row).unwrap_or_default().into_owned();
+        Ok(Table { layout, header, columns, width, splitter, notation })
+    }
+
+    /// Returns each field that has no column, with a description, if a column has no field.
+    pub(crate) fn unfilled(&self, may_default: impl Fn(usize) -> bool) -> Vec<(&'l str, String)> {
+        let Layout { fields, owners, csv, .. } = self.layout;
+        let unused =
+            self.columns.iter().filter(|column| column.is_named && column.field.is_none() && csv.columns.is_none());
+        let unused = Vec::from_iter(unused.map(|column| &*column.name)).join(", ");
+        let mut seen: HashSet<u64> = self.columns.iter().filter_map(|column| Some(owners[column.field?])).collect();
+        let unfilled =
+            (0..fields.len()).filter(|at| !unused.is_empty() && may_default(*at) && seen.insert(owners[*at]));
+        unfilled
+            .map(|at| {
+                (
+                    &*fields[at],
+                    format!("the field `{}` has no column, and these columns have no field: {unused:.300}", fields[at]),
+                )
+            })
+            .collect()
+    }
+
+    /// Returns the doubt about a row that has a second reading.
+    #[inline]
+    pub(crate) fn doubt(&self, row: &[u8], may_have_lines: bool) -> Option<(Doubt, &'static str)> {
+        let separates = |byte: &u8| *byte == self.notation.separator;
+        if row.len() == self.header.len()
+            && row.split(separates).all(|cell| self.header.split(separates).any(|name| name == cell))
+        {
+            return Some((Doubt::DOUBTFUL_HEADER, "counts as a record, although it has the names of the header"));
+        }
+        let mut lines = row.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
+        let may_be_rows =
+            may_have_lines && self.layout.csv.quotes.is_none() && self.width > 1 && lines.clone().count() > 1;
+        let are_rows = may_be_rows
+            && row.iter().filter(|byte| **byte == b'"').count() % 2 == 0
+            && lines.all(|line| line.split(separates).count() == self.width);
+        are_rows.then_some((Doubt::QUOTED_ROWS, "and the next ones are one row, because a cell begins with a quote"))
     }
 
     pub(crate) fn row<'a>(&'a mut self, row: &'a [u8]) -> Result<Row<'a>, String> {
         let (text, cells) = self.splitter.split(utf8(row)?)?;
+        while self.width == 0 && self.layout.csv.lacks_header && self.columns.len() < cells.len() {
+            let name = format!("column_{}", self.columns.len() + 1);
+            self.columns.push(Column { name, field: None, is_named: true, wanted: OnceCell::new() });
+        }
         let has_more = cells.iter().skip(self.columns.len()).any(|cell| !text[cell.clone()].trim().is_empty());
         if has_more || cells.len() < self.width {
             let (found, width, first) = (cells.len(), self.width, &self.columns[0].name);
+            let other = if has_more { "" } else { ". If rows leave out empty cells at their end, set `short_rows`" };
             return Err(format!(
                 "the row has {found} cells, but the header, which begins with `{first:.100}`, has {width}. If that is \
-                 not the header, set `header_line`"
+                 not the header, set `header_line`{other}"
             ));
         }
-        Ok(Row { columns: &self.columns, text, cells, notation: self.notation })
+        Ok(Row { columns: &self.columns, text, cells, notation: &self.notation })
     }
 }
 

@@ -1,13 +1,14 @@
 //! Fills a type from a row through serde: a struct or a map by names, and a tuple by position.
 
 use std::fmt::{self, Display};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::marker::PhantomData;
 
 use millpond_connector::json::{Documents, Failure};
 use millpond_connector::rules::Rules;
 use millpond_connector::source::RecordRef;
 use millpond_connector::texts::{check_rounding, fits_fixed_point};
-use serde::de::value::StrDeserializer;
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, Visitor};
 use serde::forward_to_deserialize_any;
 
@@ -26,6 +27,15 @@ impl<T: DeserializeOwned + Send + 'static> DecodeRow for Typed<T> {
         Probe::of::<T>().fields.iter().map(|field| (*field).to_owned()).collect()
     }
 
+    fn owners(&self) -> Vec<u64> {
+        let owner = |(at, name): (usize, &&str)| {
+            let mut key = OnlyKey(name, at as u64);
+            let _ = millpond_connector::guard::caught(|| T::deserialize(MapAccessDeserializer::new(&mut key)).is_ok());
+            key.1
+        };
+        Probe::of::<T>().fields.iter().enumerate().map(owner).collect()
+    }
+
     #[inline]
     fn decode_row(&self, row: Result<Row<'_>, String>, _: &RecordRef<'_>) -> Result<T, String> {
         let row = row?;
@@ -42,6 +52,25 @@ impl<T: DeserializeOwned + Send + 'static> DecodeRow for Typed<T> {
             }
             outcome => outcome,
         }
+    }
+}
+
+/// Offers one name to a struct, and notes as which field it is taken. Serde derives an enum with a variant for each.
+struct OnlyKey<'a>(&'a str, u64);
+
+impl<'de> de::MapAccess<'de> for OnlyKey<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let field = seed.deserialize(StrDeserializer::<Error>::new(self.0))?;
+        if size_of_val(&field) <= 2 {
+            self.1 = BuildHasherDefault::<DefaultHasher>::new().hash_one(std::mem::discriminant(&field));
+        }
+        Err(Error::custom("probed"))
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value> {
+        Err(Error::custom("probed"))
     }
 }
 
@@ -150,9 +179,8 @@ fn wanted(expected: &dyn Expected) -> Wanted {
         "any value" => Wanted::Unknown,
         text if text.contains("fixed-point") => Wanted::FixedPoint,
         text if text.contains("formatted decimal") => Wanted::Decimal,
-        "a formatted date string" | "a date string" | "a datetime string" | "a timestamp string" | "a `date`" => {
-            Wanted::Date
-        }
+        "a formatted date string" | "a date string" | "a `date`" => Wanted::Day,
+        "a datetime string" | "a timestamp string" => Wanted::Date,
         text if text.ends_with("formatted date and time string") => Wanted::Date,
         _ => Wanted::Text,
     }
@@ -211,6 +239,7 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
             Wanted::Decimal => visitor.visit_str(&cell.number().map_err(Error::custom)?),
             Wanted::FixedPoint => visitor.visit_str(unrounded(&cell.number().map_err(Error::custom)?)?),
             Wanted::Date => visitor.visit_str(&cell.date().map_err(Error::custom)?),
+            Wanted::Day => visitor.visit_str(&cell.day().map_err(Error::custom)?),
             Wanted::Unknown => guess(cell, visitor),
         }
     }
@@ -262,10 +291,11 @@ fn guess<'de, V: Visitor<'de>>(cell: Cell<'_>, visitor: V) -> Result<V::Value> {
     let number = cell.number().unwrap_or_default();
     let shortest = if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.') } else { &number };
     match (number.parse::<i64>(), number.parse::<f64>(), cell.text.parse()) {
+        _ if cell.is_missing() => visitor.visit_none(),
         (Ok(whole), ..) if whole.to_string() == number => visitor.visit_i64(whole),
         (_, Ok(float), _) if float.is_finite() && float.to_string() == shortest => visitor.visit_f64(float),
         (.., Ok(truth)) => visitor.visit_bool(truth),
-        _ if cell.text.is_empty() => visitor.visit_none(),
+
         _ => visitor.visit_str(cell.text),
     }
 }

@@ -30,6 +30,22 @@ doubts! {
     UNPARSED_COLUMN "unparsed_column": RefusesStart,
         "SQL reads a CSV column of ambiguous numbers or dates as text.",
         rust: "Set the decimal mark or the date order with `csv_with`.";
+    DOUBTFUL_HEADER "doubtful_header": Stops,
+        "The header of a CSV file is a guess: lines above it are left out, or it looks like a record.",
+        rust: "Set `header_line`. For a file without a header, set `columns` or `header(false)`.",
+        python: "Set `header_line`. For a file without a header, set `columns` or `header=False`.";
+    REPEATED_HEADER "repeated_header": Shown,
+        "A row of CSV equals the header, as in files that were joined, and is left out.",
+        both: "Add the files one by one.";
+    UNFILLED_FIELD "unfilled_field": Stops,
+        "A field keeps its default, while a column of the CSV file fills no field.",
+        both: "Give the field the name of its column, or rename the columns with `columns` and `header_line`.";
+    QUOTED_ROWS "quoted_rows": FailsRecord,
+        "Quotes make one row of several lines of CSV, although each has as many cells as the header.",
+        both: "Set `quotes`: to none if they are part of the text, and otherwise to doubled.";
+    INNER_FORMULA "inner_formula": SafeDefault("puts an apostrophe before it"),
+        "A part of a text in a CSV sink is a formula for a spreadsheet that splits at another separator.",
+        both: "Set the edition, or `exact` on the sink if no spreadsheet opens its files.";
     MALFORMED_LINES "malformed_lines": FailsRecord,
         "A socket skips lines that are too long, or cannot be decoded.",
         both: "Choose `skip_malformed` or `split_malformed`.";

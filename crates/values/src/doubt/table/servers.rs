@@ -16,6 +16,9 @@ doubts! {
         "A record that seems to begin with the id of a schema is read as text.",
         both: "Read it with a `SchemaRegistry`, or as bytes.";
 
+    OMITTED_VALUE "omitted_value": Stops,
+        "Debezium's placeholder for an unchanged large value reaches the program before a table has replaced it.",
+        both: "Read the topic with `table`, and use its `updates`. Or leave the column out of the type of the rows.";
     LARGE_RECORD "large_record": Stops,
         "A Kinesis, HTTP, MQTT or Flume source skips a record that is too large.",
         rust: "Choose with `on_large_record` on the source.";

@@ -1,0 +1,67 @@
+//! Writes a row of CSV whose texts stay texts in a spreadsheet.
+
+use millpond_connector::doubt::{Doubt, Doubts};
+
+use super::CsvOptions;
+
+/// Appends a row with its line end.
+pub(super) fn write_row(cells: &[&[u8]], &CsvOptions { separator, is_exact, .. }: &CsvOptions, out: &mut Vec<u8>) {
+    for (column, cell) in cells.iter().enumerate() {
+        out.extend((column > 0).then_some(separator));
+        let is_plain = !cell.iter().any(|byte| *byte == separator || *byte == b'"' || may_separate(*byte));
+        let mut inner = if is_exact || is_plain { Vec::new() } else { inner_formulas(cell, separator) };
+        let is_special = |byte: &u8| *byte == separator || b"\"\r\n".contains(byte);
+        // A row of one empty cell would be an empty line.
+        let quote =
+            (!is_plain && cell.iter().any(is_special) || !inner.is_empty() || matches!(cells, [[]])).then_some(b'"');
+        if !inner.is_empty() && !Doubt::INNER_FORMULA.is_prevented() {
+            Doubts::here().note(
+                Doubt::INNER_FORMULA,
+                1,
+                format_args!("a text in column {} has a formula after a separator", column + 1),
+            );
+            inner.clear();
+        }
+        out.extend(quote);
+        out.extend((!is_exact && is_formula(cell)).then_some(b'\''));
+        if quote.is_none() {
+            out.extend_from_slice(cell);
+            continue;
+        }
+        for (at, byte) in cell.iter().enumerate() {
+            out.extend(inner.binary_search(&at).is_ok().then_some(b'\''));
+            out.extend(quote.filter(|quote| quote == byte));
+            out.push(*byte);
+        }
+        out.extend(quote);
+    }
+    out.push(b'\n');
+}
+
+fn may_separate(byte: u8) -> bool {
+    matches!(byte, b',' | b';' | b'|' | b'\t' | b'\r' | b'\n')
+}
+
+/// Returns where formulas begin for a spreadsheet that splits at another separator. It does not obey the quotes of such a file.
+fn inner_formulas(cell: &[u8], own: u8) -> Vec<usize> {
+    let (mut found, mut start) = (Vec::new(), 0);
+    for part in cell.split(|byte| *byte != own && may_separate(*byte)) {
+        let blank = part.iter().take_while(|byte| b" \"".contains(byte)).count();
+        // Such as the rest of a list of numbers.
+        let is_number = |rest: &[u8]| rest.iter().all(|byte| byte.is_ascii_digit() || b".,]} ".contains(byte));
+        if start > 0 && is_formula(&part[blank..]) && !part[blank..].strip_prefix(b"-").is_some_and(is_number) {
+            found.push(start + blank);
+        }
+        start += part.len() + 1;
+    }
+    found
+}
+
+/// Returns whether a spreadsheet may evaluate a cell. The text decides what a number is, because decimals are serialized as texts.
+fn is_formula(cell: &[u8]) -> bool {
+    match cell.trim_ascii_start().first() {
+        Some(b'=' | b'+' | b'@') => true,
+        Some(b'-') => !str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok()),
+        _ => matches!(cell.first(), Some(b'\t' | b'\r')),
+    }
+}
