@@ -260,3 +260,7 @@ semver: setup-prebuilt ## compare the Rust API with that of each release, and de
 
 fixtures: setup-test ## write what a release stores, for the tests of upgrades; COMMIT=HEAD (default: the one in RELEASED)
 	scripts/fixtures $(or $(COMMIT),$$(cat RELEASED))
+
+recordings: setup-prebuilt+postgres ## record Debezium's changes and the defaults of Java's clients again, into tests/recordings
+	$(LINT) $(CARGO) build --workspace --all-features --bin test_server
+	python3 -B tests/recordings/record.py "$${CARGO_TARGET_DIR:-target}/debug/test_server"
