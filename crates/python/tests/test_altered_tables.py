@@ -1,0 +1,234 @@
+"""Tables that another program alters while a source reads them or a sink writes them."""
+
+import json
+import urllib.request
+from datetime import datetime, timezone
+from decimal import Decimal
+from uuid import uuid4
+
+import millpond as mp
+import pytest
+from conftest import until
+from test_changes import psql, server  # noqa: F401
+from test_doubts import refusal
+from test_lake import read
+from test_mirrors import wait
+from test_registries import application
+from test_sinks_agree import catalog  # noqa: F401
+
+# ruff: noqa: F811
+
+NOON = datetime(2026, 1, 1, 12, 30)
+SINKS = "appended", "upserted", "mirrored"
+
+
+@pytest.fixture
+def shop(server):
+    """An empty schema, which is much cheaper than a database."""
+    psql(server, "DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    return server
+
+
+def around_alter(shop, directory, columns, first, alter, second, sinks=SINKS):
+    """Returns the second row in the table of each sink. In `alter`, the table is `@`."""
+    psql(shop, "".join(f"CREATE TABLE {name} (id int PRIMARY KEY, {columns});" for name in sinks))
+    app, channel = application(directory), mp.Channel()
+    rows = app.source("in", channel)
+    for name in sinks:
+        sink = mp.PostgresSink(shop, name, **({"upsert": "id"} if name == "upserted" else {}))
+        rows.to_table("rows").mirror(name, sink) if name == "mirrored" else rows.sink(name, sink)
+    with app.start() as running:
+        channel.push_blocking((1, first))
+        wait(running, "the first row", lambda: psql(shop, f"TABLE {sinks[0]}"))
+        psql(shop, ";".join(alter.replace("@", name) for name in sinks))
+        channel.push_blocking((2, second))
+        return wait(
+            running,
+            "the second row",
+            lambda: psql(shop, " UNION ALL ".join(f"SELECT * FROM {name} WHERE id = 2" for name in sinks)),
+        )
+
+
+RETYPE = "ALTER TABLE @ ALTER v TYPE "
+FOLLOWED = {
+    "scale": ("v numeric(10, 2)", 1, RETYPE + "numeric(12, 4)", Decimal("1.2345"), "1.2345"),
+    "no rewrite": ("v numeric(10, 2)", 1, RETYPE + "numeric", Decimal("1.2345"), "1.2345"),
+    "date": ("v date", NOON.date(), RETYPE + "timestamp", NOON, "2026-01-01 12:30:00"),
+    "real": ("v real", 1, RETYPE + "float8", 16777217.5, "16777217.5"),
+    "text": ("v int", 1, RETYPE + "text", "007", "007"),
+    "bytes": ("v bytea", [1], RETYPE + "text[] USING NULL", [1, 2], "{1,2}"),
+    "json": ("v int[]", [1], RETYPE + "jsonb USING to_jsonb(v)", [], "[]"),
+    "added": ("v int", {"v": 1}, "ALTER TABLE @ ADD w text", {"v": 2, "w": "new"}, "2|new"),
+    "dropped": ("u int, v int", {"v": 1}, "ALTER TABLE @ DROP u", {"v": 2}, "2"),
+    "default": ("v int, w int DEFAULT 1", {"v": 1}, "ALTER TABLE @ ALTER w SET DEFAULT 7", {"v": 2}, "2|7"),
+    "renamed": ("v int", {"v": 1}, "ALTER TABLE @ RENAME v TO old; ALTER TABLE @ ADD v text", {"v": "007"}, "|007"),
+    "replaced": (
+        "v int",
+        {"v": 1},
+        "ALTER TABLE @ RENAME TO old_@; CREATE TABLE @ (id int PRIMARY KEY, v text)",
+        {"v": "007"},
+        "007",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", FOLLOWED)
+def test_postgres_gets_the_given_value_after_an_alter(case, shop, tmp_path):
+    *life, wanted = FOLLOWED[case]
+    assert around_alter(shop, tmp_path, *life) == [f"2|{wanted}"] * 3
+
+
+@pytest.mark.parametrize("sink", SINKS[:2])
+def test_the_new_type_of_a_column_brings_its_doubts(sink, shop, tmp_path):
+    with refusal("dropped_offset", f"{sink}:v"):
+        around_alter(shop, tmp_path, "v timestamptz", f"{NOON}+02:00", RETYPE + "timestamp", f"{NOON}+02:00", [sink])
+    assert psql(shop, f"SELECT id FROM {sink}") == ["1"]
+
+
+@pytest.mark.parametrize("sink", SINKS[:2])
+def test_the_parts_of_a_tuple_do_not_slip_into_other_columns(sink, shop, tmp_path):
+    try:
+        row = around_alter(
+            shop, tmp_path, "net int, tax int", (100, 19), "ALTER TABLE @ DROP net, ADD net bigint", (100, 19), [sink]
+        )
+        assert row == ["2|19|100"]
+    except mp.Error as error:
+        assert "column" in str(error) and psql(shop, f"SELECT id FROM {sink}") == ["1"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "text", "wanted", "is_live"),
+    [
+        ("timestamp", "timestamptz", NOON, NOON.replace(tzinfo=timezone.utc), True),
+        ("timestamptz", "timestamp", NOON, NOON, False),
+        ("int", "oid", -1, 2**32 - 1, False),
+    ],
+)
+def test_a_source_copies_again_after_a_new_type_that_rewrites_no_file(old, new, text, wanted, is_live, shop, tmp_path):
+    table = f"visits_{new}"
+    psql(
+        shop,
+        f"SET timezone = 'UTC'; CREATE TABLE {table} (id int PRIMARY KEY, v {old}); INSERT INTO {table} VALUES (1, '{text}')",
+    )
+    alter, rows = (
+        f"SET timezone = 'UTC'; ALTER TABLE {table} ALTER v TYPE {new}; INSERT INTO {table} SELECT 2, v FROM {table}",
+        {},
+    )
+
+    def start():
+        app = application(tmp_path, "visits")
+        updates = app.table("in", mp.PostgresSource(shop, table), dict).updates()
+        updates.for_each_batch(lambda batch, _: rows.update((key, row and row["v"]) for key, row in batch))
+        return app.start()
+
+    with start() as running:
+        wait(running, "the copy", lambda: rows)
+        if is_live:
+            psql(shop, alter)
+            wait(running, "the new type in all rows", lambda: rows == {1: wanted, 2: wanted})
+            return
+    psql(shop, alter)
+    with start() as running:
+        wait(running, "the new type in all rows", lambda: rows == {1: wanted, 2: wanted})
+
+
+class Delta:
+    def __init__(self, directory):
+        self.path = directory / "table"
+
+    def sink(self, columns, **options):
+        return mp.DeltaSink(self.path, columns, commit_interval=0.05, **options)
+
+    def actions(self, kind):
+        lines = [line for file in sorted(self.path.glob("_delta_log/*.json")) for line in file.read_text().splitlines()]
+        return [action[kind] for action in map(json.loads, lines) if kind in action]
+
+    def count(self):
+        return len(self.actions("add"))
+
+    def values(self):
+        return [row["v"] for row in read(f"delta_scan('{self.path}') WHERE v IS NOT NULL ORDER BY id")]
+
+    def replace_column(self, of):
+        """Overwrites the table, as Spark's `overwriteSchema` does."""
+        table = self.actions("metaData")[-1]
+        schema = json.loads(table["schemaString"])
+        schema["fields"][1]["type"] = of
+        actions = [{"metaData": table | {"schemaString": json.dumps(schema)}}]
+        actions += [{"remove": {"path": file["path"], "dataChange": True}} for file in self.actions("add")]
+        (aside := self.path / "aside").write_text("\n".join(map(json.dumps, actions)))
+        version = len(list(self.path.glob("_delta_log/*.json")))
+        (self.path / f"_delta_log/{version:020}.json").hardlink_to(aside)
+
+
+class Iceberg:
+    def __init__(self, catalog):
+        self.catalog, self.name = catalog, "altered_" + uuid4().hex[:8]
+
+    def sink(self, columns, **options):
+        return mp.IcebergSink(self.catalog, f"shop.{self.name}", columns, commit_interval=0.05, **options)
+
+    def table(self, *updates):
+        body = json.dumps({"requirements": [], "updates": updates}).encode() if updates else None
+        request = urllib.request.Request(
+            f"{self.catalog}/v1/namespaces/shop/tables/{self.name}", body, {"content-type": "application/json"}
+        )
+        with urllib.request.urlopen(request) as answer:
+            return json.load(answer)["metadata"]
+
+    def count(self):
+        return sum(int(one["summary"].get("added-records", 0)) for one in self.table().get("snapshots", []))
+
+    def values(self):
+        """Finds the column by its id, as readers of Iceberg do."""
+        table = self.table()
+        column = table["schemas"][-1]["fields"][1]["id"]
+        found = read(f"parquet_schema('{table['location']}/**/*.parquet') WHERE field_id = {column}")
+        rows = [row for one in found for row in read(f"'{one['file_name']}'")]
+        return [row["v"] for row in sorted(rows, key=lambda row: row["id"])]
+
+    def replace_column(self, of):
+        """Drops the column, and adds one with the same name."""
+        schema = self.table()["schemas"][-1] | {"schema-id": 1}
+        schema["fields"][1] |= {"id": 3, "type": of, "required": False}
+        self.table(
+            {"action": "add-schema", "schema": schema, "last-column-id": 3}, {"action": "set-current-schema", "schema-id": -1}
+        )
+
+
+@pytest.fixture(params=["delta", "iceberg"])
+def lake(request, tmp_path):
+    return Delta(tmp_path) if request.param == "delta" else Iceberg(request.getfixturevalue("catalog"))
+
+
+def writing(directory, sink):
+    app, channel = application(directory, "lake", recovery_attempts=0), mp.Channel()
+    app.source("in", channel).sink("out", sink)
+    return app, channel
+
+
+def test_an_existing_decimal_column_needs_its_type_and_loses_no_digit(lake, tmp_path):
+    def write(key, price, **options):
+        app, channel = writing(tmp_path, lake.sink({"id": int, "v": Decimal}, **options))
+        with app.start():
+            channel.push_blocking((key, Decimal(price)))
+
+    cents = {"v": "decimal(10, 2)"}
+    write(1, "19.990", column_types=cents)
+    with pytest.raises(mp.ConfigurationError, match="column_types"):
+        write(2, "19.999")
+    with refusal("cut_decimal", "out:v"):
+        write(3, "19.999", column_types=cents)
+    assert lake.values() == [Decimal("19.99")]
+
+
+@pytest.mark.parametrize(("new", "wanted"), [("decimal(10,2)", [Decimal("1.25")]), ("decimal(10,1)", [])])
+def test_a_replaced_column_of_a_lake_gets_the_given_value_or_the_rows_wait(new, wanted, lake, tmp_path, caplog):
+    app, channel = writing(tmp_path, lake.sink({"id": int, "v": Decimal}, column_types={"v": "decimal(10, 2)"}))
+    with app.start() as running:
+        channel.push_blocking((1, Decimal("1.25")))
+        wait(running, "the first commit", lake.count)
+        lake.replace_column(new)
+        channel.push_blocking((2, Decimal("1.25")))
+    assert lake.values() == wanted
+    until("the warning", lambda: wanted or "the table was changed" in caplog.text)
