@@ -1,5 +1,6 @@
 //! The Postgres sink against a real server, read with the server's own client.
 
+mod altered;
 mod broken_servers;
 mod doubts;
 #[path = "../doubts/harness.rs"]

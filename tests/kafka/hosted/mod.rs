@@ -1,5 +1,6 @@
 //! Kafka as companies run it. All these tests share one broker with logins, an authorizer and a policy for topics.
 
+mod java_files;
 mod logins;
 mod rights;
 mod topics;

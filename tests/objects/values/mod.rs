@@ -3,9 +3,11 @@
 //! `table` sends each type through every sink and source. `doubts` has the values that may change on the way, and `schemas` those
 //! that have two forms in a schema.
 
+mod debezium;
 mod doubts;
 #[path = "../../doubts/harness.rs"]
 mod harness;
+mod registries;
 mod schemas;
 mod table;
 
