@@ -95,5 +95,4 @@ for objective in "reg:squaredlogerror", "reg:pseudohubererror", "reg:absoluteerr
 # These must be refused.
 with_lightgbm(amount, linear_tree=True)
 with_lightgbm(binary, objective="cross_entropy_lambda")
-with_xgboost(amount, booster="dart", rate_drop=0.5)
 with_xgboost(np.c_[amount, binary], types="qqqqqq", multi_strategy="multi_output_tree")

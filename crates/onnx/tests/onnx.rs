@@ -1,5 +1,7 @@
 //! Runs the networks of `networks.py` in the ONNX Runtime that `scripts/python` installs.
 
+mod exports;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Once;
@@ -23,7 +25,7 @@ fn python(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns a file that `networks.py` has written. The first call loads the runtime.
+/// Returns a file that `networks.py` or `exports/pipelines.py` has written. The first call loads the runtime.
 fn file(name: &str) -> Vec<u8> {
     const DIRECTORY: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/networks");
     static PREPARED: Once = Once::new();
@@ -36,6 +38,7 @@ fn file(name: &str) -> Vec<u8> {
         // The processes of the kill test use the files of their parent.
         if std::env::var_os("MILLPOND_KILL_TEST_DIRECTORY").is_none() {
             python(&["tests/networks.py", DIRECTORY]);
+            python(&["tests/exports/pipelines.py", DIRECTORY]);
         }
         let files = Path::new(python(&["--where"]).trim()).join("onnxruntime/capi").read_dir().unwrap();
         let is_library = |path: &PathBuf| path.to_string_lossy().contains("libonnxruntime.so");
@@ -74,7 +77,7 @@ fn a_network_that_does_not_fit_is_refused_at_once() {
     for (name, reason) in [
         ("digits.txt", "cannot read the network"),
         ("digits.onnx", "64 features, 10 outputs"),
-        ("two_inputs.onnx", "exactly one input"),
+        ("two_inputs.onnx", "2 features"),
         ("any_length.onnx", "[-1, -1]"),
         ("total.onnx", "the output for 2 rows"),
     ] {

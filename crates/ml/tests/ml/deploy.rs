@@ -85,7 +85,8 @@ fn a_file_that_does_not_fit_is_refused_at_once() {
     for (file, reason) in [
         (stump(2) + "\npandas_categorical:[[5, 6, 7]]\n", "other codes"),
         (stump(2).replace("regression", "binary"), "probabilities"),
-        ("{L".to_owned(), "unknown format"),
+        ("PK".to_owned(), "unknown format"),
+        ("{L".to_owned(), "XGBoost"),
         (stump(2)[..100].to_owned(), "truncated"),
         (stump(2).replace("cents", "euros"), "features or outputs"),
         (stump(2).replace("idx=0", "idx=1"), "features or outputs"),

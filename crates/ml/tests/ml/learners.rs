@@ -2,6 +2,7 @@
 
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
+use millpond_connector::rules::Rules;
 use millpond_ml::prelude::*;
 use millpond_ml::{
     Clusters, Decay, GradientDescent, KMeans, Learner, Random, Regression, SignificanceTest, conformance, join_labels,
@@ -62,12 +63,22 @@ fn ml3_all_learners_conform_and_have_the_same_bits_on_every_machine() {
         [
             13164543837950277001,
             3440680980987878868,
-            15149614805344625631,
-            4274198727537723844,
+            17281860219852496745,
+            11111295549519322337,
             9648561756347958470,
             6280804386247863194
         ]
     );
+}
+
+#[test]
+fn regressions_replay_batches_of_earlier_rules_with_the_same_bits() {
+    let examples: Vec<Example> = (0..160).map(example).collect();
+    let hash = |learner: Regression| conformance::learner(|| learner.clone(), &examples, &[]).unwrap();
+    for rules in [Rules::First, Rules::Second] {
+        let hashes = rules.apply(|| [Regression::linear(5), Regression::logistic(5)].map(hash));
+        assert_eq!(hashes, ([15149614805344625631, 4274198727537723844], None));
+    }
 }
 
 #[test]

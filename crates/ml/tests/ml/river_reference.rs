@@ -54,7 +54,7 @@ fn anomaly_scores_equal_rivers_with_its_trees_and_projections() {
 }
 
 /// Returns the probability that an anomaly has a higher score than a normal record. Ties count half.
-fn auc(scores: &[f64], labels: &[bool]) -> f64 {
+pub(crate) fn auc(scores: &[f64], labels: &[bool]) -> f64 {
     let with = |label| Vec::from_iter(scores.iter().zip(labels).filter(|pair| *pair.1 == label).map(|pair| *pair.0));
     let (anomalies, mut normal) = (with(true), with(false));
     normal.sort_unstable_by(f64::total_cmp);

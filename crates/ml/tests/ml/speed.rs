@@ -7,7 +7,7 @@ use std::time::Instant;
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
 use millpond_ml::prelude::*;
-use millpond_ml::{Decay, KMeans, Random, Regression};
+use millpond_ml::{Decay, Deployable, KMeans, Random, Regression, Trees};
 use millpond_testkit::ManualClock;
 
 const BATCH_RECORDS: u64 = 500_000;
@@ -62,4 +62,17 @@ fn speed_kmeans() {
             points.train("model", kmeans).unwrap().changes().map(|clusters| clusters.weights()[0]).sink("weight", sink);
         });
     }
+}
+
+/// `reference/speed_trees.py` runs this in a directory with the model and the rows.
+#[test]
+#[ignore = "a measurement: make bench-ml"]
+fn speed_trees() {
+    let trees = Trees::parse(&std::fs::read("model.txt").unwrap()).unwrap();
+    let bytes = std::fs::read("rows").unwrap();
+    let values: Vec<f64> = bytes.as_chunks::<8>().0.iter().copied().map(f64::from_ne_bytes).collect();
+    let began = Instant::now();
+    let scores: Vec<f64> = values.chunks(trees.feature_count()).map(|row| trees.score(row)).collect();
+    let speed = scores.len() as f64 / began.elapsed().as_secs_f64();
+    println!("speed: {speed:.0} records/s, sum {}", scores.iter().sum::<f64>());
 }

@@ -52,7 +52,7 @@ fn ml9_leaves_and_sums_are_those_of_the_references_lightgbm_and_xgboost() {
     assert!(differences.is_empty(), "{differences:#?}");
     println!("{} rows", supported.iter().map(|original| original.rows.len()).sum::<usize>());
     let errors = refused.iter().map(|original| Trees::parse(original.file.as_bytes()).unwrap_err().to_string());
-    assert_eq!(errors.filter(|error| error.ends_with("not supported")).count(), 4);
+    assert_eq!(errors.filter(|error| error.ends_with("not supported")).count(), 3);
 }
 
 #[test]
