@@ -1,6 +1,6 @@
 """Measures keyed counts beside Bytewax, Quix Streams and PySpark, alternately. `make bench-python` runs it.
 
-usage: speed.py [--records N] [--rounds N] [--peers PYTHON] [memory | kafka ...]
+usage: speed.py [--records N] [--rounds N] [--peers PYTHON] [memory | kafka | models ...]
 
 Each run is a process of its own, which prints its records per second after it has checked its counts. `--peers` is a Python that has
 the other systems; without it, only Millpond runs.
@@ -207,9 +207,13 @@ def on_kafka(options):
                 measure(options.peers, quix_on_kafka, min(options.records, PEER_RECORDS // 10), brokers, topic)
 
 
+def with_models(options):
+    subprocess.run([sys.executable, Path(__file__).with_name("models.py"), "--rounds", str(options.rounds)], check=True)
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument("workloads", nargs="*", default=["memory", "kafka"])
+    parser.add_argument("workloads", nargs="*", default=["memory", "kafka", "models"])
     parser.add_argument("--records", type=int, default=10_000_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--peers")
@@ -221,4 +225,4 @@ if __name__ == "__main__":
         # Spark's threads would keep the process alive.
         os._exit(0)
     for workload in options.workloads:
-        {"memory": in_memory, "kafka": on_kafka}[workload](options)
+        {"memory": in_memory, "kafka": on_kafka, "models": with_models}[workload](options)
