@@ -1,6 +1,7 @@
 //! Each doubt has a test of its name, which sees it shown, prevented and allowed. `harness` checks these three ways.
 
 mod clusters;
+mod csv;
 mod files;
 mod harness;
 mod lives;

@@ -2,6 +2,7 @@
 
 #[cfg(all(feature = "gzip", feature = "zstd"))]
 mod compressed;
+mod exports;
 mod rows;
 mod sources;
 mod splits;
