@@ -50,3 +50,37 @@ impl<X: Features> Features for Labeled<X> {
         self.features.features()
     }
 }
+
+/// The value of a named feature, as the data frame had it in training.
+///
+/// ```
+/// use millpond_ml::Input;
+///
+/// let payment = [("country", Input::from("NO")), ("euros", 12.5.into()), ("items", 3.into())];
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Input<'a> {
+    /// A number, or a category that is one. NaN is a missing value.
+    Number(f64),
+    /// A text, or a category that is one.
+    Text(&'a str),
+}
+
+impl From<f64> for Input<'_> {
+    fn from(number: f64) -> Self {
+        Input::Number(number)
+    }
+}
+
+impl From<i32> for Input<'_> {
+    fn from(number: i32) -> Self {
+        Input::Number(number.into())
+    }
+}
+
+impl<'a> From<&'a str> for Input<'a> {
+    fn from(text: &'a str) -> Self {
+        Input::Text(text)
+    }
+}

@@ -35,9 +35,9 @@ mod vectors;
 
 pub use deploy::{Deploy, Deployable, Deployment, Versioned};
 pub use detect::{Detect, DetectByKey, Detection, Detector};
-pub use features::{Features, Labeled};
+pub use features::{Features, Input, Labeled};
 pub use kmeans::{ClusterSums, Clusters, Decay, KMeans};
-pub use labels::join_labels;
+pub use labels::{join_labels, join_labels_at_timeout};
 pub use learner::{Learner, Next, Pass};
 /// `exp`, `log` and `pow` with the same bits on every machine. Use them in a [`Learner`] instead of the methods of `f64` (ML3).
 pub use libm;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond::rdd::Value;
 use millpond::stream::GlobalState;
-use millpond::{DStream, Result};
+use millpond::{DStream, Error, Result};
 use millpond_connector::doubt::{Doubt, Doubts};
 
 use crate::Learner;
@@ -18,6 +18,8 @@ type Load<S, M> = Arc<dyn Fn(&Arc<S>) -> Result<Arc<M>> + Send + Sync>;
 pub struct Model<'g, M, S = M> {
     pub(crate) state: GlobalState<'g, S>,
     pub(crate) load: Load<S, M>,
+    /// Adds the way out to an error of a function that uses the model.
+    pub(crate) explain: fn(&M, Error) -> Error,
 }
 
 impl<'g, M, S: Value + Sync> Model<'g, M, S> {
@@ -97,7 +99,7 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
             Ok(trained.model)
         });
         let state = if every_batch { state.every_batch() } else { state };
-        Ok(Model { state, load: Arc::new(|model| Ok(model.clone())) })
+        Ok(Model { state, load: Arc::new(|model| Ok(model.clone())), explain: |_, error| error })
     }
 
     fn with_model<M: 'static, S: Value + Sync, U: Send + 'static>(
@@ -115,7 +117,10 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
         model: &Model<'g, M, S>,
         f: impl Fn(&M, Vec<T>) -> Result<Vec<U>> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        let load = model.load.clone();
-        self.with_global_state(&model.state, move |state, chunk| f(&*load(state)?, chunk))
+        let (load, explain) = (model.load.clone(), model.explain);
+        self.with_global_state(&model.state, move |state, chunk| {
+            let model = load(state)?;
+            f(&model, chunk).map_err(|error| explain(&model, error))
+        })
     }
 }

@@ -18,6 +18,7 @@
 
 mod network;
 mod runtime;
+mod tensors;
 
-pub use network::Network;
+pub use network::{Network, Prediction};
 pub use runtime::load_runtime;

@@ -4,56 +4,132 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use millpond::{Error, ErrorKind, Result};
-use millpond_ml::{Deployable, Features};
+use millpond_ml::{Deployable, Features, Input};
 use ort::session::Session;
-use ort::value::{Outlet, Tensor, TensorElementType};
+use ort::value::TensorElementType;
+
+use crate::tensors::{self, Column};
 
 /// Maximum number of values in a row, and in the input of one run.
 const MAX_VALUES: usize = 1 << 22;
 
-/// An ONNX model with one input of `float`, whose first dimension is the rows: any number, or exactly 1.
+/// An ONNX model whose inputs have the rows as their first dimension: any number, or exactly 1.
 ///
-/// The other dimensions must be fixed, and a row fills them in row-major order. The result is the first output of `float`.
+/// The other dimensions must be fixed, and a row fills them in row-major order. The result is the first output of
+/// `float`, or else of `double`, of a `ZipMap` or of `int64`.
 /// Its last bits can differ between CPUs (ML8).
 pub struct Network {
     file: Vec<u8>,
     /// A session serves one task at a time, so there are at most as many as the context has threads.
     idle: Mutex<Vec<Session>>,
-    row_shape: Vec<i64>,
+    inputs: Vec<Column>,
     feature_count: usize,
     rows_per_run: usize,
     output: usize,
-    output_count: usize,
+    label: Option<usize>,
+    /// `None` if it shows only when a row is scored.
+    output_count: Option<usize>,
+}
+
+/// What a [`Network`] says about a row.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Prediction {
+    /// The probabilities of a classifier, or the values of a regressor.
+    pub values: Vec<f64>,
+    /// The class, if the network has an output for it. A number is written in digits.
+    pub label: Option<String>,
 }
 
 impl Network {
-    /// Returns the output for each row. Features are rounded to `f32`.
+    /// Returns the output for each row. Its features fill the inputs in order, and are rounded to their type.
     ///
     /// # Errors
     /// A row has another length than the input, or the runtime fails.
     pub fn predict(&self, rows: &[impl Features]) -> Result<Vec<Vec<f32>>> {
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let session = idle().pop();
-        let mut session = session.map_or_else(|| open(&self.file), Ok)?;
         let rows: Vec<&[f64]> = rows.iter().map(Features::features).collect();
-        let runs: Result<Vec<_>> = rows.chunks(self.rows_per_run).map(|rows| self.run(&mut session, rows)).collect();
-        idle().push(session);
-        Ok(runs?.into_iter().flatten().collect())
-    }
-
-    fn run(&self, session: &mut Session, rows: &[&[f64]]) -> Result<Vec<Vec<f32>>> {
         if let Some(row) = rows.iter().find(|row| row.len() != self.feature_count) {
             return Err(failed(format!("a row has {} features instead of {}", row.len(), self.feature_count)));
         }
-        let values: Vec<f32> = rows.iter().copied().flatten().map(|value| *value as f32).collect();
-        let input =
-            Tensor::from_array(([&[rows.len() as i64], &self.row_shape[..]].concat(), values)).map_err(failed)?;
-        let outputs = session.run(ort::inputs![input]).map_err(failed)?;
-        let (shape, values) = outputs[self.output].try_extract_tensor::<f32>().map_err(failed)?;
-        if shape.first() != Some(&(rows.len() as i64)) || values.is_empty() {
-            return Err(failed(format!("the output for {} rows has the shape {shape}", rows.len())));
+        let predictions = self.run(&rows, None, |row, at| Input::Number(row[at]))?;
+        Ok(predictions.into_iter().map(|one| one.values.into_iter().map(|value| value as f32).collect()).collect())
+    }
+
+    /// Takes rows whose values have the names of the inputs, like the columns of a data frame. Other names are ignored. An input with
+    /// several values is named once for each.
+    ///
+    /// ```
+    /// # fn f(network: &millpond_onnx::Network) -> millpond::Result<()> {
+    /// let scored = network.predict_named(&[[("country", "NO".into()), ("euros", 12.5.into())]])?;
+    /// println!("{:?} by {:?}", scored[0].label, scored[0].values);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// A row lacks a value or has one of the wrong type, or the runtime fails.
+    pub fn predict_named<'a>(&self, rows: &[impl AsRef<[(&'a str, Input<'a>)]>]) -> Result<Vec<Prediction>> {
+        let mut values = Vec::with_capacity(rows.len() * self.feature_count);
+        for (row, input) in rows.iter().flat_map(|row| self.inputs.iter().map(move |input| (row.as_ref(), input))) {
+            // skl2onnx replaces other characters than these.
+            let is_it = |name: &str| {
+                name == input.name
+                    || name.chars().map(|one| if one.is_alphanumeric() { one } else { '_' }).eq(input.name.chars())
+            };
+            let before = values.len();
+            values.extend(row.iter().filter(|(name, _)| is_it(name)).map(|(_, value)| *value));
+            if values.len() - before != input.width() {
+                return Err(failed(format!(
+                    "a row has {} values for `{}` instead of {}",
+                    values.len() - before,
+                    input.name,
+                    input.width()
+                )));
+            }
         }
-        Ok(values.chunks(values.len() / rows.len()).map(<[f32]>::to_vec).collect())
+        self.run(&Vec::from_iter(values.chunks(self.feature_count)), self.label, |row, at| row[at])
+    }
+
+    fn run<'a, R>(
+        &self,
+        rows: &[R],
+        label: Option<usize>,
+        value: fn(&R, usize) -> Input<'a>,
+    ) -> Result<Vec<Prediction>> {
+        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let session = idle().pop();
+        let (mut session, mut all) = (session.map_or_else(|| open(&self.file), Ok)?, Vec::with_capacity(rows.len()));
+        let outcome = rows.chunks(self.rows_per_run).try_for_each(|rows| {
+            let (mut inputs, mut end) = (Vec::new(), 0);
+            for input in &self.inputs {
+                let places = end..end + input.width();
+                end = places.end;
+                inputs.push((
+                    &*input.name,
+                    input
+                        .tensor(rows.len(), rows.iter().flat_map(|row| places.clone().map(move |at| value(row, at))))?,
+                ));
+            }
+            let outputs = session.run(inputs)?;
+            let labels = label.map(|at| tensors::labels(&outputs[at])).transpose()?;
+            let mut labels = labels.filter(|labels| labels.len() == rows.len()).into_iter().flatten();
+            all.extend(
+                tensors::numbers(&outputs[self.output], rows.len())?
+                    .into_iter()
+                    .map(|values| Prediction { values, label: labels.next() }),
+            );
+            Ok::<_, millpond::BoxError>(())
+        });
+        idle().push(session);
+        outcome.map(|()| all).map_err(failed)
+    }
+
+    /// Returns the name and the width of each input, and whether it is text. A single input may have any name.
+    fn meaning(&self) -> Vec<(&str, usize, bool)> {
+        let is_single = self.inputs.len() == 1;
+        self.inputs
+            .iter()
+            .map(|one| (if is_single { "" } else { &*one.name }, one.width(), one.of == TensorElementType::String))
+            .collect()
     }
 }
 
@@ -63,34 +139,49 @@ impl Deployable for Network {
     fn parse(file: &[u8]) -> Result<Self> {
         crate::runtime::check_loaded()?;
         let session = open(file)?;
-        let is_float = |outlet: &Outlet| outlet.dtype().tensor_type() == Some(TensorElementType::Float32);
-        let shape = match session.inputs() {
-            [input] if is_float(input) => input.dtype().tensor_shape().map(|shape| shape.to_vec()).unwrap_or_default(),
-            _ => return Err(unreadable("it must have exactly one input, a tensor of float")),
+        let inputs: Vec<Column> =
+            session.inputs().iter().map(Column::of).collect::<Result<_, _>>().map_err(unreadable)?;
+        let [output, label] = tensors::outputs(session.outputs());
+        let output = output.ok_or_else(|| unreadable("no output has numbers"))?;
+        let feature_count = inputs.iter().map(Column::width).fold(0, usize::saturating_add);
+        if feature_count > MAX_VALUES
+            || inputs.is_empty()
+            || inputs.iter().any(|one| one.width() == 0 || !matches!(one.shape[..], [1 | -1, ..]))
+        {
+            let shapes = Vec::from_iter(inputs.iter().map(|one| &one.shape));
+            return Err(unreadable(format!(
+                "its inputs have the shapes {shapes:?}. The first dimension must be dynamic or 1, and the others fixed, with up to {MAX_VALUES} values"
+            )));
+        }
+        let rows_per_run = if inputs.iter().any(|one| one.shape[0] == 1) { 1 } else { MAX_VALUES / feature_count };
+        let declared =
+            Column::of(&session.outputs()[output]).ok().map(|output| output.width()).filter(|width| *width > 0);
+        let blank = |one: &Column| {
+            vec![if one.of == TensorElementType::String { Input::Text("") } else { Input::Number(0.0) }; one.width()]
         };
-        let output = session.outputs().iter().position(is_float);
-        let output = output.ok_or_else(|| unreadable("no output is a tensor of float"))?;
-        // A dimension that is not fixed is -1.
-        let feature_count =
-            shape.iter().skip(1).fold(1_usize, |count, size| count.saturating_mul((*size).max(0) as usize));
-        let rows_per_run = match (shape.first(), feature_count) {
-            (Some(1), 1..=MAX_VALUES) => 1,
-            (Some(-1), 1..=MAX_VALUES) => MAX_VALUES / feature_count,
-            _ => {
-                return Err(unreadable(format!(
-                    "its input has the shape {shape:?}. The first dimension must be dynamic or 1, and the others fixed, with up to {MAX_VALUES} values"
-                )));
-            }
+        let row = Vec::from_iter(inputs.iter().flat_map(blank));
+        let network = Network {
+            file: file.to_vec(),
+            idle: Mutex::new(vec![session]),
+            inputs,
+            feature_count,
+            rows_per_run,
+            output,
+            label,
+            output_count: declared,
         };
-        let (file, idle, row_shape) = (file.to_vec(), Mutex::new(vec![session]), shape[1..].to_vec());
-        let network = Network { file, idle, row_shape, feature_count, rows_per_run, output, output_count: 0 };
-        // A network that fails must be refused before it is in a plan.
-        let tried = network.predict(&vec![vec![0.0; feature_count]; 2]).map_err(unreadable)?;
-        Ok(Network { output_count: tried[0].len(), ..network })
+        // A network that fails must be refused before it is in a plan, unless it only lacks the category 0.
+        match network.run(&[&row; 2], None, |row, at| row[at]) {
+            Ok(tried) => Ok(Network { output_count: Some(tried[0].values.len()), ..network }),
+            Err(error) if error.to_string().contains("Unknown Category") => Ok(network),
+            Err(error) => Err(unreadable(format!("a trial with two rows of zeros has failed: {error}"))),
+        }
     }
 
     fn check_replaces(&self, initial: &Self) -> Result<()> {
-        if (self.feature_count, self.output_count) == (initial.feature_count, initial.output_count) {
+        if self.meaning() == initial.meaning()
+            && self.output_count.zip(initial.output_count).is_none_or(|(new, old)| new == old)
+        {
             return Ok(());
         }
         Err(Error::configuration(format!("it is {self:?}, but the program was written for {initial:?}")))
@@ -99,7 +190,13 @@ impl Deployable for Network {
 
 impl fmt::Debug for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Network({} features, {} outputs)", self.feature_count, self.output_count)
+        let names = if self.inputs.len() > 1 {
+            format!(" {:?}", Vec::from_iter(self.inputs.iter().map(|one| &one.name)))
+        } else {
+            String::new()
+        };
+        let outputs = self.output_count.map(|count| format!(", {count} outputs")).unwrap_or_default();
+        write!(f, "Network({} features{names}{outputs})", self.feature_count)
     }
 }
 

@@ -122,7 +122,14 @@ impl Session {
         } else {
             "BEGIN".into()
         };
-        self.execute("cannot begin a transaction", &sql)
+        self.execute("cannot begin a transaction", &sql).map_err(|error| {
+            match error.to_string().contains("statement pooling") {
+                true => {
+                    Error::configuration(format!("{error}. Set the pool_mode of the pool to session or transaction"))
+                }
+                false => error,
+            }
+        })
     }
 
     /// Makes requests outside of a batch. Behind a pool, they need a transaction, and `work` must drop its rows, which hold statements.

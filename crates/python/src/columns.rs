@@ -32,31 +32,43 @@ const VALUE: &str = "value";
 
 /// Calls a function on the rows of each partition. Where a call ends depends only on the order of the records, so a replay makes the
 /// same calls.
-pub(crate) fn map_batches<'g>(records: Records<'g>, node: &Arguments<'_>) -> Result<Records<'g>> {
-    let (function, shape, max_rows) = (node.function("function")?, node.text("shape")?, node.get("max_rows")?);
+pub(crate) fn map_batches<'g>(
+    records: Records<'g>,
+    node: &Arguments<'_>,
+    with_function: impl Fn(&Call<'_>) -> Result<Vec<Datum>> + Send + Sync + 'static,
+) -> Result<Records<'g>> {
+    let (shape, max_rows) = (node.text("shape")?, node.get("max_rows")?);
     Ok(records.graph().for_records_only(|| {
         records.try_map_partitions(move |records| {
-            let mut results = Vec::new();
-            for rows in records.as_slice().chunks(max_rows) {
-                let rows: Vec<_> = rows.iter().map(details::without).collect();
-                let class = match rows[0].reader().token()? {
-                    Token::Record(names) => names.split('\0').next(),
-                    _ => None,
-                };
-                let input = to_stream(&to_columns(&rows)?).map_err(program)?;
-                let output: PyBackedBytes = attach(|py| {
-                    function
-                        .bind(py)
-                        .call1((input, class))
-                        .and_then(|output| Ok(output.extract()?))
-                        .map_err(|error| failed(py, error, &[]))
-                })?;
-                Rows::of_stream(&output, &shape)?.iter().for_each(|rows| rows.append_to(&mut results));
+            if records.as_slice().is_empty() {
+                return Ok(Vec::new());
             }
-            Ok::<_, Error>(results)
+            with_function(&|function| {
+                let mut results = Vec::new();
+                for rows in records.as_slice().chunks(max_rows) {
+                    let rows: Vec<_> = rows.iter().map(details::without).collect();
+                    let class = match rows[0].reader().token()? {
+                        Token::Record(names) => names.split('\0').next(),
+                        _ => None,
+                    };
+                    let input = to_stream(&to_columns(&rows)?).map_err(program)?;
+                    let output: PyBackedBytes = attach(|py| {
+                        function
+                            .bind(py)
+                            .call1((input, class))
+                            .and_then(|output| Ok(output.extract()?))
+                            .map_err(|error| failed(py, error, &[]))
+                    })?;
+                    Rows::of_stream(&output, &shape)?.iter().for_each(|rows| rows.append_to(&mut results));
+                }
+                Ok(results)
+            })
         })
     }))
 }
+
+/// What a partition does with the function of its batch.
+pub(crate) type Call<'a> = dyn Fn(&crate::function::Function) -> Result<Vec<Datum>> + 'a;
 
 fn to_stream(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref())?;

@@ -39,6 +39,9 @@ pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Resul
     let value = parse::<AS_TEXT>(record).unwrap_or_else(|error| {
         let is_foreign = record.line().is_some() && record.text().is_err();
         let advice = "If the file is not UTF-8, set `encoding`";
+        if record.line().is_some() && record.topic().ends_with(".csv") && Rules::of_batch() >= Rules::Third {
+            return marked(record, &format!("{error}. For CSV, pass format=\"csv\""));
+        }
         marked(record, &if is_foreign { format!("{error}. {advice}") } else { record.explain(error) })
     });
     Ok(with_origin(&value, record))

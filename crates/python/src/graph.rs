@@ -48,7 +48,7 @@ impl<'g> Stream<'g> {
 
 /// The streams that later nodes still read, by the number of their node, with the number of these readers.
 #[derive(Default)]
-pub(crate) struct Streams<'g>(Vec<(Option<Stream<'g>>, usize)>);
+pub(crate) struct Streams<'g>(Vec<(Option<Stream<'g>>, usize)>, crate::models::Models<'g>);
 
 impl<'g> Streams<'g> {
     /// Returns the stream that an argument of a node names.
@@ -156,7 +156,11 @@ fn apply<'g>(
             }
             records.try_map_batch(move |batch, _| function.of_chunk(&batch))
         }
-        "map_batches" => columns::map_batches(records, node)?,
+        "map_batches" => {
+            let function = node.function("function")?;
+            columns::map_batches(records, node, move |call| call(&function))?
+        }
+        "with_model" => streams.1.apply(records, node)?,
         "split_errors" => {
             let wants_errors = node.flag("errors")?;
             let is_error = |record: &Datum| matches!(record.reader().token(), Ok(Token::Record(names)) if names.starts_with(FAILED));

@@ -68,8 +68,14 @@ pub(crate) fn apply<'g, K: KeyType>(
         }
         "map_with_state" => {
             let function = node.function("function")?;
-            let results = pairs.map_with_state(&name()?, move |time, key: &K, value, state| {
-                map_with_state(&function, time, &key.datum(), value, state)
+            let coming = node.flag("may_hold")?.then(std::sync::Arc::<crate::coming::Coming>::default);
+            let ahead = coming.clone().map(|coming| {
+                std::sync::Arc::new(move |keys: &[&K]| coming.expect(keys.iter().map(|key| key.datum()))) as _
+            });
+            let results = pairs.map_with_state_ahead(&name()?, ahead, move |time, key: &K, value, state| {
+                let key = key.datum();
+                let has_more = value.is_some() && coming.as_ref().is_some_and(|coming| coming.has_more_after(&key));
+                map_with_state(&function, time, &key, value, state, has_more)
             });
             let results = node.set_duration(seeded::<K, _, _>(results, node, Ok)?, "timeout", DStream::timeout)?;
             return Ok(Stream::Records(with_options(node.set_flag(results, "timers", DStream::timers)?, node)?));
@@ -218,10 +224,11 @@ pub(crate) fn map_with_state(
     key: &Datum,
     value: Option<Datum>,
     state: &mut State<'_, Datum>,
+    has_more: bool,
 ) -> Option<Datum> {
     let timer_ms = state.timer_ms().map_or_else(Datum::default, graph::count);
     let is_timing_out = millpond::datum::Token::Bool(state.is_timing_out()).into();
-    let occasion = graph::list(&[graph::count(time.into()), timer_ms, is_timing_out]);
+    let occasion = graph::list(&[graph::count(time.into()), timer_ms, is_timing_out, i64::from(has_more).into()]);
     let (value, old) = (value.unwrap_or_default(), state.get().cloned().unwrap_or_default());
     let answer = or_fail(function.of_values(["key", "value", "state", ""], [key, &value, &old, &occasion]));
     let [result, changed, timers] = or_fail(graph::parts(&answer).try_into().map_err(|_| unknown("map_with_state")));

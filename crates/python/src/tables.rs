@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use crate::function::or_fail;
 use millpond::datum::Token;
+use millpond::schemas::value::Value;
 use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
 use millpond::source::{KeyedChange, RowEdit, Stamp};
 use millpond::{BoxError, Datum, MaterializedTable, Result};
@@ -24,9 +25,17 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 Stream::Keyed(Keyed::Any(pairs)) if node.flag("stamped")? => {
                     pairs.map(stamped).to_table(&name).ranked()
                 }
-                Stream::Keyed(Keyed::Any(pairs)) if may_be_partial => pairs
-                    .map(move |(key, row)| Change { key, row, may_be_partial, stamp: Stamp::default() })
-                    .to_table(&name),
+                Stream::Keyed(Keyed::Any(pairs)) if may_be_partial => {
+                    let check = node.function("check")?;
+                    pairs
+                        .map(move |(key, row)| {
+                            if embeds_placeholder(&row) {
+                                or_fail(check.of_values(["row"], [&row]));
+                            }
+                            Change { key, row, may_be_partial, stamp: Stamp::default() }
+                        })
+                        .to_table(&name)
+                }
                 // Unlike `map`, this shows that the keys stay.
                 Stream::Keyed(Keyed::Any(pairs)) => {
                     pairs.map_values(|row| Some(row).filter(|row| !row.is_null())).to_table(&name)
@@ -145,6 +154,12 @@ const NOT_IN_STORED_ROW: &str = "Debezium has left out a large value, and the st
 /// Recognizes the columns of a row that can only be made together with the stored one.
 fn is_partial(row: &Datum) -> bool {
     matches!(row.reader().token(), Ok(Token::Record(names)) if names.starts_with("millpond.errors:_Partial\0"))
+}
+
+/// Returns whether a placeholder has become part of a longer text, where nothing can replace it.
+fn embeds_placeholder(row: &Datum) -> bool {
+    let mut reader = row.reader();
+    std::iter::from_fn(|| reader.token().ok()).any(|token| matches!(token, Token::Text(text) if text.contains("__debezium_unavailable") && !is_unavailable(&Value::Text(text.into()))))
 }
 
 /// Returns a value with the parts of `old` in place of its placeholders.

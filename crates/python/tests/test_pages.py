@@ -32,6 +32,7 @@ PAGES = [
     "docs/how-to/test.md",
     "docs/how-to/tune.md",
     "docs/how-to/watch.md",
+    "docs/ml/offline.md",
     "docs/operators/collections.md",
     "docs/operators/file-formats.md",
     "docs/operators/requests.md",

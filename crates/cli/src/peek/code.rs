@@ -49,10 +49,11 @@ fn fields(columns: &[Column], is_csv: bool) -> Vec<(String, bool)> {
 
 /// A source reads a directory or a pattern.
 fn pattern(path: &str) -> String {
-    path.chars()
-        .map(|one| if "*?[".contains(one) { format!("[{one}]") } else { one.into() })
-        .chain(["*".into()])
-        .collect()
+    let dot = path.rfind('.').filter(|at| !path[*at..].contains('/')).unwrap_or(path.len());
+    let literal = |part: &str| {
+        String::from_iter(part.chars().map(|one| if "*?[".contains(one) { format!("[{one}]") } else { one.into() }))
+    };
+    format!("{}*{}", literal(&path[..dot]), literal(&path[dot..]))
 }
 
 pub(super) fn rust(path: &str, columns: &[Column], settings: Option<&[Setting]>) -> String {

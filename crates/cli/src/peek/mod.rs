@@ -92,6 +92,7 @@ fn choose(options: &Options, notes: &mut Vec<String>) -> Result<(Sample, Vec<Set
             Vec::from_iter(tried.filter_map(|setting| Some((read(&chosen, Some(setting)).ok()?, setting))));
         let top = better.iter().map(|(sample, _)| sample.score()).max();
         better.retain(|(sample, _)| Some(sample.score()) == top && sample.score() > best.score());
+        better.sort_by_key(|(sample, _)| std::cmp::Reverse(sample.rows));
         if better.len() > 1 {
             let names = Vec::from_iter(better.iter().map(|(_, setting)| setting.python())).join(" and ");
             notes.push(format!("Check the values: the file does not decide between {names}. The first is used."));

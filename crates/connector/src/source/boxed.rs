@@ -111,6 +111,10 @@ impl<S: Source + ?Sized> Source for Box<S> {
         (**self).can_plan_again(plan, is_first)
     }
 
+    fn was_withdrawn(&mut self, plan: &Plan) {
+        (**self).was_withdrawn(plan);
+    }
+
     fn awaits_correction(&self) -> bool {
         (**self).awaits_correction()
     }

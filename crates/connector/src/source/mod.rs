@@ -346,6 +346,10 @@ pub trait Source: Send + 'static {
         !is_first
     }
 
+    /// Gets each plan that the last process has withdrawn, after the start.
+    #[doc(hidden)]
+    fn was_withdrawn(&mut self, _plan: &Plan) {}
+
     /// Returns whether a batch has failed for input that a person can correct where it is.
     #[doc(hidden)]
     fn awaits_correction(&self) -> bool {

@@ -121,7 +121,7 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
             task.malformed(&self.label, count as u64, &first.origin);
         }
         for parsed_later::Skipped { count, origin, reason } in &noted.skipped {
-            let first = millpond_connector::printable::lines(&format!("{origin}: {reason}"));
+            let first = millpond_connector::printable::lines(format!("{origin}: {reason}"));
             tracing::warn!(source = %self.label, batch = %task.batch, count, "records were refused and skipped, first at {first}");
         }
         if output.skipped > 0 && noted.skipped.is_empty() {

@@ -55,6 +55,7 @@ erased! {
     is_behind(&Self) -> bool;
     can_plan_again(&Self, plan: &Plan, is_first: bool) -> bool;
     awaits_correction(&Self) -> bool;
+    was_withdrawn(&mut Self, plan: &Plan);
     is_idle(&mut Self, request: &PlanRequest, waker: &Waker) -> Result<bool>;
     status(&Self) -> SourceStatus;
     passed_over(&Self) -> PassedOver;

@@ -193,7 +193,13 @@ pub(crate) fn keys_have_moved(name: &str) -> Error {
 fn is_same_part(was: &str, is: &str) -> bool {
     // The first release listed the subscription, which may now change because positions name their topics.
     let had_subscription = ["kafka source topics ", "kafka source partitions "].iter().any(|old| was.starts_with(old));
-    was == is || (had_subscription && is == "kafka source")
+    // A model whose initial file is stored replays without the program's.
+    let after_version = |part: &str| {
+        Some(part.strip_prefix("global_state deployed model, initially ")?.split_once(", stored")?.1.to_owned())
+    };
+    let has_model =
+        after_version(is).is_some_and(|rest| after_version(was) == Some(rest) || is.replacen(", stored", "", 1) == was);
+    has_model || was == is || (had_subscription && is == "kafka source")
 }
 
 #[cfg(test)]

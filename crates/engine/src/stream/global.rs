@@ -78,6 +78,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         });
         let (memo, state, label) = (graph.next_memo(), keyed.clone(), name.clone());
         let (node, slide_ms, visible) = (input.node(), input.slide_ms, before.clone());
+        let outside = graph.outside();
         let is_elsewhere = graph.is_elsewhere(&input.scope);
         let changed: OfBatch<Option<Arc<S>>> = Arc::new(move |run| {
             if is_elsewhere || !run.env.is_slide(slide_ms) {
@@ -85,7 +86,13 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             }
             run.once(memo, || {
                 let (old, unread) = (before(run)?, Some(node.rdd(run)?));
-                let mut records = BatchRecords { unread, kept: None, env: run.env.clone(), label: label.clone() };
+                let mut records = BatchRecords {
+                    unread,
+                    kept: None,
+                    env: run.env.clone(),
+                    label: label.clone(),
+                    outside: outside.clone(),
+                };
                 let new = update(&old, &mut records, run.env.batch)?;
                 // Keyed state upstream must advance even if the function has not read the records.
                 records.keep()?;
@@ -242,9 +249,17 @@ pub struct BatchRecords<T> {
     kept: Option<Arc<Vec<Chunks<T>>>>,
     env: Arc<RddEnv>,
     label: Arc<str>,
+    outside: Arc<super::outside::Outside>,
 }
 
 impl<T: Send + 'static> BatchRecords<T> {
+    /// Returns what the program has chosen for this batch, which a replay gets again. `choose` gets the choice of an earlier attempt,
+    /// and false if a reader of state may have seen the batch.
+    #[doc(hidden)]
+    pub fn choice(&self, choose: impl FnOnce(Option<&[u8]>, bool) -> Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
+        Ok(self.outside.choice(&self.label, self.env.batch, choose)?.map(Vec::from))
+    }
+
     /// Computes the records and keeps them in memory, so that you can fold them more than once. Does nothing after a fold.
     ///
     /// ```

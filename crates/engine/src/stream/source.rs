@@ -107,6 +107,9 @@ pub(crate) trait AnySource: Send {
     fn awaits_correction(&self) -> bool {
         false
     }
+    fn was_withdrawn(&mut self, _: &Plan) -> Result<()> {
+        Ok(())
+    }
     fn status(&self) -> SourceStatus {
         SourceStatus::default()
     }
@@ -273,6 +276,13 @@ impl AnySource for Guarded {
 
     fn awaits_correction(&self) -> bool {
         self.report(self.source.ask(Place::SourcePlan, |source| source.awaits_correction()))
+    }
+
+    fn was_withdrawn(&mut self, plan: &Plan) -> Result<()> {
+        self.call(Place::SourcePlan, |source| {
+            source.was_withdrawn(plan);
+            Ok(())
+        })
     }
 
     fn has_pending(&self) -> bool {

@@ -94,6 +94,8 @@ pub(crate) fn translate(key: String, value: String) -> Vec<(String, String)> {
     match &*key {
         _ if NOTHING.contains(&(&key, &value)) => Vec::new(),
         "sasl.jaas.config" => login(&value).unwrap_or_else(|_| vec![(key, value)]),
+        "connections.max.idle.ms" if value == "-1" => vec![(key, "0".into())],
+        "batch.size" if value == "0" => vec![(key, "1".into())],
         "ssl.endpoint.identification.algorithm" if value.is_empty() => vec![(key, "none".into())],
         // Continued lines of a file have lost their ends, which OpenSSL needs.
         _ if key.ends_with(".pem") && !value.contains('\n') => {

@@ -418,6 +418,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
         (takes_existing || !is_first) && (plan.read.is_empty() || plan::decode(&plan.read).is_ok_and(is_in_files))
     }
 
+    fn was_withdrawn(&mut self, plan: &Plan) {
+        self.running.iter_mut().for_each(|running| running.report_gone(plan));
+    }
+
     fn awaits_correction(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.has_refused.load(Ordering::Relaxed))
     }

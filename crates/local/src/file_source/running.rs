@@ -166,6 +166,18 @@ impl Running {
         !self.awaits_listing && !self.queue.iter().any(|number| waits(&self.ledger.entries[*number]))
     }
 
+    /// Reports the files of a withdrawn plan that cannot be read again.
+    pub(super) fn report_gone(&mut self, withdrawn: &Plan) {
+        for part in plan::decode(&withdrawn.read).unwrap_or_default().iter().flatten() {
+            if matches!(self.place.store.open(&part.path, 0..1), Ok(None)) {
+                self.report.incident(
+                    &part.path,
+                    "has gone since its batch was withdrawn. If its records should count, put it there again",
+                );
+            }
+        }
+    }
+
     pub(super) fn reload(&mut self) {
         (self.load_ms, self.awaits_listing) = (None, true);
     }

@@ -265,7 +265,7 @@ impl<'a> Walk<'a> {
     #[cold]
     fn judge_inherited(&mut self, layout: &Layout) -> Option<()> {
         if let Some(header) = self.cursor.header.as_ref().filter(|header| !header.row.is_empty())
-            && !layout.continues(header, &self.top())?
+            && !layout.continues(header, &self.top(), &mut self.passed.doubt)?
         {
             self.cursor.header = None;
         }
@@ -284,7 +284,7 @@ impl<'a> Walk<'a> {
         if !found.place.is_empty() {
             self.take(layout.search());
         }
-        self.passed.doubt = found.doubt;
+        self.passed.doubt = found.doubt.or(self.passed.doubt.take());
         self.cursor.header = found.header.map(Arc::new);
         Some(fault.map_or(Ok(()), Err))
     }

@@ -1,8 +1,9 @@
 //! Models that were trained offline, and are replaced while the service runs.
 //!
 //! A new model is a record, so a plan fixes the first batch that uses it (ML14). `state` has these records and applies them.
-//! `shared` stores the files of a cluster.
+//! `shared` stores the files of a cluster, and `choice` has those that the program itself puts in.
 
+mod choice;
 mod shared;
 mod state;
 
@@ -15,8 +16,10 @@ use millpond::source::{FedRecord, Pusher, Relay, channel};
 use millpond::stream::GlobalState;
 use millpond::{Error, ErrorKind, Graph, Result};
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::remedy::{Term, setting};
 
 use crate::Model;
+use choice::{Chooser, Versions, Wishes};
 use shared::{SharedFiles, Stored};
 use state::{MAX_FILE_BYTES, Update, version_of};
 
@@ -54,6 +57,17 @@ impl<M> Versioned<M> {
     /// Returns the XXH3 hash of the model's file, as 16 hexadecimal digits.
     pub fn version(&self) -> &str {
         &self.version
+    }
+
+    #[doc(hidden)]
+    pub fn explain(version: &str, error: Error) -> Error {
+        if error.kind() != ErrorKind::Program {
+            return error;
+        }
+        error.context(format!(
+            "with version {version} of the model (to roll it back, start with a good file and {})",
+            setting("instead_of", format!("{version:?}"))
+        ))
     }
 }
 
@@ -95,6 +109,7 @@ impl<M> Deref for Versioned<M> {
 pub struct Deploy<M> {
     name: Arc<str>,
     initial: Arc<Versioned<M>>,
+    wishes: Wishes,
     topic: Option<Arc<dyn Relay>>,
     /// Leads to the context that was opened last.
     route: Arc<Mutex<Option<Route>>>,
@@ -122,6 +137,7 @@ impl<M: Deployable> Deploy<M> {
             name: name.into(),
             initial,
             topic: None,
+            wishes: Wishes { initial: file.as_ref().to_vec().into(), ..Wishes::default() },
             route: Arc::default(),
             sending: Arc::default(),
             applied: Arc::default(),
@@ -134,27 +150,51 @@ impl<M: Deployable> Deploy<M> {
         Deploy { topic: Some(Arc::new(topic)), ..self }
     }
 
+    /// Uses the initial model in place of this version, from the first batch that is not committed. That gets a service past a
+    /// model that fails, without skipping a record.
+    ///
+    /// ```
+    /// # use millpond_ml::{Deploy, Trees};
+    /// # fn f(good: &[u8]) -> millpond::Result<Deploy<Trees>> {
+    /// Ok(Deploy::<Trees>::new("fraud", good)?.instead_of("5f0c31d2a9e47b68"))
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn instead_of(mut self, version: impl Into<String>) -> Self {
+        self.wishes.unwanted.push(version.into());
+        self
+    }
+
     /// Adds the model to a graph, with the source `NAME.files`, or `NAME.topic` in a cluster. Every task has a copy.
     ///
     /// # Errors
     /// The graph belongs to a cluster, and [`through`](Self::through) was not called.
     pub fn model<'g>(&self, graph: &Graph<'g>) -> Result<Model<'g, Versioned<M>, Deployment>> {
         let files = graph.checkpoint_store().map(|store| SharedFiles::new(store, &self.name, self.applied.clone()));
-        let (route, state) = add_state(graph, &self.name, &self.initial.version, files, self.topic.clone())?;
+        let (route, state) = add_state(graph, &self.name, self.wishes.clone(), files, self.topic.clone())?;
         *lock(&self.route) = Some(route);
-        let (deploy, parsed) = (self.clone(), Mutex::new(self.initial.clone()));
+        *lock(&self.wishes.newest) = None;
+        let (deploy, parsed) = (self.clone(), Mutex::new((self.initial.clone(), Versions::default())));
         let load = move |deployment: &Arc<Deployment>| {
-            let Some((version, file)) = deployment.file() else { return Ok(deploy.initial.clone()) };
-            let mut parsed = lock(&parsed);
+            let (parsed, versions) = &mut *lock(&parsed);
+            let version = versions.of(deployment.file());
+            if deployment.file().is_empty() || version == deploy.initial.version {
+                return Ok(deploy.initial.clone());
+            }
             if parsed.version != version {
-                let advice =
-                    "this program cannot use the stored model. Go back to the previous program, or choose a new name";
-                *parsed = Arc::new(deploy.parse(file).map_err(|error| error.context(advice))?);
+                *parsed = Arc::new(Versioned {
+                    model: deploy.stored(deployment.file(), version)?,
+                    version: version.to_owned(),
+                });
             }
             Ok(parsed.clone())
         };
         let state = if M::IS_MACHINE_DEPENDENT { state.machine_dependent() } else { state };
-        Ok(Model { state, load: Arc::new(load) })
+        Ok(Model {
+            state,
+            load: Arc::new(load),
+            explain: |model, error| Versioned::<M>::explain(&model.version, error),
+        })
     }
 
     /// Checks a model, and blocks until it is durable. Returns its [version](Versioned::version).
@@ -167,10 +207,17 @@ impl<M: Deployable> Deploy<M> {
     pub fn replace(&self, file: impl AsRef<[u8]>) -> Result<String> {
         let (file, name) = (file.as_ref(), &self.name);
         let version = self.parse(file)?.version;
+        if self.wishes.unwanted.contains(&version) {
+            return Err(Error::configuration(format!(
+                "version {version} of model `{name}` is refused, because `instead_of` names it"
+            )));
+        }
         let route = lock(&self.route).clone();
         let _sending = lock(&self.sending);
         let sent = match route {
-            Some(Route::Log(pusher)) => Update::pieces(file).try_for_each(|piece| pusher.push_blocking(piece)),
+            Some(Route::Log(pusher)) => Update::pieces(file)
+                .try_for_each(|piece| pusher.push_blocking(piece))
+                .map(|()| *lock(&self.wishes.newest) = Some(file.to_vec())),
             Some(Route::Cluster(files, topic)) => {
                 files.add(file).and_then(|stored| topic.shared_writer().write(&[stored.to_json()], &[]))
             }
@@ -187,6 +234,16 @@ impl<M: Deployable> Deploy<M> {
         self.parse(file.as_ref())?;
         let record = |piece: Update| FedRecord { value: Some(piece.to_json()), ..FedRecord::default() };
         Ok(Update::pieces(file.as_ref()).map(record).collect())
+    }
+
+    /// Reads a model of an earlier program, whose initial model this one's may extend.
+    fn stored(&self, file: &[u8], version: &str) -> Result<M> {
+        let initial = &self.initial.model;
+        let fits = |model: M| {
+            model.check_replaces(initial).or_else(|error| initial.check_replaces(&model).or(Err(error))).map(|()| model)
+        };
+        let replace = setting("instead_of", format!("{version:?}"));
+        M::parse(file).and_then(fits).map_err(|error| error.context(format!("this program cannot use the stored model. Go back to the previous program, or replace it with {replace}")))
     }
 
     /// Reads a replacement.
@@ -206,7 +263,7 @@ impl<M: Deployable> Deploy<M> {
 fn add_state<'g>(
     graph: &Graph<'g>,
     name: &Arc<str>,
-    initial_version: &str,
+    wishes: Wishes,
     files: Option<SharedFiles>,
     topic: Option<Arc<dyn Relay>>,
 ) -> Result<(Route, GlobalState<'g, Deployment>)> {
@@ -230,20 +287,32 @@ fn add_state<'g>(
         }
         (Some(_), None) => {
             return Err(Error::configuration(format!(
-                "new versions of model `{name}` must reach every task of the cluster. Add a Kafka topic to its Deploy: \
-                 .through(KafkaTopic::on(brokers, \"{name}-models\"))"
+                "new versions of model `{name}` must reach every task of the cluster. Add a Kafka topic to its Deploy: {}",
+                setting("through", format!("{}(brokers, \"{name}-models\")", Term("KafkaTopic::on", "KafkaTopic")))
             )));
         }
     };
-    let description = format!("deployed model, initially {initial_version}");
+    let is_stored = wishes.initial.len() <= MAX_FILE_BYTES;
+    let description =
+        format!("deployed model, initially {}{}", version_of(&wishes.initial), if is_stored { ", stored" } else { "" });
+    // A larger initial model stays in the program, and an empty file stands for it.
+    let chooser =
+        Mutex::new(Chooser::new(if is_stored { wishes } else { Wishes { initial: Arc::default(), ..wishes } }));
     let state =
-        updates.global_state(&name.clone(), &description, Deployment::default(), move |before, updates, time| {
-            let mut updates = updates.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?.concat();
+        updates.global_state(&name.clone(), &description, Deployment::default(), move |before, records, time| {
+            let mut updates = records.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?.concat();
             // Files that the same batch replaces are not read, since they may be deleted. Pieces keep their order.
             updates.sort_by_key(|update| std::cmp::Reverse(update.number()));
             let mut changed: Option<Deployment> = None;
             for update in updates {
                 changed.get_or_insert_with(|| Deployment::clone(before)).apply(update, files.as_ref(), time)?;
+            }
+            let planned = changed.as_ref().unwrap_or(before);
+            let choose = |chosen: Option<&[u8]>, is_unseen| {
+                lock(&chooser).choose(&name, before, planned, chosen, is_unseen, time)
+            };
+            if let Some(file) = records.choice(choose)? {
+                changed.get_or_insert_with(|| Deployment::clone(before)).choose(file, time);
             }
             files.iter().for_each(|files| files.note_applied(changed.as_ref().unwrap_or(before).number));
             if let Some(new) = changed.as_ref().filter(|new| new.version() != before.version()) {
@@ -260,8 +329,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl<M> Clone for Deploy<M> {
     fn clone(&self) -> Self {
-        let Deploy { name, initial, topic, route, sending, applied } = self;
+        let Deploy { name, initial, topic, route, sending, applied, wishes } = self;
         Deploy {
+            wishes: wishes.clone(),
             name: name.clone(),
             initial: initial.clone(),
             topic: topic.clone(),

@@ -74,9 +74,18 @@ impl Deployment {
         self.first_batch_ms.map(BatchTime::from_ms)
     }
 
-    /// Returns the version and its file.
-    pub(super) fn file(&self) -> Option<(&str, &[u8])> {
-        Some((self.version()?, &self.file.0))
+    /// Returns the file in use. It is empty while an initial model is not stored, as by earlier releases.
+    pub(super) fn file(&self) -> &Arc<Vec<u8>> {
+        &self.file.0
+    }
+
+    /// Takes a file that the program has chosen. In place of an initial model, it counts as one.
+    pub(super) fn choose(&mut self, file: Vec<u8>, time: BatchTime) {
+        if self.version.is_some() {
+            self.set(version_of(&file), Bytes(file.into()), time)
+        } else {
+            self.file = Bytes(file.into())
+        }
     }
 
     pub(super) fn apply(&mut self, update: Update, files: Option<&SharedFiles>, time: BatchTime) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use millpond::Result;
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 
 use super::{LinearModel, Link};
@@ -20,7 +21,7 @@ const DWARFED: f64 = 1000.0;
 
 /// Trains a [`LinearModel`] with one step per record. Features and labels can have any unit and offset.
 ///
-/// Each partition continues from the model, and the results are averaged. The largest value ever seen sets the scale, so call
+/// The records of a batch are mixed first, so their partitions do not matter. The largest value ever seen sets the scale, so call
 /// [`skip_outliers`](Self::skip_outliers) if features or labels can be wrong by orders of magnitude.
 ///
 /// ```
@@ -99,7 +100,7 @@ impl Regression {
         Regression { step_size, ..self }
     }
 
-    /// Number of records per partition after which the steps stop shrinking. Default: 1,000,000. With fewer, the model follows
+    /// Number of records after which the steps stop shrinking. Default: 1,000,000. With fewer, the model follows
     /// changes faster, and has more noise.
     pub fn memory_records(self, memory_records: u64) -> Self {
         Regression { memory_records, ..self }
@@ -180,10 +181,64 @@ impl Column {
     }
 }
 
+type Partial = (AdaptiveWeights, f64, Vec<f64>);
+
+fn continued(model: &LinearModel) -> Partial {
+    let mut own = model.adaptive.clone().unwrap_or_default();
+    own.features.resize(model.weights.len(), Column::default());
+    (own, 0.0, vec![f64::NEG_INFINITY; 3 * model.weights.len() + 2])
+}
+
+impl Regression {
+    /// Learns records that follow each other in `values`, each with its label at the end.
+    fn learn_mixed(&self, model: &LinearModel, values: &[f64]) -> Partial {
+        let (mut learned, features) = (continued(model), model.weights.len());
+        let mut records = Vec::from_iter(values.chunks_exact(features + 1));
+        let mut random = Random::new(learned.0.steps.to_bits()).fork(records.len() as u64);
+        for last in (1..records.len()).rev() {
+            records.swap(last, random.below(last as u64 + 1) as usize);
+        }
+        records.iter().for_each(|record| self.learn(model, &mut learned, &record[..features], record[features]));
+        learned
+    }
+
+    #[inline]
+    fn learn(&self, model: &LinearModel, (own, records, buffer): &mut Partial, features: &[f64], label: f64) {
+        let memory = self.memory_records as f64;
+        *records += 1.0;
+        if self.skips_outliers && own.steps >= USUAL_AFTER.min(memory) {
+            let mut values = own.features.iter_mut().zip(features).chain([(&mut own.label, &label)]);
+            if values.any(|(column, value)| column.rejects(*value)) {
+                return;
+            }
+        }
+        let (standardized, maxima) = buffer.split_at_mut(own.features.len());
+        // A sample is enough, and keeps large batches fast.
+        if *records <= USUAL_AFTER {
+            for (pair, value) in maxima.chunks_exact_mut(2).zip(features.iter().chain([&label])) {
+                (pair[0], pair[1]) = (pair[0].max(*value), pair[1].max(-value));
+            }
+        }
+        own.steps = (own.steps + 1.0).min(memory);
+        let (share, retained) = (1.0 / own.steps, 1.0 - 1.0 / memory);
+        let mut sum = own.label.weight;
+        for ((column, standardized), value) in own.features.iter_mut().zip(&mut *standardized).zip(features) {
+            *standardized = column.observe(*value, share);
+            sum += column.weight * *standardized;
+        }
+        let label = if model.link == Link::Linear { own.label.observe(label, share) } else { label };
+        let error = model.link.predict(sum) - label;
+        own.label.step(error, self.step_size, retained);
+        for (column, standardized) in own.features.iter_mut().zip(&*standardized) {
+            column.step(error * standardized, self.step_size, retained);
+        }
+    }
+}
+
 impl<X: Features> Learner<Labeled<X>> for Regression {
     type Model = LinearModel;
     /// The partition's own weights, its number of records, and a buffer: the standardized features, and then for each feature
-    /// and the label the maximum of the values and that of their negations.
+    /// and the label the maximum of the values and that of their negations. Without weights, the buffer collects the records for mixing.
     type Partial = (AdaptiveWeights, f64, Vec<f64>);
 
     fn describe(&self) -> String {
@@ -213,44 +268,22 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
     }
 
     fn begin(&self, model: &LinearModel, _: Random) -> Self::Partial {
-        let mut own = model.adaptive.clone().unwrap_or_default();
-        own.features.resize(model.weights.len(), Column::default());
-        (own, 0.0, vec![f64::NEG_INFINITY; 3 * model.weights.len() + 2])
+        if Rules::of_batch() < Rules::Third { continued(model) } else { Default::default() }
     }
 
     #[inline]
-    fn add(&self, model: &LinearModel, (own, records, buffer): &mut Self::Partial, record: &Labeled<X>) {
-        let memory = self.memory_records as f64;
-        *records += 1.0;
-        if self.skips_outliers && own.steps >= USUAL_AFTER.min(memory) {
-            let mut values = own.features.iter_mut().zip(record.features()).chain([(&mut own.label, &record.label)]);
-            if values.any(|(column, value)| column.rejects(*value)) {
-                return;
-            }
+    fn add(&self, model: &LinearModel, partial: &mut Self::Partial, record: &Labeled<X>) {
+        if !partial.0.features.is_empty() {
+            return self.learn(model, partial, record.features(), record.label);
         }
-        let (standardized, maxima) = buffer.split_at_mut(own.features.len());
-        // A sample is enough, and keeps large batches fast.
-        if *records <= USUAL_AFTER {
-            for (pair, value) in maxima.chunks_exact_mut(2).zip(record.features().iter().chain([&record.label])) {
-                (pair[0], pair[1]) = (pair[0].max(*value), pair[1].max(-value));
-            }
-        }
-        own.steps = (own.steps + 1.0).min(memory);
-        let (share, retained) = (1.0 / own.steps, 1.0 - 1.0 / memory);
-        let mut sum = own.label.weight;
-        for ((column, standardized), value) in own.features.iter_mut().zip(&mut *standardized).zip(record.features()) {
-            *standardized = column.observe(*value, share);
-            sum += column.weight * *standardized;
-        }
-        let label = if model.link == Link::Linear { own.label.observe(record.label, share) } else { record.label };
-        let error = model.link.predict(sum) - label;
-        own.label.step(error, self.step_size, retained);
-        for (column, standardized) in own.features.iter_mut().zip(&*standardized) {
-            column.step(error * standardized, self.step_size, retained);
-        }
+        partial.2.extend_from_slice(record.features());
+        partial.2.push(record.label);
     }
 
     fn merge(&self, (first, records, maxima): &mut Self::Partial, (second, more, others): Self::Partial) {
+        if first.features.is_empty() {
+            return maxima.extend(others);
+        }
         *records += more;
         maxima.iter_mut().zip(others).for_each(|(maximum, other)| *maximum = maximum.max(other));
         let share = more / *records;
@@ -259,7 +292,9 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         first.steps += share * (second.steps - first.steps);
     }
 
-    fn apply(&self, model: &mut LinearModel, (mut learned, records, buffer): Self::Partial, _: Pass) -> Next {
+    fn apply(&self, model: &mut LinearModel, batch: Self::Partial, _: Pass) -> Next {
+        let (mut learned, records, buffer) =
+            if batch.0.features.is_empty() { self.learn_mixed(model, &batch.2) } else { batch };
         let label = &learned.label;
         model.intercept = label.mean + label.scale() * label.weight;
         for (weight, column) in model.weights.iter_mut().zip(&learned.features) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use super::columns::Categories;
 use super::tree::{Node, Test, Tree};
 use super::{Library, Transform, Trees};
 
@@ -60,16 +61,38 @@ pub(super) fn parse(text: &str) -> Result<Trees, String> {
     }
     let divisor = if header.0.contains_key("average_output") { (trees.len() / outputs) as f64 } else { 1.0 };
     let transform = transform(&header.words("objective"))?;
-    let categories = rest.lines().next_back().and_then(|line| line.strip_prefix("pandas_categorical:"));
+    let line = |start: &str| rest.lines().find_map(|line| line.strip_prefix(start));
+    let listed = line("pandas_categorical:")
+        .map(|json| serde_json::from_str::<Option<Vec<Vec<_>>>>(&super::xgboost::strict(json)))
+        .transpose();
+    let mut frame_categories = listed.map_err(|_| "the file is truncated")?.flatten().unwrap_or_default();
+    // The header has the range of a number in brackets, and `none` for any feature that never varies.
+    let varying = header
+        .words("feature_infos")
+        .into_iter()
+        .zip(0..)
+        .filter(|(info, _)| !info.starts_with(['[', 'n']))
+        .map(|(_, at)| at);
+    let declared =
+        line("[categorical_feature: ").unwrap_or_default().split([',', ']']).filter_map(|at| at.parse().ok());
+    let mut categories = BTreeMap::from_iter(varying.chain(declared).map(|at: usize| (at, Categories::default())));
+    if categories.len() == frame_categories.len() {
+        categories
+            .values_mut()
+            .zip(frame_categories.drain(..))
+            .for_each(|(known, values)| *known = Categories::new(values));
+    }
     Ok(Trees {
         library: Library::LightGbm,
+        used: trees.len(),
         trees,
         base: vec![0.0; outputs],
         divisor,
         transform,
         feature_count,
         feature_names,
-        categories: categories.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default(),
+        categories,
+        frame_categories,
     })
 }
 

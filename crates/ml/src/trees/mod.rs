@@ -1,12 +1,18 @@
-//! Evaluates boosted trees. `lightgbm` and `xgboost` read the files, and `tree` walks one tree.
+//! Evaluates boosted trees. `lightgbm` and `xgboost` read the files, and `tree` walks one tree. `columns` has the categories.
 
+mod columns;
 mod lightgbm;
 mod tree;
+mod ubjson;
 mod xgboost;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use millpond::{Error, Result};
+use millpond::{Error, ErrorKind, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::guard;
+use millpond_connector::rules::Rules;
 
 use crate::Deployable;
 use crate::vectors::{require, sigmoid};
@@ -14,8 +20,8 @@ use tree::Tree;
 
 /// A model that LightGBM or XGBoost has trained. Every row reaches the same leaves as there.
 ///
-/// It reads LightGBM's text and XGBoost's JSON, both from `save_model`. Pass NaN for a missing value, and the integer code for
-/// a category. Values beyond the end of a row count as missing.
+/// It reads LightGBM's text and XGBoost's JSON or UBJSON, all from `save_model`. Pass NaN for a missing value, and the integer code for
+/// a category, or let [`row`](Self::row) do that. A row that is too long fails its batch, and one that is too short is a doubt.
 ///
 /// ```
 /// use millpond_ml::{Deployable, Trees};
@@ -41,8 +47,12 @@ pub struct Trees {
     transform: Transform,
     feature_count: usize,
     feature_names: Vec<String>,
-    /// The values of each categorical column in the order of their codes, if LightGBM was trained on a data frame.
-    categories: Vec<Vec<serde_json::Value>>,
+    /// By feature.
+    categories: BTreeMap<usize, columns::Categories>,
+    /// The categories of LightGBM's data frame, if they cannot be assigned to features.
+    frame_categories: Vec<Vec<serde_json::Value>>,
+    /// The number of trees up to the best iteration.
+    used: usize,
 }
 
 /// Decides how numbers are rounded (ML9).
@@ -76,10 +86,14 @@ impl Library {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Transform {
     Identity,
-    Sigmoid { slope: f64 },
+    Sigmoid {
+        slope: f64,
+    },
     Exp,
     SignedSquare,
     Softmax,
+    /// Quantiles must not cross.
+    Sorted,
 }
 
 impl Trees {
@@ -110,7 +124,9 @@ impl Trees {
 
     /// Returns the leaf that the row reaches in each tree, numbered as by `pred_leaf`.
     pub fn leaves(&self, row: &[f64]) -> Vec<u32> {
-        self.trees.iter().map(|(tree, _)| tree.leaf(row, self.library).0).collect()
+        let mut leaves = Vec::new();
+        self.walk(row, |_, (number, _)| leaves.push(number));
+        leaves
     }
 
     /// Returns the number of values in a row.
@@ -124,8 +140,37 @@ impl Trees {
     }
 
     fn add_leaves(&self, row: &[f64], sums: &mut [f64]) {
-        for (tree, output) in &self.trees {
-            sums[*output] = self.library.add(sums[*output], tree.leaf(row, self.library).1);
+        self.walk(row, |output, (_, value)| sums[output] = self.library.add(sums[output], value));
+    }
+
+    /// Passes on the output and the leaf of each tree.
+    #[inline]
+    fn walk(&self, row: &[f64], mut each: impl FnMut(usize, (u32, f64))) {
+        if row.len() != self.feature_count {
+            self.doubt_length(row.len());
+        }
+        let row = Vec::from_iter(row.iter().map(|value| self.library.read(*value)));
+        let used = if Rules::of_batch() < Rules::Third { self.trees.len() } else { self.used };
+        let mut groups = self.trees[..used].chunks_exact(tree::LANES);
+        for group in &mut groups {
+            let leaves =
+                Tree::leaves(std::array::from_fn::<_, { tree::LANES }, _>(|lane| &group[lane].0), &row, self.library);
+            group.iter().zip(leaves).for_each(|((_, output), leaf)| each(*output, leaf));
+        }
+        groups.remainder().iter().for_each(|(tree, output)| each(*output, Tree::leaves([tree], &row, self.library)[0]));
+    }
+
+    #[cold]
+    fn doubt_length(&self, length: usize) {
+        let what = format!("a row has {length} values, and the model has {} features", self.feature_count);
+        if length < self.feature_count {
+            Doubts::here().note(Doubt::SHORT_ROW, 1, what);
+        } else if Rules::of_batch() >= Rules::Third {
+            assert!(guard::here().is_some(), "{what}");
+            guard::fail(Error::new(
+                ErrorKind::Program,
+                format!("{what}. Pass exactly those, or make the row with `row`"),
+            ));
         }
     }
 
@@ -134,12 +179,15 @@ impl Trees {
         for score in &mut *sums {
             let sum = *score / self.divisor;
             *score = match self.transform {
-                Transform::Identity => sum,
+                Transform::Identity | Transform::Sorted => sum,
                 Transform::Sigmoid { slope } => sigmoid(slope * sum),
                 Transform::Exp => libm::exp(sum),
                 Transform::SignedSquare => sum * sum.abs(),
                 Transform::Softmax => libm::exp(sum - largest),
             };
+        }
+        if self.transform == Transform::Sorted && Rules::of_batch() >= Rules::Third {
+            sums.sort_by(f64::total_cmp);
         }
         if self.transform == Transform::Softmax {
             let total: f64 = sums.iter().sum();
@@ -152,10 +200,11 @@ impl Deployable for Trees {
     fn parse(file: &[u8]) -> Result<Self> {
         let parsed = match std::str::from_utf8(file).map(str::trim_start) {
             Ok(text) if text.starts_with("tree") => lightgbm::parse(text).map_err(|why| format!("LightGBM: {why}")),
-            // XGBoost's binary format begins with `{L`.
-            Ok(text) if text.starts_with('{') && !text.starts_with("{L") => {
-                xgboost::parse(text).map_err(|why| format!("XGBoost: {why}"))
-            }
+            _ if file.starts_with(b"{L") => ubjson::parse(file)
+                .ok_or("the file is truncated or damaged".to_owned())
+                .and_then(|file| xgboost::read(&file))
+                .map_err(|why| format!("XGBoost: {why}")),
+            Ok(text) if text.starts_with('{') => xgboost::parse(text).map_err(|why| format!("XGBoost: {why}")),
             _ => Err(
                 "unknown format. Use save_model(\"model.txt\") of LightGBM or save_model(\"model.json\") of XGBoost"
                     .into(),
@@ -165,11 +214,6 @@ impl Deployable for Trees {
     }
 
     fn check_replaces(&self, initial: &Self) -> Result<()> {
-        let keeps_codes = self.categories.iter().zip(&initial.categories).all(|(new, old)| new.starts_with(old));
-        require(
-            keeps_codes,
-            "its categories have other codes than those of the initial model. Add new categories at the end",
-        )?;
         let is_probability = |trees: &Trees| matches!(trees.transform, Transform::Sigmoid { .. } | Transform::Softmax);
         require(
             is_probability(self) == is_probability(initial),
@@ -178,7 +222,7 @@ impl Deployable for Trees {
         let shape = |trees: &Trees| (trees.feature_count, trees.base.len());
         let has_same_names = self.feature_names.iter().zip(&initial.feature_names).all(|(new, old)| new == old);
         if shape(self) == shape(initial) && has_same_names {
-            return Ok(());
+            return self.check_categories(initial);
         }
         Err(Error::configuration(format!(
             "its features or outputs are not those of the program: it is {self:?}, and replaces {initial:?}"

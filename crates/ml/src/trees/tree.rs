@@ -2,8 +2,23 @@
 
 use super::Library;
 
-/// Nodes, of which the first is the root.
-pub(super) struct Tree(Vec<Node>);
+/// Number of trees that are walked at once. A step waits for memory, and has no branch that the processor could mispredict.
+pub(super) const LANES: usize = 8;
+
+pub(super) struct Tree {
+    /// The first is the root.
+    nodes: Vec<Node>,
+    /// The same for usual values. A leaf leads to itself.
+    steps: Vec<Step>,
+}
+
+struct Step {
+    /// NaN if the test is another one than a comparison.
+    threshold: f64,
+    feature: u32,
+    /// The next node if the value is at most the threshold, and otherwise.
+    next: [u32; 2],
+}
 
 pub(super) enum Node {
     Leaf {
@@ -46,30 +61,50 @@ impl Tree {
                 Node::Split { yes, no, .. } => next.extend([yes as usize, no as usize]),
             }
         }
-        Ok(Tree(nodes))
+        let step = |(at, node): (u32, &Node)| match *node {
+            Node::Leaf { .. } => Step { threshold: 0.0, feature: 0, next: [at; 2] },
+            Node::Split { feature, test: Test::AtMost(threshold), yes, no, .. } => {
+                Step { threshold, feature, next: [yes, no] }
+            }
+            Node::Split { feature, .. } => Step { threshold: f64::NAN, feature, next: [at; 2] },
+        };
+        Ok(Tree { steps: (0..).zip(&nodes).map(step).collect(), nodes })
     }
 
-    /// Returns the number and the value of the row's leaf.
+    /// Returns the number and the value of the row's leaf in each tree. The row is as its library reads it.
     #[inline]
-    pub(super) fn leaf(&self, row: &[f64], library: Library) -> (u32, f64) {
-        let mut at = 0;
-        loop {
-            let (feature, test, yes, no, missing) = match self.0[at as usize] {
-                Node::Leaf { number, value } => return (number, value),
-                Node::Split { feature, ref test, yes, no, missing } => (feature, test, yes, no, missing),
-            };
-            let value = row.get(feature as usize).map_or(f64::NAN, |value| library.read(*value));
-            let branch = |holds| if holds { yes } else { no };
-            at = match test {
-                _ if value.is_nan() => missing,
-                Test::NonZeroAtMost(_) if value == 0.0 => missing,
-                Test::AtMost(threshold) | Test::NonZeroAtMost(threshold) => branch(value <= *threshold),
-                Test::OneOf(categories) => {
-                    // LightGBM truncates before it looks at the sign, so -0.5 is category 0.
-                    let is_category = if library == Library::LightGbm { value > -1.0 } else { value >= 0.0 };
-                    branch(is_category && categories.binary_search(&(value as u32)).is_ok())
-                }
-            };
+    pub(super) fn leaves<const N: usize>(trees: [&Tree; N], row: &[f64], library: Library) -> [(u32, f64); N] {
+        let (mut places, mut has_moved) = ([0; N], true);
+        while std::mem::take(&mut has_moved) {
+            for (tree, at) in trees.iter().zip(&mut places) {
+                let step = &tree.steps[*at as usize];
+                let value = row.get(step.feature as usize).copied().unwrap_or(f64::NAN);
+                let next = if value.is_nan() || step.threshold.is_nan() {
+                    tree.next(*at, value, library)
+                } else {
+                    step.next[usize::from(value > step.threshold)]
+                };
+                has_moved |= std::mem::replace(at, next) != next;
+            }
+        }
+        std::array::from_fn(|lane| match trees[lane].nodes[places[lane] as usize] {
+            Node::Leaf { number, value } => (number, value),
+            Node::Split { .. } => unreachable!("no split leads to itself"),
+        })
+    }
+
+    fn next(&self, at: u32, value: f64, library: Library) -> u32 {
+        let Node::Split { ref test, yes, no, missing, .. } = self.nodes[at as usize] else { return at };
+        let branch = |holds| if holds { yes } else { no };
+        match test {
+            _ if value.is_nan() => missing,
+            Test::NonZeroAtMost(_) if value == 0.0 => missing,
+            Test::AtMost(threshold) | Test::NonZeroAtMost(threshold) => branch(value <= *threshold),
+            Test::OneOf(categories) => {
+                // LightGBM truncates before it looks at the sign, so -0.5 is category 0.
+                let is_category = if library == Library::LightGbm { value > -1.0 } else { value >= 0.0 };
+                branch(is_category && categories.binary_search(&(value as u32)).is_ok())
+            }
         }
     }
 }

@@ -115,7 +115,7 @@ impl Server<'_> {
              SELECT atttypid, attnum FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0) i (inner_id, field) \
              WHERE inner_id <> 0) SELECT number, 0::oid, hashtextextended(path, number), false FROM types UNION \
              SELECT number, 0::oid, hashtextextended(path, id::int8), true FROM types WHERE id::regtype = ANY \
-             ('{{timestamp, timestamptz, cidr, inet}}'::regtype[]) UNION \
+             ('{{timestamp, timestamptz, cidr, inet, int4, oid}}'::regtype[]) UNION \
              SELECT number, e.oid, hashtextextended(enumlabel::text, e.oid::int8), false FROM types JOIN pg_enum e ON enumtypid = id"
         );
         let rows = self.query(WHAT, &sql)?;

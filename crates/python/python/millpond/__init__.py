@@ -40,6 +40,7 @@ from millpond.groups import Grouped
 from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, KafkaRecord, KafkaSink, KafkaSource, KafkaTopic
 from millpond.lake import DeltaSink, IcebergSink, ParquetSink, TableOptions
+from millpond.models import Deploy, Versioned
 from millpond.needs import Need, Needs
 from millpond.own_sink import Transaction, TransactionalSink, TransactionalStore
 from millpond.own_sources import PartitionedLog, PartitionedSource, ReceiverSource
@@ -60,6 +61,8 @@ __all__ = [
     "Calls",
     "Change",
     "Channel",
+    "Deploy",
+    "Versioned",
     "Cluster",
     "ConfigurationError",
     "DStream",

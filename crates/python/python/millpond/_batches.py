@@ -35,8 +35,8 @@ def shape_of(schema: Any) -> str:
     raise TypeError(f"rows can be a dataclass, a NamedTuple, dict, tuple or a type such as int, but not {schema!r}")
 
 
-def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[bytes, str | None], bytes]:
-    arrow, wanted = pyarrow(), _types.parameter(function, 0)
+def of_arrow(function: Callable[..., Any], schema: Any, *before: Any) -> Callable[[bytes, str | None], bytes]:
+    arrow, wanted = pyarrow(), _types.parameter(function, len(before))
     wanted = typing.get_origin(wanted) or wanted
     library = getattr(wanted, "__module__", "").partition(".")[0]
 
@@ -55,7 +55,7 @@ def of_arrow(function: Callable[[Any], Any], schema: Any) -> Callable[[bytes, st
 
     def call(stream: bytes, cls: str | None) -> bytes:
         rows = _as_annotated(arrow.ipc.open_stream(stream).read_next_batch(), cls)
-        return fitted(function(convert(rows)), schema, _integers_with_none(rows) if library == "pandas" else ())
+        return fitted(function(*before, convert(rows)), schema, _integers_with_none(rows) if library == "pandas" else ())
 
     return call
 

@@ -465,6 +465,9 @@ def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: 
     return cls
 
 
+PICKLED: set[type] = set()
+
+
 def pickled(cls: type[T]) -> type[T]:
     """Lets objects of a class be states, through `pickle`. Returns the class.
 
@@ -475,4 +478,5 @@ def pickled(cls: type[T]) -> type[T]:
     >>> pickled(random.Random)
     <class 'random.Random'>
     """
+    PICKLED.add(cls)
     return register(cls, encode=pickle.dumps, decode=pickle.loads)

@@ -312,7 +312,7 @@ def with_state(function: Callable[[Any, Any, State[Any]], Any]) -> Callable[...,
     """Returns a function of plain values, which returns the result, the new state if there is one, and the timers."""
 
     def call(key: Any, value: Any, stored: Any, occasion: list[Any]) -> Any:
-        state: State[Any] = State(stored, *occasion)
+        state: State[Any] = State(stored, *occasion[:-1])
         return function(key, value, state), [state._state] if state._changed else [], state._timers
 
     return _states.restoring(call, 2, state_annotation(function))

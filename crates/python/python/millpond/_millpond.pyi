@@ -5,6 +5,7 @@ from typing import Any, TypeVar, final
 
 __all__ = [
     "Channel",
+    "Deploy",
     "Get",
     "Push",
     "Queue",
@@ -146,3 +147,8 @@ class Feed:
 @final
 class Subscription:
     def poll(self, wake: Callable[[], object]) -> tuple[list[Any], int] | None: ...
+
+@final
+class Deploy:
+    def __new__(cls, name: str, file: bytes, unwanted: list[str], through: dict[str, Any] | None) -> Deploy: ...
+    def replace(self, file: bytes) -> str: ...

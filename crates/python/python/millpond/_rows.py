@@ -16,6 +16,7 @@ _KINDS: dict[Any, str] = {
     **dict.fromkeys([date, datetime], "date"),
     **{int: "int", float: "float", bool: "bool", Decimal: "number"},
 }
+_TRUTHS = dict.fromkeys(["true", "t", "yes", "y"], "true") | dict.fromkeys(["false", "f", "no", "n"], "false")
 _CLOCK = r"\d\d(:?\d\d(:?\d\d([.,]\d+)?)?)? ?([Zz]|[+-]\d\d(:?\d\d){0,2})?(\[.+\])?"
 _ISO_TIME = re.compile(f"T?{_CLOCK}")
 _ISO_DATE = re.compile(rf"\d{{4}}-?(\d\d-?\d\d|W\d\d(-?\d)?)([Tt _]{_CLOCK})?")
@@ -103,6 +104,10 @@ def _has_hook(cls: Any, name: str) -> bool:
     return is_decorated or bool(marks & {"BeforeValidator", "WrapValidator", "PlainValidator"})
 
 
+def _as_json(text: str) -> str:
+    return _TRUTHS.get(text.lower(), text) if _millpond.rules_of_batch() >= _releases.THIRD else text
+
+
 class Parser(_parse.Parser):
     def __init__(self, annotation: Any) -> None:
         annotation = dict if annotation in (str, object, Any) else _types.unwrapped(annotation)
@@ -147,8 +152,10 @@ class Parser(_parse.Parser):
         value: Any = text
         if isinstance(result := _parse.attempt(field.check or str, text), Exception):
             with contextlib.suppress(ValueError):
-                result = _parse.attempt(field.check or str, value := self._loads(text))
-        return value, None if isinstance(result, Exception) else result[0]
+                result = _parse.attempt(field.check or str, value := self._loads(_as_json(text)))
+        made = None if isinstance(result, Exception) else result[0]
+        # An `Enum` of numbers would take True for 1.
+        return (text, None) if type(value) is bool and made is not value and text not in ("true", "false") else (value, made)
 
     def _reading(self, field: Field, text: str, *readings: tuple[str | None, str | None]) -> str:
         """Returns a cell as the settings read it, if its field makes a number or a date of it."""

@@ -20,6 +20,7 @@ from millpond.records import KafkaInput
 
 # The key under which the native module adds the name of a record.
 _NAME = "\0"
+WITHOUT_NAME = " without the name of a record is read as "
 _LONG = re.compile(r"\d{16}")
 _FOR_TOMBSTONES = "It is a tombstone, which needs an optional type, or records() on the source"
 _FOR_KEYS = "This is its key, whose type you pass to records() or debezium() on the source"
@@ -61,9 +62,11 @@ def _chosen(plain: Any, meant: Any, annotations: list[Any], parses: bool) -> Any
     return meant if parses and wanted and not any(one in (type(plain), Any, object) for one in wanted) else plain
 
 
-def _takes_any_name(option: Any) -> bool:
-    """A class with a `Literal` is chosen by that field."""
+def _takes_any_name(option: Any, value: dict[str, Any]) -> bool:
+    """A class with a `Literal` or a tag is chosen by that field."""
     cls = typing.get_origin(option) or option
+    if getattr(getattr(cls, "__struct_config__", None), "tag_field", None) in value:
+        return True
     if _types.is_record(cls):
         return any(
             typing.get_origin(hint) is typing.Literal and len(typing.get_args(hint)) == 1 for hint in _types.hints(cls).values()
@@ -98,7 +101,7 @@ class Values(_parse.Parser):
             return found[-1:]
         if name is None or len(classes) < 2 or _millpond.rules_of_batch() < _releases.THIRD:
             return options
-        if not (others := [one for one in options if _takes_any_name(one)]):
+        if not (others := [one for one in options if _takes_any_name(one, value)]):
             raise TypeError(
                 f"the record is a {name}, and no class of {' | '.join(one.__name__ for one in classes)} has this name"
             )
@@ -151,12 +154,13 @@ class Values(_parse.Parser):
         named = list(_libraries._alternatives(options))
         by_class = {id(one): self._parser(one, where) for one in named} if any(map(_types.is_record, named)) else {}
         self.needs_names |= bool(by_class)
-        self.warnings[known:] = [
-            one.replace(" is read as ", " without the name of a record is read as ")
-            for one in dict.fromkeys(self.warnings[known:])
-        ]
+        self.warnings[known:] = [one.replace(" is read as ", WITHOUT_NAME) for one in dict.fromkeys(self.warnings[known:])]
+
+        unclear = [one for one in self.warnings[known:] if WITHOUT_NAME in one and one.startswith(where)]
 
         def choose(value: Any) -> Any:
+            if unclear and type(value) is dict and self._current.names.get(id(value)) is None:
+                _doubts.raise_("unchecked_annotation", unclear[0])
             if type(value) is dict and by_class and len(chosen := self._named(value, named)) < len(named):
                 return _parse.either(*(by_class[id(one)] for one in chosen))(value)
             return value if type(value) in options and type(value) in _CONVERSIONS[str] else parse(value)
@@ -165,8 +169,8 @@ class Values(_parse.Parser):
 
     def _of_library(self, annotation: Any, where: str) -> Parse | None:
         name = _libraries.library_of(annotation)
-        # Pydantic would not see the name of a record.
-        if name == "pydantic" and typing.get_origin(annotation) in _types.UNIONS:
+        # The library would not see the name of a record.
+        if typing.get_origin(annotation) in _types.UNIONS:
             return None
         if (of_json := super()._of_library(annotation, where)) is None:
             return None
@@ -178,13 +182,11 @@ class Values(_parse.Parser):
         )
 
         parts = (part for one in _libraries.reachable(annotation, []) for part in _libraries._parts(one, None))
-        has_unions = name == "pydantic" and any(
-            sum(map(_types.is_record, _libraries._alternatives([part]))) > 1 for part in (annotation, *parts)
-        )
+        has_unions = any(sum(map(_types.is_record, _libraries._alternatives([part]))) > 1 for part in (annotation, *parts))
         self.needs_names |= has_unions
 
         def by_name(value: Any, wanted: list[Any]) -> Any:
-            """Pydantic would choose by the fields, but it keeps an object of a class."""
+            """The library would choose by the fields, but it keeps an object of a class."""
             if type(value) is not dict or sum(map(_types.is_record, wanted)) < 2 or len(chosen := self._named(value, wanted)) > 1:
                 return value
             if chosen[0] not in self._members:
@@ -245,5 +247,6 @@ class Parser:
         elif value is not None:
             for column in omitted:
                 _doubts.raise_("omitted_value", f"column `{column}` has Debezium's placeholder")
+                typing.cast(_omitted.Route, self.route).has_leaked = True
             value = self._values.parse(value)
         return KafkaInput(key, value, *details) if details else (tuple(key) if type(key) is list else key, value)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, cast
 
@@ -129,6 +130,9 @@ class FileSource(Source):
             "header": None if header else False,
             "quotes": one_of("quotes", quotes, "doubled", "backslash", "none", None),
         }
+        for pattern in as_list(date_format) or ():
+            if "%" not in pattern or "%" in re.sub(r"%([aAbBhDFpPRTrzZ%f]|-?[dejHIklmMSsyY]|[:#]z|\.[369]?f)", "", pattern):
+                raise ValueError(f"date_format must be a pattern of strftime, such as '%d.%m.%y', but it is {pattern!r}")
         if type(header) is not bool:
             raise TypeError(f"header must be True or False, but it is {header!r}. The number of its line is header_line")
         if format and fixed_length:

@@ -204,7 +204,8 @@ class StreamingContext:
         parser, node.arguments["doubts"] = _doubts.deferred(make, record_type)
         for warning in parser.warnings:
             warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
-            node.arguments["doubts"].append(("unchecked_annotation", warning, None, 1))
+            if _typed.WITHOUT_NAME not in warning or not source._arguments.get("registry"):
+                node.arguments["doubts"].append(("unchecked_annotation", warning, None, 1))
         node.arguments |= parser.arguments()
         skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"

@@ -116,6 +116,12 @@ class _Partial(NamedTuple):
     omitted: list[str]
 
 
+class _Held(NamedTuple):
+    """Stands for a state that `millpond._held` has."""
+
+    number: int
+
+
 def _plain(value: Any) -> Any:
     return value.plain if type(value) is _Twofold else tuple(map(_plain, value)) if type(value) is tuple else value
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _doubts, _functions, _states, _table_keys, _types, tables
+from millpond import _batches, _codec, _doubts, _functions, _held, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
@@ -17,6 +17,7 @@ from millpond._types import Duration, milliseconds
 from millpond.aggregations import Aggregation, Count, count
 from millpond.connectors import Sink
 from millpond.errors import Failed
+from millpond.models import Deploy, Versioned
 from millpond.postgres import Change
 
 if TYPE_CHECKING:
@@ -78,9 +79,26 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
 
     # Single records.
 
-    def map(self, function: Callable[[T], U]) -> DStream[U]:
-        """Replaces each record by the result of a function."""
-        return self._of(self._step("map", function))
+    @overload
+    def map(self, function: Callable[[T], U]) -> DStream[U]: ...
+    @overload
+    def map(self, function: Callable[[Versioned[V], T], U], *, model: Deploy[V]) -> DStream[U]: ...
+    def map(self, function: Callable[..., U], *, model: Deploy[Any] | None = None) -> DStream[U]:
+        """Replaces each record by the result of a function. With a `model`, that is `function(model, record)`."""
+        if model is None:
+            return self._of(self._step("map", function))
+        checked(function, "map")
+        return self._with_model(
+            model, lambda one: _functions.fuse([_functions.Step("map", lambda record: function(one, record), False)])
+        )
+
+    def _with_model(self, model: Deploy[Any], bind: Callable[[Versioned[Any]], object], **more: Any) -> DStream[Any]:
+        if not isinstance(model, Deploy):
+            raise TypeError(f"model must be a millpond.Deploy, but it is {model!r}")
+        arguments, known = model._arguments(bind), (node.arguments for node in self._plan.nodes)
+        if any(one.get("model") == arguments["model"] and one["deploy"] is not arguments["deploy"] for one in known):
+            raise ValueError(f"the pipeline has another model named {arguments['model']!r} already. Each needs its own name")
+        return self._then("with_model", **arguments, **more)
 
     def flat_map(self, function: Callable[[T], Iterable[U]]) -> DStream[U]:
         """Replaces each record by the records that a function returns or yields."""
@@ -118,7 +136,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         both = self._then("functions", rescue=_functions.not_encodable)
         return both._then("split_errors", errors=False), both._then("split_errors", errors=True)
 
-    def map_batches(self, function: Callable[[Any], Any], schema: type[U], *, max_rows: int = 65_536) -> DStream[U]:
+    def map_batches(
+        self, function: Callable[..., Any], schema: type[U], *, max_rows: int = 65_536, model: Deploy[Any] | None = None
+    ) -> DStream[U]:
         """Calls a vectorised function on up to `max_rows` consecutive records of a partition. Needs `pyarrow`.
 
         The annotation of its parameter chooses what it gets: a `polars.DataFrame`, a `pandas.DataFrame`, a `dict` of NumPy arrays, or
@@ -127,11 +147,15 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         `bytes`, `datetime` and None; an `Enum` becomes its name. Only a class gives a column of None its type.
 
         `schema` is the type of the results: a dataclass or NamedTuple, `dict`, `tuple`, or the type of a single column. Columns that
-        do not fit it fail the batch.
+        do not fit it fail the batch. With a `model`, the call is `function(model, rows)`.
         """
         if max_rows < 1:
             raise ValueError("max_rows must be at least 1")
         call = _batches.of_arrow(checked(function, "map_batches"), schema)
+        if model is not None:
+            return self._with_model(
+                model, lambda one: _batches.of_arrow(function, schema, one), shape=_batches.shape_of(schema), max_rows=max_rows
+            )
         return self._then("map_batches", function=call, shape=_batches.shape_of(schema), max_rows=max_rows)
 
     # Whole batches.
@@ -436,7 +460,8 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             "map_with_state",
             key_type,
             name=name,
-            function=call,
+            function=_held.holding(call) if _codec.PICKLED else call,
+            may_hold=bool(_codec.PICKLED),
             timeout=milliseconds(timeout, "timeout"),
             timers=timers,
             state_type=state_type,

@@ -34,6 +34,7 @@ class Table(Stream, Generic[K, R]):
 
     def __init__(self, records: DStream[Any], name: str, *, of_edits: bool = False) -> None:
         arguments = {"name": name, "debezium": bool(records._node.routes)}
+        arguments["check"] = lambda row: all(route.check_output(row) for route in records._node.routes)
         node = Node("to_table", arguments, records._node if of_edits else records._keyed("any"), has_state=True)
         super().__init__(records._plan, records._plan.add(node))
         self._stream_of = records._of

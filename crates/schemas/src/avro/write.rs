@@ -1,8 +1,8 @@
 //! Writes a datum.
 
 use apache_avro::schema::{RecordSchema, Schema as Type, UuidSchema};
-use millpond_connector::BoxError;
 use millpond_connector::rules::Rules;
+use millpond_connector::{BoxError, Doubt};
 use serde_json::Value as Json;
 use uuid::Uuid;
 
@@ -234,7 +234,9 @@ impl Writer<'_> {
                 Ok(()) if rank(branch) > 0 && matches!(branch, Type::Record(_)) => {
                     let mut others = order[tried + 1..].iter().filter(|(_, other)| matches!(other, Type::Record(_)));
                     let fits = |other| Writer { out: &mut Vec::new(), ..*self }.value(other, value, depth).is_ok();
-                    let Some((_, other)) = others.find(|(_, other)| fits(other)) else { return Ok(()) };
+                    let Some((_, other)) = others.find(|(_, other)| fits(other)) else {
+                        return doubt_name(value, branch, &order);
+                    };
                     let (one, other) = (name_of(branch), name_of(other));
                     return Err(Mismatch::new(format!(
                         "it fits both {one} and {other}. Give it a type with one of these names"
@@ -257,4 +259,16 @@ fn is_named(of: &Type, name: &str) -> bool {
 
 fn name_of(of: &Type) -> String {
     of.name().map_or_else(|| of.to_string().to_lowercase(), ToString::to_string)
+}
+
+/// Among several records, the name is part of the value.
+fn doubt_name(value: &Value<'_>, branch: &Type, all: &[(usize, &Type)]) -> Outcome<()> {
+    match value {
+        Value::Record(name, _) if all.iter().filter(|(_, one)| matches!(one, Type::Record(_))).count() > 1 => {
+            Doubt::BRANCH_BY_FIELDS
+                .raise(format_args!("a {name} is written as {}", name_of(branch)))
+                .map_err(Mismatch::new)
+        }
+        _ => Ok(()),
+    }
 }

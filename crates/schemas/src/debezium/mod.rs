@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use millpond_connector::doubt::Doubts;
+use millpond_connector::rules::Rules;
 use millpond_connector::source::lookup::Lookups;
 use millpond_connector::source::{Decode, KeyedChange, RecordRef, RowEdit};
 use millpond_connector::{BoxError, Doubt, json};
@@ -20,6 +21,8 @@ use crate::value::{Mismatch, Outcome, Time, TimeKind, Value};
 
 /// Stands for a large value that an update has not changed.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
+/// The same for bytes, in JSON without a schema.
+const UNAVAILABLE_BASE64: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==";
 /// The same in an array of UUIDs: the MD5 hash of that text, as a UUID of version 3.
 const UNAVAILABLE_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
 
@@ -141,6 +144,7 @@ pub fn is_unavailable(column: &Value<'_>) -> bool {
             is_unavailable(&parts[0]) || parts[0].text().as_deref() == Some(UNAVAILABLE_UUID)
         }
         Value::Map(entries) => entries.len() == 1 && entries[0].0 == UNAVAILABLE,
+        Value::Text(text) if text == UNAVAILABLE_BASE64 => Rules::of_batch() >= Rules::Third,
         // An `hstore` is JSON by default.
         Value::Text(text) => text == UNAVAILABLE || text.split('"').eq(["{", UNAVAILABLE, ":", UNAVAILABLE, "}"]),
         _ => column.bytes().as_deref() == Some(UNAVAILABLE.as_bytes()),

@@ -13,6 +13,14 @@ pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error
         .filter_map(|line| Some(line.split_once(';')?.0))
         .find(|line| matches!(&*line.replace([' ', '\t', '"', '\''], ""), "edition=2023" | "edition=2024"));
     let Some(statement) = statement else { return File::from_source(name, text).map(Into::into) };
+    // Editions write reserved names without quotes.
+    let is_names = |rest: &str| {
+        rest.split(',').all(|name| name.trim().bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'))
+    };
+    let statements = text
+        .split(';')
+        .map(|one| one.rsplit_once("reserved ").filter(|(_, rest)| is_names(rest)).map_or(one, |(before, _)| before));
+    let text = Vec::from_iter(statements).join(";");
     let mut file =
         FileDescriptorProto::from(File::from_source(name, &text.replacen(statement, "syntax = 'proto3'", 1))?);
     let is_implicit =

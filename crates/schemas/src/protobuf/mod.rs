@@ -62,8 +62,11 @@ impl Protobuf {
         for _ in 1..levels {
             let index = zigzag::read(bytes)? as usize;
             // Clients in other languages than Java count all.
-            found =
-                found.and_then(|outer| self.counted(&outer).nth(index).or_else(|| outer.child_messages().nth(index)));
+            found = found.and_then(|outer| {
+                self.counted(&outer)
+                    .nth(index)
+                    .or_else(|| outer.child_messages().nth(index).filter(|inner| !inner.is_map_entry()))
+            });
         }
         found.filter(|_| levels >= 0).ok_or_else(|| Mismatch::new("its schema has no such message"))
     }

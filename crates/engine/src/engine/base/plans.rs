@@ -69,10 +69,13 @@ pub(crate) struct Plans {
     answered: BatchTime,
     /// When the last silence of an earlier process has ended.
     pub(crate) woken: BatchTime,
+    /// Those that were withdrawn after the newest plan was made.
+    pub(crate) withdrawn: Vec<BatchPlan>,
 }
 
 impl Plans {
     pub(crate) fn push(&mut self, plan: BatchPlan, logged: Logged) {
+        self.withdrawn.clear();
         self.after_snapshot.push_back(StoredPlan { plan, logged, answers: Answers::default() });
     }
 
@@ -127,7 +130,8 @@ impl Plans {
             self.after_snapshot.split_off(self.after_snapshot.partition_point(|stored| stored.plan.last <= after));
         let answered = self.after_snapshot.iter().rfind(|stored| !stored.answers.0.is_empty());
         self.answered = answered.map(|stored| stored.plan.last).unwrap_or_default();
-        gone.into_iter().map(|stored| stored.plan).collect()
+        self.withdrawn = gone.into_iter().map(|stored| stored.plan).collect();
+        self.withdrawn.clone()
     }
 
     /// Drops the plans up to a published checkpoint.
@@ -186,6 +190,7 @@ impl LogState {
             LogEntry::Block(block) => self.unplanned.push((at, block.source)),
             LogEntry::Plan(plan) => {
                 self.take_blocks(&plan);
+                self.plans.withdrawn.clear();
                 self.traces.add(&plan);
                 self.whole = Some(WholePlan::new(at, &plan));
                 if plan.last > snapshot {

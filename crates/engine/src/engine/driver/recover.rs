@@ -122,6 +122,13 @@ impl Driver {
             follows: self.is_following(),
         };
         self.inputs.start(unplanned, &context)?;
+        for of in std::mem::take(&mut self.journal.plans.withdrawn).iter().flat_map(|plan| &plan.sources) {
+            self.inputs
+                .sources
+                .iter_mut()
+                .filter(|source| **source.name() == *of.source)
+                .try_for_each(|source| source.was_withdrawn(&of.plan))?;
+        }
         self.replay.expect_records(self.clock.now(), self.settings.batch_interval);
         Ok(())
     }

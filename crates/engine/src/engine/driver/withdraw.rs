@@ -38,9 +38,9 @@ impl Driver {
         let kept = first_plans
             .map(|plan| plan.last)
             .chain(self.on_call.sought_after())
-            .chain(is_seen_early.then_some(self.begun));
-        let kept =
-            kept.fold(self.fixed_until().max(self.contacts.published), BatchTime::max).min(self.journal.planned());
+            .chain(is_seen_early.then_some(self.begun))
+            .chain((!is_ordered).then_some(self.contacts.published));
+        let kept = kept.fold(self.fixed_until(), BatchTime::max).min(self.journal.planned());
         // Only the log may have the content of a file by now.
         let is_lost = |of: &SourcePlan| {
             self.inputs

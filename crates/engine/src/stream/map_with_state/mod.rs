@@ -54,14 +54,34 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
+        self.map_with_state_ahead(name, None, f)
+    }
+
+    /// Like `map_with_state`. Each attempt of a partition first shows the keys of all its records to `ahead`.
+    #[doc(hidden)]
+    pub fn map_with_state_ahead<S: Value, U: Send + 'static>(
+        self,
+        name: &str,
+        ahead: Option<Ahead<K>>,
+        f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
         let (f, slide_ms) = (Arc::new(f), self.slide_ms);
         self.keyed_operator(name, KIND, Some(Timeouts::of::<S>()), move |batch, _| {
-            Ok(MapWithStateRdd { batch, slide_ms, timers_ms: None, f: f.clone(), output: PhantomData })
+            Ok(MapWithStateRdd {
+                batch,
+                slide_ms,
+                timers_ms: None,
+                ahead: ahead.clone(),
+                f: f.clone(),
+                output: PhantomData,
+            })
         })
     }
 }
 
 const KIND: &str = "map_with_state";
+
+type Ahead<K> = Arc<dyn Fn(&[&K]) + Send + Sync>;
 
 /// Maximum timeout in ms; a longer one never expires.
 const LONGEST_TIMEOUT_MS: u64 = 1 << 53;
@@ -171,6 +191,7 @@ struct MapWithStateRdd<K, V, S: Value, U, F> {
     /// The time up to which timers fire, if it is not that of the batch.
     timers_ms: Option<u64>,
     f: Arc<F>,
+    ahead: Option<Ahead<K>>,
     output: PhantomData<fn() -> U>,
 }
 
@@ -197,6 +218,17 @@ where
             && buckets.iter().all(|bucket| bucket.len() == 0)
         {
             return Ok(());
+        }
+        if let Some(ahead) = &self.ahead {
+            let mut keys = Vec::new();
+            for bucket in &buckets {
+                for piece in bucket.pieces() {
+                    for record in piece {
+                        keys.push(&record.key);
+                    }
+                }
+            }
+            ahead(&keys);
         }
         let mut output = Output::new(out, task, &self.batch.label);
         if self.timers_ms.is_none() {

@@ -39,6 +39,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let f = Arc::new(f);
         let stream = self.keyed_operator(name, KIND, Some(Timeouts::of::<S>()), move |batch, run| {
             Ok(MapWithStateRdd {
+                ahead: None,
                 batch,
                 slide_ms: step_ms,
                 timers_ms: Some(clock(run)?),

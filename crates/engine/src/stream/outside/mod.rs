@@ -232,3 +232,23 @@ impl Graph<'_> {
         self.with_parts(|parts| parts.outside.clone())
     }
 }
+
+impl Outside {
+    /// Returns the last choice that a part has made in a batch. If no sink has the batch, `choose` gets that, and may make another.
+    pub(super) fn choice(
+        &self,
+        part: &str,
+        time: BatchTime,
+        choose: impl FnOnce(Option<&[u8]>, bool) -> Option<Vec<u8>>,
+    ) -> Result<Option<Bytes>> {
+        let last = self.recorded(Kind::Outcomes, part, time).pop();
+        let (is_open, is_news) = {
+            let occasion = self.occasion();
+            (occasion.is_live && !occasion.is_trial, occasion.is_news)
+        };
+        match is_open.then(|| choose(last.as_deref(), is_news)).flatten() {
+            Some(new) => self.record(Kind::Outcomes, part, time, new).map(Some),
+            None => Ok(last),
+        }
+    }
+}

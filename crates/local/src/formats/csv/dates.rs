@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use chrono::Datelike;
-use chrono::format::{Item, Parsed, StrftimeItems};
+use chrono::format::{Parsed, StrftimeItems};
 use millpond_connector::rules::Rules;
 
 use super::cell::{Cell, is_digits};
@@ -19,11 +19,14 @@ impl<'a> Cell<'a> {
         if let Some(date) = patterns.iter().find_map(|pattern| by_pattern(text, pattern)) {
             return Ok(Cow::Owned(date));
         }
-        if patterns.iter().flat_map(|pattern| StrftimeItems::new(pattern)).any(|item| item == Item::Error) {
-            return Err("a `date_format` is no pattern of strftime, such as %d.%m.%y");
-        }
+
         if let [_, _, _, _, b'-', _, _, b'-', _, _] | [_, _, _, _, b'-', _, _, b'-', _, _, b'T', ..] = text.as_bytes() {
             return Ok(Cow::Borrowed(text));
+        }
+        if matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, b'-', _, _, b':', _, _])
+            && Rules::of_batch() >= Rules::Third
+        {
+            return Err("its end may be a time or an offset. Set `date_format`");
         }
         let (marks, mut rest) = (['-', '/', '.', ',', ' '], text);
         let [first, second, third] = [(); 3].map(|()| {

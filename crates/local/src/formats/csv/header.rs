@@ -16,6 +16,10 @@ const SEARCHED_BYTES: usize = 64 << 10;
 const SEARCHED_ROWS: usize = 32;
 const NO_HEADER: &str = "no header ends within the first 64 KiB of the file and the limit of a line";
 
+const ONLY_ROW: &str = "the only row of the file is a doubtful_header, because it begins with a number or a date. Set `header_line`, or turn `header` off";
+const TWO_SEPARATORS: &str =
+    "the first row has several kinds of separators, and neither a header nor fields decide. Set `separator`";
+
 /// What a program expects of its files.
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -107,7 +111,12 @@ impl Layout {
 
     /// Returns whether a file begins with a row below the header of its predecessor: as wide, and without a known name. `None`: more
     /// text is needed.
-    pub(in crate::formats) fn continues(&self, header: &Header, top: &Top<'_>) -> Option<bool> {
+    pub(in crate::formats) fn continues(
+        &self,
+        header: &Header,
+        top: &Top<'_>,
+        doubt: &mut Option<String>,
+    ) -> Option<bool> {
         let text = &top.text[..top.text.len().min(top.limit)];
         let length = self
             .search()
@@ -122,12 +131,14 @@ impl Layout {
         let is_name = |cell: &String| !cell.is_empty() && (names.contains(cell) || self.keys.contains(cell));
         // A spreadsheet fills the row of a title with empty cells.
         let is_title = cells.iter().skip(1).all(String::is_empty);
-        Some(
-            cells.len() == names.len()
-                && !is_title
-                && !cells.iter().any(is_name)
-                && self.csv.header_line.is_none_or(|line| line == 1),
-        )
+        let fits = cells.len() == names.len()
+            && !is_title
+            && !cells.iter().any(is_name)
+            && self.csv.header_line.is_none_or(|line| line == 1);
+        let is_unclear = fits && self.fields.is_empty() && !cells.iter().any(|cell| is_amount(cell));
+        *doubt = (is_unclear && self.csv.header_line.is_none())
+            .then(|| "line 1 counts as the header, although it may be a row below that of the rotated file".into());
+        Some(fits && !is_unclear)
     }
 
     /// The header is the first row that names two fields. If there is none, the shapes of the rows decide, so that a
@@ -154,6 +165,12 @@ impl Layout {
                     separator = separator.or(Some(*named));
                 }
                 row if is_above || is_blank(row, rows.first().map(|first: &Candidate| first.dialect)) => {}
+                row if separator.is_none()
+                    && self.csv.columns.as_ref().is_some_and(Vec::is_empty)
+                    && has_two_separators(row) =>
+                {
+                    return Some(Err(TWO_SEPARATORS));
+                }
                 _ => {
                     let row = Candidate { line: line - 1, ..self.candidate(top, place, separator) };
                     // Comments do not count towards the limit.
@@ -170,8 +187,15 @@ impl Layout {
         let Some(header) = rows.get(by_shape(&rows).0) else {
             return Some(Ok(Found { header: None, place: at..at, fault: None, doubt: None }));
         };
-        let is_lost = rows.len() == 1 && at == top.text.len() && header.matches == 0 && !self.fields.is_empty();
-        Some(Ok(Found { fault: is_lost.then(|| self.no_field_in(&header.names)), ..self.found(top, &rows, header) }))
+        let is_new = Rules::of_batch() >= Rules::Third;
+        let is_alone =
+            at == top.text.len() && (rows.len() == 1 || is_new && rows.iter().all(|row| row.names == header.names));
+        let fault = match header.names.first() {
+            _ if !is_alone || header.matches > 0 => None,
+            _ if !self.fields.is_empty() => Some(self.no_field_in(&header.names)),
+            first => first.filter(|first| is_new && is_value(first)).map(|_| ONLY_ROW.into()),
+        };
+        Some(Ok(Found { fault, ..self.found(top, &rows, header) }))
     }
 
     /// Returns the header, if later rows cannot change the choice.
@@ -207,7 +231,7 @@ impl Layout {
             }
             Some(first) => format!("and the lines from {} up to it are left out", first.line),
             None if is_comment(header) => "although it is a comment".into(),
-            None if header.names.iter().any(|name| is_value(name) && !name.ends_with(char::is_lowercase)) => {
+            None if header.names.iter().any(|name| is_amount(name) && !name.ends_with(char::is_lowercase)) => {
                 "although it has a number or a date".into()
             }
             None => return None,
@@ -217,7 +241,10 @@ impl Layout {
 
     pub(super) fn no_field_in(&self, names: &[String]) -> String {
         let (names, fields) = (names.join(", "), self.fields.join(", "));
-        format!("the header ({names:.300}) has none of the fields {fields}. If the file has no header, set `columns`")
+        format!(
+            "the header ({names:.300}) has none of the fields {fields}. If the file has no header, set `columns`, or turn `header` off. \
+             If its cells are not told apart, set `separator`"
+        )
     }
 
     /// Splits a row at the separator that suits it best.
@@ -286,4 +313,13 @@ fn is_value(name: &str) -> bool {
 
 fn is_comment(row: &Candidate) -> bool {
     row.names.first().is_some_and(|name| name.starts_with("# "))
+}
+
+fn has_two_separators(row: &[u8]) -> bool {
+    let unquoted = || row.split(|byte| *byte == b'"').step_by(2);
+    SEPARATORS.iter().filter(|one| unquoted().any(|part| part.contains(one))).count() > 1
+}
+
+fn is_amount(name: &str) -> bool {
+    is_value(name.trim_start_matches(['-', '(', '$', '€', '£', '¥', ' ']))
 }

@@ -95,9 +95,15 @@ impl Csv {
 
     /// Adds a pattern of `strftime` for dates and times, such as `%d.%m.%y`. The first one that fits a cell counts. Besides these,
     /// only dates that begin with a year of four digits are read. `%y` stands for 1970 to 2069.
+    ///
+    /// # Panics
+    /// If it is no such pattern.
     pub fn date_format(mut self, pattern: impl Into<String>) -> Self {
         // For chrono, `%f` counts nanoseconds, however few digits it has.
-        self.date_formats.push(pattern.into().replace(".%f", "%.f"));
+        let pattern = pattern.into().replace(".%f", "%.f");
+        let is_valid = pattern.contains('%') && chrono::format::StrftimeItems::new(&pattern).parse().is_ok();
+        assert!(is_valid, "the date_format {pattern:?} is no pattern of strftime, such as %d.%m.%y");
+        self.date_formats.push(pattern);
         self
     }
 

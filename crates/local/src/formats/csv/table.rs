@@ -159,9 +159,8 @@ impl<'l> Table<'l> {
     #[inline]
     pub(crate) fn doubt(&self, row: &[u8], may_have_lines: bool) -> Option<(Doubt, &'static str)> {
         let separates = |byte: &u8| *byte == self.notation.separator;
-        if row.len() == self.header.len()
-            && row.split(separates).all(|cell| self.header.split(separates).any(|name| name == cell))
-        {
+        let is_name = |cell: &[u8]| self.header.split(separates).any(|name| unquoted(name) == unquoted(cell));
+        if [0, 2 * self.width].contains(&row.len().abs_diff(self.header.len())) && row.split(separates).all(is_name) {
             return Some((Doubt::DOUBTFUL_HEADER, "counts as a record, although it has the names of the header"));
         }
         let mut lines = row.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
@@ -194,4 +193,8 @@ impl<'l> Table<'l> {
 
 fn utf8(bytes: &[u8]) -> Result<&str, String> {
     str::from_utf8(bytes).map_err(|error| format!("not UTF-8: {error}. {ADVICE}"))
+}
+
+fn unquoted(cell: &[u8]) -> &[u8] {
+    if let [b'"', inside @ .., b'"'] = cell { inside } else { cell }
 }

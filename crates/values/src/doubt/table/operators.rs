@@ -113,12 +113,9 @@ doubts! {
     SHORT_ROW "short_row": FailsRecord,
         "`Trees` scores a row that has fewer values than the model has features, as if the last ones were missing.",
         rust: "Make the row with `row`, or pass NaN for each missing value.";
-    IGNORED_MODEL "ignored_model": Shown,
-        "A program starts with a new initial model, and goes on with the one that `replace` has deployed.",
-        both: "Pass the new file to `replace`.";
     SKIPPED_MODEL "skipped_model": Shown,
         "A record in a topic of models is unreadable or overtaken, and is skipped.",
-        rust: "Check which version is in use.";
+        both: "Check which version is in use.";
     KEPT_OUTLIER "kept_outlier": SafeDefault("skips outliers"),
         "An extreme value spoils the scale of a `Regression`.",
         rust: "Call `skip_outliers()`.";

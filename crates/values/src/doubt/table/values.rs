@@ -22,6 +22,9 @@ doubts! {
     WRAPPED_JSON "wrapped_json": SafeDefault("reads the plain value"),
         "A `Struct`, `Value` or `ListValue` of Protobuf is read as its message, with fields such as `number_value`.",
         both: "Set the edition, and take the plain value.";
+    BRANCH_BY_FIELDS "branch_by_fields": Stops,
+        "A record is written as the branch of an Avro union that its fields fit, although that has another name.",
+        both: "Give the type the name of its branch, or add that name to the branch's `aliases`.";
     DURATION_AS_NUMBER "duration_as_number": Stops,
         "A `timedelta` is written as its microseconds into a float, or into a column of Postgres that is no `interval`.",
         python: "Convert it, for example with `total_seconds()`.";

@@ -1,0 +1,84 @@
+//! The files that the program chooses for a batch, besides those in its plan: the initial model, and one in place of a model that fails.
+//! They are logged with the answers of the batch, so a replay needs nothing from the program.
+
+use std::sync::{Arc, Mutex, Weak};
+
+use millpond::BatchTime;
+use millpond_connector::rules::Rules;
+
+use super::lock;
+use super::state::{Deployment, version_of};
+
+#[derive(Clone, Default)]
+pub(super) struct Wishes {
+    pub(super) initial: Arc<Vec<u8>>,
+    /// The versions that the initial model replaces.
+    pub(super) unwanted: Vec<String>,
+    /// What this process has deployed last, unless it belongs to a cluster.
+    pub(super) newest: Arc<Mutex<Option<Vec<u8>>>>,
+}
+
+/// Remembers the version of the last file, because each batch asks for it.
+#[derive(Default)]
+pub(super) struct Versions(Weak<Vec<u8>>, String);
+
+impl Versions {
+    pub(super) fn of(&mut self, file: &Arc<Vec<u8>>) -> &str {
+        if self.0.as_ptr() != Arc::as_ptr(file) {
+            *self = Versions(Arc::downgrade(file), version_of(file));
+        }
+        &self.1
+    }
+}
+
+/// Chooses for one task.
+pub(super) struct Chooser {
+    wishes: Wishes,
+    initial_version: String,
+    versions: Versions,
+    /// The newest batch that it was asked about.
+    asked: Option<BatchTime>,
+}
+
+impl Chooser {
+    pub(super) fn new(wishes: Wishes) -> Self {
+        Chooser { initial_version: version_of(&wishes.initial), wishes, versions: Versions::default(), asked: None }
+    }
+
+    /// Returns another file for a batch that no sink has. `chosen` is that of its last attempt.
+    pub(super) fn choose(
+        &mut self,
+        name: &str,
+        before: &Deployment,
+        planned: &Deployment,
+        chosen: Option<&[u8]>,
+        is_unseen: bool,
+        time: BatchTime,
+    ) -> Option<Vec<u8>> {
+        let current = chosen.map_or_else(|| self.versions.of(planned.file()).to_owned(), version_of);
+        let (Wishes { initial, unwanted, newest }, asked) = (&self.wishes, self.asked);
+        self.asked = asked.max(Some(time));
+        if asked == Some(time)
+            && let Some(newest) = &*lock(newest)
+        {
+            return (version_of(newest) != current).then(|| newest.clone());
+        }
+        if current == self.initial_version {
+            return None;
+        }
+        // A batch that is computed again has failed, so nobody has seen it.
+        let may_change = is_unseen || asked == Some(time) || planned.file().is_empty();
+        if may_change
+            && (unwanted.contains(&current) || planned.version().is_none() && Rules::of_batch() >= Rules::Third)
+        {
+            return Some(initial.to_vec());
+        }
+        if asked.is_none() && before.version() == Some(&current) && !unwanted.contains(&current) {
+            let initial = &self.initial_version;
+            tracing::warn!(
+                "model `{name}` goes on with the deployed version {current}, not with the initial one, {initial}. To change it, call replace"
+            );
+        }
+        None
+    }
+}
