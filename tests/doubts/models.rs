@@ -9,13 +9,16 @@ use crate::support::{App, Outcome, batches};
 
 /// Learns rents from two batches of areas, of which one is replaced. The output is the rent of the area 50 after each batch.
 fn rents(way: Way, learner: &Regression, (place, odd): (u64, f64)) -> Outcome {
+    // A batch is mixed, so only a small one has its first record among the first 30.
+    let size = move |first| if first == place { 20 } else { 1000 };
     App::new().run(way, 2, |graph, out| {
-        let flats = graph.source("in", batches(&[&[0_u64], &[1000]])).flat_map(|first| first..first + 1000).map(
-            move |number| {
+        let flats = graph
+            .source("in", batches(&[&[0_u64], &[1000]]))
+            .flat_map(move |first| first..first + size(first))
+            .map(move |number| {
                 let area = (20 + number * 37 % 100) as f64;
                 Labeled { features: [if number == place { odd } else { area }], label: 200.0 + 12.0 * area }
-            },
-        );
+            });
         let model = flats.train("rents", learner.clone()).unwrap();
         model.changes().map(|model| format!("{:.0}", model.predict(&[50.0]).unwrap())).sink("out", out);
     })

@@ -79,12 +79,15 @@ fn trust_environment(config: &mut ClientConfig) {
 
 /// Adjusts the values that Java accepts together, and librdkafka does not.
 fn fit_dependent_values(config: &mut ClientConfig) {
-    let ms = |config: &ClientConfig, key| config.get(key).and_then(|ms| ms.parse::<u64>().ok());
-    if let Some(longest) = ms(config, "reconnect.backoff.ms").max(ms(config, "reconnect.backoff.max.ms")) {
+    let number = |config: &ClientConfig, key| config.get(key).and_then(|text| text.parse::<u64>().ok());
+    if let Some((fetch, record)) = number(config, "fetch.max.bytes").zip(number(config, "message.max.bytes")) {
+        config.set("fetch.max.bytes", fetch.max(record).to_string());
+    }
+    if let Some(longest) = number(config, "reconnect.backoff.ms").max(number(config, "reconnect.backoff.max.ms")) {
         config.set("reconnect.backoff.max.ms", longest.to_string());
     }
-    if let Some(delivery) = ms(config, "message.timeout.ms").filter(|_| config.get("transactional.id").is_some()) {
-        let transaction = ms(config, "transaction.timeout.ms").unwrap_or(60_000);
+    if let Some(delivery) = number(config, "message.timeout.ms").filter(|_| config.get("transactional.id").is_some()) {
+        let transaction = number(config, "transaction.timeout.ms").unwrap_or(60_000);
         config.set("message.timeout.ms", delivery.min(transaction).to_string());
     }
 }

@@ -48,7 +48,7 @@ pub fn join_labels<'g, K: Key, X: Value, Y: Value>(
     joined.timeout(timeout)
 }
 
-/// Like [`join_labels`], but puts out all features `timeout` after their key has first come, with the label that it has by then.
+/// Like [`join_labels`], but puts out all features `timeout` after they have first come, with the label that their key has by then.
 ///
 /// Otherwise a model would see only frauds until the first payment times out, and later see them earlier than the other payments.
 ///
@@ -71,16 +71,18 @@ pub fn join_labels_at_timeout<'g, K: Key, X: Value, Y: Value>(
     timeout: Duration,
 ) -> DStream<'g, (X, Option<Y>)> {
     let halves = features.map_values(|x| (Some(x), None)).union(labels.map_values(|y| (None, Some(y))));
-    let joined = halves.map_with_state(name, move |time, _, new, state: &mut State<(Option<X>, Option<Y>)>| {
-        let (features, label) = state.get().cloned().unwrap_or_default();
+    let joined = halves.map_with_state(name, move |time, _, new, state: &mut State<(Option<X>, Option<Y>, u64)>| {
+        let (features, label, mut due_ms) = state.get().cloned().unwrap_or_default();
         let Some(new) = new else {
             state.remove();
             return Some((features?, label));
         };
-        if state.get().is_none() {
-            state.set_timer((time + timeout).as_ms());
+        if features.is_none() {
+            state.cancel_timer(due_ms);
+            due_ms = (time + timeout).as_ms();
+            state.set_timer(due_ms);
         }
-        state.update((new.0.or(features), new.1.or(label)));
+        state.update((new.0.or(features), new.1.or(label), due_ms));
         None
     });
     joined.timers()

@@ -171,9 +171,14 @@ impl Deployable for Network {
             output_count: declared,
         };
         // A network that fails must be refused before it is in a plan, unless it only lacks the category 0.
-        match network.run(&[&row; 2], None, |row, at| row[at]) {
+        let with_ones = |error| network.run(&[(); 2], None, |(), _| Input::Number(1.0)).or(Err(error));
+        let lacks_zero = |error: &Error| error.to_string().contains("Unknown Category");
+        match network
+            .run(&[&row; 2], None, |row, at| row[at])
+            .or_else(|error| if lacks_zero(&error) { with_ones(error) } else { Err(error) })
+        {
             Ok(tried) => Ok(Network { output_count: Some(tried[0].values.len()), ..network }),
-            Err(error) if error.to_string().contains("Unknown Category") => Ok(network),
+            Err(error) if lacks_zero(&error) => Ok(network),
             Err(error) => Err(unreadable(format!("a trial with two rows of zeros has failed: {error}"))),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use memchr::{memchr, memchr_iter, memchr2_iter, memchr3, memrchr};
 use millpond_connector::error::Result;
 
-use super::csv::{Layout, Top};
+use super::csv::{Layout, Table, Top};
 use super::cursor::{Cursor, Stage};
 use super::encoding::{HEAD_BYTES, Units};
 use super::ends::{Search, is_blank, line_end_length};
@@ -238,6 +238,7 @@ impl<'a> Walk<'a> {
             };
             if self.cursor.header.as_ref().is_some_and(|header| header.is_repeated_by(record.bytes))
                 && record.fault.is_none()
+                && self.has_usable_header(layout)
             {
                 self.passed.repeated_headers += 1;
                 continue;
@@ -246,6 +247,12 @@ impl<'a> Walk<'a> {
                 return Some(record);
             }
         }
+    }
+
+    /// Otherwise each row is malformed, and none may vanish as a repetition.
+    #[cold]
+    fn has_usable_header(&self, layout: &Layout) -> bool {
+        Table::new(layout, self.cursor.header.as_deref(), self.format.encoding, self.cursor.units).is_ok()
     }
 
     fn top(&self) -> Top<'a> {

@@ -65,7 +65,7 @@ impl<M> Versioned<M> {
             return error;
         }
         error.context(format!(
-            "with version {version} of the model (to roll it back, start with a good file and {})",
+            "with version {version} of the model (to roll it back, start with a good file, and add {} to any that you have)",
             setting("instead_of", format!("{version:?}"))
         ))
     }

@@ -13,6 +13,8 @@ use crate::{Features, Labeled, Learner, Next, Pass, Random};
 const MAX_DEVIATIONS: f64 = 8.0;
 /// Number of records before any can be an outlier.
 const USUAL_AFTER: f64 = 30.0;
+/// Number of steps in a batch before its weights are averaged.
+const SETTLED_AFTER: usize = 200;
 /// An outlier is this many times further from the mean than any value before it.
 const OUTLIER: f64 = 4.0;
 /// A scale is spoiled if at most this many values make up its variance, and ordinary values differ `DWARFED` times less.
@@ -117,6 +119,10 @@ pub struct AdaptiveWeights {
 }
 
 impl AdaptiveWeights {
+    fn columns(&mut self) -> impl Iterator<Item = &mut Column> {
+        self.features.iter_mut().chain([&mut self.label])
+    }
+
     pub(super) fn is_finite(&self) -> bool {
         let mut columns = self.features.iter().chain([&self.label]);
         columns.all(|c| all_finite(&[c.mean, c.variance, c.max_deviation, c.weight, c.squared_gradients]))
@@ -194,11 +200,23 @@ impl Regression {
     fn learn_mixed(&self, model: &LinearModel, values: &[f64]) -> Partial {
         let (mut learned, features) = (continued(model), model.weights.len());
         let mut records = Vec::from_iter(values.chunks_exact(features + 1));
+        // The same records get the same order, however they have arrived.
+        records.sort_by_cached_key(|record| {
+            record.iter().fold(Random::new(0), |hash, value| hash.fork(value.to_bits())).next_u64()
+        });
         let mut random = Random::new(learned.0.steps.to_bits()).fork(records.len() as u64);
         for last in (1..records.len()).rev() {
             records.swap(last, random.below(last as u64 + 1) as usize);
         }
-        records.iter().for_each(|record| self.learn(model, &mut learned, &record[..features], record[features]));
+        let (early, late) = records.split_at(SETTLED_AFTER.max(records.len() / 2).min(records.len()));
+        early.iter().for_each(|record| self.learn(model, &mut learned, &record[..features], record[features]));
+        // The last steps only add noise, which their mean does not have.
+        let mut sums = vec![0.0; if late.is_empty() { 0 } else { features + 1 }];
+        for record in late {
+            self.learn(model, &mut learned, &record[..features], record[features]);
+            sums.iter_mut().zip(learned.0.columns()).for_each(|(sum, column)| *sum += column.weight);
+        }
+        learned.0.columns().zip(sums).for_each(|(column, sum)| column.weight = sum / late.len() as f64);
         learned
     }
 

@@ -108,7 +108,7 @@ impl Trees {
             )
         });
         require(
-            new.len() == old.len() || old.is_empty() && initial.categories.len() == new.len(),
+            new.len() == old.len(),
             "it does not list the categories of the same features as the initial model. Train it on a data frame, and wait until its file is complete",
         )?;
         let is_same = |(new, old): (&Value, &Value)| new == old || old.is_null();

@@ -166,6 +166,8 @@ fn a_rollback_to_a_model_that_fails_too_can_be_rolled_back() {
         running.await_committed(BatchTime::from_ms(2000), minutes(1)).unwrap_err();
         drop(running.stop());
     }
-    service.live(&instead_of(40, 1), 3, 4.0, Running::stop);
+    // The second model was never committed, so the first one must still be named.
+    let first = format!("{:016x}", xxhash_rust::xxh3::xxh3_64(stump(50).as_ref()));
+    service.live(&instead_of(40, 1).instead_of(first), 3, 4.0, Running::stop);
     assert_eq!(values(&service.out), [50.0, 3.0, 4.0]);
 }

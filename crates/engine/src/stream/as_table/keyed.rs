@@ -44,8 +44,7 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
         self.graph.with_parts(|parts| {
             parts.outlets.needs_removals(&self.upstream);
             for number in self.lineage.sources.iter().filter(|_| C::HAS_PLACEHOLDERS) {
-                parts
-                    .doubts
+                millpond_connector::doubt::Doubts::here()
                     .at(parts.sources[*number].name().clone())
                     .rule_out(millpond_connector::Doubt::OMITTED_VALUE);
             }

@@ -188,8 +188,7 @@ impl Layout {
             return Some(Ok(Found { header: None, place: at..at, fault: None, doubt: None }));
         };
         let is_new = Rules::of_batch() >= Rules::Third;
-        let is_alone =
-            at == top.text.len() && (rows.len() == 1 || is_new && rows.iter().all(|row| row.names == header.names));
+        let is_alone = at == top.text.len() && rows.len() == 1;
         let fault = match header.names.first() {
             _ if !is_alone || header.matches > 0 => None,
             _ if !self.fields.is_empty() => Some(self.no_field_in(&header.names)),

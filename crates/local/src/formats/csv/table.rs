@@ -143,8 +143,12 @@ impl<'l> Table<'l> {
             self.columns.iter().filter(|column| column.is_named && column.field.is_none() && csv.columns.is_none());
         let unused = Vec::from_iter(unused.map(|column| &*column.name)).join(", ");
         let mut seen: HashSet<u64> = self.columns.iter().filter_map(|column| Some(owners[column.field?])).collect();
+        // Serde does not say which name is the field's own, so one that looks like it comes first.
+        let mut order = Vec::from_iter(0..fields.len());
+        order
+            .sort_by_key(|at| fields[*at].contains(|one: char| !one.is_lowercase() && !one.is_numeric() && one != '_'));
         let unfilled =
-            (0..fields.len()).filter(|at| !unused.is_empty() && may_default(*at) && seen.insert(owners[*at]));
+            order.into_iter().filter(|at| !unused.is_empty() && may_default(*at) && seen.insert(owners[*at]));
         unfilled
             .map(|at| {
                 (

@@ -200,6 +200,12 @@ macro_rules! with_parts {
 }
 
 impl OfCell<'_> {
+    /// The text for a missing value may look like a number.
+    #[inline]
+    fn check_present(&self) -> Result<()> {
+        if self.0.is_missing() { Err(Error::custom("it is missing")) } else { Ok(()) }
+    }
+
     fn symbol<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         visitor.visit_enum(StrDeserializer::new(self.0.text.trim()))
     }
@@ -209,6 +215,7 @@ macro_rules! integers {
     ($($method:ident $visit:ident)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            self.check_present()?;
             let with_marks = |_| self.0.integer().map_err(Error::custom)?.parse().map_err(Error::custom);
             visitor.$visit(self.0.text.parse().or_else(with_marks)?)
         }
@@ -219,6 +226,7 @@ macro_rules! floats {
     ($($method:ident $visit:ident $type:ident)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            self.check_present()?;
             let number = self.0.number().map_err(Error::custom)?;
             if number.len() > $type::DIGITS as usize {
                 check_rounding(number.parse().ok(), $type::MANTISSA_DIGITS).map_err(Error::custom)?;
@@ -236,6 +244,11 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
         let OfCell(cell, _) = self;
         match cell.column.wanted.get_or_init(|| wanted(&visitor)) {
             Wanted::Text => visitor.visit_str(cell.text),
+            Wanted::Decimal | Wanted::FixedPoint | Wanted::Date | Wanted::Day
+                if cell.is_missing() && !cell.text.is_empty() =>
+            {
+                Err(Error::custom("it is missing"))
+            }
             Wanted::Decimal => visitor.visit_str(&cell.number().map_err(Error::custom)?),
             Wanted::FixedPoint => visitor.visit_str(unrounded(&cell.number().map_err(Error::custom)?)?),
             Wanted::Date => visitor.visit_str(&cell.date().map_err(Error::custom)?),
@@ -253,6 +266,7 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
     floats! { deserialize_f32 visit_f32 f32 deserialize_f64 visit_f64 f64 }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.check_present()?;
         visitor.visit_bool(self.0.boolean().map_err(Error::custom)?)
     }
 
