@@ -161,7 +161,7 @@ impl Settings {
         // Java has defaults for the logins and the encryption that a client does not use.
         let protocol = self.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
         let is_idle = |key: &str, value: &str| match key {
-            "sasl.mechanism" => value == "GSSAPI" && !protocol.starts_with("SASL"),
+            "sasl.mechanism" => value == "GSSAPI" && matches!(&*protocol, "PLAINTEXT" | "SSL"),
             _ => {
                 key.starts_with("ssl.")
                     && !key.ends_with(".location")
