@@ -2,6 +2,8 @@
 //!
 //! - `operators`: a use of each stateful operator
 //! - `state`: their fixtures, by backend and kind of checkpoint
+//! - `corrected`: the results among them that later rules have changed
+//! - `labels`: features that wait for their timeout
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `rescued`: windows that have dropped unreadable values
 //! - `tables`, `removals`: rows and states with their deletions
@@ -17,10 +19,12 @@
 mod answers;
 mod calendar;
 mod connectors;
+mod corrected;
 mod coverage;
 #[path = "../edition.rs"]
 mod edition;
 mod groups;
+mod labels;
 mod large_keys;
 mod newer;
 mod operators;

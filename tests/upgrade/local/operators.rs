@@ -205,10 +205,19 @@ fn of_graph<'g>(name: &str, input: DStream<'g, Record>) -> DStream<'g, String> {
     }
 }
 
+fn point(record: &Record) -> [f64; 2] {
+    [(record.1 % 7) as f64, (record.1 % 3) as f64]
+}
+
+pub(crate) fn labeled(record: Record) -> Labeled<[f64; 2]> {
+    Labeled { features: point(&record), label: record.1 as f64 }
+}
+
+pub(crate) fn weights(model: millpond_ml::LinearModel) -> String {
+    format!("{:?} {}", model.weights(), model.intercept())
+}
+
 fn of_ml<'g>(name: &str, input: DStream<'g, Record>, deploy: &Deploy<Text>) -> Result<DStream<'g, String>> {
-    let point = |record: &Record| [(record.1 % 7) as f64, (record.1 % 3) as f64];
-    let labeled = move |record: Record| Labeled { features: point(&record), label: record.1 as f64 };
-    let weights = |model: millpond_ml::LinearModel| format!("{:?} {}", model.weights(), model.intercept());
     Ok(match name {
         "Adwin" => {
             // The level rises with the fifth batch, and more history reveals that sooner.

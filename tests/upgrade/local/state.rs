@@ -19,6 +19,7 @@ use millpond_ml::Deploy;
 use millpond_testkit::ManualClock;
 use millpond_upgrade::{Ending, Fixture, LIMIT, Scenario, block_at, kill_self};
 
+use crate::corrected;
 use crate::operators::{self, Record, Text, USES};
 use crate::stored::{assert_ended, committed, manifest};
 
@@ -202,13 +203,16 @@ fn resume(fixture: &Fixture, backend: StateBackend, saved: Saved) {
     assert_eq!(checkpoint.batch, last * 1000);
 
     let start = |builder, batch| Program::start(builder, fixture.directory(), &uses, time(batch).as_ms());
+    let models = expected.entry("ml::Regression".into()).or_default();
     let program = if saved == Saved::Savepoint {
+        corrected::regression(models, &INPUT, last);
         expected = after(last, expected);
         start(builder(backend).from_savepoint(directory), last)
     } else {
         let found = inspect(&directory).expect("it can be inspected");
         assert_ended(&found, fixture.ending);
         last = found.planned.as_ms() / 1000;
+        corrected::regression(models, &INPUT, last);
         let program = start(builder(backend), last);
         if fixture.ending == Ending::Killed {
             // The input of the next batch is in the log.
