@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 
 use super::trace::Shape;
 use crate::datum;
+use crate::walk::names::{MEANINGS, Meaning};
 
 /// The characters that end a name, unless it is in quotes.
 const PUNCTUATION: &str = ",;:<>()[]{}|=.";
@@ -184,6 +185,24 @@ impl Structure {
     pub fn special(&self, of: &Type) -> Option<Special> {
         let Type::Named(number) = of else { return None };
         self.specials[*number]
+    }
+
+    /// Returns what the values of a type stand for. Most meanings are only in a [`Shape::meant_text`].
+    #[doc(hidden)]
+    pub fn meaning(&self, of: &Type) -> Option<Meaning> {
+        let Type::Named(number) = of else {
+            return matches!(of, Type::Leaf(Leaf::I128 | Leaf::U128)).then_some(Meaning::Integer);
+        };
+        let has = |seconds: &str, nanos: &str| {
+            let fields = vec![(seconds.into(), Type::Leaf(Leaf::U64)), (nanos.into(), Type::Leaf(Leaf::U32))];
+            self.definitions[*number] == Body::Struct(Fields::Named(fields))
+        };
+        match &*self.names[*number] {
+            _ if self.specials[*number] == Some(Special::Decimal) => Some(Meaning::Decimal),
+            "Duration" if has("secs", "nanos") => Some(Meaning::Duration),
+            "SystemTime" if has("secs_since_epoch", "nanos_since_epoch") => Some(Meaning::Instant),
+            name => MEANINGS.iter().find(|(_, shown, _)| *shown == name).map(|(meaning, ..)| *meaning),
+        }
     }
 
     /// Returns whether the text has mentioned a special type.

@@ -35,6 +35,45 @@ pub fn is_decimal(name: &str) -> bool {
     (name.starts_with("rust_decimal::") || name.starts_with("bigdecimal::")) && name.ends_with("Decimal")
 }
 
+/// What a value stands for, if its stored form compares or computes differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Meaning {
+    Decimal,
+    /// An integer of 128 bits.
+    Integer,
+    Instant,
+    /// A date and a time without a zone.
+    Local,
+    Date,
+    OfDay,
+    Duration,
+    Uuid,
+}
+
+/// Each meaning with its name in a structure, and the beginning of the name of the type that has it.
+pub(crate) const MEANINGS: [(Meaning, &str, &str); 6] = [
+    (Meaning::Instant, "@instant", "chrono::datetime::DateTime<"),
+    (Meaning::Local, "@local", "chrono::naive::datetime::NaiveDateTime"),
+    (Meaning::Date, "@date", "chrono::naive::date::NaiveDate"),
+    (Meaning::OfDay, "@time", "chrono::naive::time::NaiveTime"),
+    (Meaning::Duration, "@duration", "chrono::time_delta::TimeDelta"),
+    (Meaning::Uuid, "@uuid", "uuid::Uuid"),
+];
+
+/// Returns the name of what a type means.
+pub(crate) fn meaning(name: &str) -> Option<&'static str> {
+    if let Some(inner) = WRAPPERS[1..].iter().find_map(|pointer| inside(pointer, name)) {
+        return meaning(inner);
+    }
+    match name {
+        "jiff::timestamp::Timestamp" => Some("@instant"),
+        "jiff::civil::datetime::DateTime" => Some("@local"),
+        "jiff::civil::date::Date" => Some("@date"),
+        "jiff::civil::time::Time" => Some("@time"),
+        _ => MEANINGS.iter().find(|(.., start)| name.starts_with(start)).map(|(_, shown, _)| *shown),
+    }
+}
+
 /// Whether equal collections of a type can have their elements in different orders.
 pub fn is_unordered(name: &str) -> bool {
     let path = name.split('<').next().unwrap_or_default();

@@ -43,6 +43,7 @@ pub struct Shape {
     pub(super) name: &'static str,
     read: Read,
     text: String,
+    meant_text: String,
     /// A `#` and the hash of the text without the names of types.
     pub(super) hash: String,
     structure: Structure,
@@ -101,6 +102,7 @@ impl Shape {
             hash: format!("#{:016x}", xxhash_rust::xxh3::xxh3_64(unnamed.as_bytes())),
             name,
             read,
+            meant_text: traced.meant_text(quoted).unwrap_or_else(|| text.clone()),
             text: Shape::shortened(text),
             is_flat: traced.is_flat(),
             is_open,
@@ -119,6 +121,12 @@ impl Shape {
     /// part that could not be traced.
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    /// Returns the text in full, with newtypes that tell [`Structure::meaning`] of times, durations and ids.
+    #[doc(hidden)]
+    pub fn meant_text(&self) -> &str {
+        &self.meant_text
     }
 
     /// Returns the text that version 2 of the tracer wrote. It ended at the first part that bincode cannot read.

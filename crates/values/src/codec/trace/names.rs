@@ -1,6 +1,6 @@
 //! What the names of Rust types tell about values, where serde does not.
 
-pub(in crate::codec) use crate::walk::names::{inside, is_decimal, is_unordered};
+pub(in crate::codec) use crate::walk::names::{inside, is_decimal, is_unordered, meaning};
 
 /// The beginnings of the names of visitors whose types are always written as they are read.
 const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_values::datum::", ENGINE];

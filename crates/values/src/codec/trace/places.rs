@@ -1,6 +1,6 @@
 //! The traced structure of a type: a map from places to what serde reads there, and its text.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// Returns how a text shows a name, given whether it is that of a type.
 type ShowName = fn(&str, bool) -> String;
@@ -67,6 +67,8 @@ pub(super) struct Structure {
     /// serde lists the aliases of fields among their names. These are the number of fields of each struct or variant that has
     /// some, and the real names found so far.
     pub(super) aliased: HashMap<Place, (usize, Vec<&'static str>)>,
+    /// The places of times, durations and ids, with the names of their meanings.
+    pub(super) meanings: HashMap<Place, &'static str>,
 }
 
 /// The place of the root type.
@@ -89,8 +91,17 @@ impl Structure {
     /// Returns the structure as text: the root type, then each definition that it mentions. Returns `None` if nothing
     /// was read.
     pub(super) fn text(&self, show: ShowName) -> Option<String> {
+        self.write(show, None)
+    }
+
+    /// Like [`text`](Self::text), with a newtype around each part that has a meaning.
+    pub(super) fn meant_text(&self, show: ShowName) -> Option<String> {
+        self.write(show, Some(BTreeMap::new()))
+    }
+
+    fn write(&self, show: ShowName, meant: Option<BTreeMap<&'static str, String>>) -> Option<String> {
         let root = self.nodes.get(&vec![ROOT])?;
-        let mut writer = Writer { structure: self, show, mentioned: Vec::new() };
+        let mut writer = Writer { structure: self, show, mentioned: Vec::new(), meant };
         let mut text = match root {
             // The root type is shown inline.
             Node::Named(definition) => {
@@ -105,6 +116,9 @@ impl Structure {
             text.push_str("; ");
             text.push_str(&writer.definition(definition));
             next += 1;
+        }
+        for (name, stored) in writer.meant.unwrap_or_default() {
+            text += &if text == name { format!("({stored})") } else { format!("; {name}({stored})") };
         }
         Some(text)
     }
@@ -147,6 +161,8 @@ struct Writer<'a> {
     show: ShowName,
     /// Definitions in the order of their first mention, with their displayed names.
     mentioned: Vec<(usize, String)>,
+    /// The meanings that were mentioned, with their stored forms. `None` if the text shows none.
+    meant: Option<BTreeMap<&'static str, String>>,
 }
 
 impl Writer<'_> {
@@ -203,6 +219,16 @@ impl Writer<'_> {
     }
 
     fn node(&mut self, place: &[u32]) -> String {
+        let stored = self.stored(place);
+        match (&mut self.meant, self.structure.meanings.get(place)) {
+            (Some(meant), Some(name)) if stored != "any" => {
+                if *meant.entry(name).or_insert_with(|| stored.clone()) == stored { (*name).to_owned() } else { stored }
+            }
+            _ => stored,
+        }
+    }
+
+    fn stored(&mut self, place: &[u32]) -> String {
         match self.structure.nodes.get(place) {
             None => "..".to_owned(),
             Some(Node::Leaf(name)) => (*name).to_owned(),

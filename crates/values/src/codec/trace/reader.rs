@@ -89,6 +89,16 @@ pub(super) struct Reader<'a>(pub(super) &'a mut Tracer);
 
 impl Reader<'_> {
     fn see<'de, V: Visitor<'de>>(&mut self, node: Node) {
+        // A visitor of the program can read any format.
+        let is_own = ["chrono::", "uuid::", "jiff::"]
+            .iter()
+            .any(|path| type_name::<V>().trim_start_matches('<').starts_with(path));
+        let meaning = match node {
+            Node::Leaf("String" | "bytes") if is_own => names::meaning(type_name::<V::Value>()),
+            Node::Tuple(2) => names::meaning(self.0.names.expected).filter(|name| *name == "@duration"),
+            _ => None,
+        };
+        self.0.structure.meanings.extend(meaning.map(|name| (self.0.place.clone(), name)));
         self.0.names.visit(type_name::<V>(), type_name::<V::Value>());
         self.0.see(node);
     }

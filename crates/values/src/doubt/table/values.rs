@@ -19,6 +19,12 @@ doubts! {
     CUT_DECIMAL "cut_decimal": Stops,
         "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale.",
         both: "Round the values, or give the column a larger scale.";
+    CUT_TIME "cut_time": Shown,
+        "SQL computes with a time or a duration, and cuts off what is finer than a microsecond.",
+        rust: "Round the values to microseconds before the query.";
+    DECIMAL_QUOTIENT "decimal_quotient": SafeDefault("divides as integers"),
+        "SQL divides a `u64` as a decimal, because a constant or a signed number is involved.",
+        rust: "Cast the `u64` to `bigint` or to `decimal`.";
     WRAPPED_JSON "wrapped_json": SafeDefault("reads the plain value"),
         "A `Struct`, `Value` or `ListValue` of Protobuf is read as its message, with fields such as `number_value`.",
         both: "Set the edition, and take the plain value.";
