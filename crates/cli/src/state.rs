@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use millpond::inspect::{SavedEntry, SavedState, StoredValue, read_state};
+use millpond::inspect::{SavedEntry, SavedState, read_state};
 use millpond::{Error, ErrorKind, Result};
+use millpond_local::export_csv_row;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 
@@ -30,6 +31,9 @@ pub(crate) struct Options {
     /// Print comma-separated values instead of JSON
     #[arg(long, requires = "operator")]
     csv: bool,
+    /// Put no apostrophe before texts that a spreadsheet would take for formulas
+    #[arg(long, requires = "csv")]
+    exact: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
@@ -46,10 +50,10 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
                     let (mut written, mut needs_header) = (Ok(()), options.csv);
                     let print = |entry: SavedEntry<'_>| {
                         if std::mem::take(&mut needs_header) {
-                            written = print_header(&mut out, true);
+                            written = print_header(&mut out, options);
                         }
                         if written.is_ok() {
-                            written = print_entry(&mut out, entry, options.csv)?;
+                            written = print_entry(&mut out, entry, options)?;
                         }
                         Ok(())
                     };
@@ -96,33 +100,37 @@ fn list(state: &SavedState) -> String {
 
 /// Prints the keys that were asked for. Stops if the reader of the output has closed it, as `head` does.
 fn print_all(out: &mut impl Write, state: &SavedState, operator: &str, options: &Options) -> Result<io::Result<()>> {
-    let (mut found, mut written) = (0, print_header(out, options.csv));
+    let (mut found, mut written) = (0, print_header(out, options));
     state.scan(operator, |entry| {
         if options.limit.is_some_and(|limit| found == limit) || written.is_err() {
             return Ok(false);
         }
         if let Some(prefix) = &options.prefix
-            && !plain(entry.key)?.starts_with(prefix)
+            && !plain(json(&entry.key)?).starts_with(prefix)
         {
             return Ok(true);
         }
         found += 1;
-        written = print_entry(out, entry, options.csv)?;
+        written = print_entry(out, entry, options)?;
         Ok(true)
     })?;
     Ok(written)
 }
 
-fn print_header(out: &mut impl Write, csv: bool) -> io::Result<()> {
-    if csv { out.write_all(b"key,value\n") } else { Ok(()) }
+fn print_header(out: &mut impl Write, options: &Options) -> io::Result<()> {
+    let has_entries = options.operator.as_ref().is_some_and(|name| name.ends_with("/entries"));
+    if options.csv { writeln!(out, "key,value{}", if has_entries { ",entry" } else { "" }) } else { Ok(()) }
 }
 
-fn print_entry(out: &mut impl Write, entry: SavedEntry<'_>, csv: bool) -> Result<io::Result<()>> {
-    let line = match csv {
-        true => format!("{},{}", cell(plain(entry.key)?), cell(plain(entry.value)?)),
-        false => json(&entry)?,
-    };
-    Ok(writeln!(out, "{line}"))
+fn print_entry(out: &mut impl Write, entry: SavedEntry<'_>, options: &Options) -> Result<io::Result<()>> {
+    if !options.csv {
+        return Ok(writeln!(out, "{}", json(&entry)?));
+    }
+    let cell = |value| json(&value).map(|json| (json != "null").then(|| plain(json)));
+    let cells = [entry.key, entry.value].into_iter().chain(entry.entry).map(cell).collect::<Result<Vec<_>>>()?;
+    let mut line = Vec::new();
+    export_csv_row(&cells, options.exact, &mut line);
+    Ok(out.write_all(&line))
 }
 
 fn json(value: &impl Serialize) -> Result<String> {
@@ -131,18 +139,6 @@ fn json(value: &impl Serialize) -> Result<String> {
 }
 
 /// Returns a text without quotes, and anything else as JSON.
-fn plain(value: StoredValue<'_>) -> Result<String> {
-    let json = json(&value)?;
-    Ok(match json.starts_with('"') {
-        true => serde_json::from_str(&json).unwrap_or(json),
-        false => json,
-    })
-}
-
-/// Quotes a cell of a CSV file if necessary.
-fn cell(text: String) -> String {
-    match text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
-    }
+fn plain(json: String) -> String {
+    if json.starts_with('"') { serde_json::from_str(&json).unwrap_or(json) } else { json }
 }

@@ -21,7 +21,7 @@ mod testing;
 
 pub use file_sink::{CsvCells, FileSink, committed_in};
 #[doc(hidden)]
-pub use file_sink::{CsvOptions, FileFormat, csv_header};
+pub use file_sink::{CsvOptions, FileFormat, csv_header, export_csv_row};
 pub use file_source::{FileSource, TextFiles};
 #[doc(hidden)]
 pub use formats::{Cell, Column, DecodeRow, Row};

@@ -36,6 +36,16 @@ fn the_state_of_a_running_application_is_printed() {
 }
 
 #[test]
+fn csv_guards_formulas_unless_it_is_exact() {
+    let pond = Pond::new();
+    let mut application = pond.start();
+    pond.feed("first.txt", "=1+1\n");
+    application.wait_for(&pond, "a checkpoint of the word", |found| found["operators"][0]["keys"] == 1);
+    assert_eq!(lines(&["state", &pond.shown(), "counts", "--csv"])[0], "'=1+1,\"[1,1]\"");
+    assert_eq!(lines(&["state", &pond.shown(), "counts", "--csv", "--exact"])[0], "=1+1,\"[1,1]\"");
+}
+
+#[test]
 fn a_killed_application_and_its_savepoint_are_read_and_left_as_they_are() {
     let pond = Pond::killed();
     let savepoint = pond.directory().with_file_name("saved").display().to_string();

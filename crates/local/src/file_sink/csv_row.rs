@@ -5,37 +5,60 @@ use millpond_connector::doubt::{Doubt, Doubts};
 use super::CsvOptions;
 
 /// Appends a row with its line end.
-pub(super) fn write_row(cells: &[&[u8]], &CsvOptions { separator, is_exact, .. }: &CsvOptions, out: &mut Vec<u8>) {
+pub(super) fn write_row(cells: &[&[u8]], options: &CsvOptions, out: &mut Vec<u8>) {
     for (column, cell) in cells.iter().enumerate() {
-        out.extend((column > 0).then_some(separator));
-        let is_plain = !cell.iter().any(|byte| *byte == separator || *byte == b'"' || may_separate(*byte));
-        let mut inner = if is_exact || is_plain { Vec::new() } else { inner_formulas(cell, separator) };
-        let is_special = |byte: &u8| *byte == separator || b"\"\r\n".contains(byte);
+        out.extend((column > 0).then_some(options.separator));
+        let guards_inner = || {
+            let is_prevented = Doubt::INNER_FORMULA.is_prevented();
+            if !is_prevented {
+                let detail = format!("a text in column {} has a formula after a separator", column + 1);
+                Doubts::here().note(Doubt::INNER_FORMULA, 1, detail);
+            }
+            is_prevented
+        };
         // A row of one empty cell would be an empty line.
-        let quote =
-            (!is_plain && cell.iter().any(is_special) || !inner.is_empty() || matches!(cells, [[]])).then_some(b'"');
-        if !inner.is_empty() && !Doubt::INNER_FORMULA.is_prevented() {
-            Doubts::here().note(
-                Doubt::INNER_FORMULA,
-                1,
-                format_args!("a text in column {} has a formula after a separator", column + 1),
-            );
-            inner.clear();
-        }
-        out.extend(quote);
-        out.extend((!is_exact && is_formula(cell)).then_some(b'\''));
-        if quote.is_none() {
-            out.extend_from_slice(cell);
-            continue;
-        }
-        for (at, byte) in cell.iter().enumerate() {
-            out.extend(inner.binary_search(&at).is_ok().then_some(b'\''));
-            out.extend(quote.filter(|quote| quote == byte));
-            out.push(*byte);
-        }
-        out.extend(quote);
+        write_cell(cell, matches!(cells, [[]]), options, guards_inner, out);
     }
     out.push(b'\n');
+}
+
+/// Appends a row of an export, in which an empty text has quotes and a missing value has none.
+pub fn export_csv_row(cells: &[Option<String>], is_exact: bool, out: &mut Vec<u8>) {
+    let options = CsvOptions { is_exact, ..CsvOptions::default() };
+    for (column, cell) in cells.iter().enumerate() {
+        out.extend((column > 0).then_some(options.separator));
+        let needs_quotes = cell.as_ref().map_or(cells.len() == 1, String::is_empty);
+        write_cell(cell.as_deref().unwrap_or_default().as_bytes(), needs_quotes, &options, || true, out);
+    }
+    out.push(b'\n');
+}
+
+#[inline]
+fn write_cell(
+    cell: &[u8],
+    needs_quotes: bool,
+    &CsvOptions { separator, is_exact, .. }: &CsvOptions,
+    guards_inner: impl FnOnce() -> bool,
+    out: &mut Vec<u8>,
+) {
+    let is_plain = !cell.iter().any(|byte| *byte == separator || *byte == b'"' || may_separate(*byte));
+    let mut inner = if is_exact || is_plain { Vec::new() } else { inner_formulas(cell, separator) };
+    let is_special = |byte: &u8| *byte == separator || b"\"\r\n".contains(byte);
+    let quote = (!is_plain && cell.iter().any(is_special) || !inner.is_empty() || needs_quotes).then_some(b'"');
+    if !inner.is_empty() && !guards_inner() {
+        inner.clear();
+    }
+    out.extend(quote);
+    out.extend((!is_exact && is_formula(cell)).then_some(b'\''));
+    if quote.is_none() {
+        return out.extend_from_slice(cell);
+    }
+    for (at, byte) in cell.iter().enumerate() {
+        out.extend(inner.binary_search(&at).is_ok().then_some(b'\''));
+        out.extend(quote.filter(|quote| quote == byte));
+        out.push(*byte);
+    }
+    out.extend(quote);
 }
 
 fn may_separate(byte: u8) -> bool {

@@ -40,6 +40,7 @@ use std::path::{Path, PathBuf};
 use millpond_wal::DirectoryLock;
 
 pub use self::csv_cells::CsvCells;
+pub use self::csv_row::export_csv_row;
 pub use self::csv_table::{CsvOptions, csv_header};
 pub use self::format::FileFormat;
 
