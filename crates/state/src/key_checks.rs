@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
+use millpond_connector::codec::Structure;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Datum, codec};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::rows::SHARD_BYTES;
-use crate::schema::{Describe, TRACER};
+use crate::schema::{Describe, TRACER, split_declared};
 use crate::shared::OperatorShared;
 use crate::snapshot::OperatorRecord;
 use crate::store::lock;
@@ -22,6 +23,8 @@ pub(crate) type CheckClasses = fn(&str, &BTreeSet<String>) -> millpond_connector
 
 /// The notes follow the shape of the keys. This one has the hash of a program.
 const FOUND_BY: &str = " declared as found by ";
+/// Has the shapes of keys and values once more, in JSON, with their times and ids marked for SQL.
+const MEANING: &str = " declared as meaning ";
 /// The last note lists the classes in JSON, or says that there are none.
 const CLASSES: &str = " declared as classes ";
 const PLAIN: &str = " declared as plain";
@@ -126,6 +129,14 @@ impl OperatorShared {
         let (found_by, mut record) =
             (self.found_by(self.keys.load(Ordering::Relaxed).max(0) as u64), record.without_notes());
         if let Some(text) = record.key_shape.as_mut().filter(|_| record.schema.tracer == TRACER) {
+            let meant = [(self.key_codec.shape(), &*text), (self.of.codec.shape(), &record.schema.shape)];
+            let meant = meant.map(|(shape, recorded)| {
+                // Readers distrust the shape of the keys if it has an untraced variant anywhere.
+                let is_reliable = split_declared(recorded).0 == shape.text() && !recorded.contains("(..)");
+                let is_marked = shape.meant_text() != shape.text() && Structure::parse_partly(recorded).is_some();
+                (is_reliable && is_marked).then(|| shape.meant_text())
+            });
+            text.extend((meant != [None; 2]).then(|| format!("{MEANING}{}", serde_json::json!(meant))));
             text.extend(found_by.into_iter().chain(classes));
         }
         record
@@ -133,6 +144,14 @@ impl OperatorShared {
 }
 
 impl OperatorRecord {
+    /// Returns the structures of keys and values with their meanings, where a note has them.
+    #[doc(hidden)]
+    pub fn meant_structures(&self) -> [Option<Structure>; 2] {
+        let note = self.key_shape.as_ref().and_then(|text| text.split_once(MEANING)).unwrap_or_default().1;
+        let texts = serde_json::Deserializer::from_str(note).into_iter::<[Option<String>; 2]>().next();
+        texts.and_then(|texts| texts.ok()).unwrap_or_default().map(|text| Structure::parse_partly(&text?))
+    }
+
     fn classes(&self) -> Option<BTreeSet<String>> {
         let text = self.key_shape.as_ref()?;
         if text.ends_with(PLAIN) {
@@ -145,7 +164,10 @@ impl OperatorRecord {
     pub(crate) fn without_notes(mut self) -> Self {
         if let Some(text) = &mut self.key_shape {
             text.truncate(
-                [FOUND_BY, CLASSES, PLAIN].iter().filter_map(|note| text.find(note)).fold(text.len(), usize::min),
+                [MEANING, FOUND_BY, CLASSES, PLAIN]
+                    .iter()
+                    .filter_map(|note| text.find(note))
+                    .fold(text.len(), usize::min),
             );
         }
         self

@@ -211,7 +211,8 @@ impl StateReader {
         self.record(operator).map(structures)
     }
 
-    pub(crate) fn record(&self, operator: &str) -> Result<&OperatorRecord> {
+    #[doc(hidden)]
+    pub fn record(&self, operator: &str) -> Result<&OperatorRecord> {
         let record = self.operators.iter().find(|known| known.name == operator);
         record.ok_or_else(|| Error::misuse(format!("the snapshot has no operator `{operator}`")))
     }

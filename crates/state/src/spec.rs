@@ -248,6 +248,7 @@ impl AnySpec {
             && stored.keys > 0
             && !keys_fit(recorded, stored.schema.tracer, describe)
         {
+            let recorded = split_declared(recorded).0;
             return refuse(format!(
                 "operator `{name}` has keys of the type {recorded} in this checkpoint, the code now has {}. Keys cannot be migrated: go \
                  back, or give the operator another name. If only names of types and fields have changed, give serde the recorded ones \

@@ -4,13 +4,14 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::stream::{ENTRIES, PAGES};
+use crate::stream::{ENTRIES, Fingerprint, PAGES};
 use millpond_connector::codec::Document;
 use millpond_state::{OperatorRecord, StateReader, Structure};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::place::Place;
+use crate::engine::base::manifest::Manifest;
 use crate::stream::{ReadState, ScanStored, TABLE, TIMED, WINDOW};
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -33,6 +34,7 @@ pub struct SavedState {
     collections: Vec<SavedOperator>,
     /// The operators whose keys are decimals without trailing zeros.
     merging: Vec<String>,
+    fingerprint: Option<Fingerprint>,
 }
 
 /// A key in a checkpoint. Serializes as a map with its fields.
@@ -278,6 +280,18 @@ impl SavedState {
         Ok(is_found)
     }
 
+    /// Returns the rows as they are stored, also those of hidden operators.
+    #[doc(hidden)]
+    pub fn reader(&self) -> &StateReader {
+        &self.reader
+    }
+
+    /// Returns the settings of an operator over event time, as the fingerprint has them.
+    #[doc(hidden)]
+    pub fn settings(&self, operator: &str) -> Option<&str> {
+        self.fingerprint.as_ref()?.settings_of(operator)
+    }
+
     /// Returns an operator whose keys and values may be shown.
     fn shown(&self, operator: &str) -> Result<&SavedOperator> {
         let Some(known) =
@@ -359,9 +373,20 @@ pub fn read_state(directory: &Path) -> Result<SavedState> {
     };
     let panes = tables(&|record| record.name.ends_with(PANES));
     let collections = tables(&|record| record.keys > 0 && is_collection(&record.name));
-    let merges = |record: &&OperatorRecord| record.key_shape.as_deref() == Some("decimal");
+    let merges = |record: &&OperatorRecord| {
+        saved(record).key_type.as_deref() == Some("decimal") && !record.has_exact_decimals(&codec::KeyCodec::of::<()>())
+    };
     let merging = snapshot.manifest().operators.iter().filter(merges).map(|record| record.name.clone()).collect();
-    Ok(SavedState { reader, batch: BatchTime::from_ms(snapshot.batch()), operators, panes, collections, merging })
+    let fingerprint = Manifest::decode(snapshot.meta()).ok().map(|manifest| manifest.fingerprint);
+    Ok(SavedState {
+        reader,
+        batch: BatchTime::from_ms(snapshot.batch()),
+        operators,
+        panes,
+        collections,
+        merging,
+        fingerprint,
+    })
 }
 
 fn is_collection(table: &str) -> bool {

@@ -266,6 +266,23 @@ pub fn named_field<'a>(bytes: &'a [u8], name: &str) -> Option<&'a [u8]> {
     }
 }
 
+/// Like [`named_field`], for the elements of a list or a tuple, or for the content of an `Option`.
+pub(crate) fn named_elements(bytes: &[u8], is_option: bool) -> Option<Vec<&[u8]>> {
+    let (mut input, mut elements) = (Input(after_mark(bytes).unwrap_or(bytes)), Vec::new());
+    input.skip(Sign::Readable);
+    if is_option {
+        let is_some = input.skip(Sign::Some) || !matches!(Input(input.0).scalar(), Ok(Scalar::Null));
+        return Some(Vec::from_iter(is_some.then_some(input.0)));
+    }
+    input.skip(Sign::List).then_some(())?;
+    while !input.skip(Sign::End) {
+        let element = input.0;
+        named(&mut input, 0, false).ok()?;
+        elements.push(&element[..element.len() - input.0.len()]);
+    }
+    Some(elements)
+}
+
 /// Skips the notes before the next field.
 #[inline]
 pub(super) fn skip_notes(input: &mut Input<'_>) -> Result<(), Failure> {
@@ -313,7 +330,7 @@ struct Positional<'r, 'a> {
 }
 
 /// Maximum number of elements of a list beyond its bytes. Only units take none.
-const MOST_UNITS: usize = 1 << 16;
+pub(crate) const MOST_UNITS: usize = 1 << 16;
 
 fn misfit() -> Failure {
     Failure::new("it does not have the recorded structure")

@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use crate::walk::names::is_unordered;
 pub use document::{Document, named_field};
+pub(crate) use document::{MOST_UNITS, named_elements};
 pub use evolve::Conversion;
 pub use ignored::IgnoredFields;
 pub use shaped::Shaped;

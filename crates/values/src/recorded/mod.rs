@@ -92,6 +92,32 @@ impl<'a> StoredValue<'a> {
         Some(StoredValue { structure: Some((structure, types.first()?)), is_whole: false, ..self })
     }
 
+    /// Returns the elements of a list or a tuple, or the content of an `Option`; `None` if this is another value.
+    #[doc(hidden)]
+    pub fn elements(self) -> Option<Vec<Self>> {
+        let ((structure, of), mut rest) = (self.structure?, self.bytes);
+        let types = match of {
+            Type::Tuple(types) => &types[..],
+            Type::Seq(of) | Type::Option(of) => std::slice::from_ref(&**of),
+            _ => return None,
+        };
+        let part = |(of, bytes)| StoredValue { structure: Some((structure, of)), bytes, is_whole: false, ..self };
+        if self.is_named {
+            let elements = codec::named_elements(rest, matches!(of, Type::Option(_)))?;
+            return Some(types.iter().cycle().zip(elements).map(part).collect());
+        }
+        let count = match of {
+            Type::Tuple(_) => types.len(),
+            _ => codec::take(&mut rest).filter(|count| *count <= rest.len() + codec::MOST_UNITS)?,
+        };
+        let next = |of| {
+            let element = part((of, rest));
+            rest = &rest[element.encoded().len()..];
+            element
+        };
+        Some(types.iter().cycle().take(count).map(next).collect())
+    }
+
     /// Returns bytes that [`codec::decode`] can read, in either codec.
     ///
     /// ```

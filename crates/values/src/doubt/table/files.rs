@@ -30,6 +30,9 @@ doubts! {
     UNPARSED_COLUMN "unparsed_column": RefusesStart,
         "SQL reads a CSV column of ambiguous numbers or dates as text.",
         rust: "Set the decimal mark or the date order with `csv_with`.";
+    FLOAT_COLUMN "float_column": SafeDefault("reads decimals"),
+        "SQL reads a column of CSV or JSON with numbers such as 2.50 as floats, so money can be rounded wrongly.",
+        rust: "Call `decimals` on the tables, or give the types with `csv_as` or `json_as`.";
     DOUBTFUL_HEADER "doubtful_header": Stops,
         "The header of a CSV file is a guess: lines above it are left out, or it looks like a record.",
         rust: "Set `header_line`. For a file without a header, set `columns` or `header(false)`.",
