@@ -3,6 +3,7 @@
 // Layers, from the lowest: `engine` sets up DataFusion, `records` converts, `files` reads, and `query` runs a plan for each batch.
 // `tables` and `traits` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
 mod console;
+mod digits;
 mod engine;
 mod files;
 mod query;

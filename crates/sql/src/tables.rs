@@ -1,7 +1,7 @@
 //! [`Tables`]: streams, data sets and files under the names that a query uses.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use datafusion::DATAFUSION_VERSION;
@@ -44,11 +44,17 @@ pub struct Tables<'g> {
     streams: Vec<(Table, DStream<'g, (usize, RecordBatch)>)>,
     data_sets: Vec<(String, Arc<dyn TableProvider>)>,
     memory_limit_bytes: u64,
+    wants_decimals: bool,
 }
 
 impl Default for Tables<'_> {
     fn default() -> Self {
-        Tables { streams: Vec::new(), data_sets: Vec::new(), memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES }
+        Tables {
+            streams: Vec::new(),
+            data_sets: Vec::new(),
+            memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES,
+            wants_decimals: false,
+        }
     }
 }
 
@@ -104,6 +110,17 @@ impl<'g> Tables<'g> {
         Ok(self)
     }
 
+    /// Reads numbers such as 2.50 as decimals in the CSV and JSON files that you add afterwards. Without this or the edition,
+    /// they are floats.
+    ///
+    /// ```no_run
+    /// let tables = millpond_sql::Tables::new().decimals().csv("prices", "prices.csv")?;
+    /// # Ok::<(), millpond::Error>(())
+    /// ```
+    pub fn decimals(self) -> Self {
+        Tables { wants_decimals: true, ..self }
+    }
+
     /// Adds a CSV file with a header, or all `*.csv` files of a directory, whose columns may have any order. All rows
     /// determine the types. A column with leading zeros is text.
     ///
@@ -133,7 +150,10 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn csv_with(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self> {
-        self.files(name, path.as_ref(), "csv", |found| Doubts::here().at(name).run(|| files::csv::table(found, csv)))
+        let decimals = self.wants_decimals;
+        self.files(name, path.as_ref(), "csv", |found| {
+            Doubts::here().at(name).run(|| files::csv::table(found, csv, decimals))
+        })
     }
 
     /// Like [`csv_with`](Self::csv_with), with the fields of `T` as the columns.
@@ -153,7 +173,10 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn json(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        self.files(name, path.as_ref(), "json", files::json::table)
+        let decimals = self.wants_decimals;
+        self.files(name, path.as_ref(), "json", |found| {
+            Doubts::here().at(name).run(|| files::json::table(found, decimals))
+        })
     }
 
     /// Like [`json`](Self::json), with the fields of `T` as the columns.
@@ -168,7 +191,7 @@ impl<'g> Tables<'g> {
         self.files(name, path.as_ref(), "json", |found| files::typed(found, open))
     }
 
-    /// Adds a Parquet file, or all `*.parquet` files of a directory.
+    /// Adds a Parquet file, all `*.parquet` files of a directory, or the newest version of a Delta table.
     ///
     /// # Errors
     /// Like [`csv`](Self::csv).
@@ -182,10 +205,10 @@ impl<'g> Tables<'g> {
         name: &str,
         path: &Path,
         extension: &str,
-        read: impl FnOnce(Vec<PathBuf>) -> Result<Provider>,
+        read: impl FnOnce(files::Listing) -> Result<Provider>,
     ) -> Result<Self> {
         let at = |error: Error| error.context(format!("table `{name}` from {}", path.display()));
-        let found = files::find(path, extension).map_err(|error| at(Error::configuration(error.to_string())))?;
+        let found = files::find(path, extension).map_err(at)?;
         let table = (!found.is_empty()).then(|| read(found)).transpose().map_err(at)?;
         let Some(table) = table.filter(|table| !table.schema().fields().is_empty()) else {
             return Err(at(Error::configuration("there is no file of this format with any column")));

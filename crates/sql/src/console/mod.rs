@@ -73,6 +73,7 @@ fn answer(tables: &StateTables, request: &Request) -> Result<Response> {
     let format = request.query().split('&').find_map(|pair| pair.strip_prefix("format=")).unwrap_or("json").parse()?;
     let sql = std::str::from_utf8(&request.body).map_err(|_| Error::configuration("the query is not UTF-8"))?;
     let rows = tables.query(sql)?;
+    let rows = if request.query().split('&').any(|pair| pair == "exact") { rows.exact() } else { rows };
     let (time, mut body) = (rows.as_of()[0], Body(Vec::new()));
     rows.write(format, &mut body)?;
     let content_type = match format {

@@ -48,7 +48,8 @@ type CheckCall = fn(&str, &ScalarUDF, &ast::FunctionArguments) -> Result<()>;
 /// Parses a query, and checks its calls. The plan is too late for that: planning evaluates the arguments of table functions.
 fn parse(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<Statement> {
     size(sql)?;
-    let statement = state.sql_to_statement(sql, &state.config_options().sql_parser.dialect)?;
+    let mut statement = state.sql_to_statement(sql, &state.config_options().sql_parser.dialect)?;
+    super::json::rewrite(&mut statement);
     let check = |expression: &ast::Expr| match expression {
         ast::Expr::Function(call) => {
             let name = call.name.to_string().trim_matches(['"', '`']).to_lowercase();

@@ -7,6 +7,7 @@ mod average;
 mod batch_time;
 pub(crate) mod checks;
 mod in_order;
+mod json;
 mod overflow;
 mod sum;
 mod table;
@@ -69,6 +70,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
         .build();
     let context = SessionContext::new_with_state(state);
     context.register_udf(batch_time::function());
+    json::functions().into_iter().for_each(|function| context.register_udf(function));
     context
 }
 

@@ -15,7 +15,8 @@ use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_local::file_records::FileRecords;
 use millpond_local::{Cell, DecodeRow, Row};
 
-use super::{Provider, place, unfit};
+use super::{Listing, Provider, place, type_of_fractions, unfit};
+use crate::digits::Digits;
 use crate::engine::CHUNK_ROWS;
 
 /// What a cell or a column holds, from narrow to wide.
@@ -24,9 +25,11 @@ enum Kind {
     #[default]
     Empty,
     Boolean,
-    Integer,
+    Integer(Digits),
     /// An integer that a double would round.
     LongInteger,
+    Fraction(Digits),
+    /// A number with an exponent, or one that is not finite.
     Float,
     /// A number that needs a setting, with the message that says so.
     Ambiguous(Box<str>),
@@ -42,20 +45,27 @@ impl Kind {
         use Kind::*;
         *self = match (std::mem::take(self), other) {
             (Empty, kind) | (kind, Empty) | (kind @ Boolean, Boolean) | (kind @ Ambiguous(_), Ambiguous(_)) => kind,
-            (one @ (Integer | LongInteger), other @ (Integer | LongInteger))
-            | (one @ (Integer | Float | Ambiguous(_)), other @ (Integer | Float | Ambiguous(_)))
+            (Fraction(one), Integer(other) | Fraction(other)) | (Integer(other), Fraction(one)) => {
+                Fraction(one.widen(other))
+            }
+            (one @ (Integer(_) | LongInteger), other @ (Integer(_) | LongInteger))
+            | (
+                one @ (Integer(_) | Fraction(_) | Float | Ambiguous(_)),
+                other @ (Integer(_) | Fraction(_) | Float | Ambiguous(_)),
+            )
             | (one @ (Date | Time(_)), other @ (Date | Time(_))) => one.max(other),
-            (kind @ Unparsed(_), Integer | Float | Date | Unparsed(_))
-            | (Integer | Float | Date, kind @ Unparsed(_)) => kind,
+            (kind @ Unparsed(_), Integer(_) | Fraction(_) | Float | Date | Unparsed(_))
+            | (Integer(_) | Fraction(_) | Float | Date, kind @ Unparsed(_)) => kind,
             _ => Text,
         };
     }
 
-    fn data_type(self, column: &str) -> Result<DataType> {
+    fn data_type(self, column: &str, wants_decimals: bool) -> Result<DataType> {
         Ok(match self {
             Kind::Empty => DataType::Null,
             Kind::Boolean => DataType::Boolean,
-            Kind::Integer | Kind::LongInteger => DataType::Int64,
+            Kind::Integer(_) | Kind::LongInteger => DataType::Int64,
+            Kind::Fraction(digits) => type_of_fractions(column, Some(digits), wants_decimals),
             Kind::Float => DataType::Float64,
             Kind::Ambiguous(message) => return Err(unfit(message)),
             Kind::Date => DataType::Date32,
@@ -103,9 +113,9 @@ fn kind_of_number(text: &str) -> Kind {
     match (text.trim_start_matches('-').as_bytes(), text.parse::<i64>()) {
         ([b'0', b'0'..=b'9', ..] | [b'+', ..], _) => Kind::Text,
         (_, Ok(integer)) if integer.unsigned_abs() > 1 << f64::MANTISSA_DIGITS => Kind::LongInteger,
-        (_, Ok(_)) => Kind::Integer,
+        (_, Ok(integer)) => Kind::Integer(Digits::of_integer(integer)),
         (b"NaN" | b"nan" | b"inf", _) => Kind::Float,
-        _ if text.contains(['.', 'e', 'E']) => Kind::Float,
+        _ if text.contains(['.', 'e', 'E']) => Digits::of_plain(text).map_or(Kind::Float, Kind::Fraction),
         _ => Kind::Text,
     }
 }
@@ -125,6 +135,18 @@ fn kind_of_date(text: &str) -> Kind {
             }
         }
         _ => Kind::Text,
+    }
+}
+
+/// Returns the type of the values in the names of directories. Leading zeros make it text, as in a cell.
+pub(super) fn type_of_names<'a>(values: impl Iterator<Item = &'a str> + Clone) -> DataType {
+    let all = |is_fit: fn(&str) -> bool| values.clone().all(is_fit);
+    if all(|value| value.parse::<i64>().is_ok_and(|number| number.to_string() == value)) {
+        DataType::Int64
+    } else if all(|value| kind_of_date(value) == Kind::Date) {
+        DataType::Date32
+    } else {
+        DataType::Utf8
     }
 }
 
@@ -177,7 +199,7 @@ fn columns_of(path: &Path, csv: &Csv) -> Result<(Vec<String>, Vec<Kind>)> {
     Ok(used.map(|(column, kind)| (column.name, kind)).unzip())
 }
 
-fn schema_of(files: &[PathBuf], csv: &Csv) -> Result<Schema> {
+fn schema_of(files: &[PathBuf], csv: &Csv, wants_decimals: bool) -> Result<Schema> {
     let (mut names, mut kinds) = (Vec::new(), Vec::new());
     for path in files {
         let (own_names, own_kinds) = columns_of(path, csv)?;
@@ -194,12 +216,15 @@ fn schema_of(files: &[PathBuf], csv: &Csv) -> Result<Schema> {
             )));
         }
     }
-    let fields = names.into_iter().zip(kinds).map(|(name, kind)| Ok(Field::new(&name, kind.data_type(&name)?, true)));
+    let fields = names
+        .into_iter()
+        .zip(kinds)
+        .map(|(name, kind)| Ok(Field::new(&name, kind.data_type(&name, wants_decimals)?, true)));
     Ok(Schema::new(fields.collect::<Result<Vec<_>>>()?))
 }
 
-pub(crate) fn table(files: Vec<PathBuf>, csv: Csv) -> Result<Provider> {
-    let schema = Arc::new(schema_of(&files, &csv)?);
+pub(crate) fn table(files: Listing, csv: Csv, wants_decimals: bool) -> Result<Provider> {
+    let schema = Arc::new(schema_of(&files.paths(), &csv, wants_decimals)?);
     let open = move |path: &Path| FileRecords::rows(path, csv.clone(), EachCell(value));
     super::table(schema.clone(), files, open, move |rows, file| {
         let (header, strict) = (file.columns()?, CastOptions { safe: false, ..CastOptions::default() });

@@ -2,14 +2,17 @@
 //! for each query that runs.
 
 pub(crate) mod csv;
+mod delta;
 pub(crate) mod json;
+mod listing;
+mod partitions;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, io, iter};
+use std::{fmt, iter};
 
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::catalog::streaming::StreamingTable;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -18,53 +21,71 @@ use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{ParquetReadOptions, SessionContext};
 use millpond::source::RecordRef;
 use millpond::{Error, Result};
+use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::rules::Rules;
 use millpond_local::file_records::FileRecords;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::digits::Digits;
 use crate::engine::{self, CHUNK_ROWS, external, refused};
 use crate::records;
 
+pub(crate) use listing::Listing;
+
 pub(crate) type Provider = Arc<dyn TableProvider>;
 
-/// Returns the file at `path`, or the files of a directory that have the extension in any case, in the order of their paths.
-pub(crate) fn find(path: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
-    if !path.metadata()?.is_dir() {
-        return Ok(vec![std::path::absolute(path)?]);
-    }
-    let mut files = Vec::new();
-    for entry in path.read_dir()? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-        // A directory such as `year=2026` is a partition of the table.
-        let is_part = if path.is_dir() { name.contains('=') } else { name.ends_with(&format!(".{extension}")) };
-        if is_part && !name.starts_with('.') {
-            files.extend(find(&path, extension)?);
+/// Returns the files of the table at `path`.
+pub(crate) fn find(path: &Path, extension: &str) -> Result<Listing> {
+    if path.is_dir() && Rules::of_batch() >= Rules::Third {
+        let directory = path.canonicalize().map_err(unfit)?;
+        // The path may be that of a partition.
+        for root in directory.ancestors() {
+            if extension == "parquet" && root.join(delta::LOG).is_dir() {
+                return delta::listing(root, &directory).map_err(unfit);
+            }
+            listing::refuse_other_logs(root)?;
+            if !listing::name_of(root).contains('=') {
+                break;
+            }
         }
     }
-    files.sort_by(|one, other| one.as_os_str().cmp(other.as_os_str()));
-    Ok(files)
+    Listing::of_directory(path, extension)
 }
 
-pub(crate) fn parquet(session: &SessionContext, files: Vec<PathBuf>) -> Result<Provider> {
+pub(crate) fn parquet(session: &SessionContext, files: Listing) -> Result<Provider> {
     // DataFusion would take a path with `[` or `*` for a pattern.
     let url =
-        |file: &PathBuf| url::Url::from_file_path(file).map_or_else(|()| file.display().to_string(), String::from);
-    let urls: Vec<String> = files.iter().map(url).collect();
-    let rows = engine::plan(async {
-        let options = || ParquetReadOptions::new().file_extension("");
+        |file: PathBuf| url::Url::from_file_path(&file).map_or_else(|()| file.display().to_string(), String::from);
+    let options = || ParquetReadOptions::new().file_extension("");
+    let schema = engine::plan(async {
         let mut schemas = Vec::new();
-        for url in &urls {
-            schemas.push(session.read_parquet(url, options()).await?.schema().as_arrow().clone());
+        for file in files.paths() {
+            schemas.push(session.read_parquet(url(file), options()).await?.schema().as_arrow().clone());
         }
-        session.read_parquet(urls, options().schema(&Schema::try_merge(schemas)?)).await
+        Ok(Schema::try_merge(schemas)?)
     });
-    Ok(rows.map_err(refused)?.into_view())
+    let schema = schema.map_err(refused)?;
+    partitions::table(&files, |files| {
+        let urls = Vec::from_iter(files.into_iter().map(url));
+        Ok(engine::plan(session.read_parquet(urls, options().schema(&schema))).map_err(refused)?.into_view())
+    })
+}
+
+/// Returns the type of a column with fractions. It has no `digits` if a number has an exponent or is not finite.
+fn type_of_fractions(column: &str, digits: Option<Digits>, wants_decimals: bool) -> DataType {
+    let (doubts, is_new) = (Doubts::here().part(column), Rules::of_batch() >= Rules::Third);
+    match digits.and_then(Digits::data_type) {
+        Some(decimal) if wants_decimals || is_new && doubts.prevents(Doubt::FLOAT_COLUMN) => return decimal,
+        Some(_) if is_new => doubts.note(Doubt::FLOAT_COLUMN, 1, format_args!("column `{column}` is read as floats")),
+        _ => {}
+    }
+    DataType::Float64
 }
 
 /// Returns a table with the columns of `T`.
 pub(crate) fn typed<T: Serialize + DeserializeOwned + Send + 'static>(
-    files: Vec<PathBuf>,
+    files: Listing,
     open: impl Fn(&Path) -> Result<FileRecords<T>> + Send + Sync + 'static,
 ) -> Result<Provider> {
     let columns = records::columns_of::<T>()?;
@@ -74,7 +95,7 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned + Send + 'static>(
 /// Each file begins a new chunk. Checkpoints have a hash that depends on that.
 fn table<T: Send + 'static>(
     schema: SchemaRef,
-    files: Vec<PathBuf>,
+    files: Listing,
     open: impl Fn(&Path) -> Result<FileRecords<T>> + Send + Sync + 'static,
     convert: impl Fn(Vec<T>, &FileRecords<T>) -> Result<Vec<RecordBatch>> + Send + Sync + 'static,
 ) -> Result<Provider> {
@@ -90,8 +111,11 @@ fn table<T: Send + 'static>(
             Err(error) => vec![Err(error)],
         })))
     };
-    let scan = Scan { schema: schema.clone(), files, read: Arc::new(read) };
-    Ok(Arc::new(StreamingTable::try_new(schema, vec![Arc::new(scan)]).map_err(refused)?))
+    let read = Arc::new(read);
+    partitions::table(&files, |files| {
+        let scan = Scan { schema: schema.clone(), files, read: read.clone() };
+        Ok(Arc::new(StreamingTable::try_new(schema.clone(), vec![Arc::new(scan)]).map_err(refused)?))
+    })
 }
 
 type Chunks = Box<dyn Iterator<Item = Result<RecordBatch>> + Send>;

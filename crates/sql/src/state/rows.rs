@@ -74,12 +74,13 @@ pub struct Rows {
     head: Box<Head>,
     /// `None` after the end.
     inbox: Option<Inbox>,
+    pub(super) is_exact: bool,
 }
 
 impl Rows {
     pub(super) fn new(inbox: Inbox) -> Result<Self> {
         let Message::Head(head) = inbox.receive()? else { unreachable!("the worker sends the head first") };
-        Ok(Rows { head, inbox: Some(inbox) })
+        Ok(Rows { head, inbox: Some(inbox), is_exact: false })
     }
 
     pub(super) fn into_plan(self) -> LogicalPlan {
@@ -99,6 +100,18 @@ impl Rows {
     /// Returns the tables whose keys or values are encoded bytes, because the checkpoint does not describe their type.
     pub fn opaque_tables(&self) -> &[String] {
         &self.head.opaque_tables
+    }
+
+    /// Keeps [`write`](Self::write) from changing the result: CSV does not guard formulas, and a table fails if it would be cut.
+    ///
+    /// ```
+    /// fn export(rows: millpond_sql::Rows) -> millpond::Result<()> {
+    ///     rows.exact().write(millpond_sql::Format::Csv, &mut std::io::stdout())
+    /// }
+    /// ```
+    #[must_use]
+    pub fn exact(self) -> Self {
+        Rows { is_exact: true, ..self }
     }
 
     /// Writes the rows, and flushes `out`.

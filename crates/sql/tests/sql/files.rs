@@ -11,13 +11,16 @@ use tempfile::TempDir;
 
 use crate::{Order, assert_contains, orders};
 
-fn folder(files: &[(&str, &str)]) -> TempDir {
+pub(crate) fn folder(files: &[(&str, &str)]) -> TempDir {
     let folder = tempfile::Builder::new().prefix("rates [1]").tempdir().unwrap();
-    files.iter().for_each(|(name, text)| std::fs::write(folder.path().join(name), text).unwrap());
+    files.iter().for_each(|(name, text)| {
+        std::fs::create_dir_all(folder.path().join(name).parent().unwrap()).unwrap();
+        std::fs::write(folder.path().join(name), text).unwrap()
+    });
     folder
 }
 
-fn rows<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+pub(crate) fn rows<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     tables: millpond::Result<Tables<'_>>,
     sql: &str,
 ) -> Vec<T> {
@@ -117,4 +120,23 @@ fn doubt_unparsed_column() {
         read.map(|_| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
     });
     assert_eq!(outcomes, [Ok(false), Err(millpond::ErrorKind::Configuration), Ok(true)]);
+}
+
+#[test]
+fn doubt_float_column() {
+    use millpond_connector::doubt::{Doubts, Edition};
+
+    let json = r#"[{"note":"a\",2.5e0,","price":2.50,"rate":1e-3},{"price":100,"rate":0.5}]"#;
+    let files = folder(&[("1.csv", "price,rate\n2.50,1e-3\n100,0.5\n"), ("1.json", json)]);
+    let sql =
+        "select concat(round(min(price) * cast('1.19' as decimal(3, 2)), 2), ' ', arrow_typeof(min(rate))) from t";
+    for read in [Tables::csv, Tables::json] {
+        let outcomes =
+            [(1, Tables::new()), (2, Tables::new()), (1, Tables::new().decimals())].map(|(number, tables)| {
+                let doubts = Doubts::new(Edition { number, allowed: Vec::new() });
+                let tables = doubts.run(|| read(tables, "t", &files));
+                format!("{}, {} doubts", rows::<String>(tables, sql)[0], doubts.raised().len())
+            });
+        assert_eq!(outcomes, ["2.97 Float64, 1 doubts", "2.98 Float64, 0 doubts", "2.98 Float64, 0 doubts"]);
+    }
 }

@@ -7,7 +7,9 @@
 mod chaos;
 mod cluster;
 mod data_sets;
+mod directories;
 mod files;
+mod json;
 mod programs;
 mod rules;
 mod state;

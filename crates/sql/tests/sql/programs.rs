@@ -43,6 +43,55 @@ fn the_command_joins_directories_and_writes_each_format() {
 }
 
 #[test]
+fn an_export_is_whole_or_refused() {
+    let (pond, place) = (counted(Memory, "apple"), tempfile::tempdir().unwrap());
+    let export = |name: &str, sql: &str| {
+        let file = format!("{}/{name}", place.path().display());
+        run(PROGRAM, &[pond.directory().to_str().unwrap(), sql, "--output", &file], "").map(|_| file)
+    };
+    let many = "select * from range(5000)";
+    for (name, sql, lines) in
+        [("a.jsonl", many, 5000), ("a.ndjson", many, 5000), ("a.CSV", many, 5001), ("a.txt", "select 1", 5)]
+    {
+        assert_eq!(std::fs::read_to_string(export(name, sql).unwrap()).unwrap().lines().count(), lines, "{name}");
+    }
+    assert_contains(export("b.tsv", many).unwrap_err(), "b.tsv: no format has this extension");
+    assert_contains(export("b.txt", many).unwrap_err(), "only 1000 rows");
+    assert_contains(export("b", "select repeat('abc', 1000)").unwrap_err(), "2000 characters");
+    assert_eq!(place.path().read_dir().unwrap().count(), 4);
+    for name in ["join.csv", "join.json", "join.parquet"] {
+        let file = export(name, "select *, 7 as key_2 from counts a, counts b").unwrap();
+        let found = millpond_chaos::query_files(&format!("select key, key_2, key_3, value_2 from '{file}'"));
+        assert_eq!(found.unwrap(), "apple\t7\tapple\t1\n");
+    }
+}
+
+#[test]
+fn csv_follows_the_rules_of_the_sink_and_shows_null() {
+    let pond = counted(Memory, "=1+1");
+    let sql = r#"select key as "@k", -1 as n, '' as e, null as z, ['x', null] as l, 'a;=b' as i from counts"#;
+    let with =
+        |flags: &[&str]| run(PROGRAM, &[&[pond.directory().to_str().unwrap(), sql], flags].concat(), "").unwrap();
+    assert_eq!(
+        Vec::from_iter(with(&["--format=csv"]).lines()),
+        ["'@k,n,e,z,l,i", r#"'=1+1,-1,"",,"[""x"",null]","a;'=b""#]
+    );
+    assert_contains(with(&["--format=csv", "--exact"]), "\n=1+1,-1,");
+    assert_contains(with(&[]), "|   | NULL | [x, NULL] |");
+}
+
+#[test]
+fn the_shell_lists_and_describes_tables() {
+    let pond = counted(Memory, "apple");
+    let script = |input| run(PROGRAM, &[pond.directory().to_str().unwrap(), "--format=csv"], input);
+    assert_eq!(script(r"\dt").unwrap(), "table_schema,table_name\npublic,counts\npublic,last-visits\npublic,opaque\n");
+    for command in [r"\d last-visits", r#"\d public."last-visits";"#] {
+        assert_contains(script(command).unwrap(), "\nupdated_ms,UInt64,");
+    }
+    assert_contains(script(r"\d secret").unwrap_err(), "not found");
+}
+
+#[test]
 fn the_arguments_and_flags_of_each_release_still_work() {
     run("python3", &["../../tests/released/command_line.py", PROGRAM], "").unwrap();
 }

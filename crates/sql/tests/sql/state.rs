@@ -112,7 +112,7 @@ fn keys_and_values_become_columns() {
         visits(Format::Json),
         format!(r#"{{{expected},"outcome":"{{\"Ok\":7}}","updated_ms":{time_ms}}}"#) + "\n"
     );
-    assert_contains(visits(Format::Csv), r#"apple,1,true,"{card: a, cents: 300}",{1: 2},"#);
+    assert_contains(visits(Format::Csv), r#"apple,1,true,"{""card"":""a"",""cents"":300}","{""1"":2}","#);
     assert_eq!(text(&tables, Format::Csv, "select * from opaque").unwrap(), "key,value\napple,ff\n");
     assert_eq!(tables.query("select 1").unwrap().opaque_tables(), ["opaque"]);
     assert_eq!(text(&tables, Format::Csv, "select * from counts where value = 0").unwrap(), "key,value\n");

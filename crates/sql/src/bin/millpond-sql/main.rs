@@ -32,6 +32,9 @@ struct Arguments {
     /// Writes the result to a file, which appears only when it is complete
     #[arg(long, value_name = "FILE", requires = "query")]
     output: Option<PathBuf>,
+    /// Puts no apostrophe before formulas in CSV, and fails if a table would be cut
+    #[arg(long)]
+    exact: bool,
     /// Time limit of a query
     #[arg(long, value_name = "N", default_value_t = 60)]
     timeout_seconds: u64,
@@ -59,19 +62,31 @@ fn run(arguments: Arguments) -> Result {
         let (name, directory) = attached.split_once('=').ok_or("--attach needs NAME=DIRECTORY")?;
         tables = tables.attach(name, directory)?;
     }
-    let by_extension = || arguments.output.as_ref()?.extension()?.to_str()?.parse().ok();
-    let format = arguments.format.or_else(by_extension).unwrap_or(Format::Table);
+    let (format, is_exact) = match (arguments.format, &arguments.output) {
+        (None, Some(path)) => format_of(path).map(|format| (format, arguments.exact || format == Format::Table))?,
+        (format, _) => (format.unwrap_or(Format::Table), arguments.exact),
+    };
     match (arguments.query, arguments.output) {
-        (None, _) => shell::run(tables, format),
-        (Some(sql), None) => print(&tables, &sql, format),
-        (Some(sql), Some(path)) => {
-            save(query(&tables, &sql)?, format, &path).map_err(|error| format!("{}: {error}", path.display()).into())
+        (None, _) => shell::run(tables, format, is_exact),
+        (Some(sql), None) => print(&tables, &sql, format, is_exact),
+        (Some(sql), Some(path)) => save(query(&tables, &sql, is_exact)?, format, &path)
+            .map_err(|error| format!("{}: {error}", path.display()).into()),
+    }
+}
+
+fn format_of(path: &Path) -> Result<Format> {
+    let advice = "End the name with .csv, .jsonl or .parquet, or add --format";
+    match path.extension().unwrap_or_default().to_string_lossy().to_lowercase().as_str() {
+        "jsonl" | "ndjson" => Ok(Format::Json),
+        "" | "txt" => Ok(Format::Table),
+        other => {
+            Ok(other.parse().map_err(|_| format!("{}: no format has this extension. {advice}", path.display()))?)
         }
     }
 }
 
 /// Starts a query, and reports on stderr what it reads.
-fn query(tables: &StateTables, sql: &str) -> Result<Rows> {
+fn query(tables: &StateTables, sql: &str, is_exact: bool) -> Result<Rows> {
     let rows = tables.query(sql)?;
     for time_ms in rows.as_of().iter().map(|time| time.as_ms()) {
         let time = timestamp_ms_to_datetime(time_ms.try_into()?).unwrap_or_default();
@@ -80,14 +95,14 @@ fn query(tables: &StateTables, sql: &str) -> Result<Rows> {
     for table in rows.opaque_tables().iter().filter(|table| sql.contains(*table)) {
         eprintln!("-- `{table}` shows encoded bytes, because the checkpoint does not describe all of its types");
     }
-    Ok(rows)
+    Ok(if is_exact { rows.exact() } else { rows })
 }
 
-fn print(tables: &StateTables, sql: &str, format: Format) -> Result {
+fn print(tables: &StateTables, sql: &str, format: Format, is_exact: bool) -> Result {
     if format == Format::Parquet && io::stdout().is_terminal() {
         return Err("Parquet is not text. Write it to a file with --output".into());
     }
-    Ok(query(tables, sql)?.write(format, &mut io::stdout())?)
+    Ok(query(tables, sql, is_exact)?.write(format, &mut io::stdout())?)
 }
 
 fn save(rows: Rows, format: Format, path: &Path) -> Result {

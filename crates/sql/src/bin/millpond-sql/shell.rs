@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use millpond_sql::datafusion::arrow::array::AsArray;
 use millpond_sql::datafusion::sql::sqlparser::dialect::GenericDialect;
@@ -19,15 +20,19 @@ use crate::{Result, print};
 /// In the home directory.
 const HISTORY_FILE: &str = ".millpond_sql_history";
 const HISTORY_ENTRIES: usize = 1000;
-const HELP: &str = r"End a query with `;`. Tab completes, Ctrl-C cancels. \d lists the tables, \format NAME sets the format, \q quits.";
+const HELP: &str = r"End a query with `;`. Tab completes, Ctrl-C cancels. \dt lists the tables, \d TABLE its columns, \format NAME sets the format, \q quits.";
 const COLUMNS: &str = "select table_schema, table_name, column_name, data_type from information_schema.columns \
                        order by table_schema, table_name, ordinal_position";
+const TABLES: &str = "select table_schema, table_name from information_schema.tables \
+                      where table_schema <> 'information_schema' order by table_schema, table_name";
+/// How long the start waits for the names of columns, which can take a scan of Python's state.
+const COLUMNS_TIMEOUT: Duration = Duration::from_secs(10);
 const KEYWORDS: &str = "and between case cast desc describe distinct explain from group having join left like limit not null \
                         order over partition select union using when where with";
 
-pub(crate) fn run(tables: StateTables, format: Format) -> Result {
+pub(crate) fn run(tables: StateTables, format: Format, is_exact: bool) -> Result {
     let is_cancelled = Arc::new(AtomicBool::new(false));
-    let mut shell = Shell { tables: tables.cancel_on(is_cancelled.clone()), format, has_quit: false };
+    let mut shell = Shell { tables: tables.cancel_on(is_cancelled.clone()), format, is_exact, has_quit: false };
     if !io::stdin().is_terminal() {
         return shell.script();
     }
@@ -64,6 +69,7 @@ pub(crate) fn run(tables: StateTables, format: Format) -> Result {
 struct Shell {
     tables: StateTables,
     format: Format,
+    is_exact: bool,
     has_quit: bool,
 }
 
@@ -83,13 +89,22 @@ impl Shell {
         if input.is_empty() { Ok(()) } else { self.execute(&input) }
     }
 
+    /// Adds the quotes that the name of an operator may need.
+    fn table_named(&self, name: &str) -> Result<String> {
+        Ok(if texts(&self.tables, TABLES)?.contains(name) { quoted(name) } else { name.to_owned() })
+    }
+
     fn execute(&mut self, statement: &str) -> Result {
-        match statement.split_whitespace().collect::<Vec<_>>()[..] {
+        let print = |sql: &str| print(&self.tables, sql, self.format, self.is_exact);
+        let command = statement.trim_end_matches(';');
+        match command.split_whitespace().collect::<Vec<_>>()[..] {
             [r"\q"] => self.has_quit = true,
-            [r"\d"] => print(&self.tables, COLUMNS, self.format)?,
+            [r"\d"] => print(COLUMNS)?,
+            [r"\dt"] => print(TABLES)?,
+            [r"\d", ..] => print(&format!("describe {}", self.table_named(command[2..].trim())?))?,
             [r"\format", name] => self.format = name.parse()?,
             _ if statement.starts_with('\\') => return Err(format!("there is no `{statement}`. {HELP}").into()),
-            _ => print(&self.tables, statement, self.format)?,
+            _ => print(statement)?,
         }
         Ok(())
     }
@@ -122,13 +137,24 @@ impl Names {
         let mut names: BTreeSet<String> = KEYWORDS.split(' ').map(String::from).collect();
         let state = tables.session().state();
         names.extend(state.scalar_functions().keys().chain(state.aggregate_functions().keys()).cloned());
-        for chunk in tables.query(COLUMNS)? {
-            for column in &chunk?.columns()[..3] {
-                names.extend(column.as_string::<i32>().iter().flatten().map(String::from));
-            }
-        }
+        names.extend(texts(&tables.clone().timeout(COLUMNS_TIMEOUT), COLUMNS).or_else(|_| texts(tables, TABLES))?);
         Ok(Names(names))
     }
+}
+
+/// Returns the names in the result of [`TABLES`] or [`COLUMNS`].
+fn texts(tables: &StateTables, sql: &str) -> Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for chunk in tables.query(sql)? {
+        for column in chunk?.columns().iter().take(3) {
+            names.extend(column.as_string::<i32>().iter().flatten().map(String::from));
+        }
+    }
+    Ok(names)
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 fn is_plain(c: char) -> bool {
@@ -143,11 +169,11 @@ impl rustyline::completion::Completer for Names {
         let open_quote = before.rfind('"').filter(|_| before.matches('"').count() % 2 == 1);
         let start = open_quote.unwrap_or(before.trim_end_matches(is_plain).len());
         let matching = self.0.iter().filter(|name| name.starts_with(before[start..].trim_start_matches('"')));
-        let quoted = |name: &String| match open_quote.is_none() && name.chars().all(is_plain) {
+        let written = |name: &String| match open_quote.is_none() && name.chars().all(is_plain) {
             true => name.clone(),
-            false => format!("\"{}\"", name.replace('"', "\"\"")),
+            false => quoted(name),
         };
-        Ok((start, matching.map(quoted).collect()))
+        Ok((start, matching.map(written).collect()))
     }
 }
 
