@@ -13,6 +13,11 @@ pub(super) const GATHERED: &str = "[gathered]";
 /// Precedes the number of best values that an operator keeps.
 const TOP: &str = " [top ";
 
+/// Splits the name of a part of a view into that of the view and the rest. Such parts are renamed and removed with their view.
+pub(crate) fn of_view(name: &str) -> Option<(&str, &str)> {
+    name.rfind(".sql-").map(|at| name.split_at(at))
+}
+
 /// The named parts of a graph, each with its kind, parameters and upstream parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fingerprint(pub(crate) BTreeMap<String, String>);
@@ -55,9 +60,13 @@ impl Fingerprint {
         Some(&what[..=what.rfind('`')?])
     }
 
-    /// Returns what shapes the state of an operator over event time, or of a table.
+    /// Returns what shapes the state of an operator over event time, of a table or of a view.
     pub(crate) fn settings_of(&self, name: &str) -> Option<&str> {
-        match self.0.get(name)?.strip_prefix("event_time_") {
+        let what = self.0.get(name)?;
+        match what
+            .strip_prefix("event_time_")
+            .or(of_view(name).filter(|(_, part)| *part == ".sql-query").and(Some(what)))
+        {
             // After the kind and before the streams that it reads.
             Some(what) => Some(what.split(" of ").next()?.split_once(' ').unwrap_or_default().1),
             None => (self.kind_of(name)? == TABLE).then(|| self.join_of(name).unwrap_or("no join")),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::{Manifest, SinkState};
 use super::settings::Settings;
+use crate::stream::of_view;
 use crate::stream::{Fingerprint, GraphParts, Inbox, keys_have_moved};
 use millpond_connector::codec::Shaped;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -130,6 +131,11 @@ impl Routes {
         let is_later_name = |name: &str| self.first_names.contains_key(name.trim_end_matches(".out"));
         settings.renamed.retain(|(_, new)| !is_later_name(new) || parts.fingerprint.0.contains_key(new));
         let meant = settings.removed.iter().flat_map(|name| ENDINGS.map(|ending| format!("{name}{ending}")));
+        let is_in_removed_view = |name: &&String| {
+            of_view(name).is_some_and(|(view, _)| settings.removed.iter().any(|removed| removed == view))
+        };
+        let meant =
+            meant.chain(self.shuffles.iter().chain(self.first_names.keys()).filter(is_in_removed_view).cloned());
         let meant = meant.map(|name| self.first_name(&name).to_owned()).filter(|name| self.shuffles.contains(name));
         let meant: Vec<String> = meant.flat_map(|name| [format!("{name}.out"), name]).collect();
         settings.removed.extend(meant);

@@ -4,6 +4,7 @@
 //! docs/design.md.
 
 use crate::stream::Fingerprint;
+use crate::stream::of_view;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::remedy::ON_THE_BUILDER;
@@ -201,6 +202,7 @@ pub(crate) fn check_settings(earlier: &Fingerprint, now: &Fingerprint) -> Result
         let tops = earlier.top_of(name).zip(now.top_of(name)).filter(|(was, is)| was < is);
         let tops = tops.map(|(was, is)| [was, is].map(|n| format!("a top {n}")));
         if let Some([was, is]) = tops.or(settings.map(|(was, is)| [was, is].map(str::to_owned))) {
+            let name = of_view(name).map_or(&**name, |(view, _)| view);
             return Err(Error::configuration(format!(
                 "`{name}` had {was}, and has {is} now, which its state does not fit. To begin it anew, give it another name, and call \
                  .removed(\"{name}\") {ON_THE_BUILDER}. All other operators keep their state"

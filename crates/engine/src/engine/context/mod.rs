@@ -32,6 +32,7 @@ use crate::engine::stored::refusals;
 use crate::engine::stored::rescale::mark::has_run_alone;
 use crate::listen::Bus;
 use crate::metrics::Metrics;
+use crate::stream::of_view;
 use crate::stream::{Graph, GraphParts, Replace};
 use crate::testing::TestHooks;
 use builder::Builder;
@@ -231,7 +232,8 @@ pub(crate) fn described(
     if let Some(storage) = storage {
         refusals::prepare(storage, &mut parts)?;
     }
-    for (name, ending) in &parts.companions {
+    let of_views = parts.fingerprint.0.keys().filter_map(|name| of_view(name));
+    for (name, ending) in parts.companions.iter().map(|(name, ending)| (&**name, *ending)).chain(of_views) {
         let former = settings.former_names(name).into_iter();
         settings.renamed.extend(former.map(|old| (old + ending, format!("{name}{ending}"))));
     }

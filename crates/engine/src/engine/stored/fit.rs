@@ -20,6 +20,7 @@ use crate::engine::base::additions;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::plans::LogState;
 use crate::engine::base::settings::Settings;
+use crate::stream::of_view;
 use crate::stream::{AnyOperator, Fingerprint, GROUPS, GraphParts, INHERITED, is_dispensable};
 
 /// Renames stored operators, and opens those of the program.
@@ -48,10 +49,10 @@ pub(crate) fn open_operators(
 
 /// Returns whether the program has removed an operator, or the one for which Millpond has added it.
 pub(crate) fn is_removed(name: &str, settings: &Settings) -> bool {
-    settings
-        .removed
-        .iter()
-        .any(|removed| matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts")))
+    let view = of_view(name).map(|(view, _)| view);
+    settings.removed.iter().any(|removed| {
+        view == Some(removed) || matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts"))
+    })
 }
 
 /// Refuses to drop the state of an operator that the program lacks, unless that is meant, or its addition is `undone`.
@@ -73,6 +74,7 @@ pub(crate) fn check_removable(
 }
 
 pub(crate) fn not_removed(kind: &str, name: &str, what: &str) -> Error {
+    let name = of_view(name).map_or(name, |(view, _)| view);
     Error::configuration(format!(
         "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) {ON_THE_BUILDER}"
     ))

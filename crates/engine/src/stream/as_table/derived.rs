@@ -111,11 +111,21 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         self.place.graph.with_parts(|parts| parts.table_schemas.push((self.state_name().clone(), version)));
     }
 
+    fn schema_of(&self, name: &str) -> Option<u32> {
+        let schemas = self.place.graph.with_parts(|parts| parts.table_schemas.clone());
+        schemas.iter().filter(|(table, _)| **table == *name).map(|(_, version)| *version).max()
+    }
+
+    /// Returns the version of the rows, if they have migrations. It is public for the views of SQL.
+    #[doc(hidden)]
+    pub fn schema_version(&self) -> Option<u32> {
+        self.schema_of(self.state_name())
+    }
+
     /// Notes how this table is made of another one, because its rows fit no other way. It is public for the Python package.
     #[doc(hidden)]
     pub fn derived(self, kind: &str, from: &str) -> Self {
-        let schemas = self.place.graph.with_parts(|parts| parts.table_schemas.clone());
-        let schema = schemas.iter().filter(|(table, _)| **table == *from).map(|(_, version)| version).max();
+        let schema = self.schema_of(from);
         let schema = schema.map(|version| format!("schema {version} in ")).unwrap_or_default();
         self.place.graph.add_parameter(self.state_name(), TABLE, &format!("{kind} from {schema}`{from}`"));
         self.place.graph.with_parts(|parts| parts.companions.push((self.state_name().to_string(), GROUPS)));

@@ -10,7 +10,7 @@ use millpond_connector::error::Result;
 use millpond_connector::source::Use;
 use millpond_state::{StateStore, hash};
 
-use crate::rdd::RddEnv;
+use crate::rdd::{Rdd, RddEnv};
 use crate::stream::outside::each_batch;
 use crate::stream::state::{ADDED, AnyOperator, Stateful};
 use crate::stream::{BatchRun, DStream, Fingerprint, GraphParts, Outside};
@@ -37,8 +37,12 @@ pub(crate) struct Fill {
 
 impl Fill {
     pub(super) fn register(table: &DStream<'_, ()>) -> Arc<Self> {
+        Fill::of(table, &table.label)
+    }
+
+    fn of<T>(table: &DStream<'_, T>, name: &str) -> Arc<Self> {
         let (graph, slide_ms) = (&table.graph, table.slide_ms);
-        let (stream, outside, memo) = (Arc::from(&*table.label), graph.outside(), graph.next_memo());
+        let (stream, outside, memo) = (Arc::from(name), graph.outside(), graph.next_memo());
         let fill = Arc::new(Fill { stream, marks: OnceLock::new(), is_new: AtomicBool::new(false), outside, memo });
         let own = fill.clone();
         let mark = each_batch(&table.label, move |run| match own.marks.get() {
@@ -91,6 +95,22 @@ impl Fill {
         };
         let detail = format!("`{}` does not get the existing rows of `{table}`, because {why}", first.name);
         parts.doubts.at(first.name.clone()).raise(Doubt::UNFILLED_READER, 1, detail)
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> DStream<'_, T> {
+    /// Adds a record to the first batch of the operator that follows. It is public for the views of SQL.
+    #[doc(hidden)]
+    pub fn beginning_with(self, record: T) -> Self {
+        let fill = Fill::of(&self, self.upstream.first().unwrap_or(&self.label));
+        fill.is_new.store(true, Ordering::Relaxed);
+        let (upstream, is_here) =
+            (self.as_upstream().operator(fill.stream.clone()), !self.graph.is_elsewhere(&self.scope));
+        let first = DStream::new(self.graph(), self.label.clone(), upstream, move |run| {
+            let is_first = fill.share(run)? == Share::All && is_here;
+            Ok(Rdd::of_partitions(run.env.clone(), Vec::from_iter(is_first.then(|| vec![record.clone()]))))
+        });
+        first.in_scope(self.scope.clone()).union(self)
     }
 }
 
