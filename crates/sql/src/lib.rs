@@ -1,11 +1,12 @@
 #![doc = include_str!("../README.md")]
 
-// Layers, from the lowest: `engine` sets up DataFusion, `records` converts, `files` reads, and `query` runs a plan for each batch.
+// Layers, from the lowest: `engine` sets up DataFusion, `records` converts, `files` reads, `query` runs a plan for each batch, and `plans` picks it.
 // `tables` and `traits` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
 mod console;
 mod digits;
 mod engine;
 mod files;
+mod plans;
 mod query;
 mod records;
 mod state;
@@ -14,6 +15,8 @@ mod traits;
 
 pub use console::{mount, mount_tables};
 pub use datafusion;
+#[doc(hidden)]
+pub use engine::types;
 pub use state::{Format, Rows, StateTables};
 pub use tables::Tables;
 pub use traits::{Sql, ToDataFrame, ToRdd};

@@ -32,9 +32,8 @@ pub(crate) struct Query {
 }
 
 impl Query {
-    pub(crate) fn plan(state: SessionState, sql: &str, memory_limit_bytes: u64) -> Result<Self> {
-        let planned = engine::plan(async {
-            let plan = checks::plan_replayable(&state, sql).await?;
+    pub(crate) fn new(state: SessionState, plan: LogicalPlan, memory_limit_bytes: u64) -> Result<Self> {
+        let planned = engine::plan(async move {
             let (optimized, uses_batch_time) = (state.optimize(&plan)?, checks::uses_batch_time(&plan)?);
             let operators = state.query_planner().create_physical_plan(&optimized, &state).await?;
             Ok(Query { state, optimized, idle: Mutex::new(Some((operators, 0))), memory_limit_bytes, uses_batch_time })

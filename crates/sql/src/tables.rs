@@ -1,27 +1,33 @@
 //! [`Tables`]: streams, data sets and files under the names that a query uses.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
 use datafusion::DATAFUSION_VERSION;
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
-use datafusion::common::TableReference;
 use datafusion::datasource::MemTable;
 use datafusion::prelude::{DataFrame, SessionContext};
 use millpond::source::{Csv, Json};
 use millpond::{BatchTime, DStream, Error, Rdd, Result};
 use millpond_connector::doubt::Doubts;
+use millpond_connector::rules::Rules;
 use millpond_local::file_records::FileRecords;
 use millpond_state::hash;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::engine::{self, Table, checks, failed, refused};
+use crate::engine::{self, Dialect, Table, failed, refused, stored};
 use crate::files::{self, Provider};
-use crate::query::{Query, label};
-use crate::records::{self, Mapping};
+use crate::plans::{Catalog, Output, PLACE, Plans};
+use crate::query::label;
+use crate::records::{self, Input};
+
+/// Rows with the number of their stream.
+type Chunks<'g> = DStream<'g, (usize, RecordBatch)>;
 
 /// A plausible batch time for the trial on an empty batch. It is fixed, so that every start decides alike.
 const TRIAL_TIME_MS: u64 = 1_800_000_000_001;
@@ -41,8 +47,11 @@ const TRIAL_TIME_MS: u64 = 1_800_000_000_001;
 /// ```
 #[must_use = "tables do nothing before `query` or `dataframe`"]
 pub struct Tables<'g> {
-    streams: Vec<(Table, DStream<'g, (usize, RecordBatch)>)>,
+    /// Each with its stored columns, and their SQL types.
+    streams: Vec<(Table, SchemaRef, Chunks<'g>)>,
     data_sets: Vec<(String, Arc<dyn TableProvider>)>,
+    /// They find the files of a table again, by the rules of the thread.
+    openers: HashMap<String, Box<dyn Fn() -> Result<Provider> + Send>>,
     memory_limit_bytes: u64,
     wants_decimals: bool,
 }
@@ -52,6 +61,7 @@ impl Default for Tables<'_> {
         Tables {
             streams: Vec::new(),
             data_sets: Vec::new(),
+            openers: HashMap::new(),
             memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES,
             wants_decimals: false,
         }
@@ -60,7 +70,7 @@ impl Default for Tables<'_> {
 
 impl fmt::Debug for Tables<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let streams = self.streams.iter().map(|(table, _)| &table.name);
+        let streams = self.streams.iter().map(|(table, ..)| &table.name);
         f.debug_list().entries(streams).entries(self.data_sets.iter().map(|(name, _)| name)).finish()
     }
 }
@@ -81,17 +91,39 @@ impl<'g> Tables<'g> {
     ///
     /// # Errors
     /// [`Configuration`](millpond::ErrorKind::Configuration) if a part of `T` has no column type.
-    pub fn stream<T>(mut self, name: &str, stream: DStream<'g, T>) -> Result<Self>
+    pub fn stream<T>(self, name: &str, stream: DStream<'g, T>) -> Result<Self>
     where
         T: Serialize + DeserializeOwned + Send + 'static,
     {
-        let (columns, origin) = (records::columns_of::<T>()?, self.streams.len());
-        let table = Table { origin, name: name.into(), schema: columns.schema(), projection: None };
-        let chunks = stream.try_map_chunks(move |records| {
-            let chunks = records::to_chunks(&columns, &records)?;
-            Ok::<_, Error>(chunks.into_iter().map(|chunk| (origin, chunk)).collect())
-        });
-        self.streams.push((table, chunks));
+        let input = Input::of::<T>()?;
+        let (typed, stored) = (input.schema(), input.stored.schema());
+        let chunks = stream.try_map_chunks(move |records| records::to_chunks(&input.stored, &records));
+        Ok(self.arrow_stream_as(name, stored, typed, chunks))
+    }
+
+    /// Like [`stream`](Self::stream), for rows that are columns already.
+    #[doc(hidden)]
+    pub fn arrow_stream(self, name: &str, schema: SchemaRef, chunks: DStream<'g, RecordBatch>) -> Self {
+        self.arrow_stream_as(name, schema.clone(), schema, chunks)
+    }
+
+    fn arrow_stream_as(
+        mut self,
+        name: &str,
+        schema: SchemaRef,
+        typed: SchemaRef,
+        chunks: DStream<'g, RecordBatch>,
+    ) -> Self {
+        let origin = self.streams.len();
+        let table = Table { origin, name: name.into(), schema, projection: None };
+        self.streams.push((table, typed, chunks.map(move |chunk| (origin, chunk))));
+        self
+    }
+
+    /// Like [`data_set`](Self::data_set), for rows that are columns already.
+    #[doc(hidden)]
+    pub fn arrow_data_set(mut self, name: &str, schema: SchemaRef, chunks: Vec<RecordBatch>) -> Result<Self> {
+        self.data_sets.push((name.into(), in_memory(name, schema.clone(), &schema, records::even(chunks)?)?));
         Ok(self)
     }
 
@@ -103,10 +135,9 @@ impl<'g> Tables<'g> {
     where
         T: Serialize + DeserializeOwned + Send + 'static,
     {
-        let columns = records::columns_of::<T>()?;
-        let chunks = records::even(records::chunks_of(columns.clone(), rdd.clone()).collect()?)?;
-        self.data_sets
-            .push((name.into(), Arc::new(MemTable::try_new(columns.schema(), vec![chunks]).map_err(failed)?)));
+        let input = Input::of::<T>()?;
+        let chunks = records::even(records::chunks_of(input.stored.clone(), rdd.clone()).collect()?)?;
+        self.data_sets.push((name.into(), in_memory(name, input.stored.schema(), &input.schema(), chunks)?));
         Ok(self)
     }
 
@@ -150,9 +181,9 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn csv_with(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self> {
-        let decimals = self.wants_decimals;
-        self.files(name, path.as_ref(), "csv", |found| {
-            Doubts::here().at(name).run(|| files::csv::table(found, csv, decimals))
+        let (decimals, place) = (self.wants_decimals, name.to_owned());
+        self.files(name, path.as_ref(), "csv", move |found| {
+            Doubts::here().at(&*place).run(|| files::csv::table(found, csv.clone(), decimals))
         })
     }
 
@@ -165,7 +196,7 @@ impl<'g> Tables<'g> {
         T: Serialize + DeserializeOwned + Send + 'static,
     {
         let open = move |file: &Path| FileRecords::<T>::csv(file, csv.clone());
-        self.files(name, path.as_ref(), "csv", |found| files::typed(found, open))
+        self.files(name, path.as_ref(), "csv", move |found| files::typed(found, open.clone()))
     }
 
     /// Adds a file with JSON objects or an array of them, or all `*.json` files of a directory. All rows determine the types.
@@ -173,9 +204,9 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn json(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        let decimals = self.wants_decimals;
-        self.files(name, path.as_ref(), "json", |found| {
-            Doubts::here().at(name).run(|| files::json::table(found, decimals))
+        let (decimals, place) = (self.wants_decimals, name.to_owned());
+        self.files(name, path.as_ref(), "json", move |found| {
+            Doubts::here().at(&*place).run(|| files::json::table(found, decimals))
         })
     }
 
@@ -188,7 +219,7 @@ impl<'g> Tables<'g> {
         T: Serialize + DeserializeOwned + Send + 'static,
     {
         let open = |file: &Path| FileRecords::json::<T>(file, Json::<T>::default());
-        self.files(name, path.as_ref(), "json", |found| files::typed(found, open))
+        self.files(name, path.as_ref(), "json", move |found| files::typed(found, open))
     }
 
     /// Adds a Parquet file, all `*.parquet` files of a directory, or the newest version of a Delta table.
@@ -197,23 +228,28 @@ impl<'g> Tables<'g> {
     /// Like [`csv`](Self::csv).
     pub fn parquet(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
         let session = self.session()?;
-        self.files(name, path.as_ref(), "parquet", |found| files::parquet(&session, found))
+        self.files(name, path.as_ref(), "parquet", move |found| files::parquet(&session, found))
     }
 
     fn files(
         mut self,
         name: &str,
         path: &Path,
-        extension: &str,
-        read: impl FnOnce(files::Listing) -> Result<Provider>,
+        extension: &'static str,
+        read: impl Fn(files::Listing) -> Result<Provider> + Send + 'static,
     ) -> Result<Self> {
         let at = |error: Error| error.context(format!("table `{name}` from {}", path.display()));
-        let found = files::find(path, extension).map_err(at)?;
-        let table = (!found.is_empty()).then(|| read(found)).transpose().map_err(at)?;
-        let Some(table) = table.filter(|table| !table.schema().fields().is_empty()) else {
-            return Err(at(Error::configuration("there is no file of this format with any column")));
+        let path = path.to_owned();
+        let open = move || {
+            let found = files::find(&path, extension)?;
+            let table = (!found.is_empty())
+                .then(|| read(found))
+                .transpose()?
+                .filter(|table| !table.schema().fields().is_empty());
+            table.ok_or_else(|| Error::configuration("there is no file of this format with any column"))
         };
-        self.data_sets.push((name.into(), table));
+        self.data_sets.push((name.into(), open().map_err(at)?));
+        self.openers.insert(name.into(), Box::new(open));
         Ok(self)
     }
 
@@ -225,58 +261,77 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`Sql::sql`](crate::Sql::sql). Also fails if no table is a stream, or if two have the same name.
     pub fn query<U: DeserializeOwned + Send + 'static>(self, sql: &str) -> Result<DStream<'g, U>> {
-        self.stream_of(sql).map_err(|error| error.context(label(sql)))
+        self.stream_of(sql, Output::RECORDS).map(|(.., records)| records).map_err(|error| error.context(label(sql)))
     }
 
-    fn stream_of<U: DeserializeOwned + Send + 'static>(self, sql: &str) -> Result<DStream<'g, U>> {
-        let count = self.streams.len();
-        let (query, chunks) = self.plan(sql)?;
-        let (mapping, uses_batch_time) = (Mapping::new::<U>(query.schema())?, query.uses_batch_time);
+    /// Like [`query`](Self::query), with the result as columns. Also returns the result for an empty batch.
+    #[doc(hidden)]
+    pub fn arrow_query(self, sql: &str) -> Result<(SchemaRef, Vec<RecordBatch>, DStream<'g, RecordBatch>)> {
+        self.stream_of(sql, Output::CHUNKS).map_err(|error| error.context(label(sql)))
+    }
+
+    fn stream_of<U: Send + 'static>(self, sql: &str, output: Output<U>) -> Result<(SchemaRef, Vec<U>, DStream<'g, U>)> {
+        let Some(graph) = self.streams.first().map(|(.., stream)| stream.graph()) else {
+            return Err(Error::configuration("no table is a stream. Call `dataframe` to query data sets alone"));
+        };
+        let ((catalog, description), name, count) = (self.load(sql)?, graph.unused_name(PLACE), self.streams.len());
+        let plans = Plans::new(catalog, sql, &name, output);
+        let (schema, uses_batch_time) = plans.check()?;
+        let chunks = graph.union(self.streams.into_iter().map(|(.., chunks)| chunks)).named(&name, &description);
         let run = move |chunks: Vec<(usize, RecordBatch)>, time| {
             let mut streams = vec![Vec::new(); count];
             chunks.into_iter().for_each(|(origin, chunk)| streams[origin].push(chunk));
-            mapping.to_records::<U>(&query.run(streams, time)?)
+            plans.run(streams, time)
         };
         // All empty batches have the same result, unless the query asks for the time.
         let of_empty = |error: Error| Error::configuration(format!("it fails for an empty batch: {error}"));
-        let needs_every_batch =
-            !run(Vec::new(), BatchTime::from_ms(TRIAL_TIME_MS)).map_err(of_empty)?.is_empty() || uses_batch_time;
+        let trial = run(Vec::new(), BatchTime::from_ms(TRIAL_TIME_MS)).map_err(of_empty)?;
+        let needs_every_batch = !trial.is_empty() || uses_batch_time;
         if needs_every_batch {
             chunks.graph().needs_every_batch();
         }
         let label = label(sql);
-        Ok(chunks.graph().for_records_only(|| {
+        let results = graph.for_records_only(|| {
             chunks.try_map_batch(move |chunks, time| match needs_every_batch || !chunks.is_empty() {
                 true => run(chunks, time).map_err(|error| error.context(&label)),
                 false => Ok(Vec::new()),
             })
-        }))
+        });
+        Ok((schema, trial, results))
     }
 
-    /// Returns the query and its input, which is entered in the fingerprint.
-    fn plan(self, sql: &str) -> Result<(Query, DStream<'g, (usize, RecordBatch)>)> {
-        let Some(graph) = self.streams.first().map(|(_, stream)| stream.graph()) else {
-            return Err(Error::configuration("no table is a stream. Call `dataframe` to query data sets alone"));
-        };
+    /// Reads the data sets. Returns all tables, and the entry for the fingerprint.
+    fn load(&self, sql: &str) -> Result<(Catalog, String)> {
         let session = self.session()?;
         let text = hash::key_hash(sql.as_bytes());
         let mut description = format!("{} ({text:016x}), DataFusion {DATAFUSION_VERSION}", label(sql));
-        for (name, table) in self.data_sets {
-            let chunks = engine::plan(async {
-                engine::collect(session.read_table(table.clone())?.create_physical_plan().await?, session.task_ctx())
-                    .await
-            });
-            let chunks = chunks.map_err(|error| refused(error).context(format!("table `{name}`")))?;
-            description += &format!(", table {name} with {}", records::identity(&chunks)?);
-            register(&session, &name, Arc::new(MemTable::try_new(table.schema(), vec![chunks]).map_err(failed)?))?;
+        let mut catalog = self.catalog(Vec::new());
+        for (name, table) in &self.data_sets {
+            let (table, mut identity) = load(&session, name, table)?;
+            // Checkpoints know files as older rules read them. If these fail, no such checkpoint exists.
+            if let Some(open) = self.openers.get(name)
+                && let ((Ok((older, known)), _), _) =
+                    Rules::Second.apply(|| Doubts::default().watch(|| load(&session, name, &open()?)))
+                && (known != identity || older.schema() != table.schema())
+            {
+                catalog.older.push((name.clone(), older));
+                identity = known;
+            }
+            description += &format!(", table {name} with {identity}");
+            catalog.tables.push((name.clone(), table));
         }
-        for (table, _) in &self.streams {
+        for (table, typed, _) in &self.streams {
             description += &format!(", stream {}", table.name);
-            register(&session, &table.name, Arc::new(table.clone()))?;
+            catalog.tables.push((
+                table.name.clone(),
+                stored::typed(&table.name, Arc::new(table.clone()), typed).map_err(refused)?,
+            ));
         }
-        let query = Query::plan(session.state(), sql, self.memory_limit_bytes)?;
-        let chunks = graph.union(self.streams.into_iter().map(|(_, chunks)| chunks));
-        Ok((query, chunks.named(&graph.unused_name("sql"), &description)))
+        Ok((catalog, description))
+    }
+
+    fn catalog(&self, tables: Vec<(String, Provider)>) -> Catalog {
+        Catalog { tables, older: Vec::new(), memory_limit_bytes: self.memory_limit_bytes }
     }
 
     /// Plans a query over data sets and files. [`to_rdd`](crate::ToRdd::to_rdd) runs it. Files are read in pieces then, so they
@@ -296,14 +351,11 @@ impl<'g> Tables<'g> {
     /// [`Configuration`](millpond::ErrorKind::Configuration) if the query is invalid or not deterministic, or if a table is a
     /// stream.
     pub fn dataframe(&self, sql: &str) -> Result<DataFrame> {
-        if let Some((table, _)) = self.streams.first() {
+        if let Some((table, ..)) = self.streams.first() {
             return Err(Error::configuration(format!("`{}` is a stream. Call `query` to read it", table.name)));
         }
-        let session = self.session()?;
-        self.data_sets.iter().try_for_each(|(name, table)| register(&session, name, table.clone()))?;
-        let state = session.state();
-        let plan =
-            engine::plan(checks::plan_replayable(&state, sql)).map_err(|error| refused(error).context(label(sql)))?;
+        let planned = self.catalog(self.data_sets.clone()).plan(sql, Dialect::at(PLACE));
+        let ((state, plan), _) = planned.map_err(|error| error.context(label(sql)))?;
         Ok(DataFrame::new(state, plan))
     }
 
@@ -312,6 +364,17 @@ impl<'g> Tables<'g> {
     }
 }
 
-pub(crate) fn register(session: &SessionContext, name: &str, table: Arc<dyn TableProvider>) -> Result<()> {
-    session.register_table(TableReference::bare(name), table).map(drop).map_err(refused)
+/// Returns a table in memory, and the identity of its rows.
+fn load(session: &SessionContext, name: &str, table: &Provider) -> Result<(Provider, String)> {
+    let rows = stored::untyped(table);
+    let chunks = engine::plan(async {
+        engine::collect(session.read_table(rows.clone())?.create_physical_plan().await?, session.task_ctx()).await
+    });
+    let chunks = chunks.map_err(|error| refused(error).context(format!("table `{name}`")))?;
+    let identity = records::identity(&chunks)?;
+    Ok((in_memory(name, rows.schema(), &table.schema(), chunks)?, identity))
+}
+
+fn in_memory(name: &str, schema: SchemaRef, typed: &Schema, chunks: Vec<RecordBatch>) -> Result<Provider> {
+    MemTable::try_new(schema, vec![chunks]).and_then(|rows| stored::typed(name, Arc::new(rows), typed)).map_err(failed)
 }

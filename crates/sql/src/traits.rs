@@ -13,10 +13,11 @@ use millpond::{BatchContext, DStream, Error, Rdd, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::engine::{self, Table, checks};
-use crate::query::{Query, label};
-use crate::records::{self, Mapping};
-use crate::tables::{Tables, register};
+use crate::engine::{self, Dialect, Table, checks, stored};
+use crate::plans::{Catalog, Output, PLACE, Plans, Prepare};
+use crate::query::label;
+use crate::records::{self, Input, Mapping};
+use crate::tables::Tables;
 
 /// The name of the only table.
 const BATCH: &str = "batch";
@@ -60,18 +61,15 @@ impl<'b, T: Serialize + DeserializeOwned + Send + 'static> Sql for Rdd<'b, T> {
     fn sql<U: DeserializeOwned + Send + 'static>(self, query: &str) -> Result<Rdd<'b, U>> {
         let (label, time) = (label(query), self.batch_time());
         let at = move |error: Error| error.context(&label);
-        let (columns, session) = (records::columns_of::<T>()?, Tables::new().session()?);
-        register(
-            &session,
-            BATCH,
-            Arc::new(Table { origin: 0, name: BATCH.into(), schema: columns.schema(), projection: None }),
-        )?;
-        let query = Query::plan(session.state(), query, engine::DEFAULT_MEMORY_LIMIT_BYTES).map_err(&at)?;
-        let mapping = Mapping::new::<U>(query.schema()).map_err(&at)?;
-        let run = move |chunks| {
-            query.run(vec![chunks], time).and_then(|result| mapping.to_records::<U>(&result)).map_err(&at)
-        };
-        Ok(records::chunks_of(columns, self).repartition(1).glom().try_map(run).flat_map(|records| records))
+        let input = Input::of::<T>()?;
+        let table = Table { origin: 0, name: BATCH.into(), schema: input.stored.schema(), projection: None };
+        let tables =
+            vec![(BATCH.into(), stored::typed(BATCH, Arc::new(table), &input.schema()).map_err(engine::refused)?)];
+        let catalog = Catalog { tables, older: Vec::new(), memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES };
+        let plans = Plans::new(catalog, query, PLACE, Output::<U>::RECORDS);
+        plans.check().map_err(&at)?;
+        let run = move |chunks| plans.run(vec![chunks], time).map_err(&at);
+        Ok(records::chunks_of(input.stored, self).repartition(1).glom().try_map(run).flat_map(|records| records))
     }
 }
 
@@ -111,7 +109,7 @@ pub trait ToRdd {
 
 impl ToRdd for DataFrame {
     fn to_rdd<U: DeserializeOwned + Send + 'static>(&self, batch: &BatchContext) -> Result<Rdd<'static, U>> {
-        let (mapping, chunks) = run(self, Mapping::new::<U>)?;
+        let (mapping, chunks) = run(self, Mapping::restore::<U>, Mapping::new::<U>)?;
         Ok(batch
             .source(Chunks(chunks))?
             .try_map(move |chunk| mapping.to_records::<U>(&[chunk]))
@@ -119,18 +117,25 @@ impl ToRdd for DataFrame {
     }
 }
 
-fn run(frame: &DataFrame, map: fn(&Schema) -> Result<Mapping>) -> Result<(Mapping, Vec<RecordBatch>)> {
-    // The frame may come from a session with many partitions.
-    let state = engine::session(engine::config(), frame.task_ctx().runtime_env()).state();
-    let operators = engine::plan(async {
-        checks::replayable(frame.logical_plan())?;
-        if checks::uses_batch_time(frame.logical_plan())? {
-            return plan_err!("a DataFrame has no `batch_time()`. Pass the time as a constant");
-        }
-        state.create_physical_plan(frame.logical_plan()).await
-    });
-    let operators = operators.map_err(engine::refused)?;
-    let mapping = map(&operators.schema())?;
+fn run(
+    frame: &DataFrame,
+    prepare: Prepare,
+    map: fn(&Schema) -> Result<Mapping>,
+) -> Result<(Mapping, Vec<RecordBatch>)> {
+    let (mapping, operators, state) = Dialect::at(PLACE).plan(PLACE, |dialect| {
+        let planned = engine::plan(async {
+            checks::replayable(frame.logical_plan())?;
+            if checks::uses_batch_time(frame.logical_plan())? {
+                return plan_err!("a DataFrame has no `batch_time()`. Pass the time as a constant");
+            }
+            let (dialect, is_in_doubt) = dialect.best_for(frame.logical_plan())?;
+            // The frame may come from a session with many partitions.
+            let state = engine::session(engine::config_of(dialect), frame.task_ctx().runtime_env()).state();
+            Ok((state.create_physical_plan(&prepare(frame.logical_plan().clone())?).await?, state, is_in_doubt))
+        });
+        let (operators, state, is_in_doubt) = planned.map_err(engine::refused)?;
+        Ok(((map(&operators.schema())?, operators, state), is_in_doubt))
+    })?;
     Ok((mapping, engine::plan(engine::collect(operators, state.task_ctx())).map_err(engine::failed)?))
 }
 

@@ -13,7 +13,8 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
-use super::batch_time;
+use super::calls::Call;
+use super::{Dialect, batch_time, names, syntax, using};
 
 /// Maximum number of words and operators in a query. It bounds the planner's recursion: a stack overflow ends the process.
 const MAX_TOKENS: usize = 4000;
@@ -24,6 +25,8 @@ const MAX_QUERY_BYTES: usize = 1 << 20;
 const MAX_CUBE_COLUMNS: usize = 12;
 /// Maximum depth of an expression in a pipeline, where it is evaluated on the ordinary stack of a task.
 const MAX_DEPTH: usize = 100;
+/// Maximum number of names that a query writes in another letter case.
+const MAX_RESPELLED: usize = 200;
 
 pub(crate) fn size(sql: &str) -> Result<()> {
     if sql.len() > MAX_QUERY_BYTES {
@@ -60,19 +63,36 @@ fn parse(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<State
         }
         _ => Ok(()),
     };
-    let mut inner = &statement;
+    let mut inner = &mut statement;
     while let Statement::Explain(explain) = inner {
-        inner = &explain.statement;
+        inner = &mut explain.statement;
     }
     let Statement::Statement(parsed) = inner else { return plan_err!("only queries are allowed") };
     let visit = |expression: &ast::Expr| check(expression).map_or_else(ControlFlow::Break, ControlFlow::Continue);
-    ast::visit_expressions(&**parsed, visit).break_value().map_or(Ok(statement), Err)
+    ast::visit_expressions(&**parsed, visit).break_value().map_or(Ok(()), Err)?;
+    if Dialect::of(state.config()) > Dialect::Stored {
+        syntax::prepare(parsed);
+    }
+    Ok(statement)
+}
+
+async fn plan(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<LogicalPlan> {
+    let mut tried = vec![sql.to_owned()];
+    loop {
+        let sql = &tried[tried.len() - 1];
+        let error = match state.statement_to_plan(parse(state, sql, check_call)?).await {
+            Ok(plan) if Dialect::of(state.config()) == Dialect::Stored => return Ok(plan),
+            Ok(plan) => return using::merge_keys(plan, sql),
+            Err(error) => error,
+        };
+        let next = names::respelled(state, sql, &error).await;
+        tried.push(next.filter(|next| tried.len() <= MAX_RESPELLED && !tried.contains(next)).ok_or(error)?);
+    }
 }
 
 /// Plans a query of a pipeline.
 pub(crate) async fn plan_replayable(state: &SessionState, sql: &str) -> Result<LogicalPlan> {
-    let statement = parse(state, sql, |name, function, _| immutable(name, function))?;
-    let plan = state.statement_to_plan(statement).await?;
+    let plan = plan(state, sql, |name, function, _| immutable(name, function)).await?;
     replayable(&plan)?;
     for_each_expression(&plan, &mut |expression| shallow(expression, MAX_DEPTH).map(drop))?;
     Ok(plan)
@@ -80,13 +100,16 @@ pub(crate) async fn plan_replayable(state: &SessionState, sql: &str) -> Result<L
 
 /// Plans a query over state.
 pub(crate) async fn plan_ad_hoc(state: &SessionState, sql: &str) -> Result<LogicalPlan> {
-    let plan = state.statement_to_plan(parse(state, sql, bounded)?).await?;
+    let plan = plan(state, sql, bounded).await?;
     read_only(&plan)?;
     Ok(plan)
 }
 
 fn shallow(expression: &Expr, levels: usize) -> Result<TreeNodeRecursion> {
     match levels {
+        _ if matches!(Call::of(expression), Some((Call::AsText, _))) => {
+            expression.apply_children(|child| shallow(child, levels))
+        }
         0 => plan_err!("an expression has more than {MAX_DEPTH} levels. Group its terms with parentheses"),
         _ => expression.apply_children(|child| shallow(child, levels - 1)),
     }

@@ -1,32 +1,51 @@
 //! DataFusion as Millpond runs it: one partition, one thread, bounded memory, and no silent overflow.
 //!
-//! `checks` refuses queries. `overflow`, `sum` and `in_order` change plans. `table` and `batch_time` pass the input of one run
-//! to a plan that was made before.
+//! A query passes `checks`, `syntax`, `names` and `using` on its way to a plan. The analyzer then rewrites expressions (`stored`, `coercion`,
+//! `overflow`), and `optimizer` adds `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
+//! `batch_time` pass the input of one run to a plan that was made before.
 
 mod average;
 mod batch_time;
+mod calls;
 pub(crate) mod checks;
+mod coercion;
+mod decimal;
+mod dialect;
+pub(crate) mod guards;
 mod in_order;
 mod json;
+mod names;
+mod numbers;
+mod optimizer;
 mod overflow;
+mod scope;
+pub(crate) mod sets;
+pub(crate) mod stored;
 mod sum;
+mod syntax;
 mod table;
+mod times;
+pub mod types;
+mod using;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
+use datafusion::common::SchemaError;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool};
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionState, SessionStateBuilder, TaskContext};
+use datafusion::optimizer::Analyzer;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::prelude::{SessionConfig, SessionContext};
 use futures::StreamExt;
 use millpond::{BatchTime, Error, ErrorKind};
 
+pub(crate) use dialect::Dialect;
 pub(crate) use table::{Contents, Table};
 
 /// Number of rows that operators handle at once.
@@ -37,6 +56,10 @@ pub(crate) const PLANNER_STACK_BYTES: usize = 256 << 20;
 
 /// Returns the settings that all sessions share.
 pub(crate) fn config() -> SessionConfig {
+    config_of(Dialect::Integers)
+}
+
+pub(crate) fn config_of(dialect: Dialect) -> SessionConfig {
     let mut config = SessionConfig::new().with_target_partitions(1).with_batch_size(CHUNK_ROWS);
     let options = config.options_mut();
     options.sql_parser.enable_ident_normalization = false;
@@ -45,7 +68,19 @@ pub(crate) fn config() -> SessionConfig {
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
     options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
-    config
+    if dialect > Dialect::Stored {
+        // For `using`.
+        options.sql_parser.collect_spans = true;
+        // It loses the groups whose values are all null.
+        options.optimizer.enable_topk_aggregation = false;
+        // It confuses a struct with a computed one of the same name.
+        options.optimizer.enable_leaf_expression_pushdown = false;
+        // `optimizer` repeats the rules itself.
+        options.optimizer.max_passes = 1;
+        // It also compares the mark of UUIDs, which only planning needs.
+        options.execution.skip_physical_aggregate_schema_check = true;
+    }
+    config.with_extension(Arc::new(dialect))
 }
 
 /// Returns an environment that never spills to disk.
@@ -61,14 +96,29 @@ fn pool(limit_bytes: u64) -> Arc<dyn MemoryPool> {
 pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> SessionContext {
     let mut rules = PhysicalOptimizer::new().rules;
     rules.insert(0, Arc::new(in_order::ReadInOrder));
-    let state = SessionStateBuilder::new()
+    let dialect = Dialect::of(&config);
+    let mut state = SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(environment)
         .with_default_features()
         .with_analyzer_rule(Arc::new(overflow::FailOnOverflow))
-        .with_physical_optimizer_rules(rules)
-        .build();
-    let context = SessionContext::new_with_state(state);
+        .with_physical_optimizer_rules(rules);
+    if dialect > Dialect::Stored {
+        state.expr_planners().get_or_insert_default().insert(0, Arc::new(syntax::Planner));
+        state
+            .scalar_functions()
+            .get_or_insert_default()
+            .extend([calls::Call::AsText, calls::Call::Untyped].map(|call| Arc::new(call.into())));
+        let mut analyzer = Analyzer::new().rules;
+        // The last rule is DataFusion's own coercion.
+        analyzer.insert(analyzer.len() - 1, Arc::new(stored::CastStored));
+        analyzer.insert(analyzer.len() - 1, Arc::new(coercion::ChooseTypes(dialect)));
+        state = state
+            .with_type_planner(Arc::new(syntax::Planner))
+            .with_analyzer_rules(analyzer)
+            .with_optimizer_rules(optimizer::rules());
+    }
+    let context = SessionContext::new_with_state(state.build());
     context.register_udf(batch_time::function());
     json::functions().into_iter().for_each(|function| context.register_udf(function));
     context
@@ -135,6 +185,18 @@ fn convert(kind: ErrorKind, error: &DataFusionError) -> Error {
             format!("the query needs more than its memory limit. Raise the limit, or read fewer rows ({detail})")
         }
         DataFusionError::Plan(message) | DataFusionError::Execution(message) => message.clone(),
+        // DataFusion advises a setting that programs cannot reach.
+        DataFusionError::SchemaError(error, _) => match &**error {
+            SchemaError::FieldNotFound { field, valid_fields } => {
+                let known = BTreeSet::from_iter(valid_fields.iter().map(|column| column.quoted_flat_name()));
+                format!(
+                    "No field named {}. The columns here are [{}]",
+                    field.quoted_flat_name(),
+                    Vec::from_iter(known).join(", ")
+                )
+            }
+            other => other.to_string(),
+        },
         other => other.strip_backtrace(),
     };
     Error::new(kind, message)

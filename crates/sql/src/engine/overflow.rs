@@ -18,6 +18,7 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 
 use super::average::widen;
+use super::numbers::is_wide;
 use super::sum::checked_sum;
 
 /// Runs after type coercion, so both operands have one type, and before constants are folded.
@@ -52,7 +53,8 @@ fn checked(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         return plan_err!("an `avg` of durations can overflow unnoticed. Use avg(extract(epoch from ...))");
     }
     let is_integer = |operand: &Expr| operand.get_type(schema).map(|found| found.is_integer());
-    let is_exact = |arguments: &[Expr]| arguments[0].get_type(schema).map(|found| !found.is_floating());
+    let is_exact =
+        |arguments: &[Expr]| arguments[0].get_type(schema).map(|found| !found.is_floating() && !is_wide(&found));
     let call = |operator, operands| {
         ScalarUDF::from(Checked { operator, signature: Signature::variadic_any(Volatility::Immutable) }).call(operands)
     };

@@ -88,8 +88,10 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned + Send + 'static>(
     files: Listing,
     open: impl Fn(&Path) -> Result<FileRecords<T>> + Send + Sync + 'static,
 ) -> Result<Provider> {
-    let columns = records::columns_of::<T>()?;
-    table(columns.schema(), files, open, move |rows, _| records::to_chunks(&columns, &rows))
+    let input = records::Input::of::<T>()?;
+    let (schema, columns) = (input.schema(), input.stored);
+    let stored = table(columns.schema(), files, open, move |rows, _| records::to_chunks(&columns, &rows))?;
+    engine::stored::typed("files", stored, &schema).map_err(refused)
 }
 
 /// Each file begins a new chunk. Checkpoints have a hash that depends on that.

@@ -15,6 +15,7 @@ mod rules;
 mod state;
 mod streams;
 mod tpch;
+mod types;
 mod upgrade;
 mod values;
 

@@ -1,0 +1,362 @@
+//! Chooses the types of each expression before DataFusion does, by the rules of `numbers` and `times`.
+
+use std::iter::once;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::DataType::{self, Decimal128, Decimal256, Duration, Timestamp, UInt64, Utf8};
+use datafusion::arrow::datatypes::{Field, TimeUnit};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion, TreeNodeRewriter};
+use datafusion::common::{DFSchema, ScalarValue, plan_err};
+use datafusion::config::ConfigOptions;
+use datafusion::error::Result;
+use datafusion::functions::string::expr_fn::lower;
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{
+    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Projection, ScalarUDF, TryCast,
+    Union, cast, lit, try_cast, when,
+};
+use datafusion::optimizer::AnalyzerRule;
+use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
+
+use super::calls::{Call, convert};
+use super::scope::{self, Scope};
+use super::{Dialect, decimal, guards, numbers, times, types};
+
+#[derive(Debug)]
+pub(super) struct ChooseTypes(pub(super) Dialect);
+
+impl AnalyzerRule for ChooseTypes {
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        Chooser { dialect: self.0, counts_nanoseconds: counts_nanoseconds(&plan)? }.node(plan, &DFSchema::empty())
+    }
+
+    fn name(&self) -> &str {
+        "choose_types"
+    }
+}
+
+fn visit(plan: &LogicalPlan, mut each: impl FnMut(&Expr, &Scope<'_>)) -> Result<()> {
+    let visited = plan.apply_with_subqueries(|node| {
+        let scope = Scope::of(node);
+        let mut each = |part: &Expr| {
+            each(part, &scope);
+            Ok(TreeNodeRecursion::Continue)
+        };
+        node.apply_expressions(|expression| expression.apply(&mut each))
+    });
+    visited.map(drop)
+}
+
+/// Returns whether a query casts a `timestamp` to a number, and so depends on its unit.
+pub(super) fn counts_nanoseconds(plan: &LogicalPlan) -> Result<bool> {
+    let mut is_found = false;
+    visit(plan, |part, scope| {
+        let source = match part {
+            Expr::Cast(Cast { expr, .. }) | Expr::TryCast(TryCast { expr, .. }) => Some(&**expr),
+            Expr::ScalarFunction(call) if call.name() == "arrow_cast" => call.args.first(),
+            _ => None,
+        };
+        let is_fine =
+            |time| matches!(scope.type_of(time), Timestamp(TimeUnit::Nanosecond, _) | Duration(TimeUnit::Nanosecond));
+        is_found |= source.is_some_and(is_fine) && scope.type_of(part).is_numeric();
+    })?;
+    Ok(is_found)
+}
+
+/// Returns for each division of a query whether a dialect drops its fraction.
+pub(super) fn whole_quotients(plan: &LogicalPlan, dialect: Dialect) -> Result<Vec<bool>> {
+    let (mut found, mut is_cast) = (Vec::new(), false);
+    visit(&ChooseTypes(dialect).analyze(plan.clone(), &ConfigOptions::new())?, |part, scope| {
+        let is_division = matches!(part, Expr::BinaryExpr(BinaryExpr { op: Operator::Divide, .. }))
+            || matches!(Call::of(part), Some((Call::Signed(Operator::Divide) | Call::Decimal(Operator::Divide), _)));
+        found.extend(is_division.then(|| is_cast || scope.type_of(part).is_integer()));
+        is_cast = (matches!(part, Expr::Cast(_)) || matches!(Call::of(part), Some((Call::Convert(_), _))))
+            && scope.type_of(part).is_integer();
+    })?;
+    Ok(found)
+}
+
+struct Chooser {
+    dialect: Dialect,
+    counts_nanoseconds: bool,
+}
+
+/// Why several values need one type.
+#[derive(Clone, Copy, PartialEq)]
+enum Use {
+    Compared,
+    Chosen,
+}
+
+impl Chooser {
+    /// `outer` has the columns of the queries around a subquery.
+    fn node(&self, node: LogicalPlan, outer: &DFSchema) -> Result<LogicalPlan> {
+        let node = match node.map_children(|input| self.node(input, outer).map(Transformed::yes))?.data {
+            LogicalPlan::Union(union) => return self.union(union),
+            node @ LogicalPlan::TableScan(_) => return Ok(node),
+            node => node,
+        };
+        let scope = Scope::of(&node);
+        let mut visible = scope.schema.clone();
+        visible.merge(outer);
+        let new = node.clone().map_subqueries(|query| self.node(query, &visible).map(Transformed::yes))?.data;
+        let choose = |part| match part {
+            Expr::OuterReferenceColumn(field, column) => {
+                let field = outer.maybe_index_of_column(&column).map_or(field, |at| outer.field(at).clone());
+                Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
+            }
+            _ => TypeCoercionRewriter::new(&scope.schema).f_up(self.expression(part, &scope)?),
+        };
+        let new = scope::replace(new, |whole| {
+            let whole = whole.transform_down_up(|part| Ok(numbers::bucket(part, &scope)), choose)?.data;
+            whole.transform_up(|part| Ok(exact_cast(part, &scope))).data()
+        });
+        match new? {
+            LogicalPlan::Values(rows)
+                if rows.values.iter().any(|row| {
+                    row.iter()
+                        .zip(rows.schema.fields())
+                        .any(|(value, field)| scope.type_of(value) != *field.data_type())
+                }) =>
+            {
+                let mut rows = Vec::from_iter(
+                    rows.values.into_iter().map(|row| Vec::from_iter(row.into_iter().map(Expr::unalias))),
+                );
+                for at in 0..node.schema().fields().len() {
+                    self.unify(rows.iter_mut().map(|row| (&mut row[at], &scope)).collect(), Use::Chosen);
+                }
+                LogicalPlanBuilder::values(rows)?.build()
+            }
+            new => new.recompute_schema(),
+        }
+    }
+
+    fn union(&self, union: Union) -> Result<LogicalPlan> {
+        let scopes = Vec::from_iter(union.inputs.iter().map(|input| Scope::over(vec![input])));
+        let mut rows = Vec::from_iter(union.inputs.iter().map(|input| scope::columns(input)));
+        for at in 0..union.schema.fields().len() {
+            self.unify(Vec::from_iter(rows.iter_mut().map(|row| &mut row[at]).zip(&scopes)), Use::Chosen);
+        }
+        let mut inputs = union.inputs.clone();
+        for ((input, row), scope) in
+            inputs.iter_mut().zip(rows).zip(&scopes).filter(|((input, row), _)| *row != scope::columns(input))
+        {
+            let named = row.into_iter().zip(input.schema().columns());
+            let named = named.map(|(value, old)| exact_cast(value, scope).data.alias_qualified(old.relation, old.name));
+            *input = Arc::new(LogicalPlan::Projection(Projection::try_new(named.collect(), input.clone())?));
+        }
+        TypeCoercionRewriter::coerce_union(Union::try_new_with_loose_types(inputs)?)
+    }
+
+    fn expression(&self, mut expression: Expr, scope: &Scope<'_>) -> Result<Expr> {
+        let arithmetic = |left, operator, right| Ok(numbers::arithmetic(left, operator, right, scope, self.dialect));
+        match Call::of(&expression) {
+            Some((Call::Decimal(operator), [left, right])) => {
+                return arithmetic(left.clone(), *operator, right.clone());
+            }
+            Some((Call::Untyped, [only])) => return Ok(only.clone()),
+            Some((Call::AsText, [only])) => return only.clone().cast_to(&scope.type_of(&expression), &scope.schema),
+            _ => {}
+        }
+        let unify =
+            |values: Vec<&mut Expr>, why| self.unify(values.into_iter().map(|value| (value, scope)).collect(), why);
+        let is_time = |value: &Expr| matches!(scope.type_of(value), Timestamp(..));
+        let take = |value: &mut Expr| std::mem::take(value);
+        match &mut expression {
+            Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
+                // DataFusion would merge two lists into a constant, also for null.
+                Operator::And | Operator::Or if listed(right).is_some() && listed(left) == listed(right) => {
+                    let name = right.schema_name().to_string();
+                    **right = Call::Named(name).on([take(right)]);
+                }
+                Operator::Minus if is_time(left) && is_time(right) => unify(vec![left, right], Use::Compared),
+                _ if op.is_numerical_operators() => return arithmetic(take(left), *op, take(right)),
+                Operator::Eq
+                | Operator::NotEq
+                | Operator::Lt
+                | Operator::LtEq
+                | Operator::Gt
+                | Operator::GtEq
+                | Operator::IsDistinctFrom
+                | Operator::IsNotDistinctFrom => unify(vec![left, right], Use::Compared),
+                _ => {}
+            },
+            Expr::Negative(operand) if scope.type_of(operand).is_unsigned_integer() => {
+                return Ok(Call::Signed(Operator::Minus).on([lit(0), take(operand)]));
+            }
+            Expr::Between(range) => unify(vec![&mut range.expr, &mut range.low, &mut range.high], Use::Compared),
+            Expr::InList(test) => unify(once(&mut *test.expr).chain(&mut test.list).collect(), Use::Compared),
+            Expr::Case(case) => {
+                let (tests, results): (Vec<_>, Vec<_>) =
+                    case.when_then_expr.iter_mut().map(|(when, then)| (&mut **when, &mut **then)).unzip();
+                unify(case.expr.as_deref_mut().into_iter().chain(tests).collect(), Use::Compared);
+                unify(results.into_iter().chain(case.else_expr.as_deref_mut()).collect(), Use::Chosen);
+            }
+            Expr::Cast(Cast { expr, field }) if types::is_uuid(field) => {
+                return Ok(Call::Convert(types::uuid("")).on([take(expr)]));
+            }
+            Expr::TryCast(TryCast { expr, field }) if types::is_uuid(field) => {
+                return Ok(Call::TryUuid.on([take(expr)]));
+            }
+            Expr::Cast(Cast { expr, field })
+                if matches!(field.data_type(), Timestamp(..)) && !scope.type_of(expr).is_numeric() =>
+            {
+                let to = self.target(expr, field, scope);
+                return Ok(times::cast(take(expr), to, scope));
+            }
+            Expr::TryCast(TryCast { expr, field }) => {
+                let to = self.target(expr, field, scope);
+                return Ok(try_cast(take(expr), to));
+            }
+            Expr::ScalarFunction(call) if numbers::CHOICES.contains(&call.name()) => {
+                unify(call.args.iter_mut().collect(), Use::Chosen)
+            }
+            Expr::ScalarFunction(call) => {
+                return function(call, scope, self.counts_nanoseconds).map(|new| new.unwrap_or(expression));
+            }
+            Expr::AggregateFunction(call) => {
+                aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
+            }
+            Expr::WindowFunction(call) => {
+                aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
+            }
+            _ => {}
+        }
+        Ok(expression)
+    }
+
+    fn target(&self, value: &Expr, to: &Field, scope: &Scope<'_>) -> DataType {
+        if self.counts_nanoseconds { to.data_type().clone() } else { times::target(&scope.type_of(value), to) }
+    }
+
+    fn unify(&self, mut values: Vec<(&mut Expr, &Scope<'_>)>, why: Use) {
+        let is_uuid = |value: &Expr, scope: &Scope<'_>| {
+            value.to_field(&scope.schema).is_ok_and(|(_, field)| types::is_uuid(&field))
+        };
+        if why == Use::Compared && values.iter().any(|(value, scope)| is_uuid(value, scope)) {
+            for (value, scope) in values.iter_mut().filter(|(value, scope)| !is_uuid(value, scope)) {
+                **value = like_uuid(std::mem::take(*value), scope);
+            }
+        }
+        let found = Vec::from_iter(values.iter().map(|(value, scope)| scope.type_of(value)).filter(|of| !of.is_null()));
+        if found.iter().all(|of| *of == found[0]) {
+            return;
+        }
+        let is_word = |value: &Expr| {
+            let mut typed = found.iter().filter(|of| of.is_temporal() || numbers::is_wide(of));
+            let reads = |text: &str, of: &DataType| {
+                types::convert(&ScalarValue::from(text).to_array()?, &Field::new("", of.clone(), true))
+            };
+            text_of(value).is_some_and(|text| typed.any(|of| reads(text, of).is_err()))
+        };
+        if why == Use::Chosen && values.iter().any(|(value, _)| is_word(value)) {
+            // As in `coalesce(paid, 'never')`.
+            values.into_iter().for_each(|(value, _)| *value = cast(std::mem::take(value), Utf8));
+        } else if found.iter().any(DataType::is_decimal) {
+            numbers::unify_decimals(&mut values);
+        } else if found.iter().any(|of| matches!(of, Timestamp(..) | Duration(_))) {
+            times::unify(&mut values);
+        } else if (why, self.dialect) == (Use::Chosen, Dialect::Integers)
+            && found.contains(&UInt64)
+            && found.iter().all(DataType::is_integer)
+        {
+            numbers::unify_integers(&mut values);
+        }
+    }
+}
+
+/// Returns the value that a condition looks for in a list.
+fn listed(condition: &Expr) -> Option<&Expr> {
+    match condition {
+        Expr::InList(test) => Some(&test.expr),
+        Expr::Not(inner) => listed(inner),
+        _ => None,
+    }
+}
+
+fn text_of(constant: &Expr) -> Option<&str> {
+    constant.as_literal()?.try_as_str()?
+}
+
+fn like_uuid(value: Expr, scope: &Scope<'_>) -> Expr {
+    match (text_of(&value).map(uuid::Uuid::try_parse), scope.type_of(&value)) {
+        (Some(Ok(id)), _) => lit(id.to_string()),
+        (_, of) if of.is_string() => lower(value),
+        (_, of) if of.is_binary() => Call::Convert(types::uuid("")).on([value]),
+        _ => value,
+    }
+}
+
+/// Returns what replaces a call.
+fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {
+    let is_decimal = |number| scope.type_of(number).is_decimal();
+    Ok(match (call.name(), &call.args[..]) {
+        // DataFusion takes the scale of the result from a constant, but not from one that it has yet to cast or to compute.
+        ("round", [number, places]) if is_decimal(number) && !places.any_column_refs() => {
+            let places = guards::simplified(cast(places.clone(), DataType::Int32), &scope.schema)?;
+            Some(call.func.call(vec![number.clone(), places]))
+        }
+        ("trunc", [number]) if is_decimal(number) => numbers::truncated(number, 0, scope),
+        ("trunc", [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)]) if is_decimal(number) => {
+            numbers::truncated(number, *places, scope)
+        }
+        ("get_field", [whole, path @ ..]) if path.len() > 1 || whole.nullable(&scope.schema)? => {
+            Some(call.func.call([&[Call::Masked.on([whole.clone()])], path].concat()))
+        }
+        ("date_trunc", [unit, time]) => {
+            let time = match scope.type_of(time) {
+                DataType::Date32 if !counts_nanoseconds => cast(time.clone(), types::LOCAL),
+                Timestamp(TimeUnit::Microsecond, _) => time.clone(),
+                _ => return Ok(None),
+            };
+            Some(ScalarUDF::from(times::Truncate).call(vec![unit.clone(), time]))
+        }
+        ("to_char", [time, pattern]) if !matches!(scope.type_of(time), Duration(_)) => match text_of(pattern) {
+            Some(pattern) if !pattern.contains('%') => {
+                return plan_err!(
+                    "`to_char` would return '{pattern}' for every time. Write a pattern such as '%Y-%m-%d %H:%M:%S'"
+                );
+            }
+            _ => None,
+        },
+        _ => None,
+    })
+}
+
+fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr>, scope: &Scope<'_>) -> Result<()> {
+    for argument in arguments {
+        if ["sum", "avg"].contains(&name) && scope.type_of(argument).is_null() {
+            *argument = cast(std::mem::take(argument), DataType::Int64);
+        }
+        // DataFusion's sum wraps around, but these digits leave room for 10^10 rows.
+        if let ("sum" | "avg", Decimal256(digits, places)) = (name, scope.type_of(argument))
+            && digits > decimal::DIGITS
+        {
+            *argument = cast(std::mem::take(argument), Decimal256(decimal::DIGITS, places));
+        }
+        if let Some(filter) = filter.filter(|_| argument.any_column_refs() && guards::can_fail(argument, &scope.schema))
+        {
+            *argument = when(filter.clone(), std::mem::take(argument)).end()?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the casts that Arrow computes inexactly, and those that round, which the optimizer would drop from a comparison.
+fn exact_cast(expression: Expr, scope: &Scope<'_>) -> Transformed<Expr> {
+    let (Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })) = &expression else {
+        return Transformed::no(expression);
+    };
+    let is_replaced = match (scope.type_of(expr), field.data_type()) {
+        (Decimal256(..), to) => to.is_string() || to.is_floating(),
+        _ if matches!(expression, Expr::TryCast(_)) => false,
+        (Decimal128(_, places), Decimal128(_, kept)) => *kept < places,
+        (Decimal128(_, 1..), to) => to.is_integer(),
+        _ => false,
+    };
+    if is_replaced {
+        Transformed::yes(convert((**expr).clone(), field.data_type().clone()))
+    } else {
+        Transformed::no(expression)
+    }
+}

@@ -1,0 +1,199 @@
+//! What DataFusion's planner must know of decimals, times and ids, before `coercion` sees its plan.
+
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+use std::sync::{Arc, LazyLock};
+
+use bigdecimal::BigDecimal;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
+use datafusion::common::{Column, DFSchema, TableReference};
+use datafusion::error::Result;
+use datafusion::functions::core::expr_fn::get_field;
+use datafusion::functions::{regex, string, unicode};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, TypePlanner};
+use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, ScalarUDFImpl};
+use datafusion::sql::sqlparser::ast::{self, BinaryOperator, TimezoneInfo};
+
+use super::calls::{Call, convert};
+use super::{numbers, times, types};
+
+static OF_TEXTS: LazyLock<HashSet<String>> = LazyLock::new(|| {
+    let functions = [string::functions(), unicode::functions(), regex::functions()].concat();
+    let names =
+        functions.iter().flat_map(|function| function.aliases().iter().map(String::as_str).chain([function.name()]));
+    names.chain(["string_agg", "string_to_array"]).map(String::from).collect()
+});
+
+/// Marks where a query takes a value as text, and keeps the digits of constants that are too long for a float.
+pub(super) fn prepare(statement: &mut ast::Statement) {
+    let _ = ast::visit_expressions_mut(statement, |expression| {
+        texts(expression)
+            .into_iter()
+            .filter(|text| {
+                !matches!(text, ast::Expr::Value(_) | ast::Expr::BinaryOp { op: BinaryOperator::StringConcat, .. })
+            })
+            .for_each(|text| mark(text, &Call::AsText));
+        if let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = expression
+            && ["coalesce", "nvl", "ifnull"].contains(&&*name.to_string().to_lowercase())
+        {
+            let is_text = |value: &&mut ast::Expr| matches!(value, ast::Expr::Value(constant) if matches!(constant.value, ast::Value::SingleQuotedString(_)));
+            arguments(list).skip(1).filter(is_text).for_each(|text| mark(text, &Call::Untyped));
+        }
+        if let Some(exact) = long_constant(expression) {
+            *expression = exact;
+        }
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+fn texts(expression: &mut ast::Expr) -> Vec<&mut ast::Expr> {
+    use BinaryOperator::{PGRegexIMatch, PGRegexMatch, PGRegexNotIMatch, PGRegexNotMatch, StringConcat};
+    use ast::Expr::{BinaryOp, Function, ILike, Like, Overlay, Position, SimilarTo, Substring, Trim};
+    match expression {
+        Like { expr, .. }
+        | ILike { expr, .. }
+        | SimilarTo { expr, .. }
+        | Substring { expr, .. }
+        | Trim { expr, .. }
+        | Overlay { expr, .. }
+        | Position { r#in: expr, .. } => vec![expr],
+        BinaryOp {
+            left,
+            op: StringConcat | PGRegexMatch | PGRegexIMatch | PGRegexNotMatch | PGRegexNotIMatch,
+            right,
+        } => vec![left, right],
+        Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) => {
+            let name = name.to_string().to_lowercase();
+            let parses = list.args.len() > 1
+                && (name.starts_with("to_timestamp") || ["to_date", "to_time", "to_unixtime"].contains(&&*name));
+            // `string_agg(distinct x order by x)` needs the same expression twice.
+            let takes_texts = (parses || OF_TEXTS.contains(&name)) && list.duplicate_treatment.is_none();
+            arguments(list).filter(|_| takes_texts).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn arguments(list: &mut ast::FunctionArgumentList) -> impl Iterator<Item = &mut ast::Expr> {
+    list.args.iter_mut().filter_map(|argument| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(value)) => Some(value),
+        _ => None,
+    })
+}
+
+fn mark(value: &mut ast::Expr, call: &Call) {
+    let args = vec![ast::FunctionArg::Unnamed(std::mem::replace(value, ast::Expr::value(ast::Value::Null)).into())];
+    *value = ast::Expr::Function(ast::Function {
+        name: vec![ast::Ident::new(call.name())].into(),
+        args: ast::FunctionArguments::List(ast::FunctionArgumentList {
+            args,
+            duplicate_treatment: None,
+            clauses: Vec::new(),
+        }),
+        uses_odbc_syntax: false,
+        parameters: ast::FunctionArguments::None,
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group: Vec::new(),
+    });
+}
+
+fn long_constant(expression: &ast::Expr) -> Option<ast::Expr> {
+    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. }) = expression else {
+        return None;
+    };
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let fits = whole.len() <= 39 && fraction.len() <= 28 && !text.contains(['e', 'E']) && text.parse::<u64>().is_err();
+    if !fits || text.parse::<f64>().ok()?.to_string().parse::<BigDecimal>().ok()? == text.parse::<BigDecimal>().ok()? {
+        return None;
+    }
+    let digits = ast::ExactNumberInfo::PrecisionAndScale(39 + fraction.len() as u64, fraction.len() as i64);
+    let value = ast::Value::SingleQuotedString(text.clone()).into();
+    Some(ast::Expr::TypedString(ast::TypedString {
+        data_type: ast::DataType::Decimal(digits),
+        value,
+        uses_odbc_syntax: false,
+    }))
+}
+
+#[derive(Debug)]
+pub(super) struct Planner;
+
+impl TypePlanner for Planner {
+    fn plan_type_field(&self, of: &ast::DataType) -> Result<Option<FieldRef>> {
+        let ast::DataType::Timestamp(digits, zone) = of else {
+            return Ok((*of == ast::DataType::Uuid).then(|| Arc::new(types::uuid(""))));
+        };
+        let (name, unit) = match digits {
+            None => ("", TimeUnit::Nanosecond),
+            Some(0) => ("", TimeUnit::Second),
+            Some(3) => ("", TimeUnit::Millisecond),
+            Some(6) => ("", TimeUnit::Microsecond),
+            Some(9) => (times::NANOSECONDS, TimeUnit::Nanosecond),
+            Some(_) => return Ok(None),
+        };
+        let zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone).then(|| types::UTC.into());
+        Ok(Some(Arc::new(Field::new(name, DataType::Timestamp(unit, zone), true))))
+    }
+}
+
+impl ExprPlanner for Planner {
+    /// The places of DataFusion's products add up, until it refuses them.
+    fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        let types = || [&raw.left, &raw.right].map(|operand| operand.get_type(schema).unwrap_or(DataType::Null));
+        let are_exact = |types: [DataType; 2]| {
+            types.iter().any(numbers::is_wide) && types.iter().all(|of| of.is_decimal() || of.is_integer())
+        };
+        Ok(match raw.op == BinaryOperator::Multiply && are_exact(types()) {
+            true => PlannerResult::Planned(Call::Decimal(Operator::Multiply).on([raw.left, raw.right])),
+            false => PlannerResult::Original(raw),
+        })
+    }
+
+    fn plan_field_access(
+        &self,
+        raw: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        let GetFieldAccess::NamedStructField { name } = &raw.field_access else {
+            return Ok(PlannerResult::Original(raw));
+        };
+        let part = raw.expr.get_type(schema).ok().and_then(|of| stored_part(&raw.expr, &of, &name.to_string()));
+        Ok(part.map_or(PlannerResult::Original(raw), PlannerResult::Planned))
+    }
+
+    fn plan_compound_identifier(
+        &self,
+        field: &Field,
+        table: Option<&TableReference>,
+        names: &[String],
+    ) -> Result<PlannerResult<Vec<Expr>>> {
+        let part = names.split_last().and_then(|(last, path)| {
+            let (mut value, mut of) = (Expr::Column(Column::new(table.cloned(), field.name())), field.data_type());
+            for name in path {
+                let DataType::Struct(fields) = of else { return None };
+                (value, of) = (get_field(value, name), fields.find(name)?.1.data_type());
+            }
+            stored_part(&value, of, last)
+        });
+        Ok(part.map_or(PlannerResult::Original(Vec::new()), PlannerResult::Planned))
+    }
+}
+
+/// Returns a field of the struct as which a duration or a `SystemTime` is stored.
+fn stored_part(time: &Expr, of: &DataType, name: &str) -> Option<Expr> {
+    use DataType::{Duration, Int32, Int64, Struct, Timestamp, UInt32, UInt64};
+    let fields = match (of, name) {
+        (Duration(_), "secs" | "nanos") => [("secs", UInt64), ("nanos", UInt32)],
+        (Duration(_), "_1" | "_2") => [("_1", Int64), ("_2", Int32)],
+        (Timestamp(..), "secs_since_epoch" | "nanos_since_epoch") => {
+            [("secs_since_epoch", UInt64), ("nanos_since_epoch", UInt32)]
+        }
+        _ => return None,
+    };
+    Some(get_field(
+        convert(time.clone(), Struct(fields.into_iter().map(|(name, of)| Field::new(name, of, false)).collect())),
+        name,
+    ))
+}

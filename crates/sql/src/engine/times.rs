@@ -1,0 +1,121 @@
+//! The units and zones in which times compute.
+
+use datafusion::arrow::array::{AsArray, DurationMicrosecondArray};
+use datafusion::arrow::compute::kernels::numeric;
+use datafusion::arrow::datatypes::DataType::{self, Date32, Date64, Duration, Interval, Timestamp};
+use datafusion::arrow::datatypes::TimeUnit::{Microsecond, Nanosecond};
+use datafusion::arrow::datatypes::{Field, TimestampMicrosecondType};
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::error::Result;
+use datafusion::functions::datetime::date_trunc;
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature};
+
+use super::calls::{ANY, Call, convert};
+use super::scope::Scope;
+use super::types::{DURATION, UTC};
+
+/// Names the target of a cast to `timestamp(9)`, which DataFusion does not tell from `timestamp`.
+pub(super) const NANOSECONDS: &str = "nanoseconds";
+
+/// Returns the type that a cast gives. A `timestamp` counts microseconds, because nanoseconds end in the year 2262.
+pub(super) fn target(from: &DataType, to: &Field) -> DataType {
+    let is_fine = to.name() == NANOSECONDS || from.is_numeric() || matches!(from, Timestamp(Nanosecond, _));
+    match to.data_type() {
+        Timestamp(Nanosecond, zone) if !is_fine => Timestamp(Microsecond, zone.clone()),
+        other => other.clone(),
+    }
+}
+
+/// Casts to a timestamp, which is also what `at time zone` does.
+pub(super) fn cast(time: Expr, to: DataType, scope: &Scope<'_>) -> Expr {
+    let in_utc = |time, unit| convert(time, Timestamp(unit, Some(UTC.into())));
+    let was_local = matches!(Call::of(&time), Some((Call::Convert(_), [inner])) if matches!(scope.type_of(inner), Timestamp(_, None)));
+    match (scope.type_of(&time), &to) {
+        (from, _) if from == to => time,
+        (Timestamp(unit, None), Timestamp(_, Some(_))) if is_since_epoch(&time, scope) => {
+            convert(in_utc(time, unit), to)
+        }
+        // A local time `at time zone` is a point in time.
+        (Timestamp(unit, Some(_)), Timestamp(_, None)) if was_local => convert(in_utc(time, unit), to),
+        _ => convert(time, to),
+    }
+}
+
+/// Returns whether a timestamp is a point in time although its type has no zone, as that of `to_timestamp_millis` has not.
+fn is_since_epoch(time: &Expr, scope: &Scope<'_>) -> bool {
+    match time {
+        _ if !matches!(scope.type_of(time), Timestamp(_, None)) => false,
+        Expr::Column(column) => scope.comes_from(column, is_since_epoch),
+        Expr::ScalarFunction(call) if call.name().starts_with("to_timestamp") || call.name() == "from_unixtime" => call
+            .args
+            .iter()
+            .map(|count| scope.type_of(count))
+            .any(|of| of.is_numeric() || matches!(of, Timestamp(_, Some(_)))),
+        _ => {
+            let mut is_found = false;
+            let _ = time.apply_children(|part| {
+                is_found |= is_since_epoch(part, scope);
+                Ok(TreeNodeRecursion::Continue)
+            });
+            is_found
+        }
+    }
+}
+
+/// Gives one type to times that are compared, or that take each other's place. DataFusion would choose the coarsest unit, and
+/// take a day for longer than any number of hours.
+pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
+    let (mut unit, mut zones) = (Microsecond, Vec::new());
+    for (value, scope) in &*values {
+        if let Timestamp(own, zone) = scope.type_of(value) {
+            // Functions such as `to_timestamp` return nanoseconds unasked.
+            if own == Nanosecond && (matches!(value, Expr::Column(_)) || Call::of(value).is_some()) {
+                unit = own;
+            }
+            zones.push(zone);
+        }
+    }
+    let timestamp = (!zones.is_empty()).then(|| Timestamp(unit, zones.into_iter().flatten().next()));
+    for (value, scope) in values {
+        match (scope.type_of(value), &timestamp) {
+            (of, Some(to)) if of.is_string() || matches!(of, Timestamp(..) | Date32 | Date64) => {
+                **value = cast(std::mem::take(*value), to.clone(), scope)
+            }
+            (of @ (Duration(_) | Interval(_)), None) if of != DURATION => {
+                **value = convert(std::mem::take(*value), DURATION)
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A `date_trunc` for all years. DataFusion's own computes in nanoseconds.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Truncate;
+
+impl ScalarUDFImpl for Truncate {
+    fn name(&self) -> &str {
+        "date_trunc"
+    }
+
+    fn signature(&self) -> &Signature {
+        &ANY
+    }
+
+    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
+        Ok(arguments[1].clone())
+    }
+
+    fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        /// The calendar repeats after 400 years.
+        const CYCLE_US: i64 = 146_097 * 86_400_000_000;
+        let (rows, times) = (call.number_rows, call.args[1].to_array(call.number_rows)?);
+        let cycles = |time: i64| time.saturating_add(CYCLE_US / 2).div_euclid(CYCLE_US).saturating_mul(CYCLE_US);
+        let shift: DurationMicrosecondArray = times.as_primitive::<TimestampMicrosecondType>().unary(cycles);
+        if shift.values().iter().all(|shift| *shift == 0) {
+            return date_trunc().invoke_with_args(call);
+        }
+        call.args[1] = numeric::sub(&times, &shift)?.into();
+        Ok(numeric::add(&date_trunc().invoke_with_args(call)?.into_array(rows)?, &shift)?.into())
+    }
+}
