@@ -12,6 +12,7 @@ mod records;
 mod state;
 mod tables;
 mod traits;
+mod views;
 
 pub use console::{mount, mount_tables};
 pub use datafusion;
@@ -20,3 +21,4 @@ pub use engine::types;
 pub use state::{Format, Rows, StateTables};
 pub use tables::Tables;
 pub use traits::{Sql, ToDataFrame, ToRdd};
+pub use views::{Chunk, UntypedView, View, Views};

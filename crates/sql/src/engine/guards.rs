@@ -57,7 +57,6 @@ pub(super) fn simplified(expression: Expr, schema: &DFSchema) -> Result<Expr> {
 }
 
 /// Prepares an expression of an analyzed plan for evaluation without the optimizer. For a condition, null is as good as false.
-#[allow(dead_code)]
 pub(crate) fn compile(expression: Expr, schema: &DFSchema, is_condition: bool) -> Result<Arc<dyn PhysicalExpr>> {
     create_physical_expr(
         &guarded(simplified(expression, schema)?, schema, is_condition)?,

@@ -47,7 +47,6 @@ impl Input {
     }
 
     /// Returns records with the types of [`schema`](Self::schema).
-    #[allow(dead_code)]
     pub(crate) fn chunks<T: Serialize + DeserializeOwned>(&self, records: &[T]) -> Result<Vec<RecordBatch>> {
         let typed = |chunk: &RecordBatch| {
             let columns = chunk.columns().iter().zip(self.schema.fields()).map(|(column, field)| {

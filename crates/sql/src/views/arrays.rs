@@ -1,0 +1,183 @@
+//! Converts between Arrow's columns and stored rows.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, Float64Array, ListArray, MapArray, PrimitiveArray, RecordBatch,
+    RecordBatchOptions, StructArray, new_null_array,
+};
+use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
+use datafusion::arrow::compute::{CastOptions, cast_with_options};
+use datafusion::arrow::datatypes::{
+    ArrowPrimitiveType, DataType, Decimal128Type, Decimal256Type, Fields, Float64Type, Int32Type, Int64Type, SchemaRef,
+    UInt64Type, i256,
+};
+use datafusion::common::{exec_datafusion_err, plan_err};
+use datafusion::error::Result;
+
+use super::row::{self, END, NESTED, NULL, Row};
+
+pub(super) fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
+    if array.data_type() == to {
+        return Ok(array.clone());
+    }
+    Ok(cast_with_options(array, to, &CastOptions { safe: false, ..CastOptions::default() })?)
+}
+
+pub(super) fn batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch> {
+    Ok(RecordBatch::try_new_with_options(
+        schema.clone(),
+        columns,
+        &RecordBatchOptions::new().with_row_count(Some(rows)),
+    )?)
+}
+
+/// Returns the type through which values are stored.
+fn carrier(of: &DataType) -> Result<DataType> {
+    use DataType as T;
+    Ok(match of {
+        T::UInt64 | T::Decimal128(..) | T::Decimal256(..) | T::Struct(_) | T::Map(..) => of.clone(),
+        T::Date32 | T::Time32(_) => T::Int32,
+        T::Null | T::Boolean | T::Date64 | T::Time64(_) | T::Timestamp(..) | T::Duration(_) => T::Int64,
+        T::Utf8 | T::Utf8View | T::LargeUtf8 | T::Binary | T::BinaryView | T::LargeBinary | T::FixedSizeBinary(_) => {
+            T::Binary
+        }
+        T::List(element) | T::LargeList(element) | T::FixedSizeList(element, _) => T::List(element.clone()),
+        _ if of.is_integer() => T::Int64,
+        _ if of.is_floating() => T::Float64,
+        _ => return plan_err!("a view cannot store a value of type {of}. Cast it to a number or a text"),
+    })
+}
+
+pub(super) fn to_rows<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>, count: usize) -> Result<Vec<Row>> {
+    let mut rows = vec![Row::default(); count];
+    columns.into_iter().try_for_each(|column| append(column, &mut rows))?;
+    Ok(rows)
+}
+
+fn append(column: &ArrayRef, rows: &mut [Row]) -> Result<()> {
+    fn each<T>(rows: &mut [Row], values: impl IntoIterator<Item = Option<T>>, push: impl Fn(&mut Row, T)) {
+        for (row, value) in rows.iter_mut().zip(values) {
+            match value {
+                Some(value) => push(row, value),
+                None => row.0.push(NULL),
+            }
+        }
+    }
+    let column = cast(column, &carrier(column.data_type())?)?;
+    let nested = |rows: &mut [Row], parts: Vec<Row>, offsets: &[i32]| {
+        let ranges = (0..)
+            .zip(offsets.windows(2))
+            .map(|(at, ends)| column.is_valid(at).then(|| ends[0] as usize..ends[1] as usize));
+        each(rows, ranges, |row, range| {
+            row.0.push(NESTED);
+            parts[range].iter().for_each(|part| row.0.extend_from_slice(part));
+            row.0.push(END);
+        });
+    };
+    match column.data_type() {
+        DataType::Int32 => each(rows, column.as_primitive::<Int32Type>(), |row, value| row.push_integer(value.into())),
+        DataType::Int64 => each(rows, column.as_primitive::<Int64Type>(), Row::push_integer),
+        DataType::UInt64 => each(rows, column.as_primitive::<UInt64Type>(), |row, value| {
+            row.push_number(&i128::from(value).to_be_bytes())
+        }),
+        DataType::Decimal128(..) => {
+            each(rows, column.as_primitive::<Decimal128Type>(), |row, value| row.push_number(&value.to_be_bytes()))
+        }
+        DataType::Decimal256(..) => {
+            each(rows, column.as_primitive::<Decimal256Type>(), |row, value| row.push_number(&value.to_be_bytes()))
+        }
+        DataType::Float64 => each(rows, column.as_primitive::<Float64Type>(), Row::push_float),
+        DataType::Binary => each(rows, column.as_binary::<i32>(), Row::push_bytes),
+        DataType::List(_) => {
+            let lists = column.as_list::<i32>();
+            nested(rows, to_rows([lists.values()], lists.values().len())?, lists.offsets());
+        }
+        DataType::Map(..) => {
+            let entries: ArrayRef = Arc::new(column.as_map().entries().clone());
+            nested(rows, to_rows([&entries], entries.len())?, column.as_map().offsets());
+        }
+        _ => {
+            nested(rows, to_rows(column.as_struct().columns(), column.len())?, &Vec::from_iter(0..=column.len() as i32))
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn to_batch<'a>(schema: &SchemaRef, rows: impl ExactSizeIterator<Item = &'a [u8]>) -> Result<RecordBatch> {
+    let count = rows.len();
+    batch(schema, to_columns(schema.fields(), rows)?, count)
+}
+
+fn to_columns<'a>(fields: &Fields, rows: impl Iterator<Item = &'a [u8]>) -> Result<Vec<ArrayRef>> {
+    let mut rows = Vec::from_iter(rows.map(row::cells));
+    // A struct that is null has no cells.
+    let mut next = || Vec::from_iter(rows.iter_mut().map(|cells| cells.next().unwrap_or(&[NULL])));
+    fields.iter().map(|field| to_column(field.data_type(), &next())).collect()
+}
+
+fn to_column(of: &DataType, cells: &[&[u8]]) -> Result<ArrayRef> {
+    fn numbers<T: ArrowPrimitiveType>(
+        of: DataType,
+        cells: &[&[u8]],
+        narrow: impl Fn(i256) -> Option<T::Native>,
+    ) -> Result<ArrayRef> {
+        let values =
+            cells.iter().map(|cell| if **cell == [NULL] { Some(None) } else { narrow(row::number(cell)).map(Some) });
+        let overflow = || exec_datafusion_err!("a sum overflows {of}. Cast its argument to a wider type");
+        Ok(Arc::new(
+            PrimitiveArray::<T>::from_iter(values.collect::<Option<Vec<_>>>().ok_or_else(overflow)?).with_data_type(of),
+        ))
+    }
+    fn narrow<N: TryFrom<i128>>(number: i256) -> Option<N> {
+        number.to_i128()?.try_into().ok()
+    }
+    let within = |digits: u8| {
+        let limit = i256::from(10).wrapping_pow(digits.into());
+        move |number: i256| (number.wrapping_abs() < limit).then_some(number)
+    };
+    let nulls = || Some(NullBuffer::from_iter(cells.iter().map(|cell| **cell != [NULL])));
+    let parts = || cells.iter().map(|cell| row::cells(&cell[1..]));
+    let elements = |of: &DataType| to_column(of, &Vec::from_iter(parts().flatten()));
+    let offsets = || OffsetBuffer::from_lengths(parts().map(Iterator::count));
+    let column: ArrayRef = match carrier(of)? {
+        _ if of.is_null() => new_null_array(of, cells.len()),
+        of @ DataType::Int32 => numbers::<Int32Type>(of, cells, narrow)?,
+        of @ DataType::Int64 => numbers::<Int64Type>(of, cells, narrow)?,
+        of @ DataType::UInt64 => numbers::<UInt64Type>(of, cells, narrow)?,
+        of @ DataType::Decimal128(digits, _) => {
+            let within = within(digits);
+            numbers::<Decimal128Type>(of, cells, |number| within(number)?.to_i128())?
+        }
+        of @ DataType::Decimal256(digits, _) => numbers::<Decimal256Type>(of, cells, within(digits))?,
+        DataType::Float64 => {
+            Arc::new(Float64Array::from_iter(cells.iter().map(|cell| (**cell != [NULL]).then(|| row::float(cell)))))
+        }
+        DataType::List(element) => {
+            Arc::new(ListArray::try_new(element.clone(), offsets(), elements(element.data_type())?, nulls())?)
+        }
+        DataType::Map(entry, is_sorted) => Arc::new(MapArray::try_new(
+            entry.clone(),
+            offsets(),
+            elements(entry.data_type())?.as_struct().clone(),
+            nulls(),
+            is_sorted,
+        )?),
+        DataType::Struct(fields) => {
+            let columns = to_columns(&fields, cells.iter().map(|cell| &cell[1..]))?;
+            Arc::new(StructArray::try_new_with_length(fields, columns, nulls(), cells.len())?)
+        }
+        _ => {
+            let mut bytes = Vec::with_capacity(cells.iter().map(|cell| cell.len()).sum());
+            let offsets = OffsetBuffer::from_lengths(cells.iter().map(|cell| {
+                let start = bytes.len();
+                if **cell != [NULL] {
+                    row::read_bytes(cell, &mut bytes);
+                }
+                bytes.len() - start
+            }));
+            Arc::new(BinaryArray::try_new(offsets, bytes.into(), nulls())?)
+        }
+    };
+    cast(&column, of)
+}

@@ -1,0 +1,172 @@
+//! The streams between the steps of a view: columns with weights, and before state, rows with keys.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{RecordBatch, UInt32Array};
+use datafusion::arrow::compute::{concat_batches, take_arrays};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::error::Result;
+use millpond::event::EventStream;
+use millpond::{DStream, Error};
+
+use super::arrays;
+use super::row::{Change, Row};
+use crate::engine::{external, failed};
+
+/// Changes as columns. It is public for the Python package.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Chunk {
+    pub rows: RecordBatch,
+    /// A step that drops or repeats rows does the same with these, and does not read them.
+    pub weights: Vec<i64>,
+}
+
+impl Chunk {
+    pub(super) fn of(schema: &SchemaRef, changes: &[Change]) -> Result<Chunk> {
+        let rows = arrays::to_batch(schema, changes.iter().map(|(row, _)| &**row))?;
+        Ok(Chunk { rows, weights: changes.iter().map(|(_, weight)| *weight).collect() })
+    }
+
+    pub(super) fn take(&self, positions: impl Iterator<Item = usize>) -> Result<Chunk> {
+        let positions = UInt32Array::from_iter_values(positions.map(|at| at as u32));
+        let rows = arrays::batch(
+            self.rows.schema_ref(),
+            take_arrays(self.rows.columns(), &positions, None)?,
+            positions.len(),
+        )?;
+        Ok(Chunk { rows, weights: positions.values().iter().map(|at| self.weights[*at as usize]).collect() })
+    }
+
+    pub(super) fn to_rows(&self, columns: &[usize]) -> Result<Vec<Row>> {
+        arrays::to_rows(columns.iter().map(|at| self.rows.column(*at)), self.weights.len())
+    }
+}
+
+/// The rows that one event has become.
+#[derive(Clone)]
+pub(super) struct Event(Arc<RecordBatch>, Range<usize>);
+
+/// Returns the rows of events. Each has the weight 1, so it carries the position of its event instead.
+fn together(events: &[Event]) -> Result<Chunk> {
+    let runs = events.chunk_by(|a, b| Arc::ptr_eq(&a.0, &b.0) && a.1.end == b.1.start);
+    let runs =
+        Vec::from_iter(runs.map(|run| run[0].0.slice(run[0].1.start, run[run.len() - 1].1.end - run[0].1.start)));
+    let weights = (0..).zip(events).flat_map(|(at, event)| event.1.clone().map(move |_| at)).collect();
+    Ok(Chunk { rows: concat_batches(runs[0].schema_ref(), &runs)?, weights })
+}
+
+fn apart(Chunk { rows, weights }: Chunk, events: usize) -> Vec<Event> {
+    let (rows, mut end) = (Arc::new(rows), 0);
+    let event = |at| {
+        let start = end;
+        end += weights[start..].iter().take_while(|event| **event == at).count();
+        Event(rows.clone(), start..end)
+    };
+    (0..events as i64).map(event).collect()
+}
+
+/// Adapts a function for chunks that have records.
+fn for_some<T, U>(f: impl Fn(Vec<T>) -> Result<Vec<U>>) -> impl Fn(Vec<T>) -> Result<Vec<U>, Error> {
+    move |records| if records.is_empty() { Ok(Vec::new()) } else { f(records).map_err(failed) }
+}
+
+#[derive(Clone)]
+pub(super) enum Edge<'g> {
+    Plain(DStream<'g, Chunk>),
+    Timed(EventStream<'g, Event>),
+}
+
+pub(super) type Keyed = (Row, Change);
+
+impl<'g> Edge<'g> {
+    pub(super) fn of_records<T: Send + 'static>(
+        records: DStream<'g, T>,
+        convert: impl Fn(Vec<T>) -> millpond::Result<Chunk> + Send + Sync + 'static,
+    ) -> Self {
+        Edge::Plain(
+            records
+                .try_map_chunks(move |records| (!records.is_empty()).then(|| convert(records)).into_iter().collect()),
+        )
+    }
+
+    pub(super) fn of_events<T: Send + 'static>(
+        events: EventStream<'g, T>,
+        convert: impl Fn(Vec<T>) -> millpond::Result<RecordBatch> + Send + Sync + 'static,
+    ) -> Self {
+        Edge::Timed(events.try_map_chunks(for_some(move |events| {
+            let rows = Arc::new(convert(events).map_err(external)?);
+            Ok((0..rows.num_rows()).map(|at| Event(rows.clone(), at..at + 1)).collect())
+        })))
+    }
+
+    /// The function must keep the order of the rows.
+    pub(super) fn map(self, f: impl Fn(Chunk) -> Result<Chunk> + Send + Sync + 'static) -> Self {
+        self.step(Box::new(f))
+    }
+
+    fn step(self, f: Box<dyn Fn(Chunk) -> Result<Chunk> + Send + Sync>) -> Self {
+        match self {
+            Edge::Plain(chunks) => Edge::Plain(chunks.try_map(move |chunk| f(chunk).map_err(failed))),
+            Edge::Timed(events) => Edge::Timed(
+                events.try_map_chunks(for_some(move |events| Ok(apart(f(together(&events)?)?, events.len())))),
+            ),
+        }
+    }
+
+    pub(super) fn chunks(self) -> DStream<'g, Chunk> {
+        match self {
+            Edge::Plain(chunks) => chunks,
+            Edge::Timed(events) => events.into_stream().try_map_chunks(for_some(|events| {
+                let Chunk { rows, weights } = together(&events)?;
+                Ok(vec![Chunk { rows, weights: vec![1; weights.len()] }])
+            })),
+        }
+    }
+
+    pub(super) fn union(self, other: Self) -> Self {
+        match (self, other) {
+            (Edge::Timed(one), Edge::Timed(other)) => Edge::Timed(one.union(other)),
+            (one, other) => Edge::Plain(one.chunks().union(other.chunks())),
+        }
+    }
+
+    pub(super) fn keyed(self, split: Split) -> DStream<'g, Keyed> {
+        self.chunks().try_map_pieces(move |chunks| {
+            let split = split.clone();
+            chunks.into_iter().map(move |chunk| split.apply(chunk).map_err(failed))
+        })
+    }
+
+    /// Returns `None` if the rows have no event time.
+    pub(super) fn keyed_events(self, split: Split) -> Option<EventStream<'g, (Row, Row)>> {
+        let Edge::Timed(events) = self else { return None };
+        let by_event = events.try_map_chunks(for_some(move |events| {
+            let mut by_event = vec![Vec::new(); events.len()];
+            split
+                .apply(together(&events)?)?
+                .into_iter()
+                .for_each(|(key, (row, at))| by_event[at as usize].push((key, row)));
+            Ok(by_event)
+        }));
+        Some(by_event.flat_map(|rows| rows))
+    }
+}
+
+/// The positions of the columns that make the key and the row.
+#[derive(Clone)]
+pub(super) struct Split {
+    pub(super) key: Vec<usize>,
+    pub(super) row: Vec<usize>,
+    /// Precedes the row in a join.
+    pub(super) side: Option<u8>,
+}
+
+impl Split {
+    pub(super) fn apply(&self, chunk: Chunk) -> Result<Vec<Keyed>> {
+        let mut rows = chunk.to_rows(&self.row)?;
+        rows.iter_mut().for_each(|row| row.0.insert_from_slice(0, self.side.as_slice()));
+        Ok(chunk.to_rows(&self.key)?.into_iter().zip(rows.into_iter().zip(chunk.weights)).collect())
+    }
+}

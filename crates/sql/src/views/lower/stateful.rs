@@ -1,0 +1,227 @@
+//! Aggregates, joins and the first rows of partitions, on keyed state and collections.
+
+use std::collections::BTreeMap;
+
+use datafusion::arrow::array::{AsArray, RecordBatch};
+use datafusion::common::plan_err;
+use datafusion::error::Result;
+use datafusion::logical_expr::Expr;
+use millpond::collections::SortedMap;
+use millpond::{DStream, State};
+use millpond_connector::guard;
+use serde::Serialize;
+
+use super::{Facts, Flow, Lowering};
+use crate::engine::failed;
+use crate::views::arrays;
+use crate::views::edge::{Chunk, Edge, Keyed, Split};
+use crate::views::formula::Formula;
+use crate::views::keys::join::{self, Kind};
+use crate::views::keys::totals::{Groups, Totals};
+use crate::views::keys::{Operator, top};
+use crate::views::plan::columns::{Id, Ids, digest, ids_in};
+use crate::views::plan::{Aggregate, Join, Node, Step, Top, unsupported};
+use crate::views::row::{Change, Row};
+
+/// Maximum number of rows that a top keeps in its result. Each change of a partition reads them.
+const MAX_TOP: usize = 10_000;
+
+pub(in crate::views) fn or_fail<T>(result: Result<T>) -> T {
+    result.unwrap_or_else(|error| guard::fail(failed(error)))
+}
+
+/// A step with state, before its operator is chosen.
+pub(super) struct Stage<'g> {
+    pub(super) name: String,
+    /// Each input, with the name under which a cluster must still gather it.
+    pub(super) inputs: Vec<(Edge<'g>, Split, Option<String>)>,
+    /// Each key has all its rows in one window, so nothing is kept beyond that.
+    pub(super) is_windowed: bool,
+    /// Those of the result.
+    pub(super) facts: Facts,
+}
+
+impl<'g> Stage<'g> {
+    fn by_key(&mut self) -> DStream<'g, Keyed> {
+        let inputs = self
+            .inputs
+            .drain(..)
+            .map(|(edge, split, gather)| gather.iter().fold(edge.keyed(split), |rows, name| rows.gather(name)));
+        inputs.reduce(DStream::union).expect("a step has an input")
+    }
+}
+
+impl<'g> Lowering<'_, 'g> {
+    /// Names a state, and notes its definition. Each input comes with the columns of its key and of its row.
+    pub(super) fn stage(
+        &mut self,
+        kind: &str,
+        settings: &impl Serialize,
+        inputs: Vec<(Flow<'g>, &[Id], &[Id])>,
+    ) -> Result<Stage<'g>> {
+        let name = format!("{}.sql-{}-{kind}", self.view, self.states.len() + 1);
+        let layouts = inputs
+            .iter()
+            .map(|(flow, key, row)| (&flow.facts.definition, self.columns.meanings(key), self.columns.meanings(row)));
+        let definition = digest(&(kind, settings, Vec::from_iter(layouts)));
+        self.states.push(definition);
+        let is_windowed = (0..inputs[0].1.len()).any(|at| {
+            let distance = |(flow, key, _): &(Flow<'g>, &[Id], _)| {
+                flow.facts.bounds.iter().find(|bound| bound.0 == key[at]).map(|bound| bound.1)
+            };
+            inputs.iter().all(|input| distance(input).is_some() && distance(input) == distance(&inputs[0]))
+        });
+        let facts = Facts {
+            only_appends: is_windowed,
+            is_gathered: true,
+            endless: inputs.iter().filter(|_| is_windowed).find_map(|input| input.0.facts.endless.clone()),
+            definition: [definition].into(),
+            bounds: inputs.iter().filter(|_| is_windowed).flat_map(|input| input.0.facts.bounds.clone()).collect(),
+        };
+        let (is_join, mut stage) = (inputs.len() > 1, Stage { name, inputs: Vec::new(), is_windowed, facts });
+        for (side, (flow, key, row)) in (0..).zip(inputs) {
+            let split = Split { key: flow.positions(key), row: flow.positions(row), side: is_join.then_some(side) };
+            // A type that cannot be stored is refused now.
+            split.apply(Chunk {
+                rows: RecordBatch::new_empty(self.columns.schema(&flow.columns)),
+                weights: Vec::new(),
+            })?;
+            stage.inputs.push((flow.edge, split, (!flow.facts.is_gathered).then(|| format!("{}-{side}", stage.name))));
+        }
+        Ok(stage)
+    }
+
+    fn flow(&self, changes: DStream<'g, Change>, columns: Vec<Id>, facts: Facts) -> Flow<'g> {
+        let schema = self.columns.schema(&columns);
+        Flow {
+            edge: Edge::of_records(changes, move |changes| Chunk::of(&schema, &changes).map_err(failed)),
+            columns,
+            facts,
+        }
+    }
+
+    fn run(&self, mut stage: Stage<'g>, operator: impl Operator, columns: Vec<Id>) -> Result<Flow<'g>> {
+        if stage.is_windowed {
+            return self.run_by_window(stage, operator, columns);
+        }
+        Ok(self.flow(with_collection(stage.by_key(), &stage.name, operator), columns, stage.facts))
+    }
+
+    pub(super) fn aggregate(&mut self, input: &Node, aggregate: &Aggregate, needed: &Ids) -> Result<Flow<'g>> {
+        let mut calls = Vec::from_iter(aggregate.calls.iter().copied().filter(|call| needed.contains(&call.0)));
+        calls.sort_by_key(|call| self.columns.place(call.0));
+        let (results, calls, arguments): (Vec<_>, Vec<_>, Vec<_>) = calls.into_iter().collect();
+        let (keys, mut groups) = (self.columns.sorted(aggregate.keys.clone()), Groups { calls, only_appends: true });
+        let used = keys.iter().chain(&arguments).copied().collect();
+        let flow = match &input.step {
+            Step::Window(window) if window.bounds.iter().any(|bound| keys.contains(bound)) => {
+                let others = Vec::from_iter(keys.iter().copied().filter(|key| !window.bounds.contains(key)));
+                if !groups.needs_collection() && !window.bounds.iter().any(|bound| arguments.contains(bound)) {
+                    return self.fold(&input.inputs[0], window, groups, [&others, &arguments, &results]);
+                }
+                self.hold(&input.inputs[0], window, Some(&others), &used)?
+            }
+            _ => self.lower(input, &used)?,
+        };
+        groups.only_appends = flow.facts.only_appends;
+        let mut stage = self.stage("groups", &groups.calls, vec![(flow, &keys, &arguments)])?;
+        stage.facts.only_appends |= groups.only_appends && groups.calls.is_empty();
+        let columns = [&keys[..], &results].concat();
+        if stage.is_windowed {
+            return self.run(stage, groups, columns);
+        }
+        let rows = if keys.is_empty() { stage.by_key().beginning_with(Keyed::default()) } else { stage.by_key() };
+        let changes = if groups.needs_collection() {
+            with_collection(rows, &stage.name, groups)
+        } else {
+            with_totals(rows, &stage.name, groups)
+        };
+        Ok(self.flow(changes, columns, stage.facts))
+    }
+
+    pub(super) fn top(&mut self, input: &Node, top: &Top, needed: &Ids) -> Result<Flow<'g>> {
+        let Some(limit) = top.limit.filter(|limit| *limit <= MAX_TOP) else {
+            return unsupported(format!(
+                "`row_number()` without a condition such as `<= 10`, or a limit above {MAX_TOP}"
+            ));
+        };
+        let (sorted_by, order): (Vec<_>, Vec<_>) = top.order.iter().copied().unzip();
+        let key = self.columns.sorted(top.partition.clone());
+        let rest = self.columns.sorted(needed.iter().copied().filter(|id| *id != top.number && !key.contains(id)));
+        let row = [&sorted_by[..], &rest].concat();
+        let flow = self.lower(input, &key.iter().chain(&row).copied().collect())?;
+        let number = Vec::from_iter(needed.get(&top.number).copied());
+        let operator =
+            top::Top { order, limit, is_numbered: !number.is_empty(), only_appends: flow.facts.only_appends };
+        let stage = self.stage("top", &(&operator.order, limit), vec![(flow, &key, &row)])?;
+        self.run(stage, operator, [key, rest, number].concat())
+    }
+
+    pub(super) fn join(&mut self, inputs: &[Node], join: &Join, needed: &Ids) -> Result<Flow<'g>> {
+        let has_single_row = inputs.iter().any(|input| input.is_unique(Ids::new(), self.columns));
+        let asks_for_any = join.kind == Kind::Mark && join.others.is_empty();
+        if join.on.is_empty() && !has_single_row && !asks_for_any {
+            return unsupported("a join without an equality between its sides");
+        }
+        let mut on = join.on.clone();
+        on.sort_by_key(|(pair, _)| pair.map(|id| self.columns.place(id)));
+        let own: Ids = join.others.iter().flat_map(ids_in).collect();
+        let keys = [0, 1].map(|side| Vec::from_iter(on.iter().map(|(pair, _)| pair[side])));
+        let rows = [0, 1].map(|side| self.columns.sorted(&(needed | &own) & &inputs[side].columns()));
+        let mut sides = Vec::new();
+        for ((input, key), row) in inputs.iter().zip(&keys).zip(&rows) {
+            sides.push((self.lower(input, &key.iter().chain(row).copied().collect())?, &key[..], &row[..]));
+        }
+        // An inner join tests its pairs afterwards, many at a time.
+        let (within, after) = join.others.split_at(if join.kind == Kind::Inner { 0 } else { join.others.len() });
+        let test = (!within.is_empty()).then(|| self.test(within, &rows.concat())).transpose()?;
+        let operator = join::Join {
+            kind: join.kind,
+            widths: [rows[0].len(), rows[1].len()],
+            nulls_match: on.iter().map(|on| on.1).collect(),
+            test,
+        };
+
+        let [left, right] = [0, 1].map(|side| sides[side].0.facts.clone());
+        let mut stage = self.stage("join", &(join.kind, &operator.nulls_match, self.meanings_of(within)?), sides)?;
+        if let Some(stream) = left.endless.or(right.endless).filter(|_| !stage.is_windowed) {
+            return plan_err!(
+                "a join would keep all rows of the stream `{stream}` for ever. Ask for that with retain_forever(\"{stream}\"), or join \
+                 windows or aggregates of it. To look up the current row for each record, call join_table before the view"
+            );
+        }
+        stage.facts.only_appends |= join.kind == Kind::Inner && left.only_appends && right.only_appends;
+        // A bound that can be null names no window.
+        stage.facts.bounds.retain(|bound| !join.kind.keeps(usize::from(left.bounds.contains(bound))));
+        let columns = [&rows[0][..], if join.mark.is_some() { join.mark.as_slice() } else { &rows[1] }].concat();
+        self.filter(self.run(stage, operator, columns)?, after)
+    }
+
+    fn test(&self, conditions: &[Expr], columns: &[Id]) -> Result<join::Test> {
+        let schema = self.columns.schema(columns);
+        let condition = Formula::all(conditions, schema.clone())?;
+        Ok(Box::new(move |pairs| {
+            let passed = condition.values(&arrays::to_batch(&schema, pairs.iter().map(|pair| &**pair))?)?;
+            Ok(passed.as_boolean().iter().map(|passed| passed == Some(true)).collect())
+        }))
+    }
+}
+
+fn with_collection<'g, O: Operator>(rows: DStream<'g, Keyed>, name: &str, operator: O) -> DStream<'g, Change> {
+    let apply = move |_, key: &Row, changes, entries: &mut SortedMap<Row, O::Entry>| {
+        or_fail(operator.apply(key, changes, entries))
+    };
+    rows.group_by_key().map_with_collection(name, apply).hidden()
+}
+
+fn with_totals<'g>(rows: DStream<'g, Keyed>, name: &str, groups: Groups) -> DStream<'g, Change> {
+    let changes = rows.group_by_key().map_with_state(name, move |_, key, changes, state: &mut State<'_, Totals>| {
+        let (totals, changes) = or_fail(groups.update(key, changes?, state.get().cloned(), &mut BTreeMap::new()));
+        match totals {
+            Some(totals) => state.update(totals),
+            None => state.remove(),
+        }
+        Some(changes)
+    });
+    changes.hidden().flat_map(|changes| changes)
+}

@@ -1,0 +1,154 @@
+//! Windows over event time. The rows of a window enter the result when it closes, and never change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{exec_err, plan_err};
+use datafusion::error::Result;
+use millpond::event::{self, EventStream, Windowed};
+use millpond::milliseconds;
+use millpond_state::hash;
+use serde::Serialize;
+
+use super::stateful::{Stage, or_fail};
+use super::{Facts, Flow, Lowering};
+use crate::engine::failed;
+use crate::views::arrays;
+use crate::views::edge::Edge;
+use crate::views::keys::Operator;
+use crate::views::keys::totals::Groups;
+use crate::views::plan::columns::{Id, Ids};
+use crate::views::plan::windows::Window;
+use crate::views::plan::{Node, unsupported};
+use crate::views::row::{self, NULL, Row};
+
+impl<'g> Stage<'g> {
+    fn events(&mut self) -> Result<EventStream<'g, (Row, Row)>> {
+        let inputs = self.inputs.drain(..).map(|(edge, split, gather)| {
+            Some(gather.iter().fold(edge.keyed_events(split)?, |rows, name| rows.gather(name)))
+        });
+        match inputs.reduce(|one, other| Some(one?.union(other?))).flatten() {
+            Some(events) => Ok(events),
+            None => plan_err!(
+                "a window needs the rows of a stream with event time, not rows that can change. Call event_time on the source"
+            ),
+        }
+    }
+}
+
+fn with_bounds(window: event::Window, cells: &[u8]) -> Row {
+    let mut row = Row::default();
+    [window.start_ms, window.end_ms].iter().for_each(|ms| row.push_number(&(i128::from(*ms) * 1000).to_be_bytes()));
+    row.0.extend_from_slice(cells);
+    row
+}
+
+/// Removes the first cell of a row, which must have the time of its event.
+fn without_time(row: &Row, time_ms: u64, unit_ns: i128) -> Result<Row> {
+    let cell = row::cells(row).next().unwrap_or(&[NULL]);
+    if cell == [NULL] || (row::number(cell).as_i128() * unit_ns).div_euclid(1_000_000) != time_ms.into() {
+        return exec_err!(
+            "the time column of a window differs from the event time of its record. Name the one that event_time reads"
+        );
+    }
+    Ok(Row::of(&[&row[cell.len()..]]))
+}
+
+impl<'g> Lowering<'_, 'g> {
+    /// Without a key, the rows are spread over 256 keys, so that a window need not fit into memory.
+    fn windows(
+        &mut self,
+        input: &Node,
+        window: &Window,
+        settings: &impl Serialize,
+        key: Option<&[Id]>,
+        row: &[Id],
+    ) -> Result<(Windowed<'g, Row, Row>, Stage<'g>)> {
+        let (Window { time, bounds: [start, end], size_ms, slide_ms }, is_spread) = (*window, key.is_none());
+        let (key, row) = (key.unwrap_or_default(), [&[time], row].concat());
+        let flow = self.lower(input, &key.iter().chain(&row).copied().collect())?;
+        let endless = flow.facts.endless.clone();
+        let mut stage = self.stage("window", &(size_ms, slide_ms, is_spread, settings), vec![(flow, key, &row)])?;
+        let bounds = [(end, 0)].into_iter().chain(slide_ms.and(Some((start, size_ms)))).collect();
+        stage.facts = Facts { only_appends: true, endless, bounds, ..stage.facts };
+        let unit_ns = match self.columns.field(time).data_type() {
+            DataType::Timestamp(TimeUnit::Second, _) => 1_000_000_000,
+            DataType::Timestamp(TimeUnit::Microsecond, _) => 1000,
+            DataType::Timestamp(TimeUnit::Nanosecond, _) => 1,
+            _ => 1_000_000,
+        };
+        let rows = stage.events()?.map_with_time(move |time_ms, (key, row)| {
+            (
+                if is_spread { Row::of(&[&[hash::key_hash(&row) as u8]]) } else { key },
+                or_fail(without_time(&row, time_ms, unit_ns)),
+            )
+        });
+        match slide_ms {
+            Some(slide_ms) => Ok((rows.sliding(milliseconds(size_ms), milliseconds(slide_ms)), stage)),
+            None if is_spread => {
+                unsupported("`session` without a `group by` of its `window_start` or `window_end` directly after it")
+            }
+            None => Ok((rows.session(milliseconds(size_ms)), stage)),
+        }
+    }
+
+    fn timed(&self, rows: EventStream<'g, Row>, columns: Vec<Id>, facts: Facts) -> Flow<'g> {
+        let schema = self.columns.schema(&columns);
+        Flow {
+            edge: Edge::of_events(rows, move |rows| {
+                arrays::to_batch(&schema, rows.iter().map(|row| &**row)).map_err(failed)
+            }),
+            columns,
+            facts,
+        }
+    }
+
+    /// Keeps only the totals of each window.
+    pub(super) fn fold(
+        &mut self,
+        input: &Node,
+        window: &Window,
+        groups: Groups,
+        [key, arguments, results]: [&[Id]; 3],
+    ) -> Result<Flow<'g>> {
+        let (windows, stage) = self.windows(input, window, &groups.calls, Some(key), arguments)?;
+        let groups = Arc::new(groups);
+        let (adding, merging) = (groups.clone(), groups.clone());
+        let add =
+            move |mut totals, row| or_fail(adding.add(&mut totals, &(row, 1), &mut BTreeMap::new()).map(|()| totals));
+        let totals =
+            windows.fold(&stage.name, groups.zero(), add, move |one, other| or_fail(merging.merge(one, other)));
+        let rows = totals
+            .hidden()
+            .map(move |((key, window), totals)| or_fail(groups.result(with_bounds(window, &key), &totals)));
+        Ok(self.timed(rows, [&window.bounds, key, results].concat(), stage.facts))
+    }
+
+    /// Keeps the rows of each window until it closes. `key` has the columns by which sessions are found.
+    pub(super) fn hold(&mut self, input: &Node, window: &Window, key: Option<&[Id]>, needed: &Ids) -> Result<Flow<'g>> {
+        let row = self.columns.sorted(needed.iter().copied().filter(|id| !window.bounds.contains(id)));
+        let (windows, stage) = self.windows(input, window, &(), key, &row)?;
+        let rows = windows
+            .group(&stage.name)
+            .hidden()
+            .flat_map(|((_, window), rows)| rows.into_iter().map(move |row| with_bounds(window, &row)));
+        Ok(self.timed(rows, [&window.bounds, &row[..]].concat(), stage.facts))
+    }
+
+    /// All rows of a window have its last millisecond as their time. They wait until all inputs have passed that.
+    pub(super) fn run_by_window(
+        &self,
+        mut stage: Stage<'g>,
+        operator: impl Operator,
+        columns: Vec<Id>,
+    ) -> Result<Flow<'g>> {
+        let rows =
+            stage.events()?.tumbling(milliseconds(1)).group(&stage.name).hidden().flat_map(move |((key, _), rows)| {
+                let changes =
+                    operator.apply(&key, rows.into_iter().map(|row| (row, 1)).collect(), &mut BTreeMap::new());
+                or_fail(changes).into_iter().flat_map(|(row, copies)| std::iter::repeat_n(row, copies as usize))
+            });
+        Ok(self.timed(rows, columns, stage.facts))
+    }
+}

@@ -1,0 +1,170 @@
+//! The table functions `tumble`, `hop` and `session`. Each becomes its table with two calls that mark the bounds of a window.
+
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{ScalarValue, internal_err, plan_err};
+use datafusion::error::Result;
+use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility, lit,
+};
+use datafusion::sql::sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, TableFactor};
+use datafusion::sql::sqlparser::dialect::GenericDialect;
+use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+
+use super::columns::Id;
+
+const FUNCTIONS: [&str; 3] = ["tumble", "hop", "session"];
+const BOUNDS: [&str; 2] = ["window_start", "window_end"];
+
+#[derive(Clone, Copy)]
+pub(in crate::views) struct Window {
+    pub(in crate::views) time: Id,
+    /// The start and the end, in microseconds.
+    pub(in crate::views) bounds: [Id; 2],
+    /// For sessions, this is the gap.
+    pub(in crate::views) size_ms: u64,
+    /// Sessions have none.
+    pub(in crate::views) slide_ms: Option<u64>,
+}
+
+/// Turns the table of `tumble(bids, ...)` or `tumble(table bids, ...)` into a subquery, where DataFusion looks for tables.
+pub(in crate::views) fn with_subqueries(sql: &str) -> String {
+    let mut tokens = Tokenizer::new(&GenericDialect, sql).tokenize_with_location().unwrap_or_default();
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let mut lines = Vec::from_iter(sql.split('\n').map(|line| Vec::from_iter(line.chars().map(String::from))));
+    for five in tokens.windows(5) {
+        let text = |at: usize| five[at].token.to_string().to_lowercase();
+        let name = if text(2) == "table" { 3 } else { 2 };
+        if FUNCTIONS.contains(&&*text(0)) && text(1) == "(" && text(name + 1) == "," {
+            let mut replace = |at: usize, characters: usize, new: &str| {
+                let start = five[at].span.start;
+                let old = &mut lines[start.line as usize - 1][start.column as usize - 1..][..characters];
+                old.fill(String::new());
+                old[0] = new.into();
+            };
+            replace(1, 1, "((select * from ");
+            (2..name).for_each(|at| replace(at, "table".len(), ""));
+            replace(name + 1, 1, "),");
+        }
+    }
+    Vec::from_iter(lines.iter().map(|line| line.concat())).join("\n")
+}
+
+#[derive(Debug)]
+pub(in crate::views) struct Planner;
+
+impl RelationPlanner for Planner {
+    fn plan_relation(
+        &self,
+        relation: TableFactor,
+        context: &mut dyn RelationPlannerContext,
+    ) -> Result<RelationPlanning> {
+        let call = match &relation {
+            TableFactor::Table { name, args: Some(call), alias, .. } => Some((name, &call.args[..], alias)),
+            TableFactor::TableFunction { expr: ast::Expr::Function(call), alias } => {
+                Some((&call.name, arguments(call), alias))
+            }
+            _ => None,
+        };
+        let call = call.map(|(name, given, alias)| (name.to_string().to_lowercase(), given, alias));
+        let Some((name, given, alias)) = call.filter(|(name, ..)| FUNCTIONS.contains(&&**name)) else {
+            return Ok(RelationPlanning::Original(Box::new(relation)));
+        };
+        let given = given.iter().map(plain).collect::<Option<Vec<_>>>().unwrap_or_default();
+        let (table, time, slide, size) = match (&*name, &given[..]) {
+            ("tumble", [table, time, size]) => (table, time, Some(size), size),
+            ("hop", [table, time, slide, size]) => (table, time, Some(slide), size),
+            ("session", [table, time, gap]) => (table, time, None, gap),
+            _ => {
+                return plan_err!(
+                    "write tumble(TABLE, TIME, SIZE), hop(TABLE, TIME, SLIDE, SIZE) or session(TABLE, TIME, GAP)"
+                );
+            }
+        };
+        let table =
+            context.plan(Parser::new(&GenericDialect).try_with_sql(&table.to_string())?.parse_table_factor()?)?;
+        let mut expression = |of: &&ast::Expr| context.sql_to_expr((*of).clone(), table.schema());
+        let time = expression(time)?;
+        let zone = match time.get_type(table.schema())? {
+            DataType::Timestamp(_, zone) => zone,
+            of if of.is_integer() => Some("UTC".into()),
+            of => return plan_err!("the time of `{name}` is {of}. It must be a timestamp, or milliseconds since 1970"),
+        };
+        let bound = Bound {
+            size_ms: milliseconds(expression(size)?)?,
+            slide_ms: slide.map(|slide| milliseconds(expression(slide)?)).transpose()?,
+            of: DataType::Timestamp(TimeUnit::Microsecond, zone),
+            signature: Signature::any(2, Volatility::Immutable),
+        };
+        let bounds = BOUNDS.map(|name| ScalarUDF::from(bound.clone()).call(vec![time.clone(), lit(name)]).alias(name));
+        let kept = table.schema().columns().into_iter().filter(|column| !BOUNDS.contains(&&*column.name));
+        let plan = LogicalPlanBuilder::new(table).project(kept.map(Expr::Column).chain(bounds))?.build()?;
+        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, alias.clone()))))
+    }
+}
+
+fn arguments(call: &ast::Function) -> &[FunctionArg] {
+    if let FunctionArguments::List(list) = &call.args { &list.args } else { &[] }
+}
+
+/// Looks through `descriptor(...)`.
+fn plain(argument: &FunctionArg) -> Option<&ast::Expr> {
+    let FunctionArg::Unnamed(FunctionArgExpr::Expr(expression)) = argument else { return None };
+    match expression {
+        ast::Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("descriptor") => {
+            plain(arguments(call).first()?)
+        }
+        _ => Some(expression),
+    }
+}
+
+fn milliseconds(interval: Expr) -> Result<u64> {
+    if let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = interval {
+        let ms = i64::from(interval.days) * 86_400_000 + interval.nanoseconds / 1_000_000;
+        if interval.months == 0 && interval.nanoseconds % 1_000_000 == 0 && (1..=100_000 * 86_400_000).contains(&ms) {
+            return Ok(ms as u64);
+        }
+    }
+    plan_err!(
+        "a window needs a constant such as interval '10 seconds', of whole milliseconds up to 100,000 days, without months"
+    )
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Bound {
+    pub(super) size_ms: u64,
+    pub(super) slide_ms: Option<u64>,
+    of: DataType,
+    signature: Signature,
+}
+
+impl Bound {
+    /// Returns the settings and the time, if an expression is a bound.
+    pub(super) fn of(expression: &Expr) -> Option<(&Bound, &Expr)> {
+        match expression {
+            Expr::Alias(alias) => Bound::of(&alias.expr),
+            Expr::ScalarFunction(call) => call.func.inner().downcast_ref::<Bound>().zip(call.args.first()),
+            _ => None,
+        }
+    }
+}
+
+impl ScalarUDFImpl for Bound {
+    fn name(&self) -> &str {
+        "window_bound"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(self.of.clone())
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("only a view computes windows")
+    }
+}

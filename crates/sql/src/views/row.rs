@@ -1,0 +1,151 @@
+//! The stored form of rows. Bytes compare as their values do, and equal values have equal bytes. docs/formats.md has the layout.
+
+use std::fmt;
+use std::ops::Deref;
+
+use datafusion::arrow::datatypes::i256;
+use serde::de::Visitor;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
+
+/// The version of this layout, and of everything else that views store.
+pub(super) const VERSION: u32 = 1;
+
+pub(super) const END: u8 = 0;
+pub(super) const NULL: u8 = 1;
+/// A number that is not negative adds the count of its bytes to this, and a negative one subtracts one more.
+const ZERO: u8 = 0x40;
+const BYTES: u8 = 0x70;
+/// Begins the cells of a list, a map or a struct.
+pub(super) const NESTED: u8 = 0x71;
+/// Precedes the successor of the bytes 0 and 1.
+const ESCAPE: u8 = 1;
+
+/// Cells, one after the other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Row(pub(super) SmallVec<[u8; 24]>);
+
+/// A row, and how many copies of it come or leave.
+pub(super) type Change = (Row, i64);
+
+impl Row {
+    pub(super) fn of(parts: &[&[u8]]) -> Row {
+        let mut bytes = SmallVec::with_capacity(parts.iter().map(|part| part.len()).sum());
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+        Row(bytes)
+    }
+
+    /// Appends a number in two's complement, with the highest byte first.
+    pub(super) fn push_number(&mut self, bytes: &[u8]) {
+        let is_negative = bytes[0] >= 0x80;
+        let bytes = &bytes[bytes.iter().take_while(|byte| **byte == if is_negative { 0xFF } else { 0 }).count()..];
+        self.0.push(if is_negative { ZERO - 1 - bytes.len() as u8 } else { ZERO + bytes.len() as u8 });
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub(super) fn push_integer(&mut self, number: i64) {
+        self.push_number(&number.to_be_bytes());
+    }
+
+    /// Both zeros are one value, and so are all NaNs.
+    pub(super) fn push_float(&mut self, number: f64) {
+        self.push_integer(ordered(if number.is_nan() { 0x7FF8 << 48 } else { (number + 0.0).to_bits() as i64 }));
+    }
+
+    pub(super) fn push_bytes(&mut self, mut bytes: &[u8]) {
+        self.0.reserve(bytes.len() + 2);
+        self.0.push(BYTES);
+        while let Some(at) = bytes.iter().position(|byte| *byte <= ESCAPE) {
+            self.0.extend_from_slice(&bytes[..at]);
+            self.0.extend([ESCAPE, bytes[at] + 1]);
+            bytes = &bytes[at + 1..];
+        }
+        self.0.extend_from_slice(bytes);
+        self.0.push(END);
+    }
+}
+
+/// Turns the bits of a float into an integer of the same order, and back.
+fn ordered(bits: i64) -> i64 {
+    if bits < 0 { bits ^ i64::MAX } else { bits }
+}
+
+/// Splits a row, or what follows [`NESTED`], into its cells.
+pub(super) fn cells(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || bytes.split_off(..first_length(bytes)?))
+}
+
+fn first_length(bytes: &[u8]) -> Option<usize> {
+    Some(match *bytes.first()? {
+        END => return None,
+        NULL => 1,
+        BYTES => bytes.iter().position(|byte| *byte == END)? + 1,
+        NESTED => cells(&bytes[1..]).map(<[u8]>::len).sum::<usize>() + 2,
+        tag if tag < ZERO => usize::from(ZERO - tag),
+        tag => usize::from(tag - ZERO) + 1,
+    })
+}
+
+pub(super) fn number(cell: &[u8]) -> i256 {
+    let mut bytes = [if cell[0] < ZERO { 0xFF } else { 0 }; 32];
+    bytes[33 - cell.len()..].copy_from_slice(&cell[1..]);
+    i256::from_be_bytes(bytes)
+}
+
+pub(super) fn float(cell: &[u8]) -> f64 {
+    f64::from_bits(ordered(number(cell).as_i128() as i64) as u64)
+}
+
+/// Appends the content of a text or of bytes to `out`.
+pub(super) fn read_bytes(cell: &[u8], out: &mut Vec<u8>) {
+    let mut bytes = &cell[1..cell.len() - 1];
+    while let Some(at) = bytes.iter().position(|byte| *byte == ESCAPE) {
+        out.extend_from_slice(&bytes[..at]);
+        out.push(bytes[at + 1] - 1);
+        bytes = &bytes[at + 2..];
+    }
+    out.extend_from_slice(bytes);
+}
+
+/// Adds up the weights of equal rows. The rows that leave come first, so no step between sees a mix of two batches.
+pub(super) fn net(mut changes: Vec<Change>) -> Vec<Change> {
+    changes.sort_unstable();
+    changes.dedup_by(|next, kept| (next.0 == kept.0).then(|| kept.1 += next.1).is_some());
+    changes.retain(|(_, weight)| *weight != 0);
+    changes.sort_by_key(|(_, weight)| *weight > 0);
+    changes
+}
+
+impl Deref for Row {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Serialize for Row {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Row {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Row, D::Error> {
+        from.deserialize_bytes(OfBytes)
+    }
+}
+
+struct OfBytes;
+
+impl Visitor<'_> for OfBytes {
+    type Value = Row;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a row of a view")
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Row, E> {
+        Ok(Row::of(&[bytes]))
+    }
+}

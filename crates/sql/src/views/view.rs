@@ -1,0 +1,294 @@
+//! [`View`]: the result of a query as a table, a stream of new rows, or a stream of changes.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, NullArray, RecordBatch};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::exec_err;
+use millpond::rdd::{Key, Value};
+use millpond::{DStream, Doubt, Error, MaterializedTable, Result, State};
+use millpond_connector::doubt::Doubts;
+use serde::de::DeserializeOwned;
+
+use super::arrays;
+use super::edge::{Chunk, Edge, Split};
+use super::keys::counted;
+use super::lower::{Flow, or_fail};
+use super::plan::Node;
+use super::plan::columns::{Columns, Id, digest};
+use super::row::{self, Change, Row, VERSION};
+use crate::engine::{CHUNK_ROWS, failed, refused};
+use crate::records::{Input, Mapping};
+
+/// A planned query whose rows are of type `T`. [`Views::view`](crate::Views::view) creates it, and has an example.
+#[must_use = "choose the form of the result: table, stream or weighted"]
+pub struct View<'g, T> {
+    untyped: UntypedView<'g>,
+    mapping: Mapping,
+    rows: PhantomData<fn() -> T>,
+}
+
+impl<T> fmt::Debug for View<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "View({})", self.untyped.name)
+    }
+}
+
+impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
+    pub(super) fn of(untyped: UntypedView<'g>) -> Result<Self> {
+        let mapping = Mapping::new::<T>(&untyped.schema).map_err(|error| untyped.at(error))?;
+        Ok(View { untyped, mapping, rows: PhantomData })
+    }
+
+    /// Names the columns that make the key of the [`table`](Self::table). Unless the query makes them unique, the view checks that
+    /// they are, and two rows with one key fail the batch.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if the result has no such column.
+    pub fn key(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
+        Ok(View { untyped: self.untyped.key(columns)?, ..self })
+    }
+
+    /// Returns the result as a table with the name of the view, which you can serve, mirror or join.
+    ///
+    /// Its key has the first columns of the result that are unique, such as those of `group by`. A total has the key `()`.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if the result has no key, or if that does not fit `K`.
+    pub fn table<K: Key>(self) -> Result<MaterializedTable<'g, K, T>>
+    where
+        T: Value,
+    {
+        let View { untyped, mapping, .. } = self;
+        let key = untyped.key_columns()?.to_vec();
+        let keys = key_of(&RecordBatch::new_empty(untyped.schema()), &key)
+            .and_then(|empty| Mapping::new::<K>(empty.schema_ref()));
+        let keys = keys.map_err(|error| untyped.at(error.context("its key")))?;
+        let of_key = Vec::from_iter(keys.positions().iter().filter_map(|at| key.get(*at).copied()));
+        if of_key.len() < key.len() {
+            return Err(untyped.at(Error::configuration(format!(
+                "its key has {} columns. Give its type a field for each",
+                key.len()
+            ))));
+        }
+        let names = Input::of::<T>()?.schema();
+        let fields =
+            names.fields().iter().map(|field| field.name().clone()).zip(mapping.positions().iter().copied()).collect();
+        UntypedView { key: Some(of_key), ..untyped }.table(fields, move |rows| {
+            Ok(keys
+                .to_records::<K>(&[key_of(&rows, &key)?])?
+                .into_iter()
+                .zip(mapping.to_records::<T>(&[rows])?)
+                .collect())
+        })
+    }
+
+    /// Returns each row once, if rows never change or leave. That holds for filters and inner joins of streams, and for windows.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if rows can change.
+    pub fn stream(self) -> Result<DStream<'g, T>> {
+        Ok(self
+            .untyped
+            .stream()?
+            .try_map(move |rows| self.mapping.to_records::<T>(&[rows]))
+            .flat_map(|records| records))
+    }
+
+    /// Returns the changes of each batch: a row, and how many copies of it have come. For a row that has left, that is negative.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if a column has a type that views cannot compare.
+    pub fn weighted(self) -> Result<DStream<'g, (T, i64)>> {
+        let changes = move |Chunk { rows, weights }| {
+            self.mapping.to_records::<T>(&[rows]).map(|rows| rows.into_iter().zip(weights))
+        };
+        Ok(self.untyped.weighted()?.try_map(changes).flat_map(|changes| changes))
+    }
+}
+
+/// The key of a total is one column for `()`.
+fn key_of(rows: &RecordBatch, key: &[usize]) -> Result<RecordBatch> {
+    let unit = || {
+        RecordBatch::try_from_iter_with_nullable([("()", Arc::new(NullArray::new(rows.num_rows())) as ArrayRef, true)])
+    };
+    if key.is_empty() { unit() } else { rows.project(key) }.map_err(failed)
+}
+
+/// A [`View`] with columns in place of records. It is public for the Python package.
+#[doc(hidden)]
+pub struct UntypedView<'g> {
+    pub(super) name: String,
+    pub(super) schema: SchemaRef,
+    pub(super) key: Option<Vec<usize>>,
+    pub(super) flow: Flow<'g>,
+    pub(super) node: Node,
+    pub(super) columns: Columns,
+    pub(super) states: Vec<u64>,
+    pub(super) reads_streams: bool,
+}
+
+impl<'g> UntypedView<'g> {
+    pub fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    pub fn only_appends(&self) -> bool {
+        self.flow.facts.only_appends
+    }
+
+    pub fn key(self, names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
+        let position = |name: &str| {
+            self.schema
+                .index_of(name)
+                .map_err(|_| self.at(Error::configuration(format!("its result has no column `{name}` for the key"))))
+        };
+        Ok(UntypedView {
+            key: Some(names.into_iter().map(|name| position(name.as_ref())).collect::<Result<_>>()?),
+            ..self
+        })
+    }
+
+    pub fn key_columns(&self) -> Result<&[usize]> {
+        let what = "a table needs a key, and no columns of the result are known to be unique. Select those of `group by`, the `key` of \
+                    a table or the `row_number()`; or name some with `key`; or take the changes with `weighted`";
+        self.key.as_deref().ok_or_else(|| self.at(Error::configuration(what)))
+    }
+
+    pub fn stream(self) -> Result<DStream<'g, RecordBatch>> {
+        if !self.only_appends() {
+            return Err(self.at(Error::configuration(
+                "its rows can change or leave, so they are no stream. Take them with `table` or `weighted`",
+            )));
+        }
+        let copies = |chunk: Chunk| {
+            let mut rows = chunk
+                .weights
+                .clone()
+                .into_iter()
+                .enumerate()
+                .flat_map(|(at, copies)| std::iter::repeat_n(at, copies as usize))
+                .peekable();
+            std::iter::from_fn(move || {
+                rows.peek()
+                    .is_some()
+                    .then(|| chunk.take(rows.by_ref().take(CHUNK_ROWS)).map(|chunk| vec![chunk.rows]).map_err(failed))
+            })
+        };
+        Ok(self.weighted()?.try_map_pieces(move |chunks| chunks.into_iter().flat_map(copies)))
+    }
+
+    pub fn weighted(self) -> Result<DStream<'g, Chunk>> {
+        let (schema, all) = (self.schema(), Vec::from_iter(0..self.schema.fields().len()));
+        if self.only_appends() {
+            let named = move |Chunk { rows, weights }| {
+                Ok(Chunk { rows: arrays::batch(&schema, rows.columns().to_vec(), weights.len())?, weights })
+            };
+            return Ok(self.defined(None).map(named).chunks());
+        }
+        // A reader has rows that must leave as they have come.
+        let result = digest(&(
+            "weighted",
+            self.schema.fields().iter().map(|field| field.name()).collect::<Vec<_>>(),
+            self.meanings(&all),
+        ));
+        let totals = self
+            .by_key(result, all, Vec::new())?
+            .map(|(row, changes)| (row, changes.iter().map(|change| change.1).sum()));
+        Ok(Edge::of_records(totals.filter(|change| change.1 != 0), move |changes| {
+            Chunk::of(&schema, &changes).map_err(failed)
+        })
+        .chunks())
+    }
+
+    /// `fields` has the name of each part of an `R`, with the column that `convert` fills it from.
+    pub fn table<K: Key, R: Value>(
+        self,
+        mut fields: Vec<(String, usize)>,
+        convert: impl Fn(RecordBatch) -> Result<Vec<(K, R)>> + Send + Sync + 'static,
+    ) -> Result<MaterializedTable<'g, K, R>> {
+        let (name, schema, reads_streams, key) =
+            (self.name.clone(), self.schema(), self.reads_streams, self.key_columns()?.to_vec());
+        let is_unique = self.node.is_unique(self.ids(&key).into_iter().collect(), &self.columns);
+        // Rows travel and wait in an order that an edit keeps.
+        let mut stored = Vec::from_iter(0..schema.fields().len());
+        stored.sort_by_key(|at| self.columns.place(self.flow.columns[*at]));
+        let mut written = Vec::from_iter(0..stored.len());
+        written.sort_by_key(|at| stored[*at]);
+        fields.sort();
+        let (names, positions): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
+        let result =
+            digest(&("table", is_unique, names, [&key, &positions, &stored].map(|columns| self.meanings(columns))));
+        let schema = Arc::new(schema.project(&stored).map_err(failed)?);
+        let changes = self.by_key(result, key, stored)?;
+        // A new row comes after the one that it replaces.
+        let last =
+            if is_unique { changes.flat_map(|(_, changes)| row::net(changes).pop()) } else { checked(changes, &name) };
+        let edits = last.try_map_chunks(move |changes| {
+            let Chunk { rows, weights } = Chunk::of(&schema, &changes).map_err(failed)?;
+            let rows = convert(rows.project(&written).map_err(failed)?)?.into_iter().zip(weights);
+            Ok::<_, Error>(rows.map(|((key, row), weight)| (key, (weight > 0).then_some(row))).collect())
+        });
+        // Only tables can give a new view their earlier rows.
+        Ok(if reads_streams { edits.to_table(&name) } else { edits.to_table(&name).derived("a query", &name) })
+    }
+
+    fn at(&self, error: Error) -> Error {
+        error.context(format!("view `{}`", self.name))
+    }
+
+    fn ids(&self, positions: &[usize]) -> Vec<Id> {
+        positions.iter().map(|at| self.flow.columns[*at]).collect()
+    }
+
+    fn meanings(&self, positions: &[usize]) -> Vec<u64> {
+        self.columns.meanings(&self.ids(positions))
+    }
+
+    /// Enters what the state depends on in the checkpoint, with the result if its rows are kept too. A start with anything else is refused.
+    fn defined(self, result: Option<u64>) -> Edge<'g> {
+        let query = digest(&(self.states, result.map(|result| (result, self.flow.facts.definition))));
+        Edge::Plain(
+            self.flow
+                .edge
+                .chunks()
+                .named(&format!("{}.sql-query", self.name), &format!("the query {query:016x} in layout {VERSION}")),
+        )
+    }
+
+    fn by_key(self, result: u64, key: Vec<usize>, row: Vec<usize>) -> Result<DStream<'g, (Row, Vec<Change>)>> {
+        Chunk::of(&self.schema, &[]).map_err(|error| self.at(refused(error)))?;
+        let gather = (!self.flow.facts.is_gathered).then(|| format!("{}.sql-result", self.name));
+        let rows = self.defined(Some(result)).keyed(Split { key, row, side: None });
+        Ok(gather.iter().fold(rows, |rows, name| rows.gather(name)).group_by_key())
+    }
+}
+
+/// Returns the change of each key that the program has declared unique.
+fn checked<'g>(changes: DStream<'g, (Row, Vec<Change>)>, view: &str) -> DStream<'g, Change> {
+    let (name, is_cluster) = (format!("{view}.sql-keys"), changes.graph().checkpoint_store().is_some());
+    let last = changes.map_with_state(&name.clone(), move |_, _, changes, state: &mut State<'_, Vec<Change>>| {
+        let before = state.get().cloned().unwrap_or_default();
+        let after = row::net([before.clone(), changes?].concat());
+        match or_fail(after.iter().try_fold(0, |rows, (_, copies)| counted(rows, *copies))) {
+            0 => {
+                state.remove();
+                return before.into_iter().next().map(|(row, _)| (row, -1));
+            }
+            1 => {}
+            // The task of the earlier row may not have sent its removal yet.
+            _ if is_cluster => {
+                Doubts::here().at(&*name).note(Doubt::CONTESTED_KEY, 1, "several rows have the same key")
+            }
+            _ => {
+                or_fail(exec_err!("several rows of the view have the same key. Add columns to `key`, under a new name"))
+            }
+        }
+        let only = (after.len() == 1 || before.is_empty()).then(|| after[0].clone());
+        state.update(after);
+        only
+    });
+    last.hidden()
+}
