@@ -21,3 +21,19 @@ pub(crate) fn generate(count: usize) -> Vec<Event> {
     }
     events
 }
+
+/// Returns a few events that are stretched over a minute, so that there are several windows and days.
+#[cfg(test)]
+pub(crate) fn stretched() -> Vec<Event> {
+    let mut events = generate(3000);
+    let first = events[0].timestamp();
+    let stretch = |time: &mut u64| *time = first + (*time - first) * 200;
+    for event in &mut events {
+        match event {
+            Event::Person(person) => stretch(&mut person.date_time),
+            Event::Auction(auction) => [&mut auction.date_time, &mut auction.expires].into_iter().for_each(stretch),
+            Event::Bid(bid) => stretch(&mut bid.date_time),
+        }
+    }
+    events
+}

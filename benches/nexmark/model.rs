@@ -7,7 +7,7 @@ use chrono::DateTime;
 use nexmark::event::{Auction, Bid, Event};
 use serde_json::{Value, json};
 
-use crate::Failure;
+use super::Failure;
 
 /// Fails unless `rows` give the right table. A later row replaces an earlier one with its key.
 pub(crate) fn check(system: &str, query: u8, events: &[Event], rows: Vec<Value>) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use millpond::prelude::*;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::Failure;
+use super::Failure;
 
 /// Holds the rows in the order of their batches, or nothing.
 pub(crate) struct Output {

@@ -70,18 +70,7 @@ mod tests {
 
     #[test]
     fn each_query_agrees_with_the_model() {
-        let mut events = crate::events::generate(3000);
-        // Stretch the events over a minute, so that there are several windows and days.
-        let first = events[0].timestamp();
-        let stretch = |time: &mut u64| *time = first + (*time - first) * 200;
-        for event in &mut events {
-            match event {
-                Event::Person(person) => stretch(&mut person.date_time),
-                Event::Auction(auction) => [&mut auction.date_time, &mut auction.expires].into_iter().for_each(stretch),
-                Event::Bid(bid) => stretch(&mut bid.date_time),
-            }
-        }
-        let input = Input { events: events.into(), topic: "", is_checked: true };
+        let input = Input { events: crate::events::stretched().into(), topic: "", is_checked: true };
         for query in 0..=22 {
             run(query, &input, Origin::Memory { batch: 700 }, &std::env::temp_dir()).unwrap();
             assert!(model::check("nothing", query, &input.events, Vec::new()).is_err());

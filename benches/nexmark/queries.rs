@@ -15,6 +15,10 @@ use crate::output::Output;
 
 type Events<'g> = DStream<'g, Event>;
 
+pub(crate) fn all() -> impl Iterator<Item = u8> {
+    0..=22
+}
+
 /// Adds a query to the graph. `interval` is that of the batches.
 pub(crate) fn describe(query: u8, events: Events<'_>, interval: Duration, out: &Output) {
     match query {

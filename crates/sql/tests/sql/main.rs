@@ -10,6 +10,7 @@ mod data_sets;
 mod directories;
 mod files;
 mod json;
+mod nexmark;
 mod programs;
 mod rules;
 mod state;

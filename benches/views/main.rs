@@ -1,0 +1,18 @@
+//! Nexmark as views of SQL, beside Flink. `make bench-views` runs it, and `docs/nexmark.md` has the method.
+
+#[path = "../nexmark/compare.rs"]
+mod compare;
+#[path = "../nexmark/events.rs"]
+mod events;
+#[path = "../nexmark/model.rs"]
+mod model;
+#[path = "../nexmark/output.rs"]
+mod output;
+#[path = "../nexmark/peers.rs"]
+mod peers;
+#[path = "../nexmark/pond.rs"]
+mod pond;
+mod queries;
+
+use compare::{Input, main};
+use millpond_benches::Failure;
